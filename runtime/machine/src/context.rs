@@ -322,6 +322,12 @@ pub trait Context {
         panic!("this context cannot accept TLS connections at {}", at.into());
     }
 
+    /// Stops a listener of this core. `on_open` may still report connections that had already arrived.
+    #[doc(hidden)]
+    fn close_listener(&mut self, listener: ListenerId) {
+        self.fail(&format!("this context cannot close {listener:?}"));
+    }
+
     /// Sends a message to a core of this node or of another node.
     ///
     /// Within a node, messages arrive in order and are never lost. This includes messages that a core sends to itself.
@@ -542,6 +548,12 @@ pub trait Context {
     /// A core that does not respond within a second contributes no metrics. Every core copies its metrics, so use this
     /// for monitoring and not for ordinary requests.
     fn collect_metrics(&mut self, ticket: Ticket);
+
+    /// Shuts down all cores of this node gracefully, as SIGTERM does. It has no effect during a shutdown.
+    #[doc(hidden)]
+    fn begin_shutdown(&mut self) {
+        self.fail("this context cannot begin a shutdown");
+    }
 
     /// Reports that this core has finished, either after `on_shutdown` or because its work is done.
     ///

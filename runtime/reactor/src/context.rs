@@ -292,6 +292,10 @@ impl<M: Message> Context for CoreContext<M> {
         self.start_listening(at.into())
     }
 
+    fn close_listener(&mut self, listener: ListenerId) {
+        self.close_listeners(|id| id == listener);
+    }
+
     fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId {
         self.start_listening_for_nodes(at.into())
     }
@@ -424,6 +428,10 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn collect_metrics(&mut self, ticket: Ticket) {
         self.start_collection(ticket);
+    }
+
+    fn begin_shutdown(&mut self) {
+        self.lifecycle.wants_shutdown = true;
     }
 
     fn shutdown_complete(&mut self) {

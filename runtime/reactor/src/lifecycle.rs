@@ -19,6 +19,7 @@ pub(crate) struct CoreLifecycle {
     work: Work,
     exit: Exit,
     pub(crate) exported_state: Option<Vec<u8>>,
+    pub(crate) wants_shutdown: bool,
     pub(crate) wants_reload: bool,
     /// The number of reloads that this core has requested from the main thread, and whose outcome has not arrived.
     pub(crate) reloads_in_progress: usize,

@@ -1,4 +1,4 @@
-//! Web services whose handlers are `async` functions. The [guide](crate::guide::web) explains them.
+//! Services that are written as `async` functions. The guide explains [web services](crate::guide::web) and [streams](crate::guide::streams).
 //!
 //! ```no_run
 //! use ringwise::app::{App, Core, Request, Response, Result};
@@ -16,6 +16,7 @@
 
 mod builder;
 mod calls;
+mod connecting;
 mod cookie;
 mod data;
 mod data_options;
@@ -23,7 +24,9 @@ mod error;
 mod files;
 mod group;
 mod handle;
+mod join;
 mod live;
+mod net;
 mod oneshot;
 mod origin;
 mod parked;
@@ -31,7 +34,10 @@ mod request;
 mod response;
 mod route_path;
 mod service;
+mod sharding;
+mod signal;
 mod storage;
+mod task_options;
 mod tasks;
 
 pub use builder::App;
@@ -42,10 +48,13 @@ pub use data::{Keys, Table, Transaction, Watch};
 pub use error::HttpError;
 pub use group::Group;
 pub use handle::Core;
+pub use join::JoinHandle;
 pub use live::{BodyWriter, Events, Message, Socket};
+pub use net::{ReadHalf, TcpListener, TcpStream, WriteHalf, copy_bidirectional};
 pub use request::{FormPart, Request};
 pub use response::Response;
 pub use service::AppService;
+pub use sharding::Reply;
 pub use storage::Mode;
 #[cfg(feature = "raft")]
 pub use storage::{ArchivedNodeMessage, NodeMessage};

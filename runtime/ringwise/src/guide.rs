@@ -1,5 +1,5 @@
-//! The user guide, with one page per task. Start with [`web`] for an HTTP service, and with [`service`] for any other
-//! protocol.
+//! The user guide, with one page per task. Start with [`web`] for an HTTP service, with [`streams`] for another protocol,
+//! and with [`service`] for the state machines below both.
 
 #[cfg(feature = "http")]
 #[doc = include_str!("../guide/web.md")]
@@ -17,6 +17,9 @@ pub mod live {}
 #[doc = include_str!("../guide/data.md")]
 #[cfg_attr(feature = "raft", doc = concat!("\n# A complete example\n\n```no_run\n", include_str!("../examples/bank.rs"), "```"))]
 pub mod data {}
+#[cfg(feature = "http")]
+#[doc = include_str!("../guide/streams.md")]
+pub mod streams {}
 #[doc = include_str!("../guide/service.md")]
 pub mod service {}
 #[doc = include_str!("../guide/messages.md")]

@@ -4,8 +4,8 @@
 //! connection, received bytes or an expired timer. The service updates its state, requests I/O through a [`Context`],
 //! and returns. It never blocks, and cores communicate only by messages, so there are no locks and no data races.
 //!
-//! **For an HTTP service, start with the [web guide](guide::web).** Its handlers are `async` functions, which the library
-//! runs inside such a state machine.
+//! **Start with the [web guide](guide::web) for an HTTP service, and with [streams](guide::streams) for another protocol.** Both use
+//! `async` functions, which the library runs inside such a state machine.
 //!
 //! The same code runs in a [simulation](sim), which injects slow clients, lost connections and power cuts, and
 //! reproduces any run from its seed.

@@ -78,6 +78,8 @@ pub(crate) enum CoreReport {
 #[derive(Debug)]
 pub(crate) enum Request {
     Dial(ConnId, Dial),
+    CloseListener(ListenerId),
+    ShutDown,
     Listen {
         listener: ListenerId,
         at: Address,
@@ -440,6 +442,10 @@ impl<M: Message> Context for SimContext<M> {
         self.request_listener(at.into(), false)
     }
 
+    fn close_listener(&mut self, listener: ListenerId) {
+        self.requests.push(Request::CloseListener(listener));
+    }
+
     fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId {
         let listener = self.listen(at);
         self.delegated_listeners.push(listener);
@@ -567,6 +573,10 @@ impl<M: Message> Context for SimContext<M> {
 
     fn collect_metrics(&mut self, ticket: Ticket) {
         self.requests.push(Request::Gather(ticket));
+    }
+
+    fn begin_shutdown(&mut self) {
+        self.requests.extend((!self.draining).then_some(Request::ShutDown));
     }
 
     fn shutdown_complete(&mut self) {

@@ -78,6 +78,7 @@ pub(crate) enum CoreReport {
     /// The core's state for the new process of a hot upgrade.
     ExportedState(CoreId, Vec<u8>),
     ReloadRequested(CoreId),
+    ShutdownRequested,
     /// The service requested a restart for the given reason, and its core has stopped running turns.
     RestartRequested(String),
     Failed(ExitError),

@@ -20,6 +20,9 @@ impl<S: Service> Core<S> {
             lifecycle.reloads_in_progress += 1;
             let _ = self.reports.send(CoreReport::ReloadRequested(self.cx.shard.core));
         }
+        if std::mem::take(&mut lifecycle.wants_shutdown) {
+            let _ = self.reports.send(CoreReport::ShutdownRequested);
+        }
         if let Some(why) = lifecycle.failure.take() {
             let _ = self.reports.send(CoreReport::Failed(ExitError::machine(why)));
         }

@@ -252,6 +252,9 @@ impl<C: Clone> MainThread<'_, C> {
             CoreReport::ShutdownComplete => state.complete += 1,
             CoreReport::Unfinished(_) => unreachable!("no core has been stopped yet"),
             CoreReport::ReloadRequested(core) => self.reload(Some(core)),
+            CoreReport::ShutdownRequested => {
+                state.ends_at.get_or_insert_with(|| self.stop_accepting(self.config.shutdown_timeout));
+            }
             CoreReport::RestartRequested(why) => {
                 state.restart_reason = Some(why);
                 return ControlFlow::Break(());

@@ -198,15 +198,19 @@ impl<M> CoreContext<M> {
 
     pub(crate) fn stop_listening(&mut self) {
         self.listeners.addresses.close_duplicates();
+        self.close_listeners(|_| true);
+        self.runtime_timers.set(RuntimeTimer::Accept, None);
+    }
+
+    pub(crate) fn close_listeners(&mut self, matches: impl Fn(ListenerId) -> bool) {
         for (index, listener) in (0..).zip(&mut self.listeners.all) {
-            let Some(fd) = listener.fd.take() else { continue };
+            let Some(fd) = listener.fd.take_if(|_| matches(listener.id)) else { continue };
             listener.shared_by.set(self.shard.core.index(), false);
             if !self.listeners.stalled.contains(&index) {
                 self.ring.cancel(Tag::new(Op::Accept, index, 0));
                 self.listeners.closing.insert(index, fd);
             }
         }
-        self.runtime_timers.set(RuntimeTimer::Accept, None);
     }
 
     /// Compares up to `COMPARED_MAX` cores that share this listener. Returns the least busy of them if that core has fewer connections than

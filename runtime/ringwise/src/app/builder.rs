@@ -4,12 +4,13 @@ use super::data::Preparation;
 use super::error::HttpError;
 use super::files::Files;
 use super::handle::Core;
+use super::net::TcpStream;
 use super::request::Request;
 use super::response::Response;
 use super::route_path;
 use super::tasks::BoxFuture;
-use machine::{Address, Metrics, NodeId};
-use std::net::{Ipv4Addr, SocketAddr};
+use machine::{Metrics, NodeId};
+use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -21,10 +22,10 @@ const DEFAULT_UPLOAD_MAX: u64 = 1 << 30;
 
 /// A function that creates the future of a handler or background task. Every core has its own copy, so that a request does not update a
 /// reference count that is shared between cores.
-pub(super) type Starter<A, T> = Box<dyn Fn(A) -> BoxFuture<Result<T, HttpError>>>;
-type StarterFactory<A, T> = Arc<dyn Fn() -> Starter<A, T> + Send + Sync>;
+pub(super) type Starter<A, T, E = HttpError> = Box<dyn Fn(A) -> BoxFuture<Result<T, E>>>;
+type StarterFactory<A, T, E = HttpError> = Arc<dyn Fn() -> Starter<A, T, E> + Send + Sync>;
 
-/// The addresses, routes and settings of a web service. Each core keeps its own state of type `S`.
+/// The addresses, handlers and settings of a service. Each core keeps its own state of type `S`.
 ///
 /// Pass it to [`Runtime::new`](crate::Runtime::new) and call [`serve`](crate::Runtime::serve) to run it. To test it, pass it to a
 /// simulation as the configuration of an [`AppService`](super::AppService).
@@ -34,7 +35,8 @@ pub struct App<S = ()> {
     pub(super) new_state: Arc<dyn Fn() -> S + Send + Sync>,
     /// The handlers, in the order of `settings.routes`.
     pub(super) handlers: Vec<StarterFactory<(Request, Core<S>), Response>>,
-    pub(super) background: Vec<StarterFactory<Core<S>, ()>>,
+    pub(super) stream_handlers: Vec<StarterFactory<(TcpStream, Core<S>), (), io::Error>>,
+    pub(super) background: Vec<(Placement, StarterFactory<Core<S>, ()>)>,
     pub(super) metrics: fn(&S, &mut Metrics),
 }
 
@@ -64,8 +66,23 @@ pub(super) struct Endpoint {
 
 #[derive(Clone)]
 pub(super) struct Listener {
-    address: String,
+    pub(super) address: String,
     pub(super) is_tls: bool,
+    pub(super) protocol: Protocol,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Protocol {
+    Http,
+    /// The stream handler with this index serves each connection.
+    Stream(usize),
+}
+
+/// The cores that run a background task.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Placement {
+    FirstCore,
+    EachCore,
 }
 
 impl App {
@@ -120,6 +137,7 @@ impl<S: 'static> App<S> {
             settings,
             new_state: Arc::new(new_state),
             handlers: Vec::new(),
+            stream_handlers: Vec::new(),
             background: Vec::new(),
             metrics: |_, _| {},
         }
@@ -128,13 +146,21 @@ impl<S: 'static> App<S> {
     /// Adds an address to listen at, such as `0.0.0.0:8080`, `[::1]:8080`, `localhost:8080` or `unix:/run/app.sock`. The
     /// program fails to start if the address is invalid or in use.
     pub fn listen(mut self, address: impl ToString) -> Self {
-        self.settings.listeners.push(Listener { address: address.to_string(), is_tls: false });
+        self.settings.listeners.push(Listener {
+            address: address.to_string(),
+            is_tls: false,
+            protocol: Protocol::Http,
+        });
         self
     }
 
     /// Like [`listen`](Self::listen), for HTTPS. `Runtime::tls` sets the certificate.
     pub fn listen_tls(mut self, address: impl ToString) -> Self {
-        self.settings.listeners.push(Listener { address: address.to_string(), is_tls: true });
+        self.settings.listeners.push(Listener {
+            address: address.to_string(),
+            is_tls: true,
+            protocol: Protocol::Http,
+        });
         self
     }
 
@@ -206,19 +232,6 @@ impl<S: 'static> App<S> {
         self
     }
 
-    /// Adds a background task, such as a loop that removes expired entries. Core 0 starts it after the stored data is loaded. In a
-    /// cluster, every node runs it; see [`background_on_leader`](Self::background_on_leader).
-    ///
-    /// If the task fails or panics, the error is logged and the task starts again a second later. If it returns `Ok`,
-    /// it does not run again. A shutdown cancels the task at its current `await`.
-    pub fn background(
-        mut self,
-        task: impl AsyncFn(Core<S>) -> Result<(), HttpError> + Send + Sync + 'static,
-    ) -> Self {
-        self.background.push(factory(task));
-        self
-    }
-
     /// Adds a domain name under which clients reach this service. A request for any other host name gets status 421, which prevents DNS
     /// rebinding attacks. IP addresses and `localhost` are always accepted.
     pub fn host_name(self, name: &str) -> Self {
@@ -267,6 +280,7 @@ impl<S> Clone for App<S> {
             settings: self.settings.clone(),
             new_state: self.new_state.clone(),
             handlers: self.handlers.clone(),
+            stream_handlers: self.stream_handlers.clone(),
             background: self.background.clone(),
             metrics: self.metrics,
         }
@@ -286,27 +300,9 @@ impl Settings {
     }
 }
 
-impl Listener {
-    pub(super) fn address(&self) -> Result<Address, String> {
-        let address = match self.address.split_once(':') {
-            Some(("unix", path)) => return Ok(Address::Unix(path.into())),
-            Some(("localhost", port)) => {
-                port.parse().ok().map(|port| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port))
-            }
-            _ => self.address.parse().ok(),
-        };
-        address.map(Address::Ip).ok_or_else(|| {
-            format!(
-                "cannot listen at `{}`: write an IP address and a port, such as 127.0.0.1:8080",
-                self.address
-            )
-        })
-    }
-}
-
-fn factory<A: 'static, T>(
-    function: impl AsyncFn(A) -> Result<T, HttpError> + Send + Sync + 'static,
-) -> StarterFactory<A, T> {
+pub(super) fn factory<A: 'static, T, E>(
+    function: impl AsyncFn(A) -> Result<T, E> + Send + Sync + 'static,
+) -> StarterFactory<A, T, E> {
     let shared = Arc::new(function);
     Arc::new(move || {
         let local = Rc::new(shared.clone());

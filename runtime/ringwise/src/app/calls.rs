@@ -6,20 +6,42 @@ use super::handle::{Core, Job};
 use super::oneshot::Sender;
 use super::storage::{Access, Caller, Outcome, Storage};
 use machine::id::Key;
+use machine::message::Batch;
 use machine::{Context, CoreId, Parcel, Slab, catch_panic};
+use std::collections::VecDeque;
 
-/// For back-pressure between cores, each job and each result counts as this many bytes. The size is fixed because the true size of a
-/// closure's data is unknown.
+/// For back-pressure between cores, each job and each result counts as this many bytes, plus the size of any message. The true
+/// size of a closure's data is unknown.
 const PARCEL_BYTES: usize = 256;
+/// The number of messages to one core that may be unanswered. It bounds the memory of the replies, whose sizes the sender cannot know.
+const MESSAGES_IN_FLIGHT_MAX: usize = 64;
 
 enum Envelope<S> {
     Job(Key, Job<S>),
     Result(Key, Outcome),
 }
 
+impl<S> Envelope<S> {
+    fn bytes(&self) -> usize {
+        let message = match self {
+            Self::Job(_, Job::Message(request, _)) => Some(request),
+            Self::Result(_, Ok(value)) => value.downcast_ref::<Batch>(),
+            Self::Job(..) | Self::Result(..) => None,
+        };
+        PARCEL_BYTES + message.map_or(0, Batch::capacity)
+    }
+}
+
+/// The messages from this core to one other core.
+struct Window<S> {
+    in_flight: usize,
+    waiting: VecDeque<(Job<S>, Sender<Outcome>)>,
+}
+
 struct Pending {
     result: Sender<Outcome>,
     is_watch: bool,
+    is_message: bool,
 }
 
 pub(super) struct Calls<S, T> {
@@ -31,11 +53,15 @@ pub(super) struct Calls<S, T> {
     pending: Slab<Pending>,
     /// The number of pending jobs that are watches. A shutdown does not wait for them.
     watches: usize,
+    /// Indexed by core.
+    windows: Vec<Window<S>>,
 }
 
 impl<S: 'static, T: Storage> Calls<S, T> {
     pub(super) fn new(core: Core<S>, storage: Option<T>, has_disk: bool) -> Self {
-        Self { core, storage, has_disk, pending: Slab::new(), watches: 0 }
+        let windows =
+            core.shard().all_cores().map(|_| Window { in_flight: 0, waiting: VecDeque::new() }).collect();
+        Self { core, storage, has_disk, pending: Slab::new(), watches: 0, windows }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -49,9 +75,16 @@ impl<S: 'static, T: Storage> Calls<S, T> {
         result: Sender<Outcome>,
         cx: &mut impl Context,
     ) {
+        let is_message = matches!(job, Job::Message(..));
+        let window = &mut self.windows[owner.index()];
+        if is_message && window.in_flight == MESSAGES_IN_FLIGHT_MAX {
+            while window.waiting.pop_front_if(|(_, result)| !result.is_awaited()).is_some() {}
+            return window.waiting.push_back((job, result));
+        }
+        window.in_flight += usize::from(is_message);
         let is_watch = matches!(job, Job::Data(Access::Watch(..)));
         self.watches += usize::from(is_watch);
-        let call = self.pending.insert(Pending { result, is_watch });
+        let call = self.pending.insert(Pending { result, is_watch, is_message });
         self.send(owner, Envelope::Job(call, job), cx);
     }
 
@@ -70,7 +103,8 @@ impl<S: 'static, T: Storage> Calls<S, T> {
         if to == cx.core() {
             self.receive(to, envelope, cx);
         } else {
-            cx.send_parcel(to, Parcel::new(envelope, PARCEL_BYTES));
+            let bytes = envelope.bytes();
+            cx.send_parcel(to, Parcel::new(envelope, bytes));
         }
     }
 
@@ -82,11 +116,24 @@ impl<S: 'static, T: Storage> Calls<S, T> {
                 }
             }
             Envelope::Result(call, outcome) => {
-                let Pending { result, is_watch } =
+                let Pending { result, is_watch, is_message } =
                     self.pending.remove(call).expect("a call has only one result");
                 self.watches -= usize::from(is_watch);
                 result.send(outcome);
+                if is_message {
+                    self.start_next_message(from, cx);
+                }
             }
+        }
+    }
+
+    fn start_next_message(&mut self, owner: CoreId, cx: &mut impl Context) {
+        let window = &mut self.windows[owner.index()];
+        window.in_flight -= 1;
+        if let Some((job, result)) =
+            std::iter::from_fn(|| window.waiting.pop_front()).find(|(_, result)| result.is_awaited())
+        {
+            self.start(owner, job, result, cx);
         }
     }
 
@@ -95,6 +142,10 @@ impl<S: 'static, T: Storage> Calls<S, T> {
         match (job, self.storage.as_mut().filter(|_| self.has_disk)) {
             (Job::State(access), _) => {
                 return Some(catch_panic(|| self.core.state(access)).map_err(HttpError::from));
+            }
+            (Job::Message(request, answer), _) => {
+                let reply = catch_panic(|| self.core.state(|state| answer(state, &request)));
+                return Some(reply.map(|reply| Box::new(reply) as _).map_err(HttpError::from));
             }
             (Job::Data(access), Some(storage)) => {
                 storage.start(caller, access, cx);

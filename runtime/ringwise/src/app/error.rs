@@ -83,6 +83,13 @@ impl<E: Into<Box<dyn Error>>> From<E> for HttpError {
     }
 }
 
+/// Lets the handler of a stream use `?` on the results of tables.
+impl From<HttpError> for std::io::Error {
+    fn from(error: HttpError) -> Self {
+        Self::other(error.to_string())
+    }
+}
+
 impl From<crate::error::Error> for HttpError {
     fn from(error: crate::error::Error) -> Self {
         error.to_string().into()

@@ -4,20 +4,26 @@
 //! therefore queues operations, and the service starts them as soon as the future has been polled.
 
 use super::error::HttpError;
+use super::net::{Requests, TcpStream};
 use super::oneshot::{self, Sender};
+use super::signal::Signal;
 use super::storage::{Access, AnyValue, Outcome};
 use super::tasks::BoxFuture;
-use machine::{Context, CoreId, Instant, Now, Rng, ShardInfo, WallTime, WorkError};
-use std::cell::{Cell, RefCell};
+use machine::message::Batch;
+use machine::{Context, CoreId, Instant, NodeId, Now, Rng, ShardInfo, WallTime, WorkError};
+use state::ring::Ring;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
+use std::{fmt, io};
 use web::client::{ClientError, ClientRequest, ClientResponse};
 
 /// Work for the core that owns the data.
 pub(super) enum Job<S> {
     State(Box<dyn FnOnce(&mut S) -> AnyValue + Send>),
+    /// A serialized request, and the closure that returns the serialized reply.
+    Message(Batch, Box<dyn FnOnce(&mut S, &Batch) -> Batch + Send>),
     Data(Access),
     /// Lets the core's handlers use the tables.
     Open,
@@ -42,15 +48,23 @@ pub(super) enum Operation<S> {
     Block(Box<dyn FnOnce() -> AnyValue + Send>, Sender<Result<AnyValue, WorkError>>),
     Fetch(Box<ClientRequest>, Sender<Result<ClientResponse, ClientError>>),
     Spawn(BoxFuture<Result<(), HttpError>>),
+    SpawnLocal(BoxFuture<Result<(), HttpError>>),
+    Move(TcpStream, CoreId, Continuation<S>),
+    /// Shuts down all cores.
+    ShutDown,
 }
+
+/// Creates the task that serves a stream after its move.
+pub(super) type Continuation<S> = Box<dyn FnOnce(TcpStream, Core<S>) -> BoxFuture<io::Result<()>> + Send>;
 
 /// The deadline of a sleeping task, and a serial number that distinguishes equal deadlines.
 type SleepKey = (Instant, u64);
 
 /// A handler's access to its core: the core's state `S`, the other cores, the thread pool, other servers and the time.
 ///
-/// Clones are cheap, and refer to the same core. An operation starts even if its future is not awaited yet, so a handler can start several
-/// operations and then await them one after another. Dropping the future does not cancel the operation.
+/// Clones are cheap, and refer to the same core. Calls, blocking work and HTTP requests start even if their futures are not awaited yet, so
+/// a handler can start several and then await them one after another. Dropping such a future does not cancel the operation. The `async`
+/// methods start only when they are awaited.
 pub struct Core<S = ()>(Rc<Shared<S>>);
 
 struct Shared<S> {
@@ -61,6 +75,9 @@ struct Shared<S> {
     is_simulated: bool,
     operations: RefCell<VecDeque<Operation<S>>>,
     sleepers: RefCell<BTreeMap<SleepKey, Sender<()>>>,
+    sockets: Requests,
+    shutdown: Signal,
+    ring: OnceCell<Ring>,
     last_serial: Cell<u64>,
     data: DataInfo,
     /// The accesses that wait until the data has been restored and migrated. `None` means that the tables are open.
@@ -179,8 +196,13 @@ impl<S: 'static> Core<S> {
 
     /// Waits for at least this long. Dropping the future releases its timer.
     pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + use<S> {
+        self.sleep_until(self.now() + duration)
+    }
+
+    /// Like [`sleep`](Self::sleep), until a [time](Self::now). A loop that adds a period to its last deadline does not drift.
+    pub fn sleep_until(&self, deadline: Instant) -> impl Future<Output = ()> + use<S> {
         let (sender, elapsed) = oneshot::channel();
-        let timer = Sleep { core: self.clone(), key: (self.now() + duration, self.next_serial()) };
+        let timer = Sleep { core: self.clone(), key: (deadline, self.next_serial()) };
         self.0.sleepers.borrow_mut().insert(timer.key, sender);
         async move {
             elapsed.await;
@@ -202,8 +224,7 @@ impl<S: 'static> Core<S> {
         core: CoreId,
         job: Job<S>,
     ) -> impl Future<Output = Result<R, HttpError>> + use<S, R> {
-        let cores = self.0.shard.cores;
-        assert!(core.0 < cores, "there is no core {}, because the service runs on {cores}", core.0);
+        self.assert_exists(core);
         let (sender, result) = oneshot::channel();
         self.queue(Operation::Call(core, job, sender));
         async { result.await.map(downcast) }
@@ -243,7 +264,26 @@ impl<S: 'static> Core<S> {
         self.0.last_serial.get()
     }
 
-    fn queue(&self, operation: Operation<S>) {
+    pub(super) fn assert_exists(&self, core: CoreId) {
+        let cores = self.0.shard.cores;
+        assert!(core.0 < cores, "there is no core {}, because the service runs on {cores}", core.0);
+    }
+
+    /// Returns the ring of this node's cores. It is the same on every node.
+    pub(super) fn ring(&self) -> &Ring {
+        let members = || self.0.shard.all_cores().map(|core| (NodeId(0), core)).collect::<Vec<_>>();
+        self.0.ring.get_or_init(|| Ring::new(&members()))
+    }
+
+    pub(super) fn socket_requests(&self) -> &Requests {
+        &self.0.sockets
+    }
+
+    pub(super) fn shutdown_signal(&self) -> &Signal {
+        &self.0.shutdown
+    }
+
+    pub(super) fn queue(&self, operation: Operation<S>) {
         self.0.operations.borrow_mut().push_back(operation);
     }
 }
@@ -259,6 +299,9 @@ impl<S> Core<S> {
             is_simulated,
             operations: RefCell::default(),
             sleepers: RefCell::default(),
+            sockets: Requests::default(),
+            shutdown: Signal::default(),
+            ring: OnceCell::new(),
             last_serial: Cell::new(0),
             data,
             held: RefCell::new(Some(Vec::new())),

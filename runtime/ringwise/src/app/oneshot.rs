@@ -1,9 +1,9 @@
 //! Passes the result of one operation to the task that awaits it, within a core.
 
 use std::cell::Cell;
-use std::future::poll_fn;
+use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
 
 struct Slot<T> {
     value: Cell<Option<T>>,
@@ -12,18 +12,25 @@ struct Slot<T> {
 
 pub(super) struct Sender<T>(Rc<Slot<T>>);
 
-/// Returns a sender and the future of its value. The future never completes if the sender is dropped.
-pub(super) fn channel<T>() -> (Sender<T>, impl Future<Output = T> + Unpin) {
+/// The future of the value. It never completes if the sender is dropped.
+pub(super) struct Receiver<T>(Rc<Slot<T>>);
+
+pub(super) fn channel<T>() -> (Sender<T>, Receiver<T>) {
     let slot = Rc::new(Slot { value: Cell::new(None), waker: Cell::new(None) });
-    let sender = Sender(slot.clone());
-    let receiver = poll_fn(move |cx| match slot.value.take() {
-        Some(value) => Poll::Ready(value),
-        None => {
-            slot.waker.set(Some(cx.waker().clone()));
-            Poll::Pending
+    (Sender(slot.clone()), Receiver(slot))
+}
+
+impl<T> Future for Receiver<T> {
+    type Output = T;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
+        if let Some(value) = self.0.value.take() {
+            return Poll::Ready(value);
         }
-    });
-    (sender, receiver)
+        let known = self.0.waker.take().filter(|known| known.will_wake(cx.waker()));
+        self.0.waker.set(known.or_else(|| Some(cx.waker().clone())));
+        Poll::Pending
+    }
 }
 
 impl<T> Sender<T> {

@@ -6,6 +6,7 @@ use super::live::DISCONNECTED;
 use super::response::Response;
 use super::tasks::BoxFuture;
 use std::fmt::{self, Display};
+use std::io::{self, ErrorKind};
 use web::{Handshake, RequestId};
 
 pub(super) enum Origin {
@@ -19,7 +20,11 @@ pub(super) enum Origin {
         id: RequestId,
         route: usize,
     },
+    /// The handler of an accepted or moved stream.
+    Stream,
     Spawned,
+    /// A task from `Core::spawn_local`.
+    Local,
     /// The background task with this index.
     Background(usize),
 }
@@ -27,6 +32,10 @@ pub(super) enum Origin {
 struct Name<'a>(&'a Origin, &'a [Endpoint]);
 
 impl Origin {
+    pub(super) fn delays_shutdown(&self) -> bool {
+        !matches!(self, Self::Local | Self::Background(_))
+    }
+
     /// Returns a name such as `GET /users/{id}`.
     pub(super) fn name<'a>(&'a self, routes: &'a [Endpoint]) -> impl Display {
         Name(self, routes)
@@ -39,7 +48,7 @@ impl Origin {
         let is_for_client = match self {
             Self::Request { .. } => error.cause.is_none(),
             Self::Producer { .. } => error.status < 500,
-            Self::Spawned | Self::Background(_) => error.status == DISCONNECTED,
+            Self::Stream | Self::Spawned | Self::Local | Self::Background(_) => error.status == DISCONNECTED,
         };
         if !is_for_client {
             log::error!("{} failed: {}", self.name(routes), error.to_string().replace(char::is_control, " "));
@@ -54,10 +63,24 @@ impl Display for Name<'_> {
                 let Endpoint { method, path, .. } = self.1[route];
                 write!(f, "{} {path}", method.as_str())
             }
-            Origin::Spawned => f.write_str("a spawned task"),
+            Origin::Stream => f.write_str("the handler of a stream"),
+            Origin::Spawned | Origin::Local => f.write_str("a spawned task"),
             Origin::Background(_) => f.write_str("a background task"),
         }
     }
+}
+
+/// Like [`without_response`], for the handler of a stream. A peer that has disconnected is no failure of the handler.
+pub(super) fn stream_task(task: BoxFuture<io::Result<()>>) -> BoxFuture<Result<Response, HttpError>> {
+    without_response(async {
+        task.await.or_else(|error| match error.kind() {
+            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof => {
+                log::debug!("a stream has ended: {error}");
+                Ok(())
+            }
+            _ => Err(error.into()),
+        })
+    })
 }
 
 /// Gives a task the output type of a handler. The response is discarded.

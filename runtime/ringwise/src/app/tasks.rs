@@ -10,6 +10,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, ThreadId};
 
+thread_local! {
+    static THREAD: ThreadId = thread::current().id();
+}
+
 pub(super) type BoxFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// A set of futures with the output `T`. Each has a label `L`, which is returned with its output.
@@ -21,7 +25,9 @@ pub(super) struct Tasks<L, T> {
 struct Task<L, T> {
     label: L,
     future: BoxFuture<T>,
-    waker: Arc<TaskWaker>,
+    state: Arc<TaskWaker>,
+    /// Refers to `state`. It is kept, so that a poll changes no reference count.
+    waker: Waker,
 }
 
 /// An entry of the run queue.
@@ -52,14 +58,14 @@ struct ConnectionWaker {
 
 impl<L, T> Tasks<L, T> {
     pub(super) fn new(core: Waker) -> Self {
-        let queue = RunQueue { woken: Mutex::default(), thread: thread::current().id(), core };
+        let queue = RunQueue { woken: Mutex::default(), thread: THREAD.with(|id| *id), core };
         Self { tasks: Slab::new(), queue: Arc::new(queue) }
     }
 
     pub(super) fn spawn(&mut self, label: L, future: BoxFuture<T>) {
         let key = self.tasks.next_key();
-        let waker = Arc::new(TaskWaker { key, is_queued: AtomicBool::new(true), queue: self.queue.clone() });
-        self.tasks.insert(Task { label, future, waker });
+        let state = Arc::new(TaskWaker { key, is_queued: AtomicBool::new(true), queue: self.queue.clone() });
+        self.tasks.insert(Task { label, future, waker: state.clone().into(), state });
         self.queue.woken().push_back(Woken::Task(key));
     }
 
@@ -83,9 +89,8 @@ impl<L, T> Tasks<L, T> {
     /// Polls a task, and then passes its label to `polled`. If the task has ended, returns its label and either its output or the message of its panic.
     pub(super) fn poll(&mut self, key: Key, polled: impl FnOnce(&L)) -> Option<(L, Result<T, String>)> {
         let task = self.tasks.get_mut(key)?;
-        task.waker.is_queued.swap(false, Ordering::AcqRel);
-        let waker = Waker::from(task.waker.clone());
-        let poll = catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(&waker)));
+        task.state.is_queued.swap(false, Ordering::AcqRel);
+        let poll = catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(&task.waker)));
         polled(&task.label);
         let outcome = match poll {
             Ok(Poll::Pending) => return None,
@@ -103,7 +108,7 @@ impl RunQueue {
 
     fn push_from_any_thread(&self, woken: Woken) {
         self.woken().push_back(woken);
-        if thread::current().id() != self.thread {
+        if THREAD.with(|id| *id) != self.thread {
             self.core.wake_by_ref();
         }
     }

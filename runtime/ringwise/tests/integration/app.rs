@@ -9,6 +9,7 @@ mod live;
 mod process;
 mod requests;
 mod sockets;
+mod streams;
 mod tables;
 mod tasks;
 mod uploads;

@@ -162,10 +162,20 @@ impl<S: Service> Simulation<S> {
         }
     }
 
+    /// The address keeps its entry, so that the indexes of the other listeners stay valid.
+    pub(super) fn close_listener(&mut self, node: NodeId, core: CoreId, listener: ListenerId) {
+        for bound in &mut self.node_mut(node).listeners {
+            bound.by.retain(|by| *by != (core, listener));
+        }
+    }
+
     fn listener(&self, from: NodeId, at: &Address) -> Option<(NodeId, usize)> {
         self.nodes.iter().enumerate().filter(|(_, node)| node.alive).find_map(|(number, node)| {
             let id = NodeId(number as u16);
-            let found = node.listeners.iter().position(|bound| net::reaches(from, at, id, &bound.at));
+            let found = node
+                .listeners
+                .iter()
+                .position(|bound| !bound.by.is_empty() && net::reaches(from, at, id, &bound.at));
             found.map(|found| (id, found))
         })
     }

@@ -98,6 +98,8 @@ impl<S: Service> Simulation<S> {
                 }
             }
             // The node ends after the current turn, as in the reactor.
+            Request::CloseListener(listener) => self.close_listener(node, core, listener),
+            Request::ShutDown => self.drain(node),
             Request::Restart => self.schedule_on(node, self.time, NodeEvent::Restarts),
             Request::Fail(why) if self.failures.is_some() => {
                 self.schedule_on(node, self.time, NodeEvent::Fails(why))

@@ -38,7 +38,7 @@ const TABLE: &[Row] = &[
     Row { name: "cli-testing", may: &["sim"], in_tests: &[] },
     Row {
         name: "ringwise",
-        may: &["consensus", "machine", "reactor", "ringwise-macros", "sim", "tls", "web", "wire"],
+        may: &["consensus", "machine", "reactor", "ringwise-macros", "sim", "state", "tls", "web", "wire"],
         in_tests: &["ringwise"],
     },
     Row { name: "scripting", may: &["wire"], in_tests: &["machine"] },
@@ -143,10 +143,10 @@ fn violations(metadata: &Metadata) -> Vec<String> {
             }
             if on == "tokio"
                 && name != FEATURES
-                && (!matches!(name, "balancer" | "loadgen") || !dependency.features.is_empty())
+                && (!matches!(name, "balancer" | "loadgen" | "ringwise") || !dependency.features.is_empty())
             {
                 problems.push(format!(
-                    "{name}: only the balancer and loadgen may depend on tokio, and without features"
+                    "{name}: only the library, the balancer and loadgen may depend on tokio, and without features"
                 ));
             }
             if !ours.contains(&on) {

@@ -1,0 +1,21 @@
+//! Sockets for tasks.
+//!
+//! A task cannot keep the service's `Context`. Its streams and listeners therefore share their state with [`Sockets`], and queue a request
+//! when that state needs I/O. The service executes the requests right after the task's poll, and passes its events to [`Sockets`].
+
+mod address;
+mod connection;
+mod copy;
+mod input;
+mod listener;
+mod requests;
+mod sockets;
+mod stream;
+mod traits;
+
+pub(super) use address::{listening_address, remote_address};
+pub use copy::copy_bidirectional;
+pub use listener::TcpListener;
+pub(super) use requests::Requests;
+pub(super) use sockets::{Moving, Sockets};
+pub use stream::{ReadHalf, TcpStream, WriteHalf};

@@ -1,0 +1,48 @@
+//! Relays between two streams. Each chunk moves from one connection to the other, so an idle relay has no buffer.
+
+use super::connection::Connection;
+use super::stream::{Owner, TcpStream};
+use std::future::poll_fn;
+use std::io;
+use std::task::{Context, Poll, ready};
+
+/// Copies the input of each stream to the other, and passes on half-closes. Returns the numbers of bytes from `a` and from `b` once both
+/// inputs have ended. Dropping the future loses no bytes.
+///
+/// # Errors
+/// Fails if either connection fails.
+pub async fn copy_bidirectional(a: &mut TcpStream, b: &mut TcpStream) -> io::Result<(u64, u64)> {
+    let mut counts = (0, 0);
+    poll_fn(|cx| {
+        let forward = poll_copy(&a.0, &b.0, &mut counts.0, cx);
+        let backward = poll_copy(&b.0, &a.0, &mut counts.1, cx);
+        match (forward, backward) {
+            (Poll::Ready(forward), Poll::Ready(backward)) => {
+                Poll::Ready(forward.and(backward).map(|()| counts))
+            }
+            // The last input of a failed connection is passed on first, because it may explain the failure.
+            (Poll::Ready(Err(error)), _) if !has_input(&b.0) => Poll::Ready(Err(error)),
+            (_, Poll::Ready(Err(error))) if !has_input(&a.0) => Poll::Ready(Err(error)),
+            (_, _) => Poll::Pending,
+        }
+    })
+    .await
+}
+
+fn has_input(stream: &Owner) -> bool {
+    !stream.connection.borrow().input.bytes().is_empty()
+}
+
+/// Copies in one direction. After the copy has ended, each further call returns the same result.
+fn poll_copy(from: &Owner, to: &Owner, count: &mut u64, cx: &Context<'_>) -> Poll<io::Result<()>> {
+    loop {
+        if has_input(from) {
+            ready!(to.poll_writable(cx))?;
+        }
+        let Some(chunk) = ready!(from.poll_chunk(cx))? else {
+            return Poll::Ready(to.change(Connection::close_write));
+        };
+        *count += chunk.len() as u64;
+        to.change(|connection| connection.write(chunk));
+    }
+}

@@ -1,0 +1,70 @@
+//! The I/O traits of futures-io and tokio. A flush has nothing to do, because the runtime sends all output at the end of its turn.
+
+use super::connection::Connection;
+use super::stream::{ReadHalf, TcpStream, WriteHalf};
+use std::io::{IoSlice, Result};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+macro_rules! async_read {
+    ($($stream:ty),*) => {$(
+        impl futures_io::AsyncRead for $stream {
+            fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut [u8]) -> Poll<Result<usize>> {
+                self.0.poll_read(into, cx)
+            }
+        }
+
+        #[cfg(feature = "tokio")]
+        impl tokio::io::AsyncRead for $stream {
+            fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut tokio::io::ReadBuf<'_>) -> Poll<Result<()>> {
+                let room = into.remaining();
+                self.0.poll_input(room.min(1), cx, |input| input.consume(room, |bytes| into.put_slice(bytes)))
+            }
+        }
+    )*};
+}
+
+/// The methods that both write traits have. Only the name of the last one differs.
+macro_rules! write_methods {
+    ($close:ident) => {
+        fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
+            self.0.poll_write(&[IoSlice::new(bytes)], cx)
+        }
+
+        fn poll_write_vectored(
+            self: Pin<&mut Self>,
+            cx: &mut Context<'_>,
+            slices: &[IoSlice<'_>],
+        ) -> Poll<Result<usize>> {
+            self.0.poll_write(slices, cx)
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn $close(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<()>> {
+            Poll::Ready(self.0.change(Connection::close_write))
+        }
+    };
+}
+
+macro_rules! async_write {
+    ($($stream:ty),*) => {$(
+        impl futures_io::AsyncWrite for $stream {
+            write_methods!(poll_close);
+        }
+
+        #[cfg(feature = "tokio")]
+        impl tokio::io::AsyncWrite for $stream {
+            write_methods!(poll_shutdown);
+
+            fn is_write_vectored(&self) -> bool {
+                true
+            }
+        }
+    )*};
+}
+
+async_read!(TcpStream, ReadHalf);
+async_write!(TcpStream, WriteHalf);

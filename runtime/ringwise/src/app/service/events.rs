@@ -1,0 +1,234 @@
+//! Passes each event to the component that handles it, such as the HTTP server or the streams.
+
+use super::{AppService, SHUTDOWN_TIMER, STEPS_MAX, THREAD_TIMER, WAKE_TIMER};
+use crate::app::builder::{App, Listener, Placement};
+use crate::app::calls::Calls;
+use crate::app::handle::Core;
+use crate::app::live::Live;
+use crate::app::net::{Sockets, listening_address};
+use crate::app::origin::Origin;
+use crate::app::storage::{Mode, Storage};
+use crate::app::tasks::Tasks;
+use machine::{
+    Archived, BlockingWork, ConnId, Context, CoreId, DisconnectReason, Input, Instant, LinkEvent, ListenerId,
+    Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
+};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use web::HttpEvent;
+use web::client::HttpClient;
+
+impl<S: 'static, M: Mode> Service for AppService<S, M> {
+    type Config = App<S>;
+    type Message = M;
+
+    fn start(app: &App<S>, cx: &mut impl Context<Message = M>) -> Self {
+        if app.settings.listeners.is_empty() && app.background.is_empty() {
+            cx.fail("the app has no address; call `App::listen` or `App::accept`");
+        }
+        let mut listeners = BTreeMap::new();
+        for Listener { address, is_tls, protocol } in &app.settings.listeners {
+            match listening_address(address) {
+                Ok(address) if *is_tls => _ = listeners.insert(cx.listen_tls(address), *protocol),
+                Ok(address) => _ = listeners.insert(cx.listen(address), *protocol),
+                Err(error) => cx.fail(&error.to_string()),
+            }
+        }
+        let core = Core::new((app.new_state)(), app.settings.is_simulated, app.data_info(), cx);
+        Self {
+            app: app.clone().with_preparation(&core),
+            handlers: app.handlers.iter().map(|factory| factory()).collect(),
+            stream_handlers: app.stream_handlers.iter().map(|factory| factory()).collect(),
+            listeners,
+            sockets: Sockets::new(core.socket_requests().clone()),
+            tasks: Tasks::new(cx.timer_waker(THREAD_TIMER)),
+            unfinished: 0,
+            server: app.settings.new_server(),
+            live: Live::default(),
+            client: HttpClient::new(app.settings.client.clone()),
+            work: BlockingWork::new(),
+            calls: Calls::new(core.clone(), app.new_storage::<M>(cx), app.settings.has_disk),
+            core,
+            wake_at: None,
+            steps_left: STEPS_MAX,
+            is_draining: false,
+        }
+    }
+
+    fn on_recover(&mut self, stored: Recovered<'_>) {
+        self.with_storage(|storage| storage.on_recover(stored));
+    }
+
+    fn on_ready(&mut self, cx: &mut impl Context<Message = M>) {
+        match &mut self.calls.storage {
+            Some(storage) => storage.on_ready(cx),
+            None => M::Storage::on_ready_without_entries(cx),
+        }
+        for index in 0..self.app.background.len() {
+            if cx.core() == CoreId(0) || self.app.background[index].0 == Placement::EachCore {
+                self.start_background(index, Duration::ZERO);
+            }
+        }
+        self.advance(cx);
+    }
+
+    fn on_listen(&mut self, listener: ListenerId, event: Listening, cx: &mut impl Context<Message = M>) {
+        match event {
+            event if !self.listeners.contains_key(&listener) => self.sockets.on_listen(listener, event),
+            Listening::Bound(address) if cx.core() == CoreId(0) => log::info!("listening at {address}"),
+            Listening::Bound(_) => {}
+            Listening::Failed(why) => cx.fail(&why),
+        }
+        self.advance(cx);
+    }
+
+    fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = M>) {
+        match opened {
+            Opened::Accepted { listener, from, .. } => self.serve_accepted(listener, conn, from, cx),
+            Opened::Dialled if self.sockets.on_dialled(conn, cx) => {}
+            Opened::Dialled | Opened::Pipe(..) => self.client.on_open(conn, cx),
+        }
+        self.advance(cx);
+    }
+
+    fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = M>) {
+        if self.sockets.on_bytes(conn, input, cx) {
+            return self.advance(cx);
+        }
+        if !self.server.owns(conn) {
+            self.client.on_bytes(conn, input, cx);
+        }
+        while let Some(event) = self.server.on_bytes(conn, input, cx) {
+            match event {
+                HttpEvent::Request(request) => self.start_handler(request, cx),
+                HttpEvent::BodyPart(_, part) => self.live.on_part(conn, part, &mut self.server),
+                HttpEvent::BodyEnd(_) => self.live.on_body_end(conn),
+                HttpEvent::Message(_, message) => self.live.on_message(conn, message, &mut self.server),
+            }
+            self.advance(cx);
+        }
+        self.advance(cx);
+    }
+
+    fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = M>) {
+        if self.server.on_writable(conn, cx) {
+            self.live.transfer(conn, &mut self.server, cx);
+        } else if !self.sockets.on_writable(conn) {
+            self.client.on_writable(conn, cx);
+        }
+        self.advance(cx);
+    }
+
+    fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = M>) {
+        if !self.sockets.on_read_closed(conn) {
+            self.server.on_read_closed(conn, cx);
+            self.client.on_read_closed(conn, cx);
+        }
+        self.advance(cx);
+    }
+
+    fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context<Message = M>) {
+        if self.server.owns(conn) {
+            if reason == DisconnectReason::BufferLimit {
+                log::warn!(
+                    "a connection was reset because it exceeded a buffer limit; see `Limits::output_max`"
+                );
+            }
+            self.server.on_close(conn, reason, cx);
+        } else if !self.sockets.on_close(conn, reason) {
+            self.client.on_close(conn, reason, cx);
+        }
+        self.advance(cx);
+    }
+
+    fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = M>) {
+        match parcel.open() {
+            Ok(moving) => self.serve_moved(None, moving, cx),
+            Err(parcel) => self.calls.on_parcel(from, parcel, cx),
+        }
+        self.advance(cx);
+    }
+
+    fn on_transfer(&mut self, conn: Option<ConnId>, state: Parcel, cx: &mut impl Context<Message = M>) {
+        self.serve_moved(conn, state.open().expect("an app transfers only streams"), cx);
+        self.advance(cx);
+    }
+
+    fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = M>) {
+        match timer {
+            WAKE_TIMER => self.wake_at = None,
+            THREAD_TIMER => {}
+            SHUTDOWN_TIMER => {
+                log::warn!(
+                    "the shutdown timed out; handlers and tasks that are still running: {}",
+                    self.unfinished
+                );
+                self.complete_shutdown(cx);
+            }
+            _ => {
+                self.server.on_timer(timer, cx);
+                self.client.on_timer(timer, cx);
+                self.with_storage(|storage| storage.on_timer(timer, cx));
+            }
+        }
+        self.advance(cx);
+    }
+
+    fn on_turn_end(&mut self, cx: &mut impl Context<Message = M>) {
+        self.steps_left = STEPS_MAX;
+        if M::IS_REPLICATED
+            && let Some(storage) = &mut self.calls.storage
+        {
+            storage.on_turn_end(cx);
+            self.core.set_led_term(storage.led_term());
+            self.advance(cx);
+        }
+    }
+
+    fn on_message(&mut self, from: Peer, message: &Archived<M>, cx: &mut impl Context<Message = M>) {
+        self.with_storage(|storage| storage.on_message(from, message, cx));
+    }
+
+    fn on_link(&mut self, node: NodeId, link: LinkEvent, cx: &mut impl Context<Message = M>) {
+        self.with_storage(|storage| storage.on_link(node, link, cx));
+    }
+
+    fn appends_records(&self) -> bool {
+        self.calls.storage.is_some()
+    }
+
+    fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context<Message = M>) {
+        self.with_storage(|storage| storage.on_storage(event, cx));
+        self.advance(cx);
+    }
+
+    fn on_work_done(&mut self, _: Ticket, result: Parcel, cx: &mut impl Context<Message = M>) {
+        let (sender, result) = self.work.on_work_done(result);
+        sender.send(result);
+        self.advance(cx);
+    }
+
+    fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context<Message = M>) {
+        self.server.on_metrics(ticket, cores, cx);
+        self.advance(cx);
+    }
+
+    fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = M>) {
+        self.is_draining = true;
+        cx.set_timer_at(SHUTDOWN_TIMER, by);
+        self.tasks.cancel_if(|origin| matches!(origin, Origin::Background(_)));
+        self.core.refuse_held();
+        self.core.shutdown_signal().raise();
+        self.server.drain(cx);
+        self.advance(cx);
+    }
+
+    fn metrics(&self, into: &mut Metrics) {
+        into.gauge("app_tasks", "handlers and spawned tasks that are running", self.unfinished as i64);
+        into.gauge("app_streams", "open streams of tasks", self.sockets.stream_count() as i64);
+        self.server.metrics(into);
+        self.client.metrics(into);
+        self.calls.storage.iter().for_each(|storage| storage.metrics(into));
+        self.core.state(|state| (self.app.metrics)(state, into));
+    }
+}

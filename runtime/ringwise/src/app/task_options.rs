@@ -1,0 +1,81 @@
+//! The methods of [`App`] that add tasks other than HTTP handlers.
+
+use super::builder::{App, Listener, Placement, Protocol, factory};
+use super::error::HttpError;
+use super::handle::{Core, Job, Operation};
+use super::net::TcpStream;
+use machine::CoreId;
+use std::io;
+use std::sync::Arc;
+
+impl<S: 'static> App<S> {
+    /// Listens at an [address](Self::listen) on every core, and runs `handler` as a task for each connection.
+    ///
+    /// An error or a panic ends only that task, and is logged unless it means that a peer has disconnected. A shutdown waits for these
+    /// tasks until its timeout; see [`Core::until_shutdown`].
+    pub fn accept(
+        self,
+        address: impl ToString,
+        handler: impl AsyncFn(TcpStream, Core<S>) -> io::Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        self.add_stream_handler(address.to_string(), false, handler)
+    }
+
+    /// Like [`accept`](Self::accept), but the handler starts after a TLS handshake. `Runtime::tls` sets the certificate.
+    pub fn accept_tls(
+        self,
+        address: impl ToString,
+        handler: impl AsyncFn(TcpStream, Core<S>) -> io::Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        self.add_stream_handler(address.to_string(), true, handler)
+    }
+
+    /// Adds a background task, such as a loop that removes expired entries. Core 0 starts it after the stored data is loaded. In a
+    /// cluster, every node runs it; see [`background_on_leader`](Self::background_on_leader).
+    ///
+    /// If the task fails or panics, the error is logged and the task starts again a second later. If it returns `Ok`,
+    /// it does not run again. A shutdown cancels the task at its current `await`.
+    pub fn background(
+        mut self,
+        task: impl AsyncFn(Core<S>) -> Result<(), HttpError> + Send + Sync + 'static,
+    ) -> Self {
+        self.background.push((Placement::FirstCore, factory(task)));
+        self
+    }
+
+    /// Like [`background`](Self::background), but every core runs the task.
+    pub fn background_on_each_core(
+        mut self,
+        task: impl AsyncFn(Core<S>) -> Result<(), HttpError> + Send + Sync + 'static,
+    ) -> Self {
+        self.background.push((Placement::EachCore, factory(task)));
+        self
+    }
+
+    /// Runs a task once on core 0, like an `async fn main`. When it returns, the program shuts down. If it fails or panics, the program
+    /// exits with its message and status 3, and a simulation fails.
+    pub fn main(self, task: impl AsyncFn(Core<S>) -> Result<(), HttpError> + Send + Sync + 'static) -> Self {
+        let task = Arc::new(task);
+        self.background(async move |core| {
+            let own = core.clone();
+            let task = task.clone();
+            match core.spawn_local(async move { task(own).await }).await.map_err(HttpError::from).flatten() {
+                Ok(()) => core.queue(Operation::ShutDown),
+                Err(error) => core.submit(CoreId(0), Job::Fail(error.to_string())).await?,
+            }
+            Ok(())
+        })
+    }
+
+    fn add_stream_handler(
+        mut self,
+        address: String,
+        is_tls: bool,
+        handler: impl AsyncFn(TcpStream, Core<S>) -> io::Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        let protocol = Protocol::Stream(self.stream_handlers.len());
+        self.settings.listeners.push(Listener { address, is_tls, protocol });
+        self.stream_handlers.push(factory(async move |(stream, core)| handler(stream, core).await));
+        self
+    }
+}

@@ -1,0 +1,220 @@
+//! Streams, listeners and local tasks in the simulator. See also `tests/library/test_streams.py`.
+
+use super::{Counter, Sim, get, simulate};
+use ringwise::app::{App, Core, Reply, Response, Result, TcpStream, copy_bidirectional};
+use ringwise::sim::{self, Faults};
+use ringwise::{CoreId, NodeId};
+use std::future::pending;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+const ECHO: &str = "127.0.0.1:7";
+const OTHER: &str = "127.0.0.1:8";
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn echo<S>(mut client: TcpStream, _: Core<S>) -> io::Result<()> {
+    while let Some(chunk) = client.next_chunk().await? {
+        client.write_all(&chunk).await?;
+    }
+    Ok(())
+}
+
+fn proxy() -> App {
+    App::new().accept(OTHER, async |mut client, core| {
+        copy_bidirectional(&mut client, &mut core.connect(ECHO).await?).await.map(drop)
+    })
+}
+
+/// Runs `test` as the main task of an app that also has an echo server.
+fn check<S: 'static>(app: App<S>, test: impl AsyncFn(Core<S>) -> Result<()> + Send + Sync + 'static) {
+    let app = app.accept(ECHO, echo).main(test);
+    sim::seeds(5).cores(3).faults(Faults::rough()).run(app, |sim: &mut Sim<S>| {
+        assert!(sim.run_within(3600 * SECOND, |sim| sim.drained(NodeId(0))), "the main task hangs");
+    });
+}
+
+fn pattern(length: usize) -> Vec<u8> {
+    (0..length).map(|index| (index % 251) as u8).collect()
+}
+
+#[test]
+fn proxy_passes_all_bytes_and_both_half_closes() {
+    check(proxy(), async |core| {
+        let (mut reader, mut writer) = core.connect(OTHER).await?.into_split();
+        core.spawn_local(async move { writer.write_all(&pattern(700_000)).await });
+        assert!(reader.next_bytes(700_000).await? == pattern(700_000));
+        assert_eq!(reader.read(&mut [0]).await?, 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn reader_that_stops_slows_its_writer_and_nobody_else() {
+    check(proxy(), async |core| {
+        let mut stream = core.connect(OTHER).await?;
+        let block = pattern(50_000);
+        let mut blocks = 0;
+        while core.timeout(60 * SECOND, stream.write_all(&block)).await.is_ok() {
+            blocks += 1;
+            assert!(blocks < 100, "four hops buffer more than 5 MB");
+        }
+        let mut other = core.connect(OTHER).await?;
+        other.write_all(b"!").await?;
+        assert_eq!(other.next_bytes(1).await?, b"!");
+        stream.shutdown().await?;
+        for _ in 0..blocks {
+            assert!(stream.next_bytes(block.len()).await? == block);
+        }
+        assert_eq!(stream.next_chunk().await?, None, "the cancelled write has sent a part");
+        Ok(())
+    });
+}
+
+#[test]
+fn cancelled_and_failed_reads_lose_nothing() {
+    check(App::new(), async |core| {
+        let mut stream = core.connect(ECHO).await?;
+        stream.write_all(b"half a ").await?;
+        assert!(core.timeout(SECOND, stream.next_line(100)).await.is_err());
+        assert!(core.timeout(SECOND, stream.read_exact(&mut [0; 8])).await.is_err());
+        stream.write_all(b"line\r\n\nrest").await?;
+        stream.shutdown().await?;
+        assert_eq!(stream.next_line(12).await.unwrap_err().kind(), ErrorKind::InvalidData);
+        assert_eq!(stream.next_line(13).await?.unwrap(), b"half a line");
+        assert_eq!(stream.next_line(1).await?.unwrap(), b"");
+        assert_eq!(stream.next_line(100).await.unwrap_err().kind(), ErrorKind::UnexpectedEof);
+        assert_eq!(stream.next_bytes(5).await.unwrap_err().kind(), ErrorKind::UnexpectedEof);
+        assert_eq!(stream.next_bytes(4).await?, b"rest");
+        assert_eq!(stream.next_line(100).await?, None);
+        assert_eq!(stream.write_all(b"late").await.unwrap_err().kind(), ErrorKind::BrokenPipe);
+        Ok(())
+    });
+}
+
+#[test]
+fn dropped_listener_closes_its_port_and_its_backlog() {
+    check(App::new(), async |core| {
+        for address in ["127.0.0.1:0", "unix:/run/test.sock"] {
+            let mut listener = core.listen(address).await?;
+            let address = listener.local_address().clone();
+            core.connect(&address).await?.write_all(b"early").await?;
+            assert_eq!(listener.accept().await.next_bytes(5).await?, b"early");
+            let mut waiting = core.connect(&address).await?;
+            core.sleep(SECOND).await;
+            drop(listener);
+            assert_eq!(waiting.next_chunk().await?, None);
+            assert_eq!(core.connect(&address).await.unwrap_err().kind(), ErrorKind::ConnectionRefused);
+        }
+        assert_eq!(core.connect("localhost").await.unwrap_err().kind(), ErrorKind::InvalidInput);
+        Ok(())
+    });
+}
+
+#[test]
+fn panic_or_abort_ends_one_task_and_drops_its_values() {
+    check(App::new().accept(OTHER, async |_, _| panic!("in a handler")), async |core| {
+        assert_eq!(core.connect(OTHER).await?.next_chunk().await?, None);
+        let panicked = core.spawn_local(async { panic!("in a task") }).await.map(|()| ());
+        assert!(panicked.unwrap_err().to_string().contains("in a task"));
+        let counter = Counter::default();
+        let held = counter.clone();
+        let task = core.spawn_local(async move { held.add(pending().await) });
+        core.yield_now().await;
+        task.abort();
+        assert_eq!(task.await.unwrap_err().kind(), ErrorKind::Interrupted);
+        assert_eq!(counter.holders(), 0);
+        assert_eq!(core.spawn_local(async { 7 }).await?, 7);
+        Ok(())
+    });
+}
+
+#[test]
+#[should_panic = "planted"]
+fn panic_of_the_main_task_fails_a_simulation() {
+    check(App::new(), async |_| panic!("planted"));
+}
+
+/// Answers each line on the core that owns it.
+fn hop(client: TcpStream, line: &[u8], core: &Core) {
+    core.move_stream(client, core.owner(line), async |mut client, core| {
+        client.write_all(&[core.shard().core.0 as u8]).await?;
+        if let Some(line) = client.next_line(10).await? {
+            hop(client, &line, &core);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn moved_stream_keeps_its_input_its_output_and_its_half_close() {
+    let app = App::new().accept(OTHER, async |mut client, core| {
+        let line = client.next_line(10).await?.unwrap();
+        hop(client, &line, &core);
+        Ok(())
+    });
+    check(app, async |core| {
+        let keys: Vec<_> = (0..100).map(|key| key.to_string()).collect();
+        let owners: Vec<_> = keys.iter().map(|key| core.owner(key).0 as u8).collect();
+        assert!((0..3).all(|core| owners.contains(&core)));
+        let mut stream = core.connect(OTHER).await?;
+        stream.write_all((keys.join("\n") + "\n").as_bytes()).await?;
+        stream.shutdown().await?;
+        assert_eq!(stream.next_bytes(100).await?, owners);
+        assert_eq!(stream.next_chunk().await?, None);
+        Ok(())
+    });
+}
+
+#[test]
+fn requests_keep_their_order_and_only_64_are_in_flight() {
+    check(App::with_state(|| 0_u32), async |core| {
+        let start = |number: u32| {
+            let own = core.clone();
+            core.spawn_local(async move {
+                let reply = own.request(CoreId(1), &number, |count, number| {
+                    *count += 1;
+                    Reply::new(&(number.to_native() == *count))
+                });
+                *reply.await.get()
+            })
+        };
+        let tasks: Vec<_> = (1..=300).map(start).collect();
+        let own = core.clone();
+        assert_eq!(core.spawn_local(async move { own.call(CoreId(1), |count| *count).await }).await?, 64);
+        for task in tasks {
+            assert!(task.await?);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn http_handler_uses_a_stream() {
+    let app = App::new().listen("localhost:81").accept(ECHO, echo).get("/", async |_, core| {
+        let mut stream = core.connect(ECHO).await?;
+        stream.write_all(b"hello").await?;
+        Ok(Response::text(String::from_utf8(stream.next_bytes(5).await?)?))
+    });
+    simulate(app, |sim| assert_eq!(get(sim, "/"), "200 hello"));
+}
+
+#[test]
+fn shutdown_waits_for_a_request_but_not_for_idle_clients_or_local_tasks() {
+    let app = App::new().accept(OTHER, async |mut client, core| {
+        core.spawn_local(pending::<()>());
+        while let Some(Ok(Some(line))) = core.until_shutdown(client.next_line(10)).await {
+            core.sleep(3 * SECOND).await;
+            client.write_all(&line).await?;
+        }
+        Ok(())
+    });
+    simulate(app, |sim| {
+        let clients = sim.clients(2);
+        sim.send(clients[0], "slow\n");
+        sim.run_for(SECOND);
+        sim.drain_within(NodeId(0), 60 * SECOND);
+        assert!(sim.run_within(5 * SECOND, |sim| sim.drained(NodeId(0))));
+        sim.run_until(|sim| clients.iter().all(|client| sim.is_closed(*client)));
+        assert_eq!(sim.received(clients[0]), b"slow");
+    });
+}
