@@ -147,6 +147,21 @@ def test_the_entry_point_chooses_the_command_and_the_user(container, command, op
     container.stop()
 
 
-def test_a_service_for_the_image_of_bitnami_is_refused(engine):
-    status, output = engine.docker("run", "--rm", "--volume=/bitnami/redis/data", SERVICE["image"])
+@pytest.mark.parametrize(
+    "variable", ["REDIS_PASSWORD=secret", "VALKEY_PASSWORD_FILE=password", "REDIS_ARGS=--requirepass secret"]
+)
+def test_the_variables_of_other_images_set_the_password(container, variable):
+    (container.volume / "password").write_text("secret\n")
+    container.run([], f"--env={variable}")
+    assert ask(container.address(), "GET", "count").startswith(b"NOAUTH")
+
+
+def test_a_command_overrides_those_variables_and_stays_in_the_foreground(container):
+    container.run([*OPTIONS, "--daemonize", "yes"], "--env=REDIS_PASSWORD=null")
+    assert container.increment() == 3
+
+
+@pytest.mark.parametrize("option", ["--volume=/bitnami/redis/data", "--env=REDIS_TLS_ENABLED=yes"])
+def test_a_service_for_the_image_of_bitnami_is_refused(engine, option):
+    status, output = engine.docker("run", "--rm", option, SERVICE["image"])
     assert status == 2 and "set a command" in output

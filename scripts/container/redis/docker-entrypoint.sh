@@ -9,14 +9,35 @@ case ${1-} in
     *) exec "$@" ;;
 esac
 
-if [[ -d /bitnami && $# == 1 ]]; then
-    echo "This service is written for Bitnami's image, so it would start without its data and password: set a command, such as" \
+refuse() {
+    echo "$1 is for Bitnami's image, and the server would start without its data or settings: set a command, such as" \
         "redis-server --dir /bitnami/redis/data --appendonly yes --requirepass PASSWORD" >&2
     exit 2
-fi
+}
 
-# Valkey's image takes further arguments, such as a password, from this variable.
-read -r -d '' -a extra <<<"${VALKEY_EXTRA_FLAGS-}" || true
+# The images of Bitnami and Redis Stack take their settings from variables and fixed paths, unless the service has its own command.
+flags=${VALKEY_EXTRA_FLAGS-}
+if (($# == 1)); then
+    for path in /bitnami /opt/bitnami; do
+        [[ ! -d $path ]] || refuse $path
+    done
+    for name in {REDIS,VALKEY}_{ACLFILE,ALLOW_REMOTE_CONNECTIONS,DATA_DIR,DISABLE_COMMANDS,REPLICATION_MODE,TLS_ENABLED}; do
+        case $name=${!name-} in
+            "$name=" | *_CONNECTIONS=yes | *_MODE=master | *_MODE=primary | *_ENABLED=no | *_ENABLED=false) ;;
+            *) refuse "$name" ;;
+        esac
+    done
+    [[ ! -f /redis-stack.conf ]] || set -- "$@" /redis-stack.conf
+    password=${REDIS_PASSWORD:-${VALKEY_PASSWORD-}}
+    password_file=${REDIS_PASSWORD_FILE:-${VALKEY_PASSWORD_FILE-}}
+    if [[ -n $password_file ]]; then
+        password=$(<"$password_file")
+        : "${password:?$password_file is empty}"
+    fi
+    [[ -z $password ]] || set -- "$@" --requirepass "$password"
+    flags+=" ${REDIS_ARGS-} ${REDIS_EXTRA_FLAGS-}"
+fi
+read -r -d '' -a extra <<<"$flags" || true
 set -- "$@" "${extra[@]}"
 
 # The server keeps the container's user if that is not root, or if `cap_drop` forbids a change.
