@@ -59,6 +59,8 @@ def reply(server, request="GET key"):
     [
         (SNAPSHOT, None, b"saved"),
         (SNAPSHOT, "appendonly yes", b"saved"),
+        (SNAPSHOT, "dbfilename dump.rdb # the default", b"saved"),
+        ({}, 'appendonly yes\ndbfilename ""', None),
         (MANIFEST | PART, None, b"logged"),
         ({"appendonly.aof": LOG + LOG[:-3]}, None, b"logged"),
         (SNAPSHOT | {"appendonly.aof": HEADER + KEY + END + LOG}, "appendonly yes", b"logged"),
@@ -78,7 +80,6 @@ def test_the_files_are_loaded_once_and_left_unchanged(tmp_path, files, conf, exp
     [
         (SNAPSHOT | MANIFEST | PART, None, "has left both"),
         (MANIFEST | PART, "appendonly no", "and no snapshot"),
-        (MANIFEST | PART, 'save ""', "and no snapshot"),
         (SNAPSHOT | PART, "appendonly yes", "manifest: No such file"),
         (MANIFEST, None, "incr.aof: No such file"),
         ({"appendonly.aof": LOG + b"damage" + LOG}, None, "cannot be read at byte"),
@@ -143,6 +144,29 @@ def test_a_later_snapshot_stops_the_start_unless_it_is_a_backup_of_dht(tmp_path)
     assert reply(server) == b"dht"
 
 
+def test_a_file_for_an_import_does_not_stop_the_next_start(tmp_path):
+    with serve(tmp_path, "save 60 1") as server:
+        write(tmp_path, SNAPSHOT)
+        command = [DHT, "import", "--to", server.keys["resp"], tmp_path / "dump.rdb"]
+        subprocess.run(command, check=True, timeout=WAIT_SECONDS_MAX)
+        ask(server.resp, "SET", "key", "dht")
+    assert reply(server) == b"dht"
+
+
+def test_a_replica_restarts_in_the_directory_of_its_primary(tmp_path):
+    with Redis(dir=tmp_path) as redis:
+        for _ in range(2):
+            assert reply(serve(tmp_path, f"replicaof 127.0.0.1 {redis.resp[1]}"), "ROLE")[0] == b"slave"
+            ask(redis.resp, "SAVE")
+
+
+def test_a_cache_leaves_append_only_files_for_a_later_start(tmp_path):
+    write(tmp_path, MANIFEST | PART)
+    with serve(tmp_path, 'save ""') as server:
+        assert ask(server.resp, "GET", "key") is None and "is NOT loaded" in server.log()
+    assert reply(serve(tmp_path, "appendonly yes")) == b"logged"
+
+
 def test_turning_persistence_off_restores_no_deleted_key(tmp_path):
     write(tmp_path, SNAPSHOT)
     assert reply(serve(tmp_path, None, "--durability", "memory"), "GETDEL key") == b"saved"
@@ -158,11 +182,12 @@ def test_a_node_on_a_ring_refuses_the_files(tmp_path):
     assert "divided among several nodes" in refusal(serve(tmp_path, None, *options, port=None))
 
 
-def test_a_new_cluster_has_the_keys_and_a_later_node_ignores_its_files(tmp_path):
+@pytest.mark.parametrize("names_itself", [False, True])
+def test_a_new_cluster_has_the_keys_and_a_later_node_ignores_its_files(tmp_path, names_itself):
     ports = free_ports(6)
     seeds = ",".join(f"127.0.0.1:{ports[node]}@{ports[3 + node]}" for node in range(2))
 
-    def node(number, files):
+    def node(number, files, seeds=seeds):
         folder = tmp_path / str(number)
         folder.mkdir()
         write(folder, files)
@@ -170,6 +195,9 @@ def test_a_new_cluster_has_the_keys_and_a_later_node_ignores_its_files(tmp_path)
         options += ["--frame-port=0", "--metrics-port=0", "--cluster-client-port=0"]
         return serve(folder, None, *options, port=ports[number])
 
-    with node(0, {}), node(1, SNAPSHOT), node(2, {"appendonly.aof": LOG}) as last:
-        until(lambda: ask(last.resp, "GET", "key") == b"saved", "the key of the snapshot")
-        assert "is NOT loaded" in last.log()
+    with node(0, {}) as first, node(1, SNAPSHOT):
+        until(lambda: ask(first.resp, "GET", "key") == b"saved", "the new cluster")
+        with node(2, {"appendonly.aof": LOG}, seeds + names_itself * f",127.0.0.1:{ports[2]}@{ports[5]}") as last:
+            until(lambda: "joined the cluster" in last.log(), "the third member")
+            until(lambda: ask(last.resp, "GET", "key") == b"saved", "the key of the snapshot")
+            assert "is NOT loaded" in last.log()

@@ -3,9 +3,11 @@
 import contextlib
 import os
 import re
+import signal
 import subprocess
 
 import pytest
+from support.certificates import Authority
 from support.installs import conda_program
 from support.ports import free_ports
 from support.processes import Process, stop
@@ -124,6 +126,38 @@ def test_an_option_of_redis_keeps_the_meaning_of_a_toml_file(tmp_path):
         assert server.cores and list(tmp_path.glob("kept/era-*"))
 
 
+def test_a_link_accepts_subcommands(link):
+    with Running(link, "serve", "--frame-port=0", "--metrics-port=0", "--core-port=0") as server:
+        assert "metrics=" in server.ready
+
+
+@pytest.mark.parametrize("log", ["", "log"])
+def test_daemonize_returns_once_the_server_is_ready(link, log):
+    (port,), pidfile = free_ports(1), link.with_name("pid")
+    command = [link, "--port", str(port), "--daemonize", "yes", "--pidfile", "pid", "--logfile", log]
+    for count in (1, 2):
+        subprocess.run(command, env=os.environ | ENVIRONMENT, capture_output=True, check=True, timeout=WAIT_SECONDS_MAX)
+        pid = int(pidfile.read_text())
+        try:
+            with Wire(("127.0.0.1", port)) as wire:
+                assert decoded(wire.ask("INCR", "starts")) == count and os.getsid(pid) == pid
+        finally:
+            os.kill(pid, signal.SIGTERM)
+        until(lambda: not pidfile.exists(), "the shutdown")
+    assert not log or "drained" in link.with_name(log).read_text()
+
+
+def test_login_by_certificate_is_refused_only_if_clients_would_gain_rights(link):
+    authority = Authority()
+    pair = authority.issue("server")
+    words = [link, "--tls-port", *free_ports(1), "--tls-cert-file", pair.cert, "--tls-key-file", pair.key]
+    words += ["--tls-ca-cert-file", authority.cert, "--tls-auth-clients-user", "CN", "--user ann on +get"]
+    with Running(*words, "--requirepass", "secret") as server:
+        assert "cannot log a client in" in server.process.logged()
+    process = Process([*words, "--port", 0])
+    assert process.wait(WAIT_SECONDS_MAX) == 2 and "rights of `default`" in process.logged()
+
+
 def test_harmless_unsupported_values_only_warn(link):
     words = "--databases 64 --maxmemory-policy allkeys-lrm --notify-keyspace-events ExocS --loadmodule a.so b"
     with Running(link, *words.split()) as server:
@@ -139,6 +173,8 @@ def test_harmless_unsupported_values_only_warn(link):
         ("--requirepass my secret", "one value"),
         ("--requirepas secret", "did you mean requirepass"),
         ("--save 60", "pairs"),
+        ("--daemonize yes -", "standard input"),
+        ("--daemonize yes --aclfile absent", "No such file"),
         ("--sentinel", "Sentinel"),
         ("--key-file key -", "standard input"),
         ("--rename-command flushal secret", "no such command"),

@@ -44,6 +44,9 @@ pub(super) struct AclOptions {
     /// The `user` lines of a redis.conf, each as an array of a name and rules
     #[arg(long, hide = true, value_name = "JSON")]
     acl_users: Option<String>,
+    /// The field of a client's certificate from which Redis takes the user. It is not supported
+    #[arg(long, hide = true, value_name = "FIELD")]
+    tls_auth_clients_user: Option<String>,
 }
 
 impl AclOptions {
@@ -100,6 +103,15 @@ impl AclOptions {
         }
         if acl.is_open() && !users.is_open() {
             return misuse("`user default` with `nopass` would turn off requirepass; remove one of them");
+        }
+        if self.tls_auth_clients_user.as_ref().is_some_and(|field| !field.eq_ignore_ascii_case("off")) {
+            const WHY: &str = "tls-auth-clients-user: a certificate cannot log a client in";
+            if acl.is_open() && self.defines_users() {
+                return misuse(&format!(
+                    "{WHY}, so every client would have the rights of `default`: give the users passwords"
+                ));
+            }
+            logs::say(Level::Warn, &format!("{WHY}, so this setting is ignored"));
         }
         if !acl.allows_any_login() {
             return misuse("no client could authenticate: every user is disabled or lacks a password");

@@ -9,6 +9,7 @@ mod acl;
 pub mod check;
 pub mod client;
 mod cluster;
+mod daemon;
 mod data_directory;
 pub mod exchange;
 mod host;
@@ -113,6 +114,8 @@ struct Serve {
     replica_of: ReplicaOfOptions,
     #[command(flatten)]
     acl: AclOptions,
+    #[command(flatten)]
+    daemon: daemon::DaemonOptions,
 }
 
 impl Serve {
@@ -219,7 +222,9 @@ fn spread(text: &str) -> Result<Spread, &'static str> {
 pub fn main() -> ! {
     redis_server::answer_version();
     options::run("dht", |cli: Cli| match cli.what {
-        Action::Serve(args) => serve(&args).map_err(data_directory::advise),
+        Action::Serve(args) => {
+            args.daemon.run(args.replication.is_enabled(), || serve(&args)).map_err(data_directory::advise)
+        }
         Action::Client(args) => client::run(&args),
         Action::Cluster(args) => cluster::run(&args),
         Action::Check(args) => check::run(&args).map_err(data_directory::advise),
@@ -366,6 +371,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         }
     });
     reactor::run_with_stand_in::<DhtWithSettings>(plan, &resp_addresses, loading)
+        .map_err(|error| redis_files.join_instead(error))
         .map_err(replication::exit_error)?;
     logs::say(Level::Info, "drained");
     Ok(())

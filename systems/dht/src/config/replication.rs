@@ -66,6 +66,10 @@ pub struct Replication {
 }
 
 impl Replication {
+    /// The error of a node that has only just loaded the files of Redis, and then finds its cluster.
+    #[doc(hidden)]
+    pub const CLUSTER_EXISTS: &str = "the node's cluster exists already";
+
     /// Returns the default settings for a node that creates a cluster.
     #[must_use]
     pub fn new(key: Key, secret: [u8; 32], links: SocketAddr) -> Self {

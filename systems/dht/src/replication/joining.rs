@@ -386,6 +386,8 @@ impl Replica {
                 None,
                 cx,
             );
+        } else if is_wanted && self.joining.has_data && self.config.has_converted_data {
+            self.fail(Replication::CLUSTER_EXISTS, cx);
         } else if is_wanted && self.joining.has_data {
             self.refuse_own_data(cx);
         } else if is_wanted {

@@ -56,11 +56,12 @@ impl CommandLine {
         let serve = command.find_subcommand(SERVE).filter(|_| super::is_for(command));
         let (Some(serve), [program, rest @ ..]) = (serve, words) else { return unchanged() };
         let (defaults, rest) = match rest {
+            [first, rest @ ..] if first == SERVE && is_refused(command, words) => (Defaults::Dht, rest),
+            [first, ..] if command.find_subcommand(first).is_some() => return unchanged(),
             _ if is_redis_server(program) || rest.first().is_some_and(|word| begins_redis_form(word)) => {
                 let is_image = std::env::var_os(IMAGE_VARIABLE).is_some_and(|value| value == "1");
                 (if is_image { Defaults::RedisImage } else { Defaults::RedisServer }, rest)
             }
-            [first, rest @ ..] if first == SERVE && is_refused(command, words) => (Defaults::Dht, rest),
             _ => return unchanged(),
         };
         let mut line = Self { words: vec![super::PROGRAM.into(), SERVE.into()], defaults, ..Self::default() };

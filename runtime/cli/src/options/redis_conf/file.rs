@@ -3,6 +3,7 @@
 use super::command_line::{CommandLine, Defaults};
 use super::words::{is_name, split};
 use super::{ALIASES, REDIS_FILES, Setting};
+use crate::process::service_manager::SOCKET_VARIABLE;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -14,17 +15,7 @@ const REPEATED: &[&str] = &["client-output-buffer-limit", "save"];
 
 /// Settings that must have exactly one argument. Otherwise a comment at the end of the line would become part of a password or a
 /// path.
-const SINGLE_ARGUMENT: &[&str] = &[
-    "aclfile",
-    "appenddirname",
-    "appendfilename",
-    "dbfilename",
-    "dir",
-    "include",
-    "masterauth",
-    "requirepass",
-    "unixsocket",
-];
+const SINGLE_ARGUMENT: &[&str] = &["aclfile", "dir", "include", "masterauth", "requirepass", "unixsocket"];
 
 /// Returns whether a text consists of `name value` lines, judging by the first line that is neither empty nor a comment.
 pub(in crate::options) fn is_redis_syntax(text: &str) -> bool {
@@ -65,7 +56,29 @@ impl File {
             let read = std::io::stdin().read_to_end(&mut bytes).map_err(|error| error.to_string());
             read.and_then(|_| self.read_bytes(&bytes)).map_err(|why| format!("standard input: {why}"))?;
         }
-        line.settings.iter().cloned().try_for_each(|(name, arguments)| self.add(name, arguments))
+        line.settings.iter().cloned().try_for_each(|(name, arguments)| self.add(name, arguments))?;
+        if line.defaults >= Defaults::RedisServer && self.wants_daemon() {
+            if line.reads_stdin {
+                return Err(
+                    "daemonize yes needs the configuration in a file, not on standard input".to_owned()
+                );
+            }
+            self.set("daemon", "true".to_owned());
+            for name in ["pidfile", "logfile"] {
+                if let Some(path) = self.get(name).filter(|path| !path.is_empty()) {
+                    self.set(&format!("daemon-{name}"), self.path(path).display().to_string());
+                }
+            }
+            self.settings.retain(|(name, _)| !matches!(&**name, "daemonize" | "pidfile" | "logfile"));
+        }
+        Ok(())
+    }
+
+    /// `daemonize yes` is ignored if the exit of this process would end a container or a service of systemd.
+    fn wants_daemon(&self) -> bool {
+        self.get("daemonize").is_some_and(|value| value.eq_ignore_ascii_case("yes"))
+            && std::process::id() != 1
+            && std::env::var_os(SOCKET_VARIABLE).is_none()
     }
 
     fn read_bytes(&mut self, bytes: &[u8]) -> Result<(), String> {
@@ -95,6 +108,12 @@ impl File {
                 );
             }
             "rename-command" => self.renames.push(arguments),
+            // As part of the name, a comment would hide Redis's file.
+            "appenddirname" | "appendfilename" | "dbfilename"
+                if arguments.get(1).is_some_and(|word| word.starts_with('#')) =>
+            {
+                self.set(&name, arguments[0].clone());
+            }
             "dir" => self.set(&name, self.path(&value).display().to_string()),
             _ => match self.get(&name) {
                 Some(before) if REPEATED.contains(&&*name) && !before.is_empty() && !value.is_empty() => {

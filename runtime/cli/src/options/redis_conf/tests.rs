@@ -85,7 +85,6 @@ fn users_and_the_acl_file_become_options() {
 
 #[test]
 fn unsupported_access_and_persistence_settings_are_refused() {
-    check_error("tls-port 6380\ntls-auth-clients-user CN", "cannot log a client in");
     check_error("tls-port 6380", "TLS");
     check_error("min-slaves-to-write 1", "--key-file");
     check_error("unixsocketgroup redis", "setgid");

@@ -14,7 +14,7 @@ pub(super) const PATHS: [&str; 6] = [
 ];
 
 /// The TLS settings of Redis that are not paths and that have a matching option in `dht`.
-const OTHERS: [&str; 3] = ["tls-auth-clients", "tls-port", "tls-protocols"];
+const OTHERS: [&str; 4] = ["tls-auth-clients", "tls-auth-clients-user", "tls-port", "tls-protocols"];
 
 /// Renames the certificate settings to the options for outgoing connections. This is for a node that accepts no TLS clients, but
 /// uses TLS to connect to the Redis server that it follows with `replicaof`.
@@ -54,9 +54,6 @@ pub(super) fn apply(settings: &mut Vec<Setting>, is_redis_conf: bool) -> Result<
         return Err(format!(
             "{name}: encrypted keys are not supported; decrypt the key with `openssl pkey -in KEY -out NEW`, and remove this setting"
         ));
-    }
-    if value_of(settings, "tls-auth-clients-user").is_some_and(|field| !field.eq_ignore_ascii_case("off")) {
-        return Err("tls-auth-clients-user: a certificate cannot log a client in; give the users passwords, and remove this setting".to_owned());
     }
     if has("tls-ca-cert-file") && has("tls-ca-cert-dir") {
         return Err(

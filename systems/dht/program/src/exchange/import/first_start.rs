@@ -10,9 +10,16 @@ use cli::process::logs::{self, Level};
 use dht::{FullConfig, Replication};
 use machine::{Address, NodeId};
 use reactor::{ExitError, FirstSnapshot};
+use std::fs::DirEntry;
 use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
+use std::process::Command;
 use tempfile::TempDir;
+
+/// This variable is set for a node that has found its cluster, and so ignores the files.
+const JOINS_VARIABLE: &str = "DHT_JOINS_CLUSTER";
 
 /// The files in which Redis keeps its data.
 pub(crate) struct RedisFiles<'a> {
@@ -50,7 +57,9 @@ impl<'a> RedisFiles<'a> {
             }
             return Ok(None);
         }
-        if config.replication.as_ref().is_some_and(|replication| !may_create_cluster(replication)) {
+        if config.replication.as_ref().is_some_and(|replication| {
+            std::env::var_os(JOINS_VARIABLE).is_some() || !may_create_cluster(replication)
+        }) {
             self.warn("a node with --join gets its data from the cluster");
             return Ok(None);
         }
@@ -58,6 +67,11 @@ impl<'a> RedisFiles<'a> {
             Some(data) => Ok(self.load_into(data, node, config)?.then_some(Converted { temporary: None })),
             None if self.settings.directory().is_some_and(|directory| self.has_newer_data(directory)) => {
                 self.warn("dht has stored newer data beside it, which it reads only with persistence on");
+                Ok(None)
+            }
+            // A cache stores nothing, so a later start with `appendonly yes` can still load the files.
+            None if !self.found.iter().any(RedisFile::is_snapshot) => {
+                self.warn("persistence is off");
                 Ok(None)
             }
             None => {
@@ -71,6 +85,20 @@ impl<'a> RedisFiles<'a> {
                 Ok(Some(Converted { temporary: Some(temporary) }))
             }
         }
+    }
+
+    /// If `error` means that the node has found its cluster, removes the converted copy of Redis's files, which no client has used, and
+    /// executes the program again to join. Returns any other error.
+    pub(crate) fn join_instead(&self, error: ExitError) -> ExitError {
+        let Some(data) = self.data.filter(|_| error.sentence.ends_with(Replication::CLUSTER_EXISTS)) else {
+            return error;
+        };
+        let mut words = std::env::args_os();
+        let mut again = Command::new("/proc/self/exe");
+        again.arg0(words.next().unwrap_or_default()).args(words).env(JOINS_VARIABLE, "1");
+        let removed = eras(data).try_for_each(|era| std::fs::remove_dir_all(era.path()));
+        let cause = removed.err().unwrap_or_else(|| again.exec());
+        ExitError::unreadable(format!("cannot start again without the data of Redis: {cause}"))
     }
 
     /// Returns false if the server has already run with the directory `data`.
@@ -106,16 +134,19 @@ impl<'a> RedisFiles<'a> {
         Ok(true)
     }
 
-    /// Fails if Redis has written to `data` since the first start. Each server may then have writes that the other lacks, so the operator
+    /// Fails if Redis has written to `data` after dht last did. Each server may then have writes that the other lacks, so the operator
     /// must choose.
     fn check_unchanged(&self, data: &Path, config: &FullConfig) -> Result<(), ExitError> {
         let fingerprints = self.fingerprints(data);
+        // Local files cannot replace the data of a cluster or of a primary.
+        let depends_on_other_nodes = config.replication.is_some()
+            || !config.base.nodes.is_empty()
+            || config.settings.replica_of.primary.is_some();
         match fingerprints.compare(data) {
             Comparison::Unchanged => {}
             // A full disk must not prevent a restart. The next start tries again.
             Comparison::NoRecord => drop(fingerprints.record(data)),
-            // The files of one node cannot replace the data of a cluster, and the cluster needs the node.
-            Comparison::Changed(path) if config.replication.is_some() || !config.base.nodes.is_empty() => {
+            Comparison::Changed(path) if depends_on_other_nodes || has_written_after(data, path) => {
                 logs::say(Level::Warn, &format!("{} was written after dht's first start", path.display()));
             }
             Comparison::Changed(path) => {
@@ -132,9 +163,8 @@ impl<'a> RedisFiles<'a> {
 
     /// Whether dht has loaded these files of Redis before, and has stored its own data beside them.
     fn has_newer_data(&self, directory: &Path) -> bool {
-        let mut entries = directory.read_dir().into_iter().flatten().flatten();
         matches!(self.fingerprints(directory).compare(directory), Comparison::Unchanged)
-            && entries.any(|entry| entry.file_name().as_encoded_bytes().starts_with(b"era-"))
+            && eras(directory).next().is_some()
     }
 
     /// Only the files of one directory count, because Redis may go on running in another.
@@ -152,8 +182,24 @@ impl<'a> RedisFiles<'a> {
     }
 }
 
+/// Returns the directories in which dht keeps its own data.
+fn eras(data: &Path) -> impl Iterator<Item = DirEntry> {
+    let entries = data.read_dir().into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"era-"))
+}
+
+/// Whether dht was still in use after `file` appeared, as with a file for `dht import`. Unlike the modification time, the change time of
+/// `file` is also recent if it is a restored backup.
+fn has_written_after(data: &Path, file: &Path) -> bool {
+    let Ok(file) = file.metadata() else { return false };
+    let entries = eras(data).flat_map(|era| era.path().read_dir()).flatten().flatten();
+    entries
+        .flat_map(|entry| entry.metadata())
+        .any(|own| (own.mtime(), own.mtime_nsec()) > (file.ctime(), file.ctime_nsec()))
+}
+
 /// Whether the node has no `--join`, or one that may name the node itself. Such a node must load the files, or its new cluster would be
-/// empty. In doubt the answer is true, which is safe because a node with data refuses to join an existing cluster.
+/// empty. In doubt the answer is true, and [`RedisFiles::join_instead`] corrects it.
 fn may_create_cluster(config: &Replication) -> bool {
     let own = config.links;
     // Only an address of this machine can be bound.

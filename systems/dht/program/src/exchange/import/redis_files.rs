@@ -64,8 +64,9 @@ impl RedisFile {
                 .any(|entry| entry.file_name().to_string_lossy().starts_with(&format!("{name}.")))
                 .then(manifest)
         });
-        let snapshot = Self::Snapshot(directory.join(settings.get("dbfilename").unwrap_or("dump.rdb")));
-        log.into_iter().chain(snapshot.exists().then_some(snapshot)).collect()
+        let name = settings.get("dbfilename").unwrap_or("dump.rdb");
+        let snapshot = Self::Snapshot(directory.join(name));
+        log.into_iter().chain((!name.is_empty() && snapshot.exists()).then_some(snapshot)).collect()
     }
 
     /// Returns the file that Redis would load. `found` must not be empty.
