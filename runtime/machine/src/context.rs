@@ -27,6 +27,7 @@ use std::sync::Arc;
 ///
 /// No method fails or blocks. The result of a request arrives as a later event. A request is ignored if its connection
 /// has ended, has been closed or belongs to another core.
+#[expect(unused_variables, reason = "the names of the arguments are documentation")]
 pub trait Context {
     /// The type of the messages that the service's cores send to each other.
     type Message;
@@ -85,7 +86,6 @@ pub trait Context {
     /// Returns whether [`write_file`](Self::write_file) works on this connection. It works on the reactor's sockets without TLS.
     #[doc(hidden)]
     fn can_write_files(&self, conn: ConnId) -> bool {
-        let _ = conn;
         false
     }
 
@@ -93,7 +93,6 @@ pub trait Context {
     /// reset if the file has become too short.
     #[doc(hidden)]
     fn write_file(&mut self, conn: ConnId, file: Arc<File>, range: Range<u64>) {
-        let _ = (conn, file, range);
         self.fail("this context cannot send files");
     }
 
@@ -113,16 +112,12 @@ pub trait Context {
     /// service itself holds for the connection has changed from `before` to `after` bytes. The charge ends with the
     /// connection. If the budget is exceeded, accepted connections end with `BufferLimit`. The simulator has no budget.
     #[doc(hidden)]
-    fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize) {
-        let _ = (conn, before, after);
-    }
+    fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize) {}
 
     /// Sets the budget of [`charge_buffers`](Self::charge_buffers), and lets the runtime slow connections down as the
     /// budget fills. Every core must set the same number of bytes.
     #[doc(hidden)]
-    fn set_buffer_budget(&mut self, bytes: usize) {
-        let _ = bytes;
-    }
+    fn set_buffer_budget(&mut self, bytes: usize) {}
 
     /// Returns how much of the budget from [`set_buffer_budget`](Self::set_buffer_budget) is in use.
     #[doc(hidden)]
@@ -138,35 +133,28 @@ pub trait Context {
     /// until the turn has lasted 30 s. No heartbeat is written while the process is stopped, for example by SIGSTOP.
     /// The registration takes effect after the first turn in which the connection is open and all its output has been
     /// sent. The registration lasts until the connection ends. Write nothing else to the connection after registering.
-    fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {
-        let _ = (conn, heartbeat);
-    }
+    fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {}
 
     /// Marks the end of a part of the current event, such as one poll of a task. If that part has stalled the core, the stall warning
     /// contains `name`. The reactor reads the CPU's timestamp counter, and formats `name` only for a slow part.
     #[doc(hidden)]
-    fn end_event_part(&mut self, name: &dyn core::fmt::Display) {
-        let _ = name;
-    }
+    fn end_event_part(&mut self, name: &dyn core::fmt::Display) {}
 
     /// Returns the connection's transfer progress. Use it when a timeout expires, to distinguish a slow peer from a
     /// stalled one. This method may make a system call, so do not call it for every request.
     fn progress(&self, conn: ConnId) -> Progress {
-        let _ = conn;
         Progress::NONE
     }
 
     /// Returns which user runs the peer process. Use it to restrict operations to the user who runs this program. It
     /// may make several system calls, so call it only for a connection's first request.
     fn user(&self, conn: ConnId) -> User {
-        let _ = conn;
         User::Own
     }
 
     /// Returns the local address of an accepted connection, or `None` if it is unknown. For a listener on a wildcard
     /// address, this is the address that the client connected to. This method makes a system call.
     fn local_address(&self, conn: ConnId) -> Option<SocketAddr> {
-        let _ = conn;
         None
     }
 
@@ -178,7 +166,6 @@ pub trait Context {
     /// Returns the result of the connection's TLS handshake, or `None` for a plain connection. It copies the peer's
     /// certificate, so do not call it for every request.
     fn tls_session(&self, conn: ConnId) -> Option<TlsSession> {
-        let _ = conn;
         None
     }
 
@@ -187,7 +174,6 @@ pub trait Context {
     /// data, and later writes are encrypted. `on_close` reports a failed handshake.
     #[doc(hidden)]
     fn start_link_tls(&mut self, conn: ConnId, role: TlsRole, input: &mut Input<'_>) {
-        let _ = (conn, role, input);
         self.fail("this context does not support TLS");
     }
 
@@ -196,7 +182,6 @@ pub trait Context {
     /// does in the simulator.
     #[doc(hidden)]
     fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool {
-        let _ = (conn, from, to);
         false
     }
 
@@ -208,7 +193,6 @@ pub trait Context {
     /// Returns `state` if the connection stays on this core, because it is opening or closing, is receiving a blob, or is not a socket.
     #[doc(hidden)]
     fn transfer_connection(&mut self, conn: ConnId, to: CoreId, state: Parcel) -> Result<(), Parcel> {
-        let _ = (conn, to);
         Err(state)
     }
 
@@ -244,9 +228,7 @@ pub trait Context {
     /// Keeps the connection open if its peer resets it, so that no input that has arrived is lost. After a reset, the service gets
     /// `on_reset`, the remaining input, and `on_read_closed`, and its output is discarded. The simulator ignores this method.
     #[doc(hidden)]
-    fn keep_input_after_reset(&mut self, conn: ConnId) {
-        let _ = conn;
-    }
+    fn keep_input_after_reset(&mut self, conn: ConnId) {}
 
     /// Shuts down the write side (FIN) after all buffered output is sent. The connection can still receive.
     fn close_write(&mut self, conn: ConnId);
@@ -278,15 +260,12 @@ pub trait Context {
     /// protocol (ALPN), for example `h2`. [`tls_session`](Self::tls_session) shows whether the server has selected it.
     /// The simulator ignores the protocol.
     fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId {
-        let _ = protocol;
         self.dial(dial)
     }
 
     /// Resolves a host name. The service chooses `ticket` to identify the request. `on_resolved` receives that ticket,
     /// together with either all addresses or an error. Results are not cached.
-    fn resolve(&mut self, ticket: Ticket, host: &str) {
-        let _ = (ticket, host);
-    }
+    fn resolve(&mut self, ticket: Ticket, host: &str) {}
 
     /// Starts listening at an address. `on_listen` reports the result. Several cores of a node may listen at the same
     /// address. New connections are then balanced between those cores.
@@ -309,9 +288,7 @@ pub trait Context {
     /// Chooses the cores that get the new connections of [`listen_through_first_core`](Self::listen_through_first_core). Every core must
     /// set the same range, which must not be empty. Initially, core 0 keeps all connections.
     #[doc(hidden)]
-    fn set_accepting_cores(&mut self, cores: Range<u16>) {
-        let _ = cores;
-    }
+    fn set_accepting_cores(&mut self, cores: Range<u16>) {}
 
     /// Like [`listen`](Self::listen), but clients must use TLS. `on_open` is called when a client's handshake is
     /// complete, and the service never sees a client whose handshake fails. The runtime must have a certificate.
@@ -369,9 +346,7 @@ pub trait Context {
     /// in the cluster configuration. A host name is resolved at each dial. If the link is already up, it stays up, and
     /// the new address is used for the next dial. `None` closes the link and stops dialling. The call has no effect
     /// outside a cluster. It also has no effect in the simulator, where all nodes are always linked.
-    fn set_node_address(&mut self, node: NodeId, address: Option<Address>) {
-        let _ = (node, address);
-    }
+    fn set_node_address(&mut self, node: NodeId, address: Option<Address>) {}
 
     /// Moves a value to a core of this node, where `on_parcel` receives it. The parcels and messages that this core
     /// sends to another core arrive in the order in which they were sent.
@@ -404,15 +379,12 @@ pub trait Context {
     /// Lets a library component, such as the HTTP server, forward a call to its own instance on the core that owns `call.conn`. The call
     /// arrives there as an `on_timer` event.
     #[doc(hidden)]
-    fn forward_call(&mut self, call: ForwardedCall) {
-        let _ = call;
-    }
+    fn forward_call(&mut self, call: ForwardedCall) {}
 
     /// Takes the forwarded call that caused the current `on_timer` event. Returns `None` if there is no such call, or
     /// if `is_own` returns false for the call's connection.
     #[doc(hidden)]
     fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> {
-        let _ = is_own;
         None
     }
 
@@ -464,9 +436,7 @@ pub trait Context {
     ///
     /// The requests of a core run one at a time, in order. Queued requests keep their bytes in memory, so to limit
     /// memory use, store the next blob only when the previous blob is durable.
-    fn blob_store(&mut self, request: BlobRequest) {
-        let _ = request;
-    }
+    fn blob_store(&mut self, request: BlobRequest) {}
 
     /// Runs `work` on the process's thread pool, where the closure may block or compute for a long time. `on_work_done` receives the result
     /// on this core, together with `ticket`, which the service chooses. Most services use [`BlockingWork`](crate::BlockingWork) instead,
@@ -482,7 +452,6 @@ pub trait Context {
     /// # Panics
     /// Panics if the context does not implement this method. The reactor and the simulator implement it.
     fn run_blocking(&mut self, ticket: Ticket, work: Work) {
-        let _ = work;
         panic!("this context cannot run the blocking work of {ticket:?}");
     }
 
@@ -496,7 +465,6 @@ pub trait Context {
     /// Returns a waker with which another thread can make `timer` expire. In the simulator, the waker does nothing.
     #[doc(hidden)]
     fn timer_waker(&self, timer: TimerId) -> Waker {
-        let _ = timer;
         Waker::noop().clone()
     }
 
@@ -518,9 +486,7 @@ pub trait Context {
     /// use this method in a program that supports hot upgrades. A hot upgrade keeps the running supervisor, which may
     /// be from an earlier release that does not support leases.
     #[doc(hidden)]
-    fn lease_children(&mut self, until: Instant) {
-        let _ = until;
-    }
+    fn lease_children(&mut self, until: Instant) {}
 
     /// Adopts a child of the previous process after a hot upgrade. `child` is the id that the previous process used for
     /// it. `on_child` reports whether the child is still running, and is called again when the child exits. The child's

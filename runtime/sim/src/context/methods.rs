@@ -1,0 +1,294 @@
+//! The methods of [`Context`] in the simulator. Each method records a request, or answers from the core's own state.
+
+use super::{Conn, MessageBytes, Request, SimContext};
+use core::ops::Range;
+use machine::forward::ForwardedCall;
+use machine::message::Message;
+use machine::{
+    Address, Blob, BlobRequest, ChildId, Command, ConnId, Context, CoreId, Dial, DisconnectReason, Input,
+    Instant, ListenerId, LogPosition, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket, TimerId,
+    TlsRole, TlsSession, Work,
+};
+use std::net::SocketAddr;
+
+impl<M: Message> Context for SimContext<M> {
+    type Message = M;
+
+    fn clocks(&self) -> Now {
+        self.now
+    }
+
+    fn shard(&self) -> ShardInfo {
+        self.shard_info
+    }
+
+    fn seed(&self) -> Seed {
+        self.seed
+    }
+
+    fn write(&mut self, conn: ConnId, bytes: &[u8]) {
+        let (high, max) = (self.limits.output_high, self.limits.output_max);
+        let Some(found) = self.conns.get_mut(conn.0) else { return };
+        if found.finish || found.gone.is_some() || bytes.is_empty() {
+            return;
+        }
+        if found.waiting + bytes.len() > max {
+            self.ends(conn, DisconnectReason::BufferLimit);
+            return;
+        }
+        found.pending.extend_from_slice(bytes);
+        found.waiting += bytes.len();
+        found.was_high |= found.waiting >= high;
+        self.dirty.push(conn);
+    }
+
+    fn write_blob(&mut self, conn: ConnId, blob: Blob) {
+        self.write(conn, &blob);
+    }
+
+    fn writable_bytes(&self, conn: ConnId) -> usize {
+        self.conns
+            .get(conn.0)
+            .filter(|found| found.gone.is_none())
+            .map_or(0, |found| self.limits.output_high.saturating_sub(found.waiting))
+    }
+
+    fn progress(&self, conn: ConnId) -> Progress {
+        let found = self.conns.get(conn.0).filter(|found| found.gone.is_none());
+        found.map_or(Progress::NONE, |found| Progress {
+            is_delivered: found.waiting == 0,
+            taken: found.taken,
+            unread: found.kept.len(),
+        })
+    }
+
+    fn local_address(&self, conn: ConnId) -> Option<SocketAddr> {
+        self.conns.get(conn.0)?.local_address
+    }
+
+    fn pause(&mut self, conn: ConnId) {
+        if let Some(found) = self.conns.get_mut(conn.0)
+            && !found.paused
+        {
+            found.paused = true;
+            found.just_paused = true;
+            self.activate(conn);
+        }
+    }
+
+    fn resume(&mut self, conn: ConnId) {
+        if let Some(found) = self.conns.get_mut(conn.0)
+            && found.paused
+        {
+            found.paused = false;
+            found.slack = 0;
+            found.again = true;
+            self.activate(conn);
+        }
+    }
+
+    fn close_write(&mut self, conn: ConnId) {
+        if let Some(found) = self.conns.get_mut(conn.0) {
+            found.finish = true;
+            self.dirty.push(conn);
+        }
+    }
+
+    fn close(&mut self, conn: ConnId) {
+        let Some(found) = self.conns.remove(conn.0) else { return };
+        self.requests.push(Request::Close(found.ends, found.pending));
+    }
+
+    fn abort(&mut self, conn: ConnId) {
+        let Some(found) = self.conns.remove(conn.0) else { return };
+        self.requests.push(Request::Abort(found.ends));
+    }
+
+    fn connections(&self) -> Vec<ConnId> {
+        self.conns.iter().filter(|(_, conn)| !conn.is_in_transfer).map(|(key, _)| ConnId(key)).collect()
+    }
+
+    fn transfer_connection(&mut self, conn: ConnId, to: CoreId, state: Parcel) -> Result<(), Parcel> {
+        let is_open = |found: &&mut Conn| {
+            found.open && found.gone.is_none() && !found.finish && !found.read_closed_reported
+        };
+        let Some(found) = self.conn(conn).filter(is_open) else { return Err(state) };
+        found.is_in_transfer = true;
+        self.transfers.push((conn, to, state));
+        Ok(())
+    }
+
+    /// The simulator does not encrypt, so the rest of the input stays readable.
+    fn start_link_tls(&mut self, conn: ConnId, _: TlsRole, _: &mut Input<'_>) {
+        if let Some(link) = self.conns.get_mut(conn.0) {
+            link.tls_session = Some(Box::default());
+        }
+    }
+
+    fn tls_session(&self, conn: ConnId) -> Option<TlsSession> {
+        self.conns.get(conn.0)?.tls_session.as_deref().cloned()
+    }
+
+    fn dial(&mut self, dial: Dial) -> ConnId {
+        let conn = ConnId(self.conns.insert(Conn { dial_tls: dial.tls.clone(), ..Conn::default() }));
+        self.requests.push(Request::Dial(conn, dial));
+        conn
+    }
+
+    fn resolve(&mut self, ticket: Ticket, host: &str) {
+        self.requests.push(Request::Resolve(ticket, host.into()));
+    }
+
+    fn listen(&mut self, at: impl Into<Address>) -> ListenerId {
+        self.request_listener(at.into(), false)
+    }
+
+    fn close_listener(&mut self, listener: ListenerId) {
+        self.requests.push(Request::CloseListener(listener));
+    }
+
+    fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId {
+        let listener = self.listen(at);
+        self.delegated_listeners.push(listener);
+        listener
+    }
+
+    fn set_accepting_cores(&mut self, cores: Range<u16>) {
+        self.accepting_cores = cores;
+    }
+
+    fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId {
+        self.request_listener(at.into(), true)
+    }
+
+    fn send_parts(&mut self, to: Peer, message: &M, blob: Option<Blob>) {
+        self.fanout += 1;
+        let parcel = MessageBytes::new(message, blob);
+        match to {
+            Peer::Core(core) => self.enter_lane(core, parcel),
+            Peer::Node(node, core) => {
+                assert!(node != self.shard_info.node, "a node has no link to itself");
+                self.sends.push((node, core, parcel));
+            }
+        }
+    }
+
+    fn send_parcel(&mut self, core: CoreId, parcel: Parcel) {
+        self.fanout += 1;
+        self.enter_lane(core, MessageBytes { parcel: Some(parcel), ..MessageBytes::default() });
+    }
+
+    fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel) {
+        assert!(parcel.bytes() > 0, "a lazy parcel must have a size");
+        self.fanout += 1;
+        self.enter_lane(
+            core,
+            MessageBytes { parcel: Some(parcel), is_lazy: true, ..MessageBytes::default() },
+        );
+    }
+
+    fn forwarding_shard(&self) -> Option<ShardInfo> {
+        Some(self.shard_info)
+    }
+
+    fn forward_call(&mut self, call: ForwardedCall) {
+        let owner = call.conn.core(self.shard_info.cores);
+        self.enter_lane(owner, MessageBytes { call: Some(call), ..MessageBytes::default() });
+    }
+
+    fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> {
+        self.forwarded_call.take_if(|call| is_own(call.conn))
+    }
+
+    fn core_queue_free(&self, core: CoreId) -> usize {
+        self.limits.lane_high.saturating_sub(self.lane_waiting[core.index()])
+    }
+
+    fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>) {
+        self.deadlines.set(timer, at.into());
+    }
+
+    fn append_record(&mut self, record: &[u8]) -> LogPosition {
+        self.log.append(record)
+    }
+
+    fn is_snapshot_needed(&self) -> bool {
+        self.log.needs_snapshot
+    }
+
+    fn write_snapshot(&mut self, part: &[u8]) {
+        self.log.save(part);
+    }
+
+    fn snapshot_bytes_free(&self) -> usize {
+        self.log.save_room()
+    }
+
+    fn commit_snapshot(&mut self, upto: LogPosition) {
+        self.log.saved(upto);
+    }
+
+    fn abort_snapshot(&mut self) {
+        self.log.unsave();
+    }
+
+    fn blob_store(&mut self, request: BlobRequest) {
+        self.requests.push(Request::BlobStore(request));
+    }
+
+    fn run_blocking(&mut self, ticket: Ticket, work: Work) {
+        self.pending_work += 1;
+        self.requests.push(Request::Work(ticket, work));
+    }
+
+    fn pending_work(&self) -> usize {
+        self.pending_work
+    }
+
+    fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
+        self.requests.push(Request::RefuseWork(ticket, result));
+    }
+
+    fn spawn(&mut self, command: Command) -> ChildId {
+        let child =
+            ChildId(self.children * u64::from(self.shard_info.cores) + u64::from(self.shard_info.core.0));
+        self.children += 1;
+        self.requests.push(Request::Spawn(child, command));
+        child
+    }
+
+    fn signal(&mut self, child: ChildId, signal: Signal) {
+        self.requests.push(Request::Signal(child, signal));
+    }
+
+    fn lease_children(&mut self, until: Instant) {
+        self.child_lease = until;
+    }
+
+    /// Does nothing, because the simulator has no hot upgrades.
+    fn adopt(&mut self, _: ChildId) {}
+
+    fn export_state(&mut self, _: &[u8]) {}
+
+    fn reload_config(&mut self) {}
+
+    fn collect_metrics(&mut self, ticket: Ticket) {
+        self.requests.push(Request::Gather(ticket));
+    }
+
+    fn begin_shutdown(&mut self) {
+        self.requests.extend((!self.draining).then_some(Request::ShutDown));
+    }
+
+    fn shutdown_complete(&mut self) {
+        self.drained = true;
+    }
+
+    fn fail(&mut self, why: &str) {
+        self.requests.push(Request::Fail(why.to_owned()));
+    }
+
+    fn restart(&mut self, _: &str) {
+        self.requests.push(Request::Restart);
+    }
+}
