@@ -7,6 +7,8 @@
 
 mod config_file;
 pub mod config_text;
+#[doc(hidden)]
+pub mod ip_list;
 mod redis_conf;
 pub mod sections;
 pub mod values;

@@ -3,6 +3,7 @@
 //! A service that lets most of its cores sleep can instead have core 0 accept for all of them.
 
 mod accept;
+mod address_groups;
 pub(crate) mod addresses;
 pub(crate) mod descriptor_reserve;
 mod in_use;

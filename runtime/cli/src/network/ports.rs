@@ -4,6 +4,7 @@
 
 use crate::network::free_ports::{self, LASTING};
 use crate::options::Common;
+use crate::options::ip_list::IpList;
 use crate::process::logs::{self, Level};
 use crate::security::tls_options::{self, AcceptOptions};
 use reactor::{AddressLimit, ExitError, ListenAddresses, PortPolicy, TlsMode};
@@ -41,6 +42,8 @@ impl Guard {
 #[derive(Clone, Debug)]
 pub struct Ports {
     addresses: ListenAddresses,
+    /// The addresses of each option that takes a list.
+    lists: Vec<(&'static str, IpList)>,
     /// Whether `--insecure-open` was given.
     is_open: bool,
     /// The TLS mode and the per-address connection limit of the ports for clients.
@@ -69,11 +72,25 @@ impl Ports {
     pub fn of_child() -> Self {
         Self {
             addresses: ListenAddresses::default(),
+            lists: Vec::new(),
             is_open: true,
             policy: PortPolicy::default(),
             tls_port: None,
             credentials: None,
         }
+    }
+
+    /// Makes [`bind`](Self::bind) use all addresses of `list` when it is called with `option` and the list's main address.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_list(mut self, option: &'static str, list: &IpList) -> Self {
+        self.lists.push((option, list.clone()));
+        self
+    }
+
+    fn list(&self, option: &str, main: IpAddr) -> IpList {
+        let found = self.lists.iter().find(|(name, list)| *name == option && list.main() == main);
+        found.map_or_else(|| IpList::new([main]), |(_, list)| list.clone())
     }
 
     /// Loads the certificates of `config`, and applies `options` to every port for clients that is bound afterwards.
@@ -188,12 +205,16 @@ impl Ports {
                 at.port()
             )));
         }
-        let at = self.addresses.reserve(at)?;
+        let list = self.list(option, at.ip());
+        let at = self.addresses.reserve_group(at, list.others())?;
         if let Guard::Token(_) = guard {
             self.addresses.set_policy(at, self.policy.clone());
         }
         let guard = if guard.is_enabled() { guard.description().0 } else { "none" };
-        logs::say(Level::Debug, &format!("port {name} at {at} by {option}, guard: {guard}"));
+        logs::say(
+            Level::Debug,
+            &format!("port {name} at {} by {option}, guard: {guard}", list.urls("", at.port())),
+        );
         Ok(at)
     }
 
@@ -229,7 +250,7 @@ impl Ports {
         count: usize,
         guard: Guard,
     ) -> Result<Vec<SocketAddr>, ExitError> {
-        let mut free = free_ports::find(listen, LASTING);
+        let mut free = free_ports::find_on_all(self.list("--listen", listen), LASTING);
         let too_few = || ExitError::machine(format!("fewer than {count} of the ports {LASTING:?} are free"));
         (0..count)
             .map(|_| self.bind("--listen", name, (listen, free.next().ok_or_else(too_few)?).into(), guard))

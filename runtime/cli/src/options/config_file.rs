@@ -122,6 +122,10 @@ pub(super) fn values_of(
         Some(items) if items.len() > 1 && !COMMA_LISTS.contains(&key) => {
             return Err(format!("{key} takes one value, not a list"));
         }
+        // A program that has only the released `Common` options listens on the first address of Redis's `bind`.
+        None if table.is_none() && key == "listen" && arg.get_value_delimiter().is_none() => {
+            value.split(',').take(1).map(str::to_owned).collect()
+        }
         Some(_) | None => vec![value],
     };
     Ok(values)

@@ -10,11 +10,11 @@ mod file;
 mod tls;
 mod words;
 
+use super::{ip_list, values};
 use clap::{Arg, Command};
 pub use command_line::is_redis_server;
 pub(super) use command_line::{CommandLine, Defaults};
 pub(super) use file::{File, is_redis_syntax};
-use std::net::IpAddr;
 
 /// The only program that accepts Redis's settings.
 const PROGRAM: &str = "dht";
@@ -177,9 +177,11 @@ pub(super) fn options(
         }
         match &*name {
             "bind" => {
-                let (first, has_more) = address(&value)?;
-                option("listen", first);
-                ignored.extend(has_more.then(|| "bind after its first address".to_owned()));
+                let (present, absent) = addresses(&value)?;
+                option("listen", &present.join(","));
+                ignored.extend(
+                    absent.iter().map(|word| format!("bind {word} (this machine has no such address)")),
+                );
             }
             "loglevel" => option("log-level", &word),
             "acl-pubsub-default" => option(&name, &word),
@@ -363,22 +365,27 @@ fn is_yes(name: &str, word: &str) -> Result<bool, String> {
     }
 }
 
-/// Parses the value of `bind`. An address that starts with `-` is optional in Redis, and is skipped here. If several addresses remain,
-/// they must all be loopback addresses, and only the first is used. Returns the address to listen on, and whether further non-optional
-/// addresses were ignored.
-fn address(value: &str) -> Result<(&str, bool), String> {
-    let required = value.split([' ', ',']).filter(|one| !one.is_empty() && !one.starts_with('-'));
-    let is_loopback =
-        |one: &&str| *one == "localhost" || one.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    match &required.collect::<Vec<_>>()[..] {
-        ["*"] => Ok(("0.0.0.0", false)),
-        ["::*"] => Ok(("::", false)),
-        [one] => Ok((one, false)),
-        all @ [first, ..] if all.iter().all(is_loopback) => Ok((first, true)),
-        _ => Err(format!(
-            "bind {value}: dht listens on one address; name only one, or 0.0.0.0 for all interfaces"
-        )),
+/// Parses the value of `bind`. Returns the addresses to listen on, and the optional addresses that this machine lacks. An address is
+/// optional if it starts with `-`.
+fn addresses(value: &str) -> Result<(Vec<&str>, Vec<&str>), String> {
+    let mut present = Vec::new();
+    let mut absent = Vec::new();
+    for word in value.split([' ', ',']).filter(|word| !word.is_empty()) {
+        let host = match word.strip_prefix('-').unwrap_or(word) {
+            "*" => "0.0.0.0",
+            "::*" => "::",
+            host => host,
+        };
+        if word.starts_with('-') && !values::host(host).is_ok_and(ip_list::is_available) {
+            absent.push(word);
+        } else {
+            present.push(host);
+        }
     }
+    if present.is_empty() {
+        return Err(format!("bind {value}: name at least one address of this machine"));
+    }
+    Ok((present, absent))
 }
 
 #[cfg(test)]

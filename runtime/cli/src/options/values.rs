@@ -65,7 +65,7 @@ pub fn span(text: &str) -> Result<Duration, String> {
 /// Reads `127.0.0.1`, `::1`, `[::1]`, or a host name, which is resolved immediately. IPv4 addresses are preferred, so
 /// that `localhost` gives the address that most clients try first.
 pub fn host(text: &str) -> Result<IpAddr, String> {
-    hosts(text).map(|all| all[0])
+    hosts(text.trim()).map(|all| all[0])
 }
 
 /// Like [`host`], but returns all addresses of a name, IPv4 first. The list is never empty.

@@ -234,6 +234,7 @@ impl<C: Clone> MainThread<'_, C> {
                 state.started += 1;
                 if state.started == self.cores.len() {
                     self.hand_over_early_connections();
+                    self.config.listen.close_removed();
                     std::mem::replace(&mut self.config.on_ready, Box::new(|| {}))();
                     if let Some(handover) = self.config.handover.take() {
                         handover.report_serving();

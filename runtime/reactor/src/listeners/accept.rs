@@ -98,6 +98,7 @@ impl<M> CoreContext<M> {
             Address::Ip(at) => {
                 let (core, keepalive) = (self.shard.core, self.limits.keepalive);
                 let addresses = &self.listeners.addresses;
+                let at = addresses.with_earlier_port(at, self.listeners.all.iter().filter_map(|own| own.at));
                 let joined = match acceptor {
                     Acceptor::EachCore => addresses.join(at, (core, self.shard.cores.into()), keepalive),
                     Acceptor::FirstCore if core == CoreId(0) => addresses.join(at, (core, 1), keepalive),

@@ -3,7 +3,7 @@
 
 use super::in_use::{has_live_listener, retry_while_in_use};
 use super::policy::{PortPolicy, TlsMode};
-use super::socket::{bind_shared, claim, listen_shared, release_claim, set_keepalive};
+use super::socket::{bind_shared, claim, listen_shared, overlap, release_claim, set_keepalive};
 use super::unix_socket::UnixSocket;
 use crate::lifecycle::fatal::ExitError;
 use crate::tls::Provider;
@@ -49,11 +49,13 @@ pub(super) struct Joined {
 }
 
 #[derive(Debug)]
-struct Reserved {
+pub(super) struct Reserved {
     /// The number of addresses that were reserved before this one.
     number: usize,
     /// The address as configured, possibly with port 0.
-    asked: SocketAddr,
+    pub(super) asked: SocketAddr,
+    /// The other addresses of the group that begins with this address.
+    pub(super) others: Vec<SocketAddr>,
     /// A socket that is bound but not listening. It holds the port while no core listens on it.
     holder: Socket,
     shared_by: Arc<SharedBy>,
@@ -116,7 +118,14 @@ impl ListenAddresses {
             reserved.insert(found, Reserved::new(number, at, holder, sockets));
             return Ok(found);
         }
-        let (found, holder) = self.wait_once(at, || claim(at)).map_err(|error| refusal(at, &error))?;
+        // The previous process would block the claim if an upgrade replaces an address by a wildcard, or the reverse.
+        let is_ours = self.inherited().iter().any(|address| overlap(address.found, at));
+        let claimed = if is_ours {
+            bind_shared(at).map(|holder| (at, holder))
+        } else {
+            self.wait_once(at, || claim(at))
+        };
+        let (found, holder) = claimed.map_err(|error| refusal(at, &error))?;
         reserved.insert(found, Reserved::new(number, at, holder, Vec::new()));
         Ok(found)
     }
@@ -142,6 +151,10 @@ impl ListenAddresses {
 
     pub(super) fn policy(&self, at: SocketAddr) -> PortPolicy {
         self.reserved().get(&at).map(|address| address.policy.clone()).unwrap_or_default()
+    }
+
+    fn others(&self, at: SocketAddr) -> Vec<SocketAddr> {
+        self.reserved().get(&at).map(|address| address.others.clone()).unwrap_or_default()
     }
 
     /// Sets the certificates for all TLS connections of the process. It must be called at most once.
@@ -204,10 +217,15 @@ impl ListenAddresses {
         let second_ports = addresses.iter().filter_map(|at| self.policy(*at).second_port);
         for at in second_ports.chain(addresses.iter().copied()) {
             let refused = |error| refusal(at, &error);
-            if let Some(address) = self.reserved().get_mut(&at).filter(|address| address.inherited == 0) {
-                let socket = address.early.insert(listen_shared(at, keepalive).map_err(refused)?);
-                if address.policy.tls == TlsMode::Off {
-                    sockets.push((at, socket.try_clone().map_err(refused)?));
+            let is_plain = self.policy(at).tls == TlsMode::Off;
+            for each in self.others(at).into_iter().chain([at]) {
+                if let Some(address) = self.reserved().get_mut(&each).filter(|address| address.inherited == 0)
+                {
+                    let socket = listen_shared(each, keepalive).map_err(|error| refusal(each, &error))?;
+                    let socket = address.early.insert(socket);
+                    if is_plain {
+                        sockets.push((at, socket.try_clone().map_err(refused)?));
+                    }
                 }
             }
             if let Some((unix, _)) = self.unix().get(&at) {
@@ -227,11 +245,11 @@ impl ListenAddresses {
         self.unix.lock().expect("the lock is not poisoned")
     }
 
-    fn reserved(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Reserved>> {
+    pub(super) fn reserved(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Reserved>> {
         self.reserved.lock().expect("the lock is not poisoned")
     }
 
-    fn inherited(&self) -> MutexGuard<'_, Vec<Inherited>> {
+    pub(super) fn inherited(&self) -> MutexGuard<'_, Vec<Inherited>> {
         self.inherited.lock().expect("the lock is not poisoned")
     }
 
@@ -318,15 +336,20 @@ impl ListenAddresses {
         keepalive: Duration,
     ) -> Result<Joined, ExitError> {
         let at = self.reserve(at)?;
+        let mut of_others = Vec::new();
+        for other in self.others(at) {
+            of_others.extend(self.join_tcp(other, (core, cores), keepalive)?.sockets);
+        }
         let mut reserved = self.reserved();
         let address = reserved.get_mut(&at).expect("the address was reserved above");
-        let sockets =
+        let mut sockets =
             address.sockets_for(core.index(), cores, at, keepalive).map_err(|error| refusal(at, &error))?;
         for socket in &sockets {
             address.listening.push(socket.try_clone().map_err(|error| refusal(at, &error))?);
         }
         release_claim(&address.holder).map_err(|error| refusal(at, &error))?;
         address.shared_by.set(core.index(), true);
+        sockets.extend(of_others);
         Ok(Joined { sockets, at, bound: vec![Address::Ip(at)], shared_by: address.shared_by.clone() })
     }
 }
@@ -336,6 +359,7 @@ impl Reserved {
         Self {
             number,
             asked,
+            others: Vec::new(),
             holder,
             shared_by: SharedBy::no_cores(),
             inherited: untaken.len(),
@@ -382,6 +406,7 @@ fn refusal(at: SocketAddr, error: &io::Error) -> ExitError {
             "ports below 1024 require root or CAP_NET_BIND_SERVICE; choose a higher port".into()
         }
         Some(libc::EADDRNOTAVAIL) => "this machine has no such address".into(),
+        Some(libc::EAFNOSUPPORT) if at.is_ipv6() => "this machine has no IPv6; remove the address".into(),
         _ => error.to_string(),
     };
     ExitError::taken(format!("cannot listen on {at}: {why}"))

@@ -38,6 +38,12 @@ pub(super) fn release_claim(holder: &Socket) -> io::Result<()> {
     holder.set_reuse_address(true)
 }
 
+/// Returns whether a connection could match both addresses. The wildcard `::` covers only IPv6.
+pub(super) fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    let has_wildcard = one.ip().is_unspecified() || other.ip().is_unspecified();
+    one == other || (has_wildcard && one.port() == other.port() && one.is_ipv4() == other.is_ipv4())
+}
+
 /// Binds a socket with SO_REUSEPORT, without listening.
 pub(super) fn bind_shared(at: SocketAddr) -> io::Result<Socket> {
     let socket = new_socket(at)?;

@@ -4,12 +4,12 @@ use super::data::Preparation;
 use super::error::HttpError;
 use super::files::Files;
 use super::handle::Core;
-use super::net::TcpStream;
+use super::net::{TcpStream, listening_address};
 use super::request::Request;
 use super::response::Response;
 use super::route_path;
 use super::tasks::BoxFuture;
-use machine::{Metrics, NodeId};
+use machine::{Address, Metrics, NodeId};
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -71,7 +71,7 @@ pub(super) struct Listener {
     pub(super) protocol: Protocol,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protocol {
     Http,
     /// The stream handler with this index serves each connection.
@@ -145,22 +145,18 @@ impl<S: 'static> App<S> {
 
     /// Adds an address to listen at, such as `0.0.0.0:8080`, `[::1]:8080`, `localhost:8080` or `unix:/run/app.sock`. The
     /// program fails to start if the address is invalid or in use.
+    ///
+    /// Call it again for more addresses, or separate IP addresses by commas. `0.0.0.0:80,[::]:80` serves IPv4 and IPv6, while `[::]:80`
+    /// alone serves only IPv6. An address is skipped if a wildcard covers it. Port 0 gets the same port on different addresses, unless
+    /// that port is in use on one of them.
     pub fn listen(mut self, address: impl ToString) -> Self {
-        self.settings.listeners.push(Listener {
-            address: address.to_string(),
-            is_tls: false,
-            protocol: Protocol::Http,
-        });
+        self.settings.listeners.extend(Listener::list(&address.to_string(), false, Protocol::Http));
         self
     }
 
     /// Like [`listen`](Self::listen), for HTTPS. `Runtime::tls` sets the certificate.
     pub fn listen_tls(mut self, address: impl ToString) -> Self {
-        self.settings.listeners.push(Listener {
-            address: address.to_string(),
-            is_tls: true,
-            protocol: Protocol::Http,
-        });
+        self.settings.listeners.extend(Listener::list(&address.to_string(), true, Protocol::Http));
         self
     }
 
@@ -297,6 +293,30 @@ impl Settings {
             if method == Method::Get { route.read_only() } else { route }
         });
         HttpServer::new(self.server.clone(), routes.collect::<Vec<_>>()).with_kit(self.has_kit)
+    }
+}
+
+impl Listener {
+    pub(super) fn list(text: &str, is_tls: bool, protocol: Protocol) -> Vec<Self> {
+        let listener = |address: &str| Self { address: address.to_owned(), is_tls, protocol };
+        // A path may contain commas.
+        if text.starts_with("unix:") {
+            vec![listener(text)]
+        } else {
+            text.split(',').map(str::trim).map(listener).collect()
+        }
+    }
+
+    /// Returns whether this listener is a wildcard that also serves the specific address of `other`, in the same way.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        let [Ok(Address::Ip(own)), Ok(Address::Ip(at))] =
+            [self, other].map(|each| listening_address(&each.address))
+        else {
+            return false;
+        };
+        let is_alike = self.is_tls == other.is_tls && self.protocol == other.protocol;
+        let is_same_port = at.port() != 0 && own.port() == at.port();
+        is_alike && is_same_port && own.ip().is_unspecified() && own != at && own.is_ipv4() == at.is_ipv4()
     }
 }
 

@@ -18,7 +18,7 @@ impl<S: 'static> App<S> {
         address: impl ToString,
         handler: impl AsyncFn(TcpStream, Core<S>) -> io::Result<()> + Send + Sync + 'static,
     ) -> Self {
-        self.add_stream_handler(address.to_string(), false, handler)
+        self.add_stream_handler(&address.to_string(), false, handler)
     }
 
     /// Like [`accept`](Self::accept), but the handler starts after a TLS handshake. `Runtime::tls` sets the certificate.
@@ -27,7 +27,7 @@ impl<S: 'static> App<S> {
         address: impl ToString,
         handler: impl AsyncFn(TcpStream, Core<S>) -> io::Result<()> + Send + Sync + 'static,
     ) -> Self {
-        self.add_stream_handler(address.to_string(), true, handler)
+        self.add_stream_handler(&address.to_string(), true, handler)
     }
 
     /// Adds a background task, such as a loop that removes expired entries. Core 0 starts it after the stored data is loaded. In a
@@ -69,12 +69,12 @@ impl<S: 'static> App<S> {
 
     fn add_stream_handler(
         mut self,
-        address: String,
+        address: &str,
         is_tls: bool,
         handler: impl AsyncFn(TcpStream, Core<S>) -> io::Result<()> + Send + Sync + 'static,
     ) -> Self {
         let protocol = Protocol::Stream(self.stream_handlers.len());
-        self.settings.listeners.push(Listener { address, is_tls, protocol });
+        self.settings.listeners.extend(Listener::list(address, is_tls, protocol));
         self.stream_handlers.push(factory(async move |(stream, core)| handler(stream, core).await));
         self
     }

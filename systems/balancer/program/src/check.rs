@@ -90,12 +90,12 @@ fn check(args: &Serve) -> Result<Settings, ExitError> {
     args.check_guard()?;
     let port = args.port().or(args.tls_port()).ok_or_else(no_port)?;
     let traffic = SocketAddr::new(common.listen, port);
-    let admin = SocketAddr::new(args.admin_listen, args.admin_port);
+    let admin = SocketAddr::new(args.admin_addresses().main(), args.admin_port);
     if args.tls_port() == Some(args.admin_port) && args.admin_port > 0 {
         return Err(ExitError::misuse(format!("--tls-port and --admin-port are both {}", args.admin_port)));
     }
-    if traffic == admin && port > 0 {
-        return Err(ExitError::misuse(format!("--port and --admin-port are both {traffic}")));
+    if port == args.admin_port && port > 0 && common.addresses().overlaps(&args.admin_addresses()) {
+        return Err(ExitError::misuse(format!("--port and --admin-port are both {admin}")));
     }
     let cores = args.choose_core_count();
     let settings = args.all_settings((traffic, admin), cores, &State::new(args), &BTreeSet::new())?;
@@ -222,7 +222,6 @@ fn find_folder(log: &str) -> Result<(), ExitError> {
 
 /// Returns a line such as "3 replicas running `gunicorn ...`, clients at 127.0.0.1:8000, admin page at 127.0.0.1:5001".
 fn summary(args: &Serve, settings: &Settings) -> String {
-    let config = &settings.config;
     let replicas = match args.sections.as_ref().zip(settings.applications.as_deref()) {
         Some((sections, apps)) => sections
             .iter()
@@ -239,10 +238,12 @@ fn summary(args: &Serve, settings: &Settings) -> String {
         None => describe(args, settings) + ", ",
     };
     let (scheme, second) = match args.second_port() {
-        Some(port) => ("", format!(" and https://{}", SocketAddr::new(args.common.listen, port))),
+        Some(port) => ("", format!(" and {}", args.common.addresses().urls("https://", port))),
         None => (if args.tls.has_tls() { "https://" } else { "" }, String::new()),
     };
-    format!("{replicas}clients at {scheme}{}{second}, admin page at {scheme}{}", config.traffic, config.admin)
+    let clients = args.common.addresses().urls(scheme, args.port().or(args.tls_port()).unwrap_or_default());
+    let admin = args.admin_addresses().urls(scheme, args.admin_port);
+    format!("{replicas}clients at {clients}{second}, admin page at {admin}")
 }
 
 fn describe(args: &Serve, settings: &Settings) -> String {

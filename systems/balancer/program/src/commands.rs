@@ -118,7 +118,7 @@ pub(super) fn publish_admin_url(args: &Serve, admin: SocketAddr, state: &State) 
 }
 
 fn admin_url(args: &Serve, port: u16) -> String {
-    let ip = match args.admin_listen {
+    let ip = match args.admin_addresses().main() {
         ip if ip == Ipv4Addr::UNSPECIFIED => Ipv4Addr::LOCALHOST.into(),
         ip if ip == Ipv6Addr::UNSPECIFIED => Ipv6Addr::LOCALHOST.into(),
         ip => ip,

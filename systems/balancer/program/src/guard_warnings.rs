@@ -1,9 +1,10 @@
-//! Finds guards that probably do not protect what their author expects. They cause only warnings, because such a configuration is valid.
+//! Finds guards and addresses that probably do not do what their author expects. They are valid, so they cause only warnings.
 
 use super::options::{RouteSection, Section, Serve};
 use super::routes::{ACCESS_KEYS, sets_access};
 use balancer::Settings;
 use balancer::config::Network;
+use cli::options::ip_list::IpList;
 use cli::options::sections::Place;
 use std::net::Ipv4Addr;
 
@@ -13,6 +14,7 @@ type Mistake = (&'static str, String);
 /// Returns a sentence for each mistake.
 pub(super) fn find(args: &Serve, settings: &Settings) -> Vec<String> {
     let mut warnings: Vec<String> = in_lists(settings).map(|(_, why)| why).collect();
+    warnings.extend(only_ipv6(args.common.addresses()));
     let mut report = |place: &Place, (key, why): Mistake| {
         warnings.extend(place.sets(key).then(|| place.error_at(key, &why).sentence));
     };
@@ -42,6 +44,14 @@ pub(super) fn find(args: &Serve, settings: &Settings) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// Many other servers accept IPv4 on `::` too, so its effect here is easy to miss.
+fn only_ipv6(listen: &IpList) -> Option<String> {
+    let has_public_ipv4 = listen.iter().any(|ip| ip.is_ipv4() && !ip.is_loopback());
+    (!listen.main().is_loopback() && !has_public_ipv4).then(|| {
+        format!(r#"visitors cannot reach {listen} over IPv4, only over IPv6: to serve both, set listen = ["0.0.0.0", "::"]"#)
+    })
 }
 
 fn is_guard(route: &RouteSection) -> bool {

@@ -111,7 +111,9 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     };
     doctor::before_start(count, CLIENTS)?;
     let addresses = handover.as_mut().map(UpgradeHandover::listen_addresses).unwrap_or_default();
-    let mut ports = Ports::with(common, addresses);
+    let mut ports = Ports::with(common, addresses)
+        .with_list("--listen", common.addresses())
+        .with_list("--admin-listen", &args.admin_addresses());
     if args.sections.is_some() {
         ports.allow_public();
     }
@@ -121,7 +123,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     let advise = |error| args.with_port_advice(error);
     let traffic =
         ports.bind("--listen", "http", SocketAddr::new(common.listen, port), guard).map_err(advise)?;
-    let admin = SocketAddr::new(args.admin_listen, args.admin_port);
+    let admin = SocketAddr::new(args.admin_addresses().main(), args.admin_port);
     let admin = ports.bind("--admin-listen", "admin", admin, guard)?;
     let secure = ports.bind_tls(traffic, guard).map_err(advise)?;
     let tls = tls_field(secure);

@@ -16,9 +16,10 @@ use balancer::balancing::hash_ring::HashPair;
 use balancer::config::{Lifecycle, Network, Route};
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 use cli::network::ports::MainPort;
+use cli::network::server_options::ServerOptions;
 use cli::options::sections::Place;
 use cli::options::values::{self, one_of};
-use cli::options::{self, Common};
+use cli::options::{self};
 use cli::security::login_options::LoginOptions;
 use cli::security::tls_options::{AcceptOptions, DialOptions};
 use machine::{Command, Signal};
@@ -95,7 +96,7 @@ pub(super) struct BeReplica {
 #[derive(Args, Clone)]
 pub(super) struct Serve {
     #[command(flatten)]
-    pub(super) common: Common,
+    pub(super) common: ServerOptions,
     /// Port for client traffic; 0 picks a free port, shown in the READY line, and `none` leaves only --tls-port
     /// [default: 5000, or 80 with --acme-email]
     #[arg(long, env = "RINGWISE_PORT")]
@@ -113,10 +114,10 @@ pub(super) struct Serve {
     /// Disk space for the bodies of buffered requests, in the state directory. Further bodies are streamed
     #[arg(long, env = "RINGWISE_BUFFER_DISK", default_value = "1gb", value_name = "BYTES", value_parser = values::size)]
     pub(super) buffer_disk: usize,
-    /// Address or host name that the admin port listens on
-    #[arg(long, env = "RINGWISE_ADMIN_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
+    /// Addresses or host names that the admin port listens on. Repeatable
+    #[arg(long, env = "RINGWISE_ADMIN_LISTEN", default_value = "127.0.0.1", value_delimiter = ',', value_name = "HOST",
           value_parser = values::host)]
-    pub(super) admin_listen: IpAddr,
+    pub(super) admin_listen: Vec<IpAddr>,
     /// File of bearer tokens, one per line. Control requests, such as those that add or remove replicas, then need one of the
     /// tokens, unless they come from the balancer's user or root on this machine. Proxied requests never need a token
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]

@@ -12,7 +12,7 @@ use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
 use super::state::State;
 use balancer::Settings;
 use balancer::config::Driver;
-use cli::options::{self, Common};
+use cli::options::{self};
 use cli::process::logs;
 use cli::security::tls_options;
 use reactor::ExitError;
@@ -177,7 +177,7 @@ impl Serve {
         let (new, old) = (&self.common, &first.common);
         let plain_ports = [first, self].map(Self::port);
         let tls_ports = [first, self].map(Self::tls_port);
-        let cores = [old, new].map(Common::cores);
+        let cores = [old.cores(), new.cores()];
         let engines = [&first.replica.engine, &self.replica.engine];
         let (images, drains) = ([first, self].map(Self::image), [first, self].map(Self::websocket_drain));
         let commands =
@@ -189,7 +189,7 @@ impl Serve {
         let signals = [first, self].map(|each| each.replica.stop_signal);
         let signal = if drivers[0] == DriverName::Docker { signals[1] } else { signals[0] };
         let values: [(&str, &dyn Debug, &dyn Debug); 24] = [
-            ("listen", &old.listen, &new.listen),
+            ("listen", old.addresses(), new.addresses()),
             ("port", or_none(&plain_ports[0]), or_none(&plain_ports[1])),
             ("tls-port", or_none(&tls_ports[0]), or_none(&tls_ports[1])),
             (
@@ -197,7 +197,7 @@ impl Serve {
                 &first.tls.max_connections_per_address,
                 &self.tls.max_connections_per_address,
             ),
-            ("admin-listen", &first.admin_listen, &self.admin_listen),
+            ("admin-listen", &first.admin_addresses(), &self.admin_addresses()),
             ("admin-port", &first.admin_port, &self.admin_port),
             ("cores", &cores[0], &cores[1]),
             ("tcp-keepalive", &old.tcp_keepalive, &new.tcp_keepalive),

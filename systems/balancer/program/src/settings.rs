@@ -17,6 +17,7 @@ use balancer::control::REPLICAS_MAX;
 use balancer::{Config, Settings};
 use cli::network::ports::{Guard, Ports};
 use cli::options;
+use cli::options::ip_list::IpList;
 use cli::process::logs::{self, Level};
 use cli::process::service_manager::SOCKET_VARIABLE;
 use cli::security::auth;
@@ -177,13 +178,20 @@ impl Serve {
     /// [`Ports::bind`].
     pub(super) fn check_guard(&self) -> Result<Guard, ExitError> {
         let (ports, guard) = (Ports::new(&self.common), Guard::Token(self.auth_file.is_some()));
-        ports.check("--admin-listen", self.admin_listen, guard)?;
+        if self.admin_listen.is_empty() {
+            return Err(ExitError::misuse("--admin-listen needs at least one address"));
+        }
+        ports.check("--admin-listen", self.admin_addresses().main(), guard)?;
         // If the configuration file has `[app.NAME]` sections, the traffic port does not serve `/rep`, `/add` and `/rm`, so there is
         // nothing to guard.
         if self.sections.is_none() {
             ports.check("--listen", self.common.listen, guard)?;
         }
         Ok(guard)
+    }
+
+    pub(super) fn admin_addresses(&self) -> IpList {
+        IpList::new(self.admin_listen.iter().copied())
     }
 
     pub(super) fn image(&self) -> &str {

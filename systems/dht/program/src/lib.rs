@@ -31,8 +31,9 @@ mod tls_setup;
 use acl::AclOptions;
 use clap::{ArgAction, Args, Parser, Subcommand};
 use cli::doctor::{self, Start};
-use cli::network::ports::{Guard, Ports};
-use cli::options::{self, Common};
+use cli::network::ports::Guard;
+use cli::network::server_options::ServerOptions;
+use cli::options::{self};
 use cli::process::logs::{self, Level};
 use cli::security::auth;
 use dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits, Spread};
@@ -80,7 +81,7 @@ enum Action {
 #[derive(Args)]
 struct Serve {
     #[command(flatten)]
-    common: Common,
+    common: ServerOptions,
     #[command(flatten)]
     ports: PortOptions,
     #[command(flatten)]
@@ -250,7 +251,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         redis_server::protect(&mut common);
     }
     let common = &common;
-    let (mut ports, guard) = (Ports::new(common), Guard::Token(!acl.is_open()));
+    settings.other_addresses = common.addresses().others().to_vec();
+    let (mut ports, guard) = (common.ports(), Guard::Token(!acl.is_open()));
     if args.ports.has_tcp() {
         ports.check("--listen", common.listen, guard)?;
     }
@@ -259,7 +261,9 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     }
     let durability = args.durability()?;
     let key = args.replication.key()?;
-    let this = args.cluster.this(common.listen, args.ports.frame_port.unwrap_or(FRAME_PORT))?;
+    let this_at = |ip| args.cluster.this(ip, args.ports.frame_port.unwrap_or(FRAME_PORT));
+    let this = this_at(common.listen)
+        .or_else(|error| common.addresses().others().iter().find_map(|ip| this_at(*ip).ok()).ok_or(error))?;
     let nodes = this.as_ref().map(This::sharing).unwrap_or_default();
     args.check(this.is_some(), !nodes.is_empty())?;
     let cores = match &this {

@@ -1,9 +1,11 @@
 //! How the program differs when it is called as redis-server or valkey-server. `cli::options` reads that command line.
 
 use super::loading::REDIS_VERSION;
-use cli::options::{Common, is_redis_server};
+use cli::network::server_options::ServerOptions;
+use cli::options::ip_list::{self, IpList};
+use cli::options::is_redis_server;
 use cli::process::logs::{self, Level};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Answers `redis-server --version` and exits. Scripts search the line for `v=`.
 pub(super) fn answer_version() {
@@ -18,15 +20,24 @@ pub(super) fn answer_version() {
 }
 
 /// Applies `protected-mode` to a server without a password. Redis then serves only local clients, even if it binds all interfaces.
-pub(super) fn protect(common: &mut Common) {
+pub(super) fn protect(common: &mut ServerOptions) {
     let warning = if common.insecure_open && !common.listen.is_loopback() {
         "everybody who can reach the server can use it without a password: set one with --requirepass"
-    } else if common.listen.is_unspecified() {
-        common.listen =
-            if common.listen.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
+    } else if common.addresses().iter().any(|ip| ip.is_unspecified()) {
+        let local = IpList::new(common.addresses().iter().filter_map(without_wildcard));
+        common.set_addresses(local);
         "in protected mode, the server listens only on the loopback interface: set --requirepass or --protected-mode no"
     } else {
         return;
     };
     logs::say(Level::Warn, warning);
+}
+
+/// Replaces a wildcard with the loopback address. A container without IPv6 can bind `::`, but has no `::1`.
+fn without_wildcard(ip: IpAddr) -> Option<IpAddr> {
+    if !ip.is_unspecified() {
+        return Some(ip);
+    }
+    let loopback = if ip.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
+    ip_list::is_available(loopback).then_some(loopback)
 }

@@ -117,6 +117,7 @@ pub(crate) fn all(
     let limits = &config.limits;
     let yes_or_no = |is_set: bool| if is_set { "yes" } else { "no" }.to_owned();
     let tcp = config.resp.filter(|at| at.port() != 0);
+    let with_others = |main| settings.other_addresses.iter().fold(main, |list, ip| format!("{list} {ip}"));
     let mut all = vec![
         (
             "acl-pubsub-default",
@@ -125,7 +126,7 @@ pub(crate) fn all(
         ("acllog-max-len", settings.acl_log_max.to_string()),
         ("appendfsync", if config.durability == Durability::Sync { "always" } else { "everysec" }.into()),
         ("appendonly", yes_or_no(config.durability != Durability::Memory)),
-        ("bind", tcp.map_or_else(String::new, |at| at.ip().to_string())),
+        ("bind", tcp.map_or_else(String::new, |at| with_others(at.ip().to_string()))),
         ("busy-reply-threshold", settings.script_busy_after.as_millis().to_string()),
         ("client-output-buffer-limit", limits.output.to_string()),
         ("cluster-enabled", yes_or_no(limits.cluster_enabled)),

@@ -85,6 +85,9 @@ impl From<Config> for FullConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settings {
+    /// The addresses that `CONFIG GET bind` lists after the address of the RESP port.
+    #[doc(hidden)]
+    pub other_addresses: Vec<std::net::IpAddr>,
     /// Once a script has run for this long, other clients get the error BUSY instead of waiting for it (`busy-reply-threshold`). With
     /// zero, they always wait. The default is 5 seconds.
     pub script_busy_after: Duration,
@@ -130,6 +133,7 @@ impl Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
+            other_addresses: Vec::new(),
             script_busy_after: Duration::from_secs(5),
             script_time_max: Duration::from_secs(300),
             script_memory_max: 1 << 30,

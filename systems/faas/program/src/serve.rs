@@ -8,8 +8,9 @@ use super::worker;
 use clap::Args;
 use cli::doctor;
 use cli::network::ports::{Guard, MainPort, Ports, no_port, tls_field};
+use cli::network::server_options::ServerOptions;
 use cli::options::values::{self, one_of};
-use cli::options::{self, Common};
+use cli::options::{self};
 use cli::process::logs::{self, Level};
 use cli::process::temporary::{SHARED_MEMORY, TemporaryFolder};
 use cli::sandbox::private_keys;
@@ -55,7 +56,7 @@ pub struct Dispatcher {
 #[derive(Args)]
 struct ServiceOptions {
     #[command(flatten)]
-    common: Common,
+    common: ServerOptions,
     /// Where tasks run. In local mode, the service starts workers on this machine. In pull and push mode, it starts none, and tasks
     /// wait until a `faas worker` connects. In pull mode, workers request tasks. In push mode, the service sends tasks to them
     #[arg(short, long, env = "RINGWISE_MODE", default_value = "local", value_parser = one_of(MODES))]
@@ -406,7 +407,7 @@ fn sockets_folder(data: Option<&Path>) -> Result<TemporaryFolder, ExitError> {
 fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitError> {
     let common = &cli.common;
     logs::want(common.log_level, common.log_format);
-    let ports = Ports::new(common);
+    let ports = common.ports();
     ports.check("--listen", common.listen, Guard::Token(cli.auth_file.is_some()))?;
     let tokens = cli.logins.tokens(&auth::tokens(cli.auth_file.as_deref())?)?;
     let mut shared_store = cli.store.shared()?;

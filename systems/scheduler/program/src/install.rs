@@ -140,7 +140,14 @@ fn client_for(config: &Path, port: u16) -> Result<Server, ExitError> {
         .get("port")
         .and_then(toml::Value::as_integer)
         .map_or(CLIENT_PORT.to_owned(), |port| port.to_string());
-    let host = text("listen").filter(|host| *host != "0.0.0.0").unwrap_or("127.0.0.1");
+    let listen = text("listen").or_else(|| settings.get("listen")?.get(0)?.as_str());
+    let host =
+        match listen.and_then(|list| list.split(',').next()).map(|host| host.trim_matches([' ', '[', ']'])) {
+            None | Some("0.0.0.0") => "127.0.0.1".to_owned(),
+            Some("::") => "[::1]".to_owned(),
+            Some(host) if host.contains(':') => format!("[{host}]"),
+            Some(host) => host.to_owned(),
+        };
     let auth_file = text("auth-file").map(|file| config.with_file_name(file));
     Ok(Server::new(format!("{host}:{port}"), auth_file, DialOptions::default()))
 }

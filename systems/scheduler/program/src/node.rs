@@ -9,7 +9,9 @@ use super::{CLIENTS, Work, load_monitor};
 use clap::Args;
 use cli::doctor;
 use cli::network::ports::{Guard, Ports, tls_field};
-use cli::options::{self, Common};
+use cli::network::server_options::ServerOptions;
+use cli::options::ip_list::IpList;
+use cli::options::{self};
 use cli::process::logs;
 use cli::security::auth;
 use cli::security::link_options::LinkOptions;
@@ -37,7 +39,7 @@ const SEGMENT_BYTES: u64 = 2 << 20;
 #[derive(Args)]
 pub(super) struct NodeOptions {
     #[command(flatten)]
-    pub(super) common: Common,
+    pub(super) common: ServerOptions,
     /// ID of this node in --cluster. With --join, the cluster chooses the ID by default
     #[arg(long, env = "RINGWISE_ID", value_name = "N")]
     pub(super) id: Option<u16>,
@@ -72,7 +74,7 @@ pub(super) struct NodeOptions {
 impl NodeOptions {
     /// Returns the options of the only founder of a cluster.
     pub(super) fn single(
-        common: Common,
+        common: ServerOptions,
         me: ClusterNode,
         key_file: PathBuf,
         links: LinkOptions,
@@ -166,14 +168,22 @@ pub(super) fn line(line: &str) {
     let _ = std::io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
+/// Returns the node's addresses, and the option that sets them. A node's entry in `--cluster` replaces a single `--listen` address, such
+/// as the default, and is added to a list.
+fn listen_addresses(listen: &IpList, entry: Option<&ClusterNode>) -> (&'static str, IpList) {
+    match entry.map(|me| me.http.ip()) {
+        Some(own) if listen.others().is_empty() => ("--cluster", IpList::new([own])),
+        own => ("--listen", IpList::new(own.into_iter().chain(listen.iter()))),
+    }
+}
+
 pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
     let founder = args.own_entry(kind)?;
-    let (option, ip) = founder
-        .filter(|_| !args.is_single)
-        .map_or(("--listen", common.listen), |me| ("--cluster", me.http.ip()));
-    let mut ports = Ports::new(common);
+    let (option, listen) = listen_addresses(common.addresses(), founder.filter(|_| !args.is_single));
+    let ip = listen.main();
+    let mut ports = Ports::new(common).with_list("--listen", &listen);
     let (guard, link_guard) = (args.work.guard(), Guard::Key(args.key_file.is_some()));
     ports.check(option, ip, guard)?;
     ports.check(option, ip, link_guard)?;

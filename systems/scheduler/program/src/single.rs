@@ -5,7 +5,8 @@ use super::node::{self, NodeOptions};
 use super::{CLIENT_PORT, Work};
 use clap::Args;
 use cli::network::free_ports::{self, LASTING};
-use cli::options::{self, Common};
+use cli::network::server_options::ServerOptions;
+use cli::options::{self};
 use cli::security::link_options::LinkOptions;
 use reactor::ExitError;
 use scheduler::NodeKind;
@@ -16,7 +17,7 @@ use std::path::{Path, PathBuf};
 #[derive(Args)]
 pub(super) struct Serve {
     #[command(flatten)]
-    common: Common,
+    common: ServerOptions,
     /// Port for the page and the API; 0 picks free ports, shown in the READY line
     #[arg(long, env = "RINGWISE_PORT", default_value = CLIENT_PORT)]
     port: u16,
@@ -56,7 +57,7 @@ pub(super) fn serve(args: Serve) -> Result<(), ExitError> {
             data.display()
         )));
     }
-    let mut free = free_ports::find(common.listen, LASTING);
+    let mut free = free_ports::find_on_all(common.addresses().clone(), LASTING);
     let mut address = |port: Option<u16>| {
         let port = port.filter(|port| *port != 0).or_else(|| free.next());
         port.map(|port| SocketAddr::new(common.listen, port))

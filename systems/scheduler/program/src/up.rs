@@ -13,6 +13,8 @@ use clap::Args;
 use cli::doctor;
 use cli::network::free_ports::{self, LASTING};
 use cli::network::ports::{self, Guard, MainPort, Ports as Bound, no_port, tls_field};
+use cli::network::server_options::ServerOptions;
+use cli::options::ip_list::IpList;
 use cli::options::values;
 use cli::options::{self, Common};
 use cli::process::logs;
@@ -40,7 +42,7 @@ const EXTRA_SHUTDOWN_TIME: Duration = Duration::from_secs(2);
 #[derive(Args)]
 pub(super) struct Up {
     #[command(flatten)]
-    common: Common,
+    common: ServerOptions,
     /// Number of workers. One additional node starts as the leader. Later, any worker can be elected leader
     #[arg(long, env = "RINGWISE_WORKERS", default_value_t = WORKERS, value_parser = clap::value_parser!(u16).range(1..=32))]
     workers: u16,
@@ -71,7 +73,7 @@ pub(super) struct Up {
 #[derive(Args)]
 pub(super) struct ClientOptions {
     #[command(flatten)]
-    common: Common,
+    common: ServerOptions,
     /// Port for the web front end; 0 picks a free port, shown in the READY line; with none, only --tls-port is opened
     #[arg(long, env = "RINGWISE_PORT", default_value = CLIENT_PORT)]
     port: MainPort,
@@ -130,8 +132,8 @@ struct Ports {
 }
 
 impl Ports {
-    fn new(listen: IpAddr) -> Self {
-        Self { listen, free: Box::new(free_ports::find(listen, LASTING)) }
+    fn new(listen: &IpList) -> Self {
+        Self { listen: listen.main(), free: Box::new(free_ports::find_on_all(listen.clone(), LASTING)) }
     }
 
     fn free(&mut self) -> Result<SocketAddr, ExitError> {
@@ -284,7 +286,7 @@ fn node_spec(
         format!("--cluster={}", entries.join(",")),
         format!("--data={}", directory.dir.join(node.name()).display()),
         format!("--key-file={}", key.display()),
-        format!("--listen={}", common.listen),
+        format!("--listen={}", common.addresses()),
         format!("--cpu={}", cpu as f64 / 1000.0),
         format!("--memory-mb={memory}"),
         format!("--result-ttl={}s", args.work.result_ttl.as_secs().max(1)),
@@ -325,7 +327,7 @@ fn node_spec(
 pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
-    let (mut bound, guard) = (Bound::new(common), args.work.guard());
+    let (mut bound, guard) = (common.ports(), args.work.guard());
     // Check that the `--listen` address is permitted before searching for free ports, because the search binds ports on that
     // address.
     bound.check("--listen", common.listen, guard)?;
@@ -339,7 +341,7 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     doctor::before_start(1, CLIENTS)?;
     // The supervisor must be forked before any file is opened or any thread is started.
     let supervisor = ProcessSupervisor::fork(1)?;
-    let mut ports = Ports::new(common.listen);
+    let mut ports = Ports::new(common.addresses());
     let wanted = if port == 0 { ports.free()? } else { SocketAddr::new(common.listen, port) };
     let client = bound.bind("--listen", "client", wanted, guard)?;
     let tls_field = tls_field(bound.bind_tls(client, guard)?);
@@ -389,7 +391,7 @@ pub(super) fn client(args: &ClientOptions) -> Result<(), ExitError> {
     let dials_tls = args.dial.is_given() || args.nodes.iter().any(|node| node.is_https);
     let mut tls = args.tls.config()?;
     tls.dial = dials_tls.then(|| args.dial.config()).transpose()?;
-    let mut bound = Bound::new(common);
+    let mut bound = common.ports();
     let port = bound.secure(&args.tls, tls, args.port.0)?.ok_or_else(no_port)?;
     let guard = Guard::Token(!tokens.is_empty());
     let at = bound.bind("--listen", "client", SocketAddr::new(common.listen, port), guard)?;

@@ -11,8 +11,10 @@ pub mod security;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use cli::doctor::{self, Start};
 use cli::network::ports::{self, Guard, MainPort, Ports};
+use cli::network::server_options::ServerOptions;
+use cli::options::ip_list::IpList;
 use cli::options::values;
-use cli::options::{self, Common};
+use cli::options::{self};
 use cli::process::logs;
 use cli::security::auth;
 use graph::{Graph, GraphOptions, UNITS};
@@ -78,7 +80,7 @@ enum Balancing {
 #[derive(Args)]
 struct Up {
     #[command(flatten)]
-    common: Common,
+    common: ServerOptions,
     /// Port for the page and the HTTP interface; 0 picks free ports for everything, shown in the READY line, and
     /// `none` leaves only --tls-port
     #[arg(long, env = "RINGWISE_PORT", default_value = "7999")]
@@ -247,7 +249,7 @@ fn up(args: &Up) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
     let tokens = auth::tokens(args.auth_file.as_deref())?;
-    let (mut ports, guard) = (Ports::new(common), Guard::Token(!tokens.is_empty()));
+    let (mut ports, guard) = (common.ports(), Guard::Token(!tokens.is_empty()));
     ports.check("--listen", common.listen, guard)?;
     let (port, mut security) = args.security.apply(&mut ports, args.port.0, &tokens)?;
     let settings = settings(args)?;
@@ -278,7 +280,7 @@ fn up(args: &Up) -> Result<(), ExitError> {
         }
     }
     // With `--processes`, each unit binds its own port, so the ports are only tested here and then released.
-    let probe = Ports::new(common);
+    let probe = common.ports();
     let unit_ports = if args.processes { &probe } else { &ports };
     let (network, units) = bind_unit_ports(args, port, network, (unit_ports, guard))?;
     drop(probe);
@@ -333,7 +335,7 @@ fn up(args: &Up) -> Result<(), ExitError> {
 fn up_multiprocess(
     args: &Up,
     config: Config,
-    security: Security,
+    mut security: Security,
     balancer_at: SocketAddr,
     addresses: ListenAddresses,
     supervisor: ProcessSupervisor,
@@ -341,6 +343,7 @@ fn up_multiprocess(
 ) -> Result<(), ExitError> {
     let common = &args.common;
     listen_privately(&addresses, &security, 0, balancer_at)?;
+    security.unit_arguments.push(format!("--listen={}", common.addresses()).into());
     let units = config.units.clone();
     let member = MemberConfig {
         member: 0,
@@ -385,7 +388,7 @@ fn unit(args: &UnitOptions) -> Result<(), ExitError> {
     let member =
         member.ok_or_else(|| ExitError::misuse("`waves unit` is started by `waves up --processes`"))?;
     doctor::before_start(1, 0)?;
-    let mut ports = Ports::of_child();
+    let mut ports = Ports::of_child().with_list("--listen", &IpList::new(args.listen.iter().copied()));
     let security = args.apply(&mut ports, &member.config.tokens)?;
     let number = usize::from(member.member) - 1;
     if let Some(at) = member.config.units.get(number) {

@@ -7,7 +7,7 @@ use cli::process::temporary::TemporaryFolder;
 use cli::security::login_options::LoginOptions;
 use cli::security::tls_options::{AcceptOptions, DialOptions};
 use reactor::{ExitError, ListenAddresses};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use waves::Security;
 
 /// The options that `waves up` passes on to `waves unit`.
@@ -32,6 +32,9 @@ pub struct UnitOptions {
     /// Directory with the Unix sockets of the network's processes
     #[arg(long, value_name = "DIR")]
     socket_directory: Option<String>,
+    /// Addresses of the unit's port
+    #[arg(long, value_delimiter = ',', value_name = "HOST")]
+    pub(crate) listen: Vec<IpAddr>,
 }
 
 impl SecurityOptions {

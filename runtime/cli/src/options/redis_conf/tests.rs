@@ -40,9 +40,9 @@ fn settings_become_options() {
     check("# all\r\n\r\nPort 7\r\nMAXMEMORY  1gb", "port=7 maxmemory=1gb | ");
     check("# all\rport 7\rport 8", "port=8 | ");
     check("dir \"/a b\"\nlogfile \"\"\nslave-priority 1", "dir=/a b | logfile, slave-priority");
-    check("bind 127.0.0.1 -::1", "listen=127.0.0.1 | ");
-    check("bind 127.0.0.1 ::1", "listen=127.0.0.1 | bind after its first address");
-    check("bind * -::*\nprotected-mode no", "listen=0.0.0.0 insecure-open=true | ");
+    check("bind 127.0.0.1 -::1", "listen=127.0.0.1,::1 | ");
+    check("bind 127.0.0.1 ::1", "listen=127.0.0.1,::1 | ");
+    check("bind * -::*\nprotected-mode no", "listen=0.0.0.0,:: insecure-open=true | ");
     check("requirepass \"a:b \"", "requirepass=a:b  | ");
     check("loglevel NOTICE\ntls-port 0\nrequirepass \"\"", "log-level=notice | tls-port");
     check("port 0\nunixsocket a.sock\ndir /d", "port=none unixsocket=/d/a.sock dir=/d | ");
@@ -88,7 +88,7 @@ fn unsupported_access_and_persistence_settings_are_refused() {
     check_error("tls-port 6380", "TLS");
     check_error("min-slaves-to-write 1", "--key-file");
     check_error("unixsocketgroup redis", "setgid");
-    check_error("bind 10.0.0.1 127.0.0.1", "one address");
+    check_error("bind \"\"", "one address");
 }
 
 #[test]

@@ -27,8 +27,9 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             cx.fail("the app has no address; call `App::listen` or `App::accept`");
         }
         let mut listeners = BTreeMap::new();
-        for Listener { address, is_tls, protocol } in &app.settings.listeners {
+        for listener @ Listener { address, is_tls, protocol } in &app.settings.listeners {
             match listening_address(address) {
+                Ok(_) if app.settings.listeners.iter().any(|other| other.covers(listener)) => {}
                 Ok(address) if *is_tls => _ = listeners.insert(cx.listen_tls(address), *protocol),
                 Ok(address) => _ = listeners.insert(cx.listen(address), *protocol),
                 Err(error) => cx.fail(&error.to_string()),

@@ -56,7 +56,9 @@ impl Plan {
         } else if is_public && listen.is_loopback() {
             logs::say(
                 Level::Warn,
-                &format!("the certificate authority cannot reach {listen}: set listen = \"0.0.0.0\""),
+                &format!(
+                    "the certificate authority cannot reach {listen}: set listen = [\"0.0.0.0\", \"::\"]"
+                ),
             );
         }
         for host in hosts {

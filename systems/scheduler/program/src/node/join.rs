@@ -8,6 +8,7 @@ use crate::cluster::{ClusterNode, split_url};
 use crate::commands::{Server, nodes::is_transient};
 use clap::Args;
 use cli::network::free_ports::{self, LASTING};
+use cli::options::ip_list::IpList;
 use cli::options::values;
 use cli::process::logs;
 use cli::security::tls_options::DialOptions;
@@ -174,7 +175,7 @@ pub(super) fn registration(
 
 /// Tries the addresses of `--join` in turn, until the cluster has accepted or refused the node.
 fn register(args: &NodeOptions, kind: NodeKind, key: Option<&Key>) -> Result<Registration, ExitError> {
-    let ports = choose_ports(&args.join, args.common.listen)?;
+    let ports = choose_ports(&args.join, args.common.addresses())?;
     let seeds = &args.join.join;
     let began = Instant::now();
     let mut attempt = 0;
@@ -253,18 +254,19 @@ fn local_ip(to: SocketAddr) -> io::Result<IpAddr> {
 }
 
 /// Returns the HTTP port and the port for traffic between nodes. Both are free at the time of the call, but they are not reserved.
-fn choose_ports(options: &JoinOptions, listen: IpAddr) -> Result<(u16, u16), ExitError> {
-    let mut free = free_ports::find(listen, LASTING);
-    let ports = match options.port.unwrap_or(if listen.is_loopback() { 0 } else { PORT }) {
+fn choose_ports(options: &JoinOptions, listen: &IpList) -> Result<(u16, u16), ExitError> {
+    let mut free = free_ports::find_on_all(listen.clone(), LASTING);
+    let ports = match options.port.unwrap_or(if listen.main().is_loopback() { 0 } else { PORT }) {
         0 => free.next().zip(options.link_port.or_else(|| free.next())),
         port => options.link_port.or(port.checked_add(LINK_OFFSET)).map(|link| (port, link)),
     };
     let (http, link) =
         ports.ok_or_else(|| ExitError::misuse("the node needs two ports: set --port and --link-port"))?;
     for (option, port) in [("--port", http), ("--link-port", link)] {
-        let at = SocketAddr::new(listen, port);
-        TcpListener::bind(at)
-            .map_err(|error| ExitError::taken(format!("{at}: {error}; change --listen or {option}")))?;
+        for at in listen.iter().map(|ip| SocketAddr::new(ip, port)) {
+            TcpListener::bind(at)
+                .map_err(|error| ExitError::taken(format!("{at}: {error}; change --listen or {option}")))?;
+        }
     }
     Ok((http, link))
 }
