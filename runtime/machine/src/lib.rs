@@ -18,6 +18,8 @@ mod archived_ids;
 pub mod blob;
 pub mod blob_store;
 mod blocking_work;
+#[doc(hidden)]
+pub mod buffer_budget;
 mod buffer_pressure;
 #[doc(hidden)]
 pub mod child_options;

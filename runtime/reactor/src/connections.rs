@@ -5,7 +5,6 @@
 //! valid.
 
 mod backpressure;
-mod budget;
 mod charges;
 mod closing;
 mod connection;
@@ -28,7 +27,6 @@ mod transfer;
 
 use crate::io_uring::{Op, Tag};
 use crate::tls::Stream;
-pub(crate) use budget::{Budget, SharedTotal};
 use connection::{Attempt, Connection, State};
 pub(crate) use connection::{Kind, Owner};
 pub(crate) use detached::{Arrival, Transfer};

@@ -3,7 +3,7 @@
 
 use crate::blob_store::BlobStore;
 use crate::cluster::Links;
-use crate::connections::{Arrival, Budget, Connections, Handshakes};
+use crate::connections::{Arrival, Connections, Handshakes};
 use crate::cores::channels::CoreChannels;
 use crate::cores::cpu_time;
 use crate::driver::Ring;
@@ -16,6 +16,7 @@ use crate::stall_heartbeats::StallHeartbeats;
 use crate::supervisor::children::Children;
 use crate::timers::RuntimeTimers;
 use crate::wal::storage::Storage;
+use machine::buffer_budget::{Budget, Buffers as _};
 use machine::forward::ForwardedCall;
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, BufferPressure, ChildEvent, ChildId, Command, ConnId, Context,

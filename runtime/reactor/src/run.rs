@@ -4,7 +4,7 @@
 use crate::blob_store::BlobStore;
 use crate::cluster::{ClusterConfig, Links};
 use crate::config::RuntimeConfig;
-use crate::connections::{Budget, Connections, Handshakes, SharedTotal, descriptor_table};
+use crate::connections::{Connections, Handshakes, descriptor_table};
 use crate::context::CoreContext;
 use crate::cores::channels::{CoreChannels, CoreHandles, Inbox};
 use crate::cores::contention::Contention;
@@ -36,6 +36,7 @@ use crate::wal::WalOptions;
 use crate::wal::generations::{Generations, RecoveryScope};
 use crate::wal::storage::Storage;
 use flume::{Receiver, Sender};
+use machine::buffer_budget::{Budget, SharedTotal};
 use machine::{CoreId, Recovered, Seed, Service, ShardInfo, Timers};
 use std::collections::VecDeque;
 use std::convert::identity;
@@ -303,7 +304,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         service_timers: Timers::new(),
         runtime_timers: RuntimeTimers::default(),
         connections: Connections::new(shard, start.rx_timestamps),
-        budget: Budget::new(start.buffered_bytes, shard.cores, &limits),
+        budget: Budget::new(start.buffered_bytes, shard.cores, limits.output_max),
         handshakes: Handshakes::new(start.listen.tls(), shard.cores, start.warn),
         channels: CoreChannels::new(shard.core, start.cores, deliveries, marks),
         listeners: Listeners::new(start.listen, reserve),

@@ -16,6 +16,7 @@ use crate::lifecycle::commands::{CoreCommand, CoreReport};
 use crate::stall_detector::Step;
 use crate::timers::{RuntimeTimer, clock};
 use flume::{Receiver, Sender};
+use machine::buffer_budget::Buffers as _;
 use machine::forward::ForwardedCall;
 use machine::{Archived, Event, Peer, Service};
 use std::collections::VecDeque;

@@ -1,12 +1,12 @@
 //! The state of one connection, including its io_uring requests that have not completed yet.
 
-use super::budget::Charge;
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
 use super::socket::tcp_info;
 use super::tls_layer::{Handshake, TlsLayer};
 use crate::listeners::policy::AddressPermit;
 use machine::address_race::AddressRace;
+use machine::buffer_budget::Charge;
 use machine::id::Key;
 use machine::{Closing, ConnId, DisconnectReason, Instant, Progress};
 use socket2::SockAddr;

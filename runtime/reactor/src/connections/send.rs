@@ -1,6 +1,5 @@
 //! Sending. Writes are buffered per connection and flushed at the end of the turn, unless the service asks to write them through.
 
-use super::budget::THROTTLED_OUTPUT_MAX;
 use super::connection::{Connection, Kind, Owner, State, WriteHalf};
 use super::output_buffer::{OutputBuffer, SLICES_MAX};
 use super::socket::{prepare_for_files, shut_down_write};
@@ -8,7 +7,8 @@ use super::tag;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Tag};
 use crate::timers::clock;
-use machine::{Blob, BufferPressure, ConnId, DisconnectReason};
+use machine::buffer_budget::{Buffers as _, THROTTLED_OUTPUT_MAX};
+use machine::{Blob, ConnId, DisconnectReason};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -90,7 +90,7 @@ impl<M> CoreContext<M> {
         let Some(conn) = connections.table.get_mut(id.0).filter(|conn| conn.is_usable()) else { return };
         push(conn.write_buffer(), &mut connections.spare_buffers);
         let waiting = conn.unsent_bytes();
-        conn.is_throttled |= waiting >= THROTTLED_OUTPUT_MAX && self.budget.pressure != BufferPressure::Low;
+        conn.is_throttled |= self.budget.throttles(waiting);
         conn.is_over_high |= waiting >= self.limits.output_high || conn.is_throttled;
         let must_recount = conn.is_over_high && conn.charge.is_some();
         if waiting > self.limits.output_max && conn.owner == Owner::Service {
