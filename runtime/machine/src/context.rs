@@ -83,7 +83,7 @@ pub trait Context {
         self.write(conn, bytes);
     }
 
-    /// Returns whether [`write_file`](Self::write_file) works on this connection. It works on the reactor's sockets without TLS.
+    /// Returns whether [`write_file`](Self::write_file) works on this connection. It works on sockets without TLS.
     #[doc(hidden)]
     fn can_write_files(&self, conn: ConnId) -> bool {
         false
@@ -110,7 +110,7 @@ pub trait Context {
 
     /// Makes the connection's buffers count towards the budget that all cores share, and reports that the memory that the
     /// service itself holds for the connection has changed from `before` to `after` bytes. The charge ends with the
-    /// connection. If the budget is exceeded, accepted connections end with `BufferLimit`. The simulator has no budget.
+    /// connection. If the budget is exceeded, accepted connections end with `BufferLimit`.
     #[doc(hidden)]
     fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize) {}
 
@@ -127,7 +127,7 @@ pub trait Context {
 
     /// Registers a short heartbeat message for `conn`. While this core is stuck in a long event, another thread writes
     /// the heartbeat to `conn`, so that the peer can see that the process is alive. `None` removes the registration.
-    /// The simulator ignores this method, because simulated events take no time.
+    /// Simulated events take no time, so they cause no heartbeats.
     ///
     /// A turn is one iteration of the event loop. Once a turn has lasted 50 ms, the heartbeat is written every 50 ms
     /// until the turn has lasted 30 s. No heartbeat is written while the process is stopped, for example by SIGSTOP.
@@ -178,8 +178,7 @@ pub trait Context {
     }
 
     /// Moves a plain connection to another core. That core sees a newly accepted connection, with the listener
-    /// `ListenerId::MOVED` and the peer address `from`. Returns false if the connection stays on this core, as it always
-    /// does in the simulator.
+    /// `ListenerId::MOVED` and the peer address `from`. Returns false if the connection stays on this core.
     #[doc(hidden)]
     fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool {
         false
@@ -197,7 +196,7 @@ pub trait Context {
     }
 
     /// Returns the CPU time that this core has used, without the time that it has spun while it was idle. This method makes a system
-    /// call. In the simulator, the result is zero.
+    /// call. In the simulator, the result is the total duration of the turns.
     #[doc(hidden)]
     fn busy_time(&self) -> Duration {
         Duration::ZERO
@@ -226,7 +225,7 @@ pub trait Context {
     fn resume(&mut self, conn: ConnId);
 
     /// Keeps the connection open if its peer resets it, so that no input that has arrived is lost. After a reset, the service gets
-    /// `on_reset`, the remaining input, and `on_read_closed`, and its output is discarded. The simulator ignores this method.
+    /// `on_reset`, the remaining input, and `on_read_closed`, and its output is discarded.
     #[doc(hidden)]
     fn keep_input_after_reset(&mut self, conn: ConnId) {}
 
@@ -258,7 +257,7 @@ pub trait Context {
 
     /// Like [`dial`](Self::dial), but if the connection uses TLS, the handshake offers `protocol` as the application
     /// protocol (ALPN), for example `h2`. [`tls_session`](Self::tls_session) shows whether the server has selected it.
-    /// The simulator ignores the protocol.
+    /// By default, simulated servers select no protocol.
     fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId {
         self.dial(dial)
     }
@@ -345,7 +344,7 @@ pub trait Context {
     /// Sets the address that this core dials to open its link (its connection) to `node`. The node need not be listed
     /// in the cluster configuration. A host name is resolved at each dial. If the link is already up, it stays up, and
     /// the new address is used for the next dial. `None` closes the link and stops dialling. The call has no effect
-    /// outside a cluster. It also has no effect in the simulator, where all nodes are always linked.
+    /// outside a cluster. By default, the simulator links all nodes regardless of their addresses.
     fn set_node_address(&mut self, node: NodeId, address: Option<Address>) {}
 
     /// Moves a value to a core of this node, where `on_parcel` receives it. The parcels and messages that this core
@@ -462,7 +461,7 @@ pub trait Context {
         0
     }
 
-    /// Returns a waker with which another thread can make `timer` expire. In the simulator, the waker does nothing.
+    /// Returns a waker with which another thread can make `timer` expire.
     #[doc(hidden)]
     fn timer_waker(&self, timer: TimerId) -> Waker {
         Waker::noop().clone()
@@ -502,7 +501,7 @@ pub trait Context {
 
     /// Returns whether this core has called `reload_config` and has not received the outcome yet. If this is true during
     /// `on_reload` or `on_reload_failed`, the event belongs to an earlier reload, such as one that SIGHUP has caused. In the
-    /// simulator, which ignores `reload_config`, this is always false.
+    /// simulator, the outcome arrives when the test calls `Simulation::reload`.
     #[doc(hidden)]
     fn is_reload_pending(&self) -> bool {
         false

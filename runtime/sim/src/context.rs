@@ -4,23 +4,29 @@
 //! the core's turn (one round of its event loop). Return values, such as free space, IDs and log positions, come from this state alone, so
 //! the service never needs access to the rest of the simulation.
 
+mod buffers;
 mod methods;
 
+use crate::borrowed_output::BorrowedOutput;
 use crate::disk::Log;
 use crate::setup::Limits;
+use crate::timer_waker::WokenTimer;
 use core::ops::Range;
+use core::time::Duration;
 use machine::address_race::AddressRace;
+use machine::buffer_budget::{Budget, Charge, SharedTotal};
 use machine::forward::ForwardedCall;
 use machine::id::Key;
 use machine::message::{Batch, Message};
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, ChildEvent, ChildId, Command, ConnId, CoreId, Dial,
     DisconnectReason, Instant, LinkEvent, ListenerId, Listening, Metrics, NodeId, Now, Opened, Parcel,
-    PipeKind, Seed, ShardInfo, Signal, Slab, StorageEvent, Ticket, Timers, Tls, TlsSession, WORK_PENDING_MAX,
-    Work,
+    PipeKind, Seed, ShardInfo, Signal, Slab, StorageEvent, Ticket, Timers, Tls, TlsSession, User,
+    WORK_PENDING_MAX, Work,
 };
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::mpsc::Sender;
 
 /// A serialized message in transit, with its attached blob.
 #[derive(Debug, Default)]
@@ -70,7 +76,10 @@ pub(crate) enum CoreReport {
     BlobStore(BlobEvent),
     Listening(ListenerId, Listening),
     Drain(Instant),
-    Reload,
+    /// `is_requested` is true if the reload answers a call of `reload_config` on this core.
+    Reload {
+        is_requested: bool,
+    },
     Gathered(Ticket, Vec<Metrics>),
     Resolved(Ticket, Result<Vec<IpAddr>, Box<str>>),
     WorkDone(Ticket, Parcel),
@@ -94,8 +103,12 @@ pub(crate) enum Request {
     Resolve(Ticket, Box<str>),
     Work(Ticket, Work),
     RefuseWork(Ticket, Parcel),
-    /// The service closed a connection. The fields are the service's end of the wire and the output that is not yet flushed.
-    Close(Option<Ends>, Vec<u8>),
+    /// The service closed a connection. The fields are its id, the service's end of the wire and the output that is not yet flushed.
+    Close(ConnId, Option<Ends>, Vec<u8>),
+    /// The output of a connection is sent before the end of the turn.
+    Flush(ConnId),
+    /// The service has removed or restored the address of this node.
+    NodeAddress(NodeId),
     Abort(Option<Ends>),
     Fail(String),
     Restart,
@@ -106,6 +119,26 @@ pub(crate) enum Request {
 pub(crate) struct Ends {
     pub(crate) wire: Key,
     pub(crate) side: usize,
+}
+
+/// How a connection was opened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Accepted,
+    #[default]
+    Dialled,
+    Pipe,
+}
+
+/// The effect of a reset by the peer. See `Context::keep_input_after_reset`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ResetState {
+    #[default]
+    Fatal,
+    Tolerated,
+    /// A tolerated reset has arrived, and `on_reset` is due.
+    Received,
+    Reported,
 }
 
 /// A core's state for one connection.
@@ -151,6 +184,35 @@ pub(crate) struct Conn {
     pub(crate) just_paused: bool,
     /// The connection is on its way between two cores, and has no events on either.
     pub(crate) is_in_transfer: bool,
+    /// The peer address that was passed to `move_connection`, until the other core gets `on_open`.
+    pub(crate) moved_from: Option<Address>,
+    pub(crate) origin: Origin,
+    pub(crate) reset: ResetState,
+    /// The user of the peer, if the test has chosen one.
+    pub(crate) user: Option<User>,
+    /// The application protocol that the dial offers.
+    pub(crate) dial_protocol: Option<Box<str>>,
+    /// The message from `send_when_stalled`.
+    pub(crate) heartbeat: Option<Vec<u8>>,
+    pub(crate) borrowed: BorrowedOutput,
+    /// `None` if the connection does not count towards the buffer budget.
+    pub(crate) charge: Option<Charge>,
+    /// Whether the connection is not writable because of pressure on the buffer budget. This implies `was_high`.
+    pub(crate) is_throttled: bool,
+}
+
+impl Conn {
+    pub(crate) fn is_reset(&self) -> bool {
+        matches!(self.reset, ResetState::Received | ResetState::Reported)
+    }
+}
+
+/// The state that all cores of one run of a node's process share.
+#[derive(Clone, Debug)]
+pub(crate) struct ProcessState {
+    pub(crate) generation: u64,
+    pub(crate) buffered_bytes: SharedTotal,
+    pub(crate) woken_timers: Sender<WokenTimer>,
 }
 
 /// One core's pending requests, and the state from which it answers the service's queries.
@@ -161,7 +223,22 @@ pub(crate) struct SimContext<M> {
     /// The time of the current event.
     pub(crate) now: Now,
     pub(crate) limits: Limits,
+    process: ProcessState,
     pub(crate) conns: Slab<Conn>,
+    /// The connections that the service has closed, until their output is delivered.
+    flushing: BTreeMap<ConnId, Conn>,
+    pub(crate) budget: Budget,
+    pub(crate) buffer_check_at: Option<Instant>,
+    sent_bytes: u64,
+    pub(crate) busy_time: Duration,
+    /// The idle time of all cores of the node, at the start of this turn.
+    pub(crate) idle_cpu_time: Duration,
+    /// Whether the service has called `reload_config` since the test's last reload.
+    pub(crate) wants_reload: bool,
+    /// The nodes whose address the service has set to `None`.
+    pub(crate) removed_nodes: BTreeSet<NodeId>,
+    /// The listeners from `listen_for_nodes`.
+    pub(crate) node_listeners: Vec<ListenerId>,
     /// Connections that may have events to deliver or bytes to send.
     pub(crate) active: Vec<ConnId>,
     pub(crate) dirty: Vec<ConnId>,
@@ -206,7 +283,13 @@ pub(crate) struct SimContext<M> {
 }
 
 impl<M> SimContext<M> {
-    pub(crate) fn new(shard_info: ShardInfo, seed: Seed, limits: Limits, children: u64) -> Self {
+    pub(crate) fn new(
+        shard_info: ShardInfo,
+        seed: Seed,
+        limits: Limits,
+        children: u64,
+        process: ProcessState,
+    ) -> Self {
         let cores = usize::from(shard_info.cores);
         Self {
             shard_info,
@@ -214,6 +297,16 @@ impl<M> SimContext<M> {
             now: Now::default(),
             limits,
             conns: Slab::of_core(shard_info),
+            flushing: BTreeMap::new(),
+            budget: Budget::new(process.buffered_bytes.clone(), shard_info.cores, limits.output_max),
+            process,
+            buffer_check_at: None,
+            sent_bytes: 0,
+            busy_time: Duration::ZERO,
+            idle_cpu_time: Duration::ZERO,
+            wants_reload: false,
+            removed_nodes: BTreeSet::new(),
+            node_listeners: Vec::new(),
             active: Vec::new(),
             dirty: Vec::new(),
             reports: VecDeque::new(),
@@ -253,6 +346,12 @@ impl<M> SimContext<M> {
         self.conns.get_mut(conn.0)
     }
 
+    fn is_plain_socket(&self, conn: ConnId) -> bool {
+        self.conns.get(conn.0).is_some_and(|found| {
+            found.origin != Origin::Pipe && found.ends.is_some() && found.tls_session.is_none()
+        })
+    }
+
     /// Marks the connection as possibly having events to deliver.
     pub(crate) fn activate(&mut self, conn: ConnId) {
         if let Some(found) = self.conns.get_mut(conn.0)
@@ -269,29 +368,6 @@ impl<M> SimContext<M> {
         let mark = if self.backlog { self.limits.lane_low } else { self.limits.lane_high };
         self.backlog = self.lane_waiting.iter().any(|waiting| *waiting >= mark);
         self.backlog || self.pending_work >= WORK_PENDING_MAX
-    }
-
-    /// Records that `bytes` bytes were handed to the peer's kernel.
-    pub(crate) fn handed_over(&mut self, conn: ConnId, bytes: usize, at: Instant) {
-        let low = self.limits.output_low;
-        let Some(found) = self.conns.get_mut(conn.0) else { return };
-        found.waiting -= bytes;
-        found.taken += bytes as u64;
-        found.sent_at = Some(at);
-        if found.was_high && found.waiting < low {
-            found.was_high = false;
-            found.room_due = true;
-            self.activate(conn);
-        }
-    }
-
-    /// Ends the connection. The service is notified the next time that the core delivers connection events (see `completions.rs`).
-    pub(crate) fn ends(&mut self, conn: ConnId, why: DisconnectReason) {
-        if let Some(found) = self.conns.get_mut(conn.0) {
-            found.gone.get_or_insert(why);
-            found.pending = Vec::new();
-            self.activate(conn);
-        }
     }
 
     pub(crate) fn enter_lane(&mut self, core: CoreId, parcel: MessageBytes) {

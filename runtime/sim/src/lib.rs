@@ -12,10 +12,11 @@
 //! runtime.
 //!
 //! This crate is independent of any service and uses no real sockets, clocks, threads or files. The exceptions are
-//! [`transcript::run_real`] and the environment variables that [`seeds()`] reads.
+//! [`transcript::run_real`], files that a service has opened itself and sends, and the environment variables that [`seeds()`] reads.
 
 #![forbid(unsafe_code)]
 
+mod borrowed_output;
 mod children;
 mod clock;
 mod context;
@@ -30,6 +31,7 @@ mod seeds;
 mod server;
 mod setup;
 mod simulation;
+mod timer_waker;
 mod trace;
 pub mod transcript;
 

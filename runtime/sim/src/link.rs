@@ -38,6 +38,8 @@ pub(crate) struct Links {
     /// The generation of each link, which is a counter that increases whenever the link goes down. The key is the pair of nodes, with the
     /// lower node ID first.
     pub(crate) generations: BTreeMap<(NodeId, NodeId), u64>,
+    /// Whether `Context::set_node_address` affects the links.
+    pub(crate) follows_addresses: bool,
 }
 
 /// Orders two nodes with the lower one first.

@@ -15,7 +15,7 @@ pub(crate) enum Owner {
     Client(usize),
     Child(NodeId, ChildId, PipeKind),
     /// A service on this node closed the connection. Input is discarded, and the remaining output is still sent.
-    Lingering(NodeId),
+    Lingering(NodeId, CoreId, ConnId),
     /// This end was `Lingering` and has delivered all its output, or the machine at this end has lost power. Further input is answered with
     /// a reset.
     Closed,
@@ -27,10 +27,18 @@ pub(crate) enum Owner {
 }
 
 impl Owner {
+    /// Returns the service's connection at this end, even if the service has closed it.
+    pub(crate) fn connection(self) -> Option<(NodeId, CoreId, ConnId)> {
+        match self {
+            Self::Service(node, core, conn) | Self::Lingering(node, core, conn) => Some((node, core, conn)),
+            Self::Client(_) | Self::Child(..) | Self::Closed | Self::Nobody | Self::Coming => None,
+        }
+    }
+
     /// Returns the node whose process owns this end, if any.
     pub(crate) fn node(self) -> Option<NodeId> {
         match self {
-            Self::Service(node, ..) | Self::Child(node, ..) | Self::Lingering(node) => Some(node),
+            Self::Service(node, ..) | Self::Child(node, ..) | Self::Lingering(node, ..) => Some(node),
             Self::Client(_) | Self::Closed | Self::Nobody | Self::Coming => None,
         }
     }

@@ -3,6 +3,7 @@
 
 mod accept;
 mod blob_store;
+mod buffers;
 mod child_processes;
 pub(crate) mod client;
 mod completions;
@@ -14,7 +15,9 @@ mod names;
 mod node_faults;
 mod node_settings;
 mod nodes;
+mod resets;
 mod service_calls;
+mod stalls;
 mod storage;
 mod streams;
 mod tls;
@@ -35,6 +38,7 @@ use crate::link::Links;
 use crate::net::Wire;
 use crate::server::Server;
 use crate::setup::Setup;
+use crate::timer_waker::WokenTimer;
 use crate::trace::{Step, Trace};
 use client::ClientState;
 use core::ops::RangeInclusive;
@@ -46,6 +50,7 @@ use machine::{
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
+use std::sync::mpsc::{self, Receiver, Sender};
 
 /// The wall-clock time at the start of a simulation, 2026-01-01T00:00:00Z.
 const WALL_AT_START: WallTime = WallTime::from_millis(1_767_225_600_000);
@@ -58,6 +63,7 @@ pub struct Simulation<S: Service> {
     setup: Setup<S::Config>,
     time: Instant,
     queue: EventQueue<Event>,
+    woken_timers: (Sender<WokenTimer>, Receiver<WokenTimer>),
     nodes: Vec<Node<S>>,
     wires: Slab<Wire>,
     links: Links,
@@ -119,6 +125,8 @@ struct Node<S: Service> {
     /// The number of cores for the next start.
     core_count: u16,
     clock: NodeClock,
+    /// The CPU time that all cores have used, summed across restarts.
+    busy_time: Duration,
     wall_shift_us: i64,
     cores: Vec<Core<S>>,
     listeners: Vec<Bound>,
@@ -201,6 +209,7 @@ impl<S: Service> Simulation<S> {
             seed,
             time: Instant::ZERO,
             queue: EventQueue::new(),
+            woken_timers: mpsc::channel(),
             nodes: Vec::new(),
             wires: Slab::new(),
             links: Links::default(),
@@ -297,6 +306,7 @@ impl<S: Service> Simulation<S> {
 
     /// Runs the next event. Returns `false` if no event is scheduled.
     pub fn step(&mut self) -> bool {
+        self.schedule_woken_timers();
         let Some((at, event)) = self.queue.next() else { return false };
         debug_assert!(at >= self.time, "time never goes back");
         self.time = self.time.max(at);
@@ -307,7 +317,7 @@ impl<S: Service> Simulation<S> {
     /// Runs the simulation for `span` of virtual time.
     pub fn run_for(&mut self, span: Duration) {
         let until = self.time + span;
-        while self.queue.earliest().is_some_and(|at| at <= until) {
+        while self.next_event_time().is_some_and(|at| at <= until) {
             self.step();
         }
         self.time = until;
@@ -320,7 +330,7 @@ impl<S: Service> Simulation<S> {
             if holds(self) {
                 return true;
             }
-            if self.queue.earliest().is_none_or(|at| at > until) {
+            if self.next_event_time().is_none_or(|at| at > until) {
                 self.time = until;
                 return holds(self);
             }
@@ -342,6 +352,11 @@ impl<S: Service> Simulation<S> {
     #[must_use]
     pub fn patience(&self) -> Duration {
         self.setup.patience
+    }
+
+    fn next_event_time(&mut self) -> Option<Instant> {
+        self.schedule_woken_timers();
+        self.queue.earliest()
     }
 
     fn schedule_event(&mut self, at: Instant, event: Event) {

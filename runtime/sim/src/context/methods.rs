@@ -1,15 +1,23 @@
 //! The methods of [`Context`] in the simulator. Each method records a request, or answers from the core's own state.
 
-use super::{Conn, MessageBytes, Request, SimContext};
+use super::{Conn, CoreReport, MessageBytes, Request, ResetState, SimContext};
+use crate::borrowed_output::Source;
+use crate::timer_waker::{TimerWaker, WokenTimer};
 use core::ops::Range;
+use core::time::Duration;
+use machine::blob::BLOB_MIN;
+use machine::buffer_budget::Buffers as _;
 use machine::forward::ForwardedCall;
 use machine::message::Message;
 use machine::{
-    Address, Blob, BlobRequest, ChildId, Command, ConnId, Context, CoreId, Dial, DisconnectReason, Input,
-    Instant, ListenerId, LogPosition, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket, TimerId,
-    TlsRole, TlsSession, Work,
+    Address, Blob, BlobRequest, BufferPressure, ChildId, Command, ConnId, Context, CoreId, Dial, Input,
+    Instant, ListenerId, LogPosition, NodeId, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket,
+    TimerId, TlsRole, TlsSession, User, Work,
 };
+use std::fs::File;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::Waker;
 
 impl<M: Message> Context for SimContext<M> {
     type Message = M;
@@ -27,29 +35,83 @@ impl<M: Message> Context for SimContext<M> {
     }
 
     fn write(&mut self, conn: ConnId, bytes: &[u8]) {
-        let (high, max) = (self.limits.output_high, self.limits.output_max);
-        let Some(found) = self.conns.get_mut(conn.0) else { return };
-        if found.finish || found.gone.is_some() || bytes.is_empty() {
-            return;
-        }
-        if found.waiting + bytes.len() > max {
-            self.ends(conn, DisconnectReason::BufferLimit);
-            return;
-        }
-        found.pending.extend_from_slice(bytes);
-        found.waiting += bytes.len();
-        found.was_high |= found.waiting >= high;
-        self.dirty.push(conn);
+        self.queue(conn, bytes.len(), |output| {
+            output.extend_from_slice(bytes);
+            None
+        });
     }
 
     fn write_blob(&mut self, conn: ConnId, blob: Blob) {
-        self.write(conn, &blob);
+        self.queue(conn, blob.len(), |output| {
+            output.extend_from_slice(&blob);
+            Some(Source::Blob(blob))
+        });
+    }
+
+    fn write_through(&mut self, conn: ConnId, bytes: &[u8]) {
+        self.write(conn, bytes);
+        if bytes.len() >= BLOB_MIN && self.is_plain_socket(conn) {
+            self.requests.push(Request::Flush(conn));
+        }
+    }
+
+    fn can_write_files(&self, conn: ConnId) -> bool {
+        self.is_plain_socket(conn)
+    }
+
+    fn write_file(&mut self, conn: ConnId, file: Arc<File>, range: Range<u64>) {
+        assert!(!self.is_tls(conn), "a file cannot be sent over TLS without reading it");
+        let length = (range.end - range.start) as usize;
+        self.queue(conn, length, |output| {
+            output.append(&mut vec![0; length]);
+            Some(Source::File { file, offset: range.start })
+        });
+    }
+
+    fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize) {
+        let Some(found) = self.conn(conn) else { return };
+        found.charge.get_or_insert_default().change_service_bytes(before, after);
+        self.recount(conn, false);
+        self.enforce_budget();
+    }
+
+    fn set_buffer_budget(&mut self, bytes: usize) {
+        self.set_budget(bytes);
+    }
+
+    fn buffer_pressure(&self) -> BufferPressure {
+        self.budget.pressure
+    }
+
+    fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {
+        if let Some(found) = self.conn(conn) {
+            found.heartbeat = heartbeat.map(<[u8]>::to_vec);
+        }
+    }
+
+    /// Does nothing, because the name is used only for stall warnings, and no part of a simulated event takes time.
+    fn end_event_part(&mut self, _: &dyn core::fmt::Display) {}
+
+    fn user(&self, conn: ConnId) -> User {
+        self.conns.get(conn.0).and_then(|found| found.user).unwrap_or(User::Own)
+    }
+
+    fn busy_time(&self) -> Duration {
+        self.busy_time
+    }
+
+    fn idle_cpu_time(&self) -> Option<Duration> {
+        Some(self.idle_cpu_time)
+    }
+
+    fn sent_bytes(&self) -> u64 {
+        self.sent_bytes
     }
 
     fn writable_bytes(&self, conn: ConnId) -> usize {
         self.conns
             .get(conn.0)
-            .filter(|found| found.gone.is_none())
+            .filter(|found| found.gone.is_none() && !found.is_throttled)
             .map_or(0, |found| self.limits.output_high.saturating_sub(found.waiting))
     }
 
@@ -94,18 +156,37 @@ impl<M: Message> Context for SimContext<M> {
         }
     }
 
+    fn keep_input_after_reset(&mut self, conn: ConnId) {
+        if let Some(found) = self.conn(conn).filter(|found| found.reset == ResetState::Fatal) {
+            found.reset = ResetState::Tolerated;
+        }
+    }
+
     fn close(&mut self, conn: ConnId) {
-        let Some(found) = self.conns.remove(conn.0) else { return };
-        self.requests.push(Request::Close(found.ends, found.pending));
+        if self.conn(conn).is_some_and(|found| found.is_reset()) {
+            self.abort(conn)
+        } else {
+            self.begin_close(conn)
+        }
     }
 
     fn abort(&mut self, conn: ConnId) {
-        let Some(found) = self.conns.remove(conn.0) else { return };
-        self.requests.push(Request::Abort(found.ends));
+        let Some(ends) = self.conn(conn).map(|found| found.ends) else { return };
+        self.remove(conn);
+        self.requests.push(Request::Abort(ends));
     }
 
     fn connections(&self) -> Vec<ConnId> {
         self.conns.iter().filter(|(_, conn)| !conn.is_in_transfer).map(|(key, _)| ConnId(key)).collect()
+    }
+
+    fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool {
+        let is_moved =
+            self.is_plain_socket(conn) && self.transfer_connection(conn, to, Parcel::new((), 0)).is_ok();
+        if is_moved && let Some(found) = self.conn(conn) {
+            found.moved_from = Some(from.clone());
+        }
+        is_moved
     }
 
     fn transfer_connection(&mut self, conn: ConnId, to: CoreId, state: Parcel) -> Result<(), Parcel> {
@@ -125,6 +206,10 @@ impl<M: Message> Context for SimContext<M> {
         }
     }
 
+    fn is_tls(&self, conn: ConnId) -> bool {
+        self.conns.get(conn.0).is_some_and(|found| found.tls_session.is_some())
+    }
+
     fn tls_session(&self, conn: ConnId) -> Option<TlsSession> {
         self.conns.get(conn.0)?.tls_session.as_deref().cloned()
     }
@@ -132,6 +217,12 @@ impl<M: Message> Context for SimContext<M> {
     fn dial(&mut self, dial: Dial) -> ConnId {
         let conn = ConnId(self.conns.insert(Conn { dial_tls: dial.tls.clone(), ..Conn::default() }));
         self.requests.push(Request::Dial(conn, dial));
+        conn
+    }
+
+    fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId {
+        let conn = self.dial(dial);
+        self.conn(conn).expect("it was just added").dial_protocol = Some(protocol.into());
         conn
     }
 
@@ -145,6 +236,12 @@ impl<M: Message> Context for SimContext<M> {
 
     fn close_listener(&mut self, listener: ListenerId) {
         self.requests.push(Request::CloseListener(listener));
+    }
+
+    fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId {
+        let listener = self.listen(at);
+        self.node_listeners.push(listener);
+        listener
     }
 
     fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId {
@@ -171,6 +268,15 @@ impl<M: Message> Context for SimContext<M> {
                 self.sends.push((node, core, parcel));
             }
         }
+    }
+
+    fn set_node_address(&mut self, node: NodeId, address: Option<Address>) {
+        let is_changed = if address.is_some() {
+            self.removed_nodes.remove(&node)
+        } else {
+            self.removed_nodes.insert(node)
+        };
+        self.requests.extend(is_changed.then_some(Request::NodeAddress(node)));
     }
 
     fn send_parcel(&mut self, core: CoreId, parcel: Parcel) {
@@ -245,6 +351,11 @@ impl<M: Message> Context for SimContext<M> {
         self.pending_work
     }
 
+    fn timer_waker(&self, timer: TimerId) -> Waker {
+        let request = WokenTimer { shard: self.shard_info, generation: self.process.generation, timer };
+        Arc::new(TimerWaker { request, queue: self.process.woken_timers.clone() }).into()
+    }
+
     fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
         self.requests.push(Request::RefuseWork(ticket, result));
     }
@@ -270,7 +381,15 @@ impl<M: Message> Context for SimContext<M> {
 
     fn export_state(&mut self, _: &[u8]) {}
 
-    fn reload_config(&mut self) {}
+    /// Only the test knows the new configuration, so the request waits for `Simulation::reload`.
+    fn reload_config(&mut self) {
+        self.wants_reload = true;
+    }
+
+    fn is_reload_pending(&self) -> bool {
+        self.wants_reload
+            || self.reports.iter().any(|report| matches!(report, CoreReport::Reload { is_requested: true }))
+    }
 
     fn collect_metrics(&mut self, ticket: Ticket) {
         self.requests.push(Request::Gather(ticket));

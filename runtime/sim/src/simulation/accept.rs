@@ -3,7 +3,7 @@
 use super::events::{Event, NodeEvent};
 use super::tls::Acceptor;
 use super::{Bound, Simulation};
-use crate::context::{Conn, CoreReport, Ends};
+use crate::context::{Conn, CoreReport, Ends, Origin};
 use crate::net::{self, Owner, Wire};
 use machine::{Address, ConnId, CoreId, DisconnectReason, ListenerId, Listening, NodeId, Opened, Service};
 use std::net::SocketAddr;
@@ -80,7 +80,9 @@ impl<S: Service> Simulation<S> {
             inserted.ends[1] = Owner::Service(node, core, conn);
             let is_from_service = matches!(caller, Owner::Service(..));
             inserted.nodes = (is_from_service && from != node).then_some([from, node]);
+            let user = if let Owner::Client(client) = caller { self.clients[client].user } else { None };
             let accepted = self.core_mut(node, core).context.conn(conn).expect("it was just added");
+            accepted.user = user;
             accepted.tls_session = session.map(Box::new);
             if is_from_service {
                 accepted.local_address = match at {
@@ -124,7 +126,12 @@ impl<S: Service> Simulation<S> {
 
     /// Adds a connection to a core and schedules its `on_open`.
     pub(super) fn add_connection(&mut self, node: NodeId, core: CoreId, ends: Ends, how: Opened) -> ConnId {
-        let conn = Conn { ends: Some(ends), how: Some(how), ..Conn::default() };
+        let origin = match how {
+            Opened::Accepted { .. } => Origin::Accepted,
+            Opened::Dialled => Origin::Dialled,
+            Opened::Pipe(..) => Origin::Pipe,
+        };
+        let conn = Conn { origin, ends: Some(ends), how: Some(how), ..Conn::default() };
         let context = &mut self.core_mut(node, core).context;
         let conn = ConnId(context.conns.insert(conn));
         context.activate(conn);
@@ -147,7 +154,7 @@ impl<S: Service> Simulation<S> {
                 self.wake_soon(node, core);
             }
             Owner::Client(client) => self.client_opens(client, ends),
-            Owner::Child(..) | Owner::Lingering(_) | Owner::Closed | Owner::Nobody | Owner::Coming => {}
+            Owner::Child(..) | Owner::Lingering(..) | Owner::Closed | Owner::Nobody | Owner::Coming => {}
         }
     }
 
@@ -158,7 +165,7 @@ impl<S: Service> Simulation<S> {
                 self.schedule_on(node, at, NodeEvent::DialFails(core, conn, reason));
             }
             Owner::Client(client) => self.schedule_event(at, Event::ClientFails(client, reason)),
-            Owner::Child(..) | Owner::Lingering(_) | Owner::Closed | Owner::Nobody | Owner::Coming => {}
+            Owner::Child(..) | Owner::Lingering(..) | Owner::Closed | Owner::Nobody | Owner::Coming => {}
         }
     }
 
@@ -189,7 +196,8 @@ impl<S: Service> Simulation<S> {
             let context = &cores[core.index()].context;
             let is_chosen = !context.delegated_listeners.contains(listener)
                 || cores[0].context.accepting_cores.contains(&core.0);
-            is_chosen && !context.draining && context.conns.len() < max
+            let has_room = context.conns.len() < max || context.node_listeners.contains(listener);
+            is_chosen && !context.draining && has_room
         });
         open.min_by_key(|(core, _)| cores[core.index()].context.conns.len()).copied()
     }

@@ -10,7 +10,7 @@ use crate::net::{Owner, ip_of};
 use crate::server::{Client, Say, Server, ServerAction};
 use core::time::Duration;
 use machine::id::Key;
-use machine::{Address, DisconnectReason, NodeId, Service, TlsSession};
+use machine::{Address, DisconnectReason, NodeId, Service, TlsSession, User};
 use std::net::SocketAddr;
 
 /// Selects the listener of a node to which a client connects.
@@ -65,6 +65,7 @@ pub(crate) struct ClientState {
     server: Option<usize>,
     /// The TLS session that the client offers in its handshake, or `None` if the client does not use TLS.
     pub(super) tls: Option<TlsSession>,
+    pub(super) user: Option<User>,
 }
 
 /// The interval between two reads of a slow client.
@@ -94,6 +95,15 @@ impl<S: Service> Simulation<S> {
             None => self.schedule_event(when, Event::ClientFails(client, DisconnectReason::Refused)),
         }
         Client(client)
+    }
+
+    /// Like [`connect`](Self::connect), but `Context::user` reports `user` instead of `User::Own`.
+    #[doc(hidden)]
+    #[track_caller]
+    pub fn connect_as(&mut self, node: NodeId, listener: impl Into<Listener>, user: User) -> Client {
+        let client = self.connect(node, listener);
+        self.clients[client.0].user = Some(user);
+        client
     }
 
     /// Connects to the first listener of the first node.

@@ -67,7 +67,7 @@ impl<S: Service> Simulation<S> {
                     shard.on_work_done(ticket, result, out)
                 });
             }
-            CoreReport::Reload => self.deliver_reload(node, core),
+            CoreReport::Reload { .. } => self.deliver_reload(node, core),
             CoreReport::Gathered(ticket, gauges) => {
                 let ids = (ticket.0, 0);
                 self.call(node, core, "on_gathered", ids, |shard, out| {
@@ -136,6 +136,7 @@ impl<S: Service> Simulation<S> {
         {
             self.call(node, core, "on_room", ids, |shard, out| shard.on_writable(conn, out));
         }
+        self.serve_reset(node, core, conn);
         self.serve_bytes(node, core, conn);
         self.serve_read_closed(node, core, conn);
         let Some(found) = self.core_mut(node, core).context.conn(conn) else { return };
@@ -169,6 +170,7 @@ impl<S: Service> Simulation<S> {
         if (taken > 0 || again) && !found.kept.is_empty() && found.kept.len() >= found.need {
             self.deliver_input(node, core, conn);
         }
+        self.core_mut(node, core).context.recount(conn, taken > 0);
         let left =
             self.wires.get(ends.wire).is_some_and(|wire| !wire.flows[1 - ends.side].arrived.is_empty());
         if let Some(found) = self.core_mut(node, core).context.conn(conn)
@@ -183,7 +185,8 @@ impl<S: Service> Simulation<S> {
     fn draw_slack(&mut self, node: NodeId, core: CoreId, conn: ConnId, ends: Ends) {
         let has_slack = self.inject_fault(self.setup.faults.slack, "fault: slack after a pause");
         let arrived = self.wires.get(ends.wire).map_or(0, |wire| wire.flows[1 - ends.side].arrived.len());
-        let slack = if has_slack { self.rngs.faults.between(0, arrived.min(READ_SLACK) as u64) } else { 0 };
+        let most = READ_SLACK.min(self.core_mut(node, core).context.receive_max());
+        let slack = if has_slack { self.rngs.faults.between(0, arrived.min(most) as u64) } else { 0 };
         if let Some(found) = self.core_mut(node, core).context.conn(conn) {
             found.slack = slack as usize;
         }
@@ -194,7 +197,7 @@ impl<S: Service> Simulation<S> {
         let limit = if self.inject_fault(self.setup.faults.cut, "fault: short read") {
             self.rngs.faults.between(1, 9)
         } else {
-            RECEIVE_MAX
+            RECEIVE_MAX.min(self.core_mut(node, core).context.receive_max() as u64)
         };
         let now = self.now_on(node).at;
         let found = &mut self.nodes[usize::from(node.0)].cores[core.index()];

@@ -3,10 +3,11 @@
 
 use super::Simulation;
 use crate::net::Owner;
+use crate::timer_waker::WokenTimer;
 use machine::id::Key;
 use machine::{
     Address, BlobRequest, ChildId, ConnId, CoreId, DisconnectReason, Instant, NodeId, Parcel, Service,
-    Ticket, Work,
+    Ticket, TimerId, Work,
 };
 
 /// A node and its generation, which together identify one run of its process.
@@ -53,6 +54,10 @@ pub(super) enum Event {
 pub(super) enum NodeEvent {
     /// A core takes its turn.
     Turn(CoreId),
+    /// A waker makes a timer expire.
+    TimerWoken(CoreId, TimerId),
+    /// The heartbeats of a stalled core are due.
+    Heartbeats(CoreId),
     /// The process ends because its service has called `fail` with this message.
     Fails(String),
     /// The process ends because its service has called `restart`.
@@ -95,6 +100,15 @@ impl<S: Service> Simulation<S> {
         self.schedule_event(at, Event::Node((node, self.node(node).generation), event));
     }
 
+    pub(super) fn schedule_woken_timers(&mut self) {
+        while let Ok(WokenTimer { shard, generation, timer }) = self.woken_timers.1.try_recv() {
+            self.schedule_event(
+                self.time,
+                Event::Node((shard.node, generation), NodeEvent::TimerWoken(shard.core, timer)),
+            );
+        }
+    }
+
     pub(super) fn dispatch(&mut self, event: Event) {
         match event {
             Event::Node((node, generation), event) => {
@@ -134,6 +148,8 @@ impl<S: Service> Simulation<S> {
                     self.turn(node, core);
                 }
             }
+            NodeEvent::TimerWoken(core, timer) => self.expire_timer(node, core, timer),
+            NodeEvent::Heartbeats(core) => self.send_heartbeats(node, core),
             NodeEvent::Fails(why) => self.fail_on_request(node, why),
             NodeEvent::Restarts => self.restart_on_request(node),
             NodeEvent::DialArrives(core, conn, at) => {

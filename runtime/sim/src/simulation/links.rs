@@ -34,10 +34,36 @@ impl<S: Service> Simulation<S> {
         if !self.node(one).alive || !self.node(other).alive || self.links.is_cut(one, other) || believed {
             return;
         }
+        if self.lacks_address(one, other) {
+            return;
+        }
         for (node, to) in [(one, other), (other, one)] {
             self.links.direction(node, to).up = true;
             self.links.direction(node, to).dead = false;
             self.report_link_event(node, to, LinkEvent::Up { version: VERSION });
+        }
+    }
+
+    /// From now on, two nodes have no link while a core of either has set the other's address to `None`. Any address restores the link.
+    #[doc(hidden)]
+    pub fn follow_node_addresses(&mut self) {
+        self.links.follows_addresses = true;
+    }
+
+    fn lacks_address(&self, one: NodeId, other: NodeId) -> bool {
+        let has_removed =
+            |node, peer| self.node(node).cores.iter().any(|core| core.context.removed_nodes.contains(&peer));
+        self.links.follows_addresses && (has_removed(one, other) || has_removed(other, one))
+    }
+
+    pub(super) fn apply_node_address(&mut self, node: NodeId, other: NodeId) {
+        if !self.links.follows_addresses || other == node || other.0 >= self.setup.nodes {
+            return;
+        }
+        if self.lacks_address(node, other) {
+            self.link_ends(node, other, DisconnectReason::Unreachable);
+        } else {
+            self.link_retry(node, other);
         }
     }
 

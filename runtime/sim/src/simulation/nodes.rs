@@ -1,13 +1,14 @@
 //! Starts, stops, kills and restarts nodes. A process that ends loses its connections, its queues between cores (lanes) and its links to
 //! other nodes. The node's disk keeps all durable data, and a random part of the data that was not yet durable.
 
-use super::events::{Event, NodeEvent};
+use super::events::Event;
 use super::{Core, Lane, Node, Simulation, ThreadPool};
 use crate::clock::NodeClock;
-use crate::context::{CoreReport, SimContext};
+use crate::context::{CoreReport, ProcessState, SimContext};
 use crate::disk::Log;
 use crate::net::Owner;
 use core::time::Duration;
+use machine::buffer_budget::SharedTotal;
 use machine::id::Key;
 use machine::{CoreId, DisconnectReason, Instant, Metrics, NodeId, Service, ShardInfo};
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ impl<S: Service> Simulation<S> {
             config: None,
             core_count: self.setup.cores,
             clock: NodeClock::new(origin),
+            busy_time: Duration::ZERO,
             wall_shift_us: 0,
             cores: Vec::new(),
             listeners: Vec::new(),
@@ -58,6 +60,11 @@ impl<S: Service> Simulation<S> {
         let generation = self.node(node).generation + 1;
         let core_count = self.node(node).core_count;
         let kept = self.node_mut(node).take_logs();
+        let process = ProcessState {
+            generation,
+            buffered_bytes: SharedTotal::default(),
+            woken_timers: self.woken_timers.0.clone(),
+        };
         let mut cores = Vec::new();
         for number in 0..kept.len() {
             let shard_info = ShardInfo { node, core: CoreId(number as u16), cores: core_count };
@@ -68,6 +75,7 @@ impl<S: Service> Simulation<S> {
                 seed,
                 self.setup.limits,
                 self.node(node).children_spawned[number],
+                process.clone(),
             );
             context.begin(self.now_on(node));
             let found = self.node(node);
@@ -142,12 +150,7 @@ impl<S: Service> Simulation<S> {
         self.note(None, "pause", u64::from(node.0), machine::time::nanos(span));
         let until = self.time + span;
         for core in self.core_ids(node) {
-            let found = self.core_mut(node, core);
-            found.busy_until = found.busy_until.max(until);
-            if found.turn_at.is_some_and(|at| at < until) {
-                found.turn_at = Some(until);
-                self.schedule_on(node, until, NodeEvent::Turn(core));
-            }
+            self.hold_core(node, core, until);
         }
     }
 
@@ -254,7 +257,7 @@ impl<S: Service> Simulation<S> {
     fn leave(&mut self, key: Key, side: usize, power: bool) {
         let Some(wire) = self.wires.get_mut(key) else { return };
         let is_over =
-            matches!(wire.ends[side], Owner::Lingering(_)) && wire.flows[side].progress(0).is_delivered;
+            matches!(wire.ends[side], Owner::Lingering(..)) && wire.flows[side].progress(0).is_delivered;
         match (power, is_over) {
             (false, true) => wire.ends[side] = Owner::Closed,
             (false, false) => self.abort_end(key, side, DisconnectReason::Reset),
@@ -298,7 +301,9 @@ impl<S: Service> Simulation<S> {
     /// Returns whether output is still undelivered on any connection that the node's service has closed.
     fn is_sending(&self, node: NodeId) -> bool {
         let mut ends = self.wires.iter().flat_map(|(_, wire)| wire.ends.iter().zip(&wire.flows));
-        ends.any(|(end, flow)| *end == Owner::Lingering(node) && !flow.progress(0).is_delivered)
+        ends.any(|(end, flow)| {
+            matches!(end, Owner::Lingering(of, ..) if *of == node) && !flow.progress(0).is_delivered
+        })
     }
 
     /// Delivers a new configuration to every core of every node. Nodes that start later also use the new configuration, because it replaces
@@ -308,7 +313,9 @@ impl<S: Service> Simulation<S> {
         for node in (0..self.setup.nodes).map(NodeId) {
             self.node_mut(node).config = None;
             for core in self.core_ids(node) {
-                self.core_mut(node, core).context.reports.push_back(CoreReport::Reload);
+                let context = &mut self.core_mut(node, core).context;
+                let is_requested = core::mem::take(&mut context.wants_reload);
+                context.reports.push_back(CoreReport::Reload { is_requested });
                 if self.node(node).alive {
                     self.wake_soon(node, core);
                 }

@@ -3,6 +3,7 @@
 use super::events::NodeEvent;
 use super::{Core, Simulation};
 use crate::context::{CoreReport, Ends, Request, SimContext};
+use crate::net::Owner;
 use crate::setup::Faults;
 use machine::{CoreId, DisconnectReason, EventTiming, FANOUT_MAX, Instant, Metrics, NodeId, Service, Ticket};
 
@@ -91,7 +92,11 @@ impl<S: Service> Simulation<S> {
             Request::Resolve(ticket, host) => self.resolve(node, core, ticket, host),
             Request::Work(ticket, work) => self.queue_work(node, core, ticket, work),
             Request::RefuseWork(ticket, result) => self.refuse_work(node, core, ticket, result),
-            Request::Close(ends, pending) => self.closed_by_service(node, ends, pending),
+            Request::Close(conn, ends, pending) => {
+                self.closed_by_service(Owner::Lingering(node, core, conn), ends, pending)
+            }
+            Request::Flush(conn) => self.flush_output(node, core, conn),
+            Request::NodeAddress(other) => self.apply_node_address(node, other),
             Request::Abort(ends) => {
                 if let Some(Ends { wire, side }) = ends {
                     self.abort_end(wire, side, DisconnectReason::Reset);

@@ -51,28 +51,45 @@ impl<S: Service> Simulation<S> {
                 whole
             };
             if !is_pipe && self.inject_fault(self.setup.faults.reset, "fault: reset") {
-                self.report_disconnect(owner, DisconnectReason::Reset);
-                self.abort_end(key, side, DisconnectReason::Reset);
-                return;
+                return self.inject_reset(Ends { wire: key, side });
             }
             let Some(wire) = self.wires.get_mut(key) else { return };
             let mut bytes = Vec::with_capacity(size);
             move_front(&mut wire.flows[side].waiting, size, &mut bytes);
+            if self.read_files(owner, &mut bytes).is_err() {
+                self.report_disconnect(owner, DisconnectReason::Broken);
+                return self.abort_end(key, side, DisconnectReason::Reset);
+            }
             if self.inject(self.setup.lies.wrong_byte, "lie: wrong byte") {
                 bytes[0] ^= 1;
             }
             self.send_packet(key, side, Packet::Bytes(bytes));
-            if let Owner::Service(node, core, conn) = owner {
-                self.node_mut(node).sent_packets += 1;
-                self.node_mut(node).sent_bytes += size as u64;
-                let now = self.now_on(node).at;
-                let context = &mut self.core_mut(node, core).context;
-                context.handed_over(conn, size, now);
-                if context.conn(conn).is_some_and(|found| found.active) {
-                    self.wake_soon(node, core);
-                }
-            }
+            self.count_packet(owner, size);
         }
+    }
+
+    /// Completes the next packet of `owner` with the bytes that come from files.
+    fn read_files(&mut self, owner: Owner, packet: &mut [u8]) -> std::io::Result<()> {
+        let Some((node, core, conn)) = owner.connection() else { return Ok(()) };
+        self.core_mut(node, core)
+            .context
+            .sender(conn)
+            .map_or(Ok(()), |found| found.borrowed.fill(found.taken, packet))
+    }
+
+    fn count_packet(&mut self, owner: Owner, size: usize) {
+        let Some((node, core, conn)) = owner.connection() else { return };
+        if matches!(owner, Owner::Service(..)) {
+            self.node_mut(node).sent_packets += 1;
+            self.node_mut(node).sent_bytes += size as u64;
+        }
+        let now = self.now_on(node).at;
+        let context = &mut self.core_mut(node, core).context;
+        context.handed_over(conn, size, now);
+        if context.conn(conn).is_some_and(|found| found.active) {
+            self.wake_soon(node, core);
+        }
+        self.wake_for_buffer_check(node, core);
     }
 
     /// Returns a random one-way delay for a packet.
@@ -115,7 +132,7 @@ impl<S: Service> Simulation<S> {
                 flow.in_flight_bytes -= bytes.len();
                 flow.taken += bytes.len() as u64;
                 match owner {
-                    Owner::Lingering(_) => wire.closing[side].drop_bytes(bytes.len()),
+                    Owner::Lingering(..) => wire.closing[side].drop_bytes(bytes.len()),
                     Owner::Closed => return self.abort_end(key, side, DisconnectReason::Reset),
                     Owner::Nobody => {}
                     Owner::Service(..) | Owner::Client(_) | Owner::Child(..) | Owner::Coming => {
@@ -127,6 +144,9 @@ impl<S: Service> Simulation<S> {
             Packet::Fin => flow.fin_arrived = true,
             Packet::Reset(why) => {
                 let drops = self.rngs.network.below(2) == 0;
+                if why == DisconnectReason::Reset && self.survive_reset(owner, Ends { wire: key, side }) {
+                    return;
+                }
                 if !drops && matches!(owner, Owner::Client(_)) {
                     self.client_receives_remaining(key, side);
                 }
@@ -142,7 +162,7 @@ impl<S: Service> Simulation<S> {
             Owner::Client(_) => self.client_receives(key, side),
             Owner::Child(node, child, _) => self.child_receives(node, child, key, side),
             Owner::Coming => {}
-            Owner::Lingering(_) | Owner::Closed | Owner::Nobody => {
+            Owner::Lingering(..) | Owner::Closed | Owner::Nobody => {
                 self.pump(key, 1 - side);
                 self.remove_if_closed(key);
             }
@@ -167,12 +187,14 @@ impl<S: Service> Simulation<S> {
                 }
             }
             Owner::Client(client) => self.client_ends(client, why),
-            Owner::Child(..) | Owner::Lingering(_) | Owner::Closed | Owner::Nobody | Owner::Coming => {}
+            Owner::Lingering(..) => self.release_closed(owner),
+            Owner::Child(..) | Owner::Closed | Owner::Nobody | Owner::Coming => {}
         }
     }
 
     /// Aborts this end immediately. The peer receives a reset with the given reason.
     pub(super) fn abort_end(&mut self, key: Key, side: usize, why: DisconnectReason) {
+        self.release_closed(self.wires.get(key).map_or(Owner::Nobody, |wire| wire.ends[side]));
         let Some(wire) = self.wires.get_mut(key) else { return };
         wire.ends[side] = Owner::Nobody;
         if wire.ends[1 - side] == Owner::Nobody {
@@ -216,21 +238,24 @@ impl<S: Service> Simulation<S> {
     /// the duration of `Limits::flush`, the connection is reset.
     pub(super) fn check_closing(&mut self, key: Key, side: usize) {
         let Some(wire) = self.wires.get_mut(key) else { return };
-        if !matches!(wire.ends[side], Owner::Lingering(_)) {
+        if !matches!(wire.ends[side], Owner::Lingering(..)) {
             return;
         }
         let progress = wire.flows[side].progress(0);
         match wire.closing[side].next_step(self.time, progress, self.setup.limits.flush) {
             closing::Next::LookAt(at) => self.schedule_event(at, Event::CheckClosing(key, side)),
-            closing::Next::End(Ending::Delivered) => wire.ends[side] = Owner::Closed,
+            closing::Next::End(Ending::Delivered) => {
+                let owner = core::mem::replace(&mut wire.ends[side], Owner::Closed);
+                self.release_closed(owner);
+            }
             closing::Next::End(Ending::GivenUp) => self.abort_end(key, side, DisconnectReason::Reset),
         }
     }
 
-    pub(super) fn closed_by_service(&mut self, node: NodeId, ends: Option<Ends>, pending: Vec<u8>) {
-        let Some(Ends { wire: key, side }) = ends else { return };
-        let Some(wire) = self.wires.get_mut(key) else { return };
-        wire.ends[side] = Owner::Lingering(node);
+    pub(super) fn closed_by_service(&mut self, owner: Owner, ends: Option<Ends>, pending: Vec<u8>) {
+        let Some(Ends { wire: key, side }) = ends else { return self.release_closed(owner) };
+        let Some(wire) = self.wires.get_mut(key) else { return self.release_closed(owner) };
+        wire.ends[side] = owner;
         let closing = Closing::new(self.time);
         wire.closing[side] = closing;
         wire.flows[side].waiting.extend(&pending);

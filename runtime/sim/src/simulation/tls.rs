@@ -15,6 +15,8 @@ pub(super) struct TlsSettings {
     servers: BTreeMap<Address, Box<str>>,
     untrusted: BTreeSet<Box<str>>,
     requires_client_certificates: bool,
+    /// The application protocols that all listeners and mock servers support.
+    protocols: BTreeSet<Box<str>>,
 }
 
 /// The accepting end of a connection.
@@ -68,6 +70,12 @@ impl<S: Service> Simulation<S> {
         self.tls.requires_client_certificates = true;
     }
 
+    /// Makes all TLS listeners and mock servers select this application protocol (ALPN) if a dial offers it.
+    #[doc(hidden)]
+    pub fn support_protocol(&mut self, protocol: &str) {
+        self.tls.protocols.insert(protocol.into());
+    }
+
     /// Simulates a handshake between `caller`, which opened the connection, and `acceptor`. Returns the session that the acceptor sees, or
     /// `None` if neither end uses TLS. If `caller` is a service, the client-side session is also stored on that service's connection.
     pub(super) fn handshake(
@@ -97,7 +105,9 @@ impl<S: Service> Simulation<S> {
         if let Owner::Service(node, core, conn) = caller
             && let Some(dialled) = self.core_mut(node, core).context.conn(conn)
         {
-            dialled.tls_session.insert(Box::default()).identity = Some(Identity { subject: server });
+            let session = dialled.tls_session.insert(Box::default());
+            session.identity = Some(Identity { subject: server });
+            session.protocol.clone_from(&offer.protocol);
         }
         Ok(Some(offer))
     }
@@ -108,12 +118,14 @@ impl<S: Service> Simulation<S> {
             Owner::Client(client) => self.clients[client].tls.clone(),
             Owner::Service(node, core, conn) => {
                 let mut offer = TlsSession::default();
-                offer.server_name =
-                    Some(self.core_mut(node, core).context.conn(conn)?.dial_tls.clone()?.server_name);
+                let dialled = self.core_mut(node, core).context.conn(conn)?;
+                offer.server_name = Some(dialled.dial_tls.clone()?.server_name);
+                offer.protocol =
+                    dialled.dial_protocol.clone().filter(|name| self.tls.protocols.contains(name));
                 offer.identity = Some(Identity { subject: name_of(node).into() });
                 Some(offer)
             }
-            Owner::Child(..) | Owner::Lingering(_) | Owner::Closed | Owner::Nobody | Owner::Coming => None,
+            Owner::Child(..) | Owner::Lingering(..) | Owner::Closed | Owner::Nobody | Owner::Coming => None,
         }
     }
 }

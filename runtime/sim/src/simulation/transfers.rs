@@ -2,9 +2,9 @@
 //! arrives in order with that core's messages.
 
 use super::Simulation;
-use crate::context::{Conn, MessageBytes};
+use crate::context::{Conn, MessageBytes, ResetState};
 use crate::net::Owner;
-use machine::{ConnId, CoreId, DisconnectReason, NodeId, Parcel, Service};
+use machine::{ConnId, CoreId, DisconnectReason, ListenerId, NodeId, Opened, Parcel, Service};
 
 impl<S: Service> Simulation<S> {
     /// Sends each connection that waits for its transfer with a probability of one half. The reactor waits for the kernel instead.
@@ -17,7 +17,7 @@ impl<S: Service> Simulation<S> {
             }
             // The connection is entered into the target's table at once, so that its wire always has an owner. It stays hidden from the
             // service there until the message is delivered.
-            let leaving = self.core_mut(node, core).context.conns.remove(conn.0).expect("nothing removes it");
+            let leaving = self.core_mut(node, core).context.remove(conn).expect("nothing removes it");
             let ends = leaving.ends.expect("the connection is open");
             let conn =
                 ConnId(self.core_mut(node, to).context.conns.insert(Conn { active: false, ..leaving }));
@@ -37,6 +37,10 @@ impl<S: Service> Simulation<S> {
         arrived.is_in_transfer = false;
         arrived.paused = false;
         arrived.again = true;
+        if arrived.is_reset() {
+            arrived.reset = ResetState::Received;
+        }
+        let moved_from = arrived.moved_from.take();
         let ended = arrived.ends.filter(|_| arrived.gone.is_some());
         if let Some(ends) = ended {
             context.conns.remove(conn.0);
@@ -46,6 +50,13 @@ impl<S: Service> Simulation<S> {
             context.activate(conn);
         }
         let open = ended.is_none().then_some(conn);
+        if let Some(from) = moved_from {
+            let Some(conn) = open else { return };
+            let how = Opened::Accepted { listener: ListenerId::MOVED, from, identity: None };
+            return self.call(node, core, "on_open moved", (conn.to_bits(), 0), |shard, out| {
+                shard.on_open(conn, how, out)
+            });
+        }
         self.call(node, core, "on_peer transfer", (conn.to_bits(), 0), |shard, out| {
             shard.on_transfer(open, state, out);
         });

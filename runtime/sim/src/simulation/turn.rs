@@ -7,7 +7,7 @@ use super::events::NodeEvent;
 use crate::context::{FromLink, MessageBytes};
 use machine::forward::ForwardedCall;
 use machine::message::Message;
-use machine::{CoreId, LAZY_BYTES_MAX, NodeId, Peer, Service};
+use machine::{ConnId, CoreId, Instant, LAZY_BYTES_MAX, NodeId, Peer, Service, TimerId};
 
 /// The maximum number of timers that one turn handles, and also the maximum number of messages.
 const STEP_MAX: u64 = 256;
@@ -23,6 +23,7 @@ impl<S: Service> Simulation<S> {
         self.timers(node, core);
         self.peers(node, core);
         self.completions(node, core);
+        self.check_buffers(node, core);
         self.call_unrecorded(node, core, S::on_turn_end);
         self.continue_transfers(node, core);
         self.flush_lanes(node, core);
@@ -37,6 +38,7 @@ impl<S: Service> Simulation<S> {
     /// Chooses a random duration for this turn. The core's next turn cannot begin until that time has passed.
     fn begin_turn(&mut self, node: NodeId, core: CoreId) {
         let mut busy = core::time::Duration::from_nanos(self.rngs.schedule.between(1_000, 20_000));
+        self.count_cpu_time(node, core, busy);
         if self.inject_fault(self.setup.faults.slow_turn, "fault: slow turn") {
             busy += self.random_duration(self.setup.faults.slow_turn_max);
         }
@@ -44,6 +46,24 @@ impl<S: Service> Simulation<S> {
         let found = self.core_mut(node, core);
         found.turn_at = None;
         found.busy_until = until;
+    }
+
+    /// Each core has a CPU of its own, which is idle between its turns.
+    fn count_cpu_time(&mut self, node: NodeId, core: CoreId, busy: core::time::Duration) {
+        let elapsed = self.time.since(Instant::ZERO);
+        let found = self.node_mut(node);
+        let idle = (elapsed * found.cores.len() as u32).saturating_sub(found.busy_time);
+        found.busy_time += busy;
+        let context = &mut found.cores[core.index()].context;
+        context.busy_time += busy;
+        // The turns of other cores are counted when they begin, so `idle` can fall slightly.
+        context.idle_cpu_time = context.idle_cpu_time.max(idle);
+    }
+
+    pub(super) fn expire_timer(&mut self, node: NodeId, core: CoreId, timer: TimerId) {
+        let now = self.now_on(node).at;
+        self.core_mut(node, core).context.deadlines.set(timer, Some(now));
+        self.wake_soon(node, core);
     }
 
     fn timers(&mut self, node: NodeId, core: CoreId) {
@@ -217,18 +237,30 @@ impl<S: Service> Simulation<S> {
 
     fn flush_writes(&mut self, node: NodeId, core: CoreId) {
         for conn in core::mem::take(&mut self.core_mut(node, core).context.dirty) {
-            let Some(found) = self.core_mut(node, core).context.conn(conn) else { continue };
-            let Some(ends) = found.ends else { continue };
-            let finish = found.finish;
-            let pending = core::mem::take(&mut found.pending);
-            if let Some(wire) = self.wires.get_mut(ends.wire) {
-                let flow = &mut wire.flows[ends.side];
-                flow.waiting.extend(&pending);
-                flow.fin_wanted |= finish;
-            }
-            self.trace.bytes(&pending);
-            self.pump(ends.wire, ends.side);
+            self.flush_output(node, core, conn);
         }
+    }
+
+    pub(super) fn flush_output(&mut self, node: NodeId, core: CoreId, conn: ConnId) {
+        let Some(found) = self.core_mut(node, core).context.conn(conn) else { return };
+        let Some(ends) = found.ends else { return };
+        let finish = found.finish;
+        if found.is_reset() {
+            self.core_mut(node, core).context.discard_output(conn);
+            if finish {
+                self.finish_after_reset(ends);
+            }
+            return;
+        }
+        let pending = core::mem::take(&mut found.pending);
+        if let Some(wire) = self.wires.get_mut(ends.wire) {
+            let flow = &mut wire.flows[ends.side];
+            flow.waiting.extend(&pending);
+            flow.fin_wanted |= finish;
+        }
+        self.trace.bytes(&pending);
+        self.pump(ends.wire, ends.side);
+        self.core_mut(node, core).context.recount(conn, false);
     }
 
     /// Schedules the next turn: soon if work is left, and otherwise when the next timer is due.
@@ -244,6 +276,7 @@ impl<S: Service> Simulation<S> {
         if left {
             self.wake_soon(node, core);
         }
+        self.wake_for_buffer_check(node, core);
         if let Some(earliest) = earliest {
             let late = self.rngs.schedule.between(0, 100_000);
             let due = self.node(node).clock.time_of(earliest);

@@ -2,6 +2,7 @@
 
 mod children;
 mod closing;
+mod context;
 mod dials;
 mod disks;
 mod names;
