@@ -468,6 +468,7 @@ outbox! {
         room(conn: ConnId) -> usize => writable_bytes;
         progress(conn: ConnId) -> Progress => progress { Progress::NONE }
         user(conn: ConnId) -> User => user { User::Own }
+        is_over_tls(conn: ConnId) -> bool => is_tls { false }
         lane_room(core: CoreId) -> usize => core_queue_free;
         save_room() -> usize => snapshot_bytes_free { usize::MAX }
         forwarding_seat() -> Option<Seat> => forwarding_shard { None }
@@ -475,6 +476,7 @@ outbox! {
     &mut self {
         write(conn: ConnId, bytes: &[u8]) => write;
         write_blob(conn: ConnId, blob: Blob) => write_blob;
+        charge_memory(conn: ConnId, before: usize, after: usize) => charge_buffers {}
         pause(conn: ConnId) => pause;
         resume(conn: ConnId) => resume;
         finish(conn: ConnId) => close_write;

@@ -3,6 +3,7 @@
 //! Each rule is a function that returns one message per violation. A test of this crate also checks all the rules, so
 //! `cargo test` and continuous integration always enforce them.
 
+mod contexts;
 mod cycles;
 mod imports;
 mod layers;
@@ -41,6 +42,7 @@ fn problems(root: &Path) -> Vec<String> {
         all.extend(cycles::problems(&each));
         all.extend(layers::problems(&each));
     }
+    all.extend(contexts::problems(&sources));
     all.extend(old_names::problems(&sources));
     all
 }

@@ -49,12 +49,12 @@ pub(super) fn line(text: &str, at: usize) -> usize {
     1 + text.as_bytes()[..at].iter().filter(|byte| **byte == b'\n').count()
 }
 
-fn begins_with(tokens: &[Token<'_>], texts: &[&str]) -> bool {
+pub(super) fn begins_with(tokens: &[Token<'_>], texts: &[&str]) -> bool {
     tokens.len() >= texts.len() && tokens.iter().zip(texts).all(|(token, text)| token.text == *text)
 }
 
 /// Skips an item, which ends at its closing brace or at a semicolon outside all brackets.
-fn after_item<'t, 'a>(tokens: &'t [Token<'a>]) -> &'t [Token<'a>] {
+pub(super) fn after_item<'t, 'a>(tokens: &'t [Token<'a>]) -> &'t [Token<'a>] {
     let mut depth = 0;
     for (index, token) in tokens.iter().enumerate() {
         match token.text {

@@ -14,14 +14,17 @@ impl Stream {
     fn memory(&self) -> Charge {
         let state = match &self.role {
             // The number of idle streams has its own limit.
-            Role::Client(None) => return Charge::default(),
+            Role::Client(None) => return Charge { total: self.service_bytes, unread: 0 },
             // The proxy keeps a copy of the head for retries, and another part of it for the access log.
             Role::Client(Some(_)) => STREAM_BYTES + 2 * self.head_bytes,
             Role::Replica(call) => call.replay.as_ref().map_or(0, Vec::capacity),
         };
         let buffer = &self.incoming.buffer;
         let input = if buffer.is_empty() { 0 } else { buffer.capacity() };
-        Charge { total: state + input + self.outgoing.unsent_bytes(), unread: buffer.len() }
+        Charge {
+            total: state + input + self.service_bytes + self.outgoing.unsent_bytes(),
+            unread: buffer.len(),
+        }
     }
 }
 

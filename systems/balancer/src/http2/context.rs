@@ -8,15 +8,17 @@ use super::stream::{State, is_stream};
 use crate::message::Message;
 use machine::forward::ForwardedCall;
 use machine::{
-    Address, Blob, BlobRequest, ChildId, Command, ConnId, Context, CoreId, Dial, Instant, ListenerId,
-    LogPosition, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket, TimerId, TlsSession, User,
-    Work,
+    Address, Blob, BlobRequest, BufferPressure, ChildId, Command, ConnId, Context, CoreId, Dial, Input,
+    Instant, ListenerId, LogPosition, NodeId, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket,
+    TimerId, TlsRole, TlsSession, User, Work,
 };
+use std::fmt::Display;
 use std::fs::File;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::Duration;
 
 pub(super) struct LayerContext<'a, C> {
     multiplexer: &'a mut Multiplexer,
@@ -82,6 +84,30 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         !is_stream(conn) && self.runtime.can_write_files(conn)
     }
 
+    fn write_file(&mut self, conn: ConnId, file: Arc<File>, range: Range<u64>) {
+        assert!(!is_stream(conn), "a file cannot be sent over HTTP/2 without reading it");
+        self.runtime.write_file(conn, file, range);
+    }
+
+    /// The next poll of a stream adds the bytes to the charge of its session.
+    fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize) {
+        if !is_stream(conn) {
+            self.runtime.charge_buffers(conn, before, after);
+        } else if before != after
+            && let Some(stream) = self.multiplexer.streams.get_open(conn)
+        {
+            stream.service_bytes = (stream.service_bytes + after).saturating_sub(before);
+            stream.task.wake();
+        }
+    }
+
+    /// Has no effect on a stream, because only this core can put bytes into frames.
+    fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {
+        if !is_stream(conn) {
+            self.runtime.send_when_stalled(conn, heartbeat);
+        }
+    }
+
     #[inline]
     fn writable_bytes(&self, conn: ConnId) -> usize {
         if !is_stream(conn) {
@@ -111,6 +137,36 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
 
     fn tls_session(&self, conn: ConnId) -> Option<TlsSession> {
         self.runtime.tls_session(self.socket(conn))
+    }
+
+    fn start_link_tls(&mut self, conn: ConnId, role: TlsRole, input: &mut Input<'_>) {
+        assert!(!is_stream(conn), "an HTTP/2 stream cannot switch to TLS");
+        self.runtime.start_link_tls(conn, role, input);
+    }
+
+    /// A stream stays on the core of its session.
+    fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool {
+        let is_moved = !is_stream(conn) && self.runtime.move_connection(conn, from, to);
+        if is_moved {
+            self.multiplexer.undecided.remove(conn);
+        }
+        is_moved
+    }
+
+    fn transfer_connection(&mut self, conn: ConnId, to: CoreId, state: Parcel) -> Result<(), Parcel> {
+        if is_stream(conn) {
+            return Err(state);
+        }
+        self.runtime.transfer_connection(conn, to, state)?;
+        self.multiplexer.undecided.remove(conn);
+        Ok(())
+    }
+
+    /// Has no effect on a stream, whose reset cancels the request.
+    fn keep_input_after_reset(&mut self, conn: ConnId) {
+        if !is_stream(conn) {
+            self.runtime.keep_input_after_reset(conn);
+        }
     }
 
     fn pause(&mut self, conn: ConnId) {
@@ -176,11 +232,14 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn snapshot_bytes_free(&self) -> usize;
         fn pending_work(&self) -> usize;
         fn is_reload_pending(&self) -> bool;
+        fn buffer_pressure(&self) -> BufferPressure;
+        fn busy_time(&self) -> Duration;
+        fn idle_cpu_time(&self) -> Option<Duration>;
+        fn is_snapshot_needed(&self) -> bool;
         fn timer_waker(&self, timer: TimerId) -> Waker;
     }
 
     delegate! {
-        fn write_file(&mut self, conn: ConnId, file: Arc<File>, range: Range<u64>);
         fn dial(&mut self, dial: Dial) -> ConnId;
         fn resolve(&mut self, ticket: Ticket, host: &str);
         fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
@@ -202,6 +261,16 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn export_state(&mut self, state: &[u8]);
         fn reload_config(&mut self);
         fn collect_metrics(&mut self, ticket: Ticket);
+        fn set_buffer_budget(&mut self, bytes: usize);
+        fn end_event_part(&mut self, name: &dyn Display);
+        fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId;
+        fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId;
+        fn set_accepting_cores(&mut self, cores: Range<u16>);
+        fn close_listener(&mut self, listener: ListenerId);
+        fn set_node_address(&mut self, node: NodeId, address: Option<Address>);
+        fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel);
+        fn lease_children(&mut self, until: Instant);
+        fn begin_shutdown(&mut self);
         fn fail(&mut self, why: &str);
         fn restart(&mut self, why: &str);
     }

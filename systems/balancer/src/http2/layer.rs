@@ -8,8 +8,9 @@ use super::stream::{Role, Stream};
 use crate::config::Settings;
 use crate::message::{ArchivedMessage, Context, Message};
 use machine::{
-    Blob, BlobEvent, ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, ListenerId,
-    Listening, Metrics, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
+    Blob, BlobEvent, ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, EventTiming, Input, Instant,
+    LinkEvent, ListenerId, Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service,
+    StorageEvent, Ticket, TimerId,
 };
 use std::net::IpAddr;
 
@@ -100,6 +101,13 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
         self.service.on_read_closed(conn, &mut self.multiplexer.wrap(cx));
     }
 
+    fn on_reset(&mut self, conn: ConnId, cx: &mut impl Context) {
+        if self.multiplexer.is_session(conn) {
+            return self.multiplexer.end_session(conn, DisconnectReason::Reset, cx);
+        }
+        self.service.on_reset(conn, &mut self.multiplexer.wrap(cx));
+    }
+
     fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) {
         if self.multiplexer.is_session(conn) {
             return self.multiplexer.end_session(conn, reason, cx);
@@ -159,6 +167,9 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
         fn on_message(from: Peer, message: &ArchivedMessage);
         fn on_message_with_blob(from: Peer, message: &ArchivedMessage, blob: Blob);
         fn on_parcel(from: CoreId, parcel: Parcel);
+        fn on_transfer(conn: Option<ConnId>, state: Parcel);
+        fn on_link(node: NodeId, link: LinkEvent);
+        fn on_event_timed(timing: EventTiming);
         fn on_storage(event: StorageEvent);
         fn on_blob_store(event: BlobEvent);
         fn on_work_done(ticket: Ticket, result: Parcel);

@@ -106,6 +106,8 @@ pub(super) struct Stream {
     pub(super) is_blocked: bool,
     /// The size of the head of a client's current request.
     pub(super) head_bytes: usize,
+    /// The bytes that the service has reported with `Context::charge_buffers`.
+    pub(super) service_bytes: usize,
     /// The memory that is charged to the stream's session.
     pub(super) charge: Charge,
 }
@@ -167,6 +169,7 @@ impl Streams {
             is_paused: false,
             is_blocked: false,
             head_bytes: 0,
+            service_bytes: 0,
             charge: Charge::default(),
         });
         id

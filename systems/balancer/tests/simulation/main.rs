@@ -3,6 +3,7 @@
 
 mod after_upgrade;
 mod applications;
+mod buffers;
 #[path = "../../../../fuzz/src/corpus_files.rs"]
 mod corpus_files;
 mod docker;

@@ -3,11 +3,19 @@
 use super::delivery::{Deliveries, Delivery};
 use super::packet::Packet;
 use crate::message::{Cx, Message};
+use machine::forward::ForwardedCall;
 use machine::{
-    Address, Blob, ChildId, Command, ConnId, Context, CoreId, Dial, Input, Instant, ListenerId, LogPosition,
-    Now, Peer, Progress, Seed, ShardInfo, Signal, Ticket, TimerId, TlsRole, TlsSession, User, Work,
+    Address, Blob, BlobRequest, BufferPressure, ChildId, Command, ConnId, Context, CoreId, Dial, Input,
+    Instant, ListenerId, LogPosition, NodeId, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket,
+    TimerId, TlsRole, TlsSession, User, Work,
 };
+use std::fmt::Display;
+use std::fs::File;
 use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
 
 /// Wraps the runtime's context, so that the service sees its process as one core among many.
 pub(super) struct MemberContext<'a, C> {
@@ -19,10 +27,11 @@ pub(super) struct MemberContext<'a, C> {
 
 /// Defines methods that delegate to the process's own context.
 macro_rules! delegate {
-    ($($method:ident($($name:ident: $type:ty),*) $(-> $result:ty)?;)*) => {
-        $(fn $method(&mut self, $($name: $type),*) $(-> $result)? {
-            self.cx.$method($($name),*)
-        })*
+    ($(fn $name:ident(&self $(, $argument:ident: $type:ty)*) -> $result:ty;)*) => {
+        $(fn $name(&self $(, $argument: $type)*) -> $result { self.cx.$name($($argument),*) })*
+    };
+    ($(fn $name:ident(&mut self $(, $argument:ident: $type:ty)*) $(-> $result:ty)?;)*) => {
+        $(fn $name(&mut self $(, $argument: $type)*) $(-> $result)? { self.cx.$name($($argument),*) })*
     };
 }
 
@@ -53,70 +62,96 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         *self.is_complete = true;
     }
 
-    fn clocks(&self) -> Now {
-        self.cx.clocks()
+    fn send_parcel(&mut self, _: CoreId, _: Parcel) {
+        unreachable!("a parcel cannot be sent between processes");
     }
 
-    fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize) {
-        self.cx.charge_buffers(conn, before, after);
+    fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel) {
+        self.send_parcel(core, parcel);
     }
 
-    fn writable_bytes(&self, conn: ConnId) -> usize {
-        self.cx.writable_bytes(conn)
+    /// The id of a connection does not identify its process, so calls cannot be forwarded.
+    fn forwarding_shard(&self) -> Option<ShardInfo> {
+        None
     }
 
-    fn connections(&self) -> Vec<ConnId> {
-        self.cx.connections()
+    /// A connection stays in its process.
+    fn move_connection(&mut self, _: ConnId, _: &Address, _: CoreId) -> bool {
+        false
     }
 
-    fn progress(&self, conn: ConnId) -> Progress {
-        self.cx.progress(conn)
+    fn transfer_connection(&mut self, _: ConnId, _: CoreId, state: Parcel) -> Result<(), Parcel> {
+        Err(state)
     }
 
-    fn user(&self, conn: ConnId) -> User {
-        self.cx.user(conn)
-    }
+    /// Has no effect, because the only real core of this process keeps all connections that it accepts.
+    fn set_accepting_cores(&mut self, _: Range<u16>) {}
 
-    fn local_address(&self, conn: ConnId) -> Option<SocketAddr> {
-        self.cx.local_address(conn)
-    }
-
-    fn is_tls(&self, conn: ConnId) -> bool {
-        self.cx.is_tls(conn)
-    }
-
-    fn tls_session(&self, conn: ConnId) -> Option<TlsSession> {
-        self.cx.tls_session(conn)
-    }
-
-    fn snapshot_bytes_free(&self) -> usize {
-        self.cx.snapshot_bytes_free()
+    delegate! {
+        fn clocks(&self) -> Now;
+        fn can_write_files(&self, conn: ConnId) -> bool;
+        fn writable_bytes(&self, conn: ConnId) -> usize;
+        fn buffer_pressure(&self) -> BufferPressure;
+        fn progress(&self, conn: ConnId) -> Progress;
+        fn user(&self, conn: ConnId) -> User;
+        fn local_address(&self, conn: ConnId) -> Option<SocketAddr>;
+        fn is_tls(&self, conn: ConnId) -> bool;
+        fn tls_session(&self, conn: ConnId) -> Option<TlsSession>;
+        fn busy_time(&self) -> Duration;
+        fn idle_cpu_time(&self) -> Option<Duration>;
+        fn sent_bytes(&self) -> u64;
+        fn connections(&self) -> Vec<ConnId>;
+        fn is_snapshot_needed(&self) -> bool;
+        fn snapshot_bytes_free(&self) -> usize;
+        fn pending_work(&self) -> usize;
+        fn timer_waker(&self, timer: TimerId) -> Waker;
+        fn is_reload_pending(&self) -> bool;
     }
 
     delegate! {
-        write(conn: ConnId, bytes: &[u8]);
-        write_blob(conn: ConnId, blob: Blob);
-        pause(conn: ConnId);
-        resume(conn: ConnId);
-        close_write(conn: ConnId);
-        close(conn: ConnId);
-        abort(conn: ConnId);
-        dial(dial: Dial) -> ConnId;
-        listen(at: impl Into<Address>) -> ListenerId;
-        listen_tls(at: impl Into<Address>) -> ListenerId;
-        start_link_tls(conn: ConnId, role: TlsRole, input: &mut Input<'_>);
-        set_timer_at(timer: TimerId, at: impl Into<Option<Instant>>);
-        append_record(record: &[u8]) -> LogPosition;
-        write_snapshot(part: &[u8]);
-        commit_snapshot(upto: LogPosition);
-        abort_snapshot();
-        run_blocking(ticket: Ticket, work: Work);
-        spawn(command: Command) -> ChildId;
-        signal(child: ChildId, signal: Signal);
-        adopt(child: ChildId);
-        export_state(state: &[u8]);
-        reload_config();
-        collect_metrics(ticket: Ticket);
-        fail(why: &str);
+        fn write(&mut self, conn: ConnId, bytes: &[u8]);
+        fn write_blob(&mut self, conn: ConnId, blob: Blob);
+        fn write_through(&mut self, conn: ConnId, bytes: &[u8]);
+        fn write_file(&mut self, conn: ConnId, file: Arc<File>, range: Range<u64>);
+        fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize);
+        fn set_buffer_budget(&mut self, bytes: usize);
+        fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>);
+        fn end_event_part(&mut self, name: &dyn Display);
+        fn start_link_tls(&mut self, conn: ConnId, role: TlsRole, input: &mut Input<'_>);
+        fn pause(&mut self, conn: ConnId);
+        fn resume(&mut self, conn: ConnId);
+        fn keep_input_after_reset(&mut self, conn: ConnId);
+        fn close_write(&mut self, conn: ConnId);
+        fn close(&mut self, conn: ConnId);
+        fn abort(&mut self, conn: ConnId);
+        fn dial(&mut self, dial: Dial) -> ConnId;
+        fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId;
+        fn resolve(&mut self, ticket: Ticket, host: &str);
+        fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
+        fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId;
+        fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId;
+        fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId;
+        fn close_listener(&mut self, listener: ListenerId);
+        fn set_node_address(&mut self, node: NodeId, address: Option<Address>);
+        fn forward_call(&mut self, call: ForwardedCall);
+        fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall>;
+        fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>);
+        fn append_record(&mut self, record: &[u8]) -> LogPosition;
+        fn write_snapshot(&mut self, part: &[u8]);
+        fn commit_snapshot(&mut self, upto: LogPosition);
+        fn abort_snapshot(&mut self);
+        fn blob_store(&mut self, request: BlobRequest);
+        fn run_blocking(&mut self, ticket: Ticket, work: Work);
+        fn refuse_work(&mut self, ticket: Ticket, result: Parcel);
+        fn spawn(&mut self, command: Command) -> ChildId;
+        fn signal(&mut self, child: ChildId, signal: Signal);
+        fn lease_children(&mut self, until: Instant);
+        fn adopt(&mut self, child: ChildId);
+        fn export_state(&mut self, state: &[u8]);
+        fn reload_config(&mut self);
+        fn collect_metrics(&mut self, ticket: Ticket);
+        fn begin_shutdown(&mut self);
+        fn fail(&mut self, why: &str);
+        fn restart(&mut self, why: &str);
     }
 }
