@@ -222,7 +222,8 @@ impl<M: Message> Context for CoreContext<M> {
     }
 
     fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool {
-        let is_movable = self.can_transfer(conn) && !self.is_tls(conn);
+        let is_movable =
+            self.can_transfer(conn) && !self.connections.is_half_closed(conn) && !self.is_tls(conn);
         if is_movable {
             self.begin_transfer(conn, self.existing(to), Arrival::Open(from.clone()));
         }
@@ -294,7 +295,7 @@ impl<M: Message> Context for CoreContext<M> {
     }
 
     fn close_listener(&mut self, listener: ListenerId) {
-        self.close_listeners(|id| id == listener);
+        self.remove_listener(listener);
     }
 
     fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId {

@@ -5,6 +5,7 @@
 mod accept;
 mod address_groups;
 pub(crate) mod addresses;
+mod closing;
 pub(crate) mod descriptor_reserve;
 mod in_use;
 pub(crate) mod policy;
@@ -14,10 +15,10 @@ mod unix_socket;
 pub use addresses::ListenAddresses;
 use addresses::SharedBy;
 use descriptor_reserve::DescriptorReserve;
-use machine::ListenerId;
+use machine::{Address, ListenerId};
 pub use policy::{AddressLimit, PortPolicy, TlsMode};
+use socket2::Socket;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 pub(crate) struct Listeners {
     pub(crate) addresses: ListenAddresses,
     all: Vec<Listener>,
+    next_id: u32,
     pub(crate) reserve: DescriptorReserve,
     /// The listeners whose connections may use part of the reserve.
     for_nodes: Vec<ListenerId>,
@@ -46,7 +48,11 @@ struct Listener {
     id: ListenerId,
     /// `None` if listening failed or has stopped, or if core 0 accepts for this core.
     fd: Option<OwnedFd>,
-    at: Option<SocketAddr>,
+    at: Option<Address>,
+    /// Keeps the socket of a Unix address open, so that further cores can share it.
+    unix_socket: Option<Arc<Socket>>,
+    /// Whether the service has closed the listener.
+    is_removed: bool,
     shared_by: Arc<SharedBy>,
     policy: PortPolicy,
     acceptor: Acceptor,
@@ -60,10 +66,18 @@ enum Acceptor {
 }
 
 impl Listener {
-    /// Creates a listener that belongs to this core alone.
-    fn unshared(id: ListenerId, fd: Option<OwnedFd>) -> Self {
+    fn without_socket(id: ListenerId) -> Self {
         let policy = PortPolicy::default();
-        Self { id, fd, at: None, shared_by: Arc::default(), policy, acceptor: Acceptor::EachCore }
+        Self {
+            id,
+            fd: None,
+            at: None,
+            unix_socket: None,
+            is_removed: false,
+            shared_by: Arc::default(),
+            policy,
+            acceptor: Acceptor::EachCore,
+        }
     }
 }
 
@@ -72,6 +86,7 @@ impl Listeners {
         Self {
             addresses,
             all: Vec::new(),
+            next_id: 0,
             reserve,
             for_nodes: Vec::new(),
             stalled: Vec::new(),

@@ -2,7 +2,7 @@
 
 use ringwise::app::{App, Core, Reply, TcpStream};
 use std::collections::HashMap;
-use std::io::{self, ErrorKind};
+use std::io::{self, Error, ErrorKind};
 
 const LINE_MAX: usize = 64 << 10;
 const VALUE_MAX: usize = 1 << 20;
@@ -79,9 +79,9 @@ async fn ask_owner(core: &Core<Shard>, words: &[&str], data: Vec<u8>) -> Reply<V
 
 async fn serve(mut client: TcpStream, core: Core<Shard>) -> io::Result<()> {
     while let Some(line) = core.until_shutdown(client.next_line(LINE_MAX)).await.unwrap_or(Ok(None))? {
-        let mut words: Vec<_> = str::from_utf8(&line).map_err(io::Error::other)?.split(' ').collect();
-        let is_quiet = words.ends_with(&["noreply"]) && !["get", "gets", "stats"].contains(&words[0]);
-        words.truncate(words.len() - usize::from(is_quiet));
+        let mut words = Vec::from_iter(str::from_utf8(&line).map_err(Error::other)?.split_ascii_whitespace());
+        let may_be_quiet = !matches!(words[..], ["get" | "gets" | "stats" | "version", ..]);
+        let is_quiet = may_be_quiet && words.pop_if(|last| *last == "noreply").is_some();
         let reply: Vec<u8> = match words[..] {
             [name @ ("get" | "gets"), _, ..] => {
                 for key in &words[1..] {

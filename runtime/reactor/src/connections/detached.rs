@@ -1,6 +1,6 @@
 //! A connection that belongs to no core, because it is being [transferred](super::transfer).
 
-use super::connection::{Connection, Delivery, Kind, Owner, ReadHalf, ResetState, State};
+use super::connection::{Connection, Delivery, Kind, Owner, ReadHalf, ResetState, State, WriteHalf};
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
 use super::tls_layer::TlsLayer;
@@ -29,10 +29,11 @@ pub(super) struct Detached {
     fd: OwnedFd,
     input: UnconsumedInput,
     output: OutputBuffer,
-    /// The stream, and the output that it has yet to encrypt.
-    tls: Option<(Box<dyn Stream + Send>, OutputBuffer)>,
+    /// The stream, the output that it has yet to encrypt, and whether it has sent `close_notify`.
+    tls: Option<(Box<dyn Stream + Send>, OutputBuffer, bool)>,
     permit: Option<Box<AddressPermit>>,
     read_half: ReadHalf,
+    write_half: WriteHalf,
     pub(super) reset: ResetState,
     is_over_high: bool,
     is_accepted: bool,
@@ -46,7 +47,7 @@ pub(super) struct Detached {
 impl Detached {
     pub(super) fn of(conn: Connection) -> Option<Self> {
         let tls = match conn.tls {
-            Some(tls) => Some((tls.stream.into_send()?, tls.plaintext)),
+            Some(tls) => Some((tls.stream.into_send()?, tls.plaintext, tls.has_sent_close)),
             None => None,
         };
         Some(Self {
@@ -56,6 +57,7 @@ impl Detached {
             tls,
             permit: conn._permit,
             read_half: conn.read_half,
+            write_half: conn.write_half,
             reset: conn.reset,
             is_over_high: conn.is_over_high,
             is_accepted: conn.is_accepted,
@@ -70,10 +72,13 @@ impl Detached {
         Connection {
             delivery: Delivery::Resuming,
             read_half: self.read_half,
+            write_half: self.write_half,
             reset: self.reset,
             input: self.input,
             output: self.output,
-            tls: self.tls.map(|(stream, plaintext)| TlsLayer::established(stream, plaintext)),
+            tls: self
+                .tls
+                .map(|(stream, plaintext, is_closed)| TlsLayer::established(stream, plaintext, is_closed)),
             _permit: self.permit,
             is_over_high: self.is_over_high,
             is_accepted: self.is_accepted,

@@ -21,7 +21,7 @@ pub(super) struct TlsLayer {
     pub(super) handshake: Option<Box<Handshake>>,
     /// Whether the peer is a client that has not sent any application data yet.
     pub(super) awaits_request: bool,
-    has_sent_close: bool,
+    pub(super) has_sent_close: bool,
 }
 
 #[derive(Default)]
@@ -62,8 +62,12 @@ impl TlsLayer {
     }
 
     /// Returns the layer of a connection that has arrived from another core.
-    pub(super) fn established(stream: Box<dyn Stream>, plaintext: OutputBuffer) -> Box<Self> {
-        Box::new(Self { stream, plaintext, handshake: None, awaits_request: false, has_sent_close: false })
+    pub(super) fn established(
+        stream: Box<dyn Stream>,
+        plaintext: OutputBuffer,
+        has_sent_close: bool,
+    ) -> Box<Self> {
+        Box::new(Self { stream, plaintext, handshake: None, awaits_request: false, has_sent_close })
     }
 
     /// Whether [`encrypt_into`](Self::encrypt_into) has work to do. `is_closing` is true if the owner will write no more.

@@ -8,7 +8,7 @@ use super::connection::{
     Connection, Delivery, Kind, Owner, ReadHalf, Receive, ResetState, SendRoom, State, WriteHalf,
 };
 use super::detached::{Arrival, Detached, Transfer};
-use super::tag;
+use super::{Connections, tag};
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::Op;
 use crate::timers::clock;
@@ -18,11 +18,19 @@ use machine::{ConnId, CoreId, ListenerId, Opened, Service};
 impl Connection {
     fn can_be_transferred(&self) -> bool {
         matches!(self.state, State::Open)
-            && (self.kind, self.owner, self.write_half) == (Kind::Socket, Owner::Service, WriteHalf::Open)
-            && self.read_half != ReadHalf::Reported
+            && (self.kind, self.owner) == (Kind::Socket, Owner::Service)
             && !self.is_opening
             && !matches!(self.receive, Receive::Large(_))
             && !self.is_handshaking()
+    }
+}
+
+impl Connections {
+    /// Whether the service has ended the output, or has seen the end of the input.
+    pub(crate) fn is_half_closed(&self, id: ConnId) -> bool {
+        self.table
+            .get(id.0)
+            .is_some_and(|conn| conn.write_half != WriteHalf::Open || conn.read_half == ReadHalf::Reported)
     }
 }
 
@@ -86,6 +94,9 @@ impl<M> CoreContext<M> {
         self.pending.extend(is_reset.then_some(PendingEvent::Reset(id)));
         if let Some(bytes) = service_bytes {
             self.charge_for_service(id, 0, bytes);
+        }
+        if self.connections.is_half_closed(id) {
+            self.poll_hangup(id);
         }
         self.mark_dirty(id);
         id

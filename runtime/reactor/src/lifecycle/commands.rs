@@ -2,7 +2,7 @@
 
 use super::fatal::ExitError;
 use flume::Sender;
-use machine::{BlobEvent, ConnId, CoreId, Instant, Metrics, Parcel, Ticket, TimerId};
+use machine::{Address, BlobEvent, ConnId, CoreId, Instant, Metrics, Parcel, Ticket, TimerId};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -43,7 +43,7 @@ pub(crate) enum CoreCommand {
     /// Make this timer of the service expire now.
     FireTimer(TimerId),
     /// A connection that another core accepted on a shared address and passed to this core.
-    Accepted(SocketAddr, OwnedFd),
+    Accepted(Address, OwnedFd),
 }
 
 /// The recipient of a lookup's result.

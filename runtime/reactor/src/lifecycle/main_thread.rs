@@ -285,7 +285,7 @@ impl<C: Clone> MainThread<'_, C> {
         for (index, (at, fd)) in self.early_connections.drain(..).enumerate() {
             let mut cores = (0..self.cores.len()).map(|offset| (index + offset) % self.cores.len());
             if let Some(core) = cores.find(|core| self.config.listen.has_joined(at, *core)) {
-                self.cores.command(CoreId(core as u16), CoreCommand::Accepted(at, fd));
+                self.cores.command(CoreId(core as u16), CoreCommand::Accepted(at.into(), fd));
             }
         }
     }

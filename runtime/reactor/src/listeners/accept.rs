@@ -2,7 +2,6 @@
 
 use super::addresses::Joined;
 use super::socket::BACKLOG;
-use super::unix_socket::listen_unix;
 use super::{Acceptor, Listener, Listeners, TlsMode};
 use crate::connections::disconnect_reason;
 use crate::context::{CoreContext, PendingEvent};
@@ -71,17 +70,17 @@ impl<M> CoreContext<M> {
         &mut self,
         open: impl FnOnce(&Self, ListenerId) -> Result<(Vec<Listener>, Vec<Address>), String>,
     ) -> ListenerId {
-        let id = ListenerId(self.listeners.all.len() as u32);
+        let id = ListenerId(self.listeners.next_id);
         let (opened, events) = match open(self, id) {
             Ok((opened, bound)) => (opened, bound.into_iter().map(Listening::Bound).collect()),
-            Err(sentence) => (vec![Listener::unshared(id, None)], vec![Listening::Failed(sentence.into())]),
+            Err(sentence) => (vec![Listener::without_socket(id)], vec![Listening::Failed(sentence.into())]),
         };
         for listener in opened {
-            if let Some(fd) = &listener.fd {
-                let index = self.listeners.all.len() as u32;
-                self.listeners.accept(&mut self.ring, index, fd.as_raw_fd());
+            let fd = listener.fd.as_ref().map(AsRawFd::as_raw_fd);
+            let index = self.listeners.insert(listener);
+            if let Some(fd) = fd {
+                self.listeners.accept(&mut self.ring, index, fd);
             }
-            self.listeners.all.push(listener);
         }
         self.pending.extend(events.into_iter().map(|event| PendingEvent::Listening(id, event)));
         id
@@ -107,12 +106,12 @@ impl<M> CoreContext<M> {
                 let Joined { sockets, at, bound, shared_by } = joined.map_err(|error| error.sentence)?;
                 let policy = self.listeners.addresses.policy(at);
                 let listener = |fd| Listener {
-                    id,
                     fd,
-                    at: Some(at),
+                    at: Some(at.into()),
                     shared_by: shared_by.clone(),
                     policy: policy.clone(),
                     acceptor,
+                    ..Listener::without_socket(id)
                 };
                 let mut opened: Vec<Listener> =
                     sockets.into_iter().map(|socket| listener(Some(socket.into()))).collect();
@@ -125,9 +124,18 @@ impl<M> CoreContext<M> {
                 Ok((opened, bound))
             }
             Address::Unix(ref path) => {
-                let socket =
-                    listen_unix(path).map_err(|error| format!("cannot listen on {path}: {error}"))?;
-                Ok((vec![Listener::unshared(id, Some(socket.into()))], vec![at]))
+                let refusal = |error| format!("cannot listen on {path}: {error}");
+                let (socket, shared_by) = self.listeners.addresses.open_path(path).map_err(refusal)?;
+                let fd = Some(socket.try_clone().map_err(refusal)?.into());
+                shared_by.set(self.shard.core.index(), true);
+                let listener = Listener {
+                    fd,
+                    at: Some(at.clone()),
+                    unix_socket: Some(socket),
+                    shared_by,
+                    ..Listener::without_socket(id)
+                };
+                Ok((vec![listener], vec![at]))
             }
             Address::Name(host, port) => {
                 Err(format!("cannot listen on a host name ({host}:{port}): use an IP address"))
@@ -138,7 +146,7 @@ impl<M> CoreContext<M> {
     /// Handles a completion of an accept request. `more` is true if the request remains active.
     pub(crate) fn accepted(&mut self, index: u32, result: i32, more: bool) {
         let Some(listener) = self.listeners.all.get(index as usize) else { return };
-        let (at, listening) = (listener.at, listener.fd.as_ref().map(AsRawFd::as_raw_fd));
+        let (at, listening) = (listener.at.clone(), listener.fd.as_ref().map(AsRawFd::as_raw_fd));
         if result >= 0 {
             // SAFETY: the kernel has just created this descriptor, and it has no other owner.
             let fd = unsafe { OwnedFd::from_raw_fd(result) };
@@ -153,7 +161,9 @@ impl<M> CoreContext<M> {
         }
         self.listeners.accepting -= usize::from(!more);
         if !more && let Some(fd) = self.listeners.closing.remove(&index) {
-            self.accept_queued(index, &fd.into());
+            let socket = fd.into();
+            self.accept_queued(index, &socket);
+            self.listeners.release(index, socket);
         }
         let Some(listening) = listening else { return };
         if !more {
@@ -197,23 +207,6 @@ impl<M> CoreContext<M> {
         }
     }
 
-    pub(crate) fn stop_listening(&mut self) {
-        self.listeners.addresses.close_duplicates();
-        self.close_listeners(|_| true);
-        self.runtime_timers.set(RuntimeTimer::Accept, None);
-    }
-
-    pub(crate) fn close_listeners(&mut self, matches: impl Fn(ListenerId) -> bool) {
-        for (index, listener) in (0..).zip(&mut self.listeners.all) {
-            let Some(fd) = listener.fd.take_if(|_| matches(listener.id)) else { continue };
-            listener.shared_by.set(self.shard.core.index(), false);
-            if !self.listeners.stalled.contains(&index) {
-                self.ring.cancel(Tag::new(Op::Accept, index, 0));
-                self.listeners.closing.insert(index, fd);
-            }
-        }
-    }
-
     /// Compares up to `COMPARED_MAX` cores that share this listener. Returns the least busy of them if that core has fewer connections than
     /// this core, by a margin of more than `IMBALANCE_MAX`, or if this core must not keep the connection.
     fn choose_other_core(&mut self, listener: u32) -> Option<CoreId> {
@@ -236,8 +229,11 @@ impl<M> CoreContext<M> {
     }
 
     /// Registers a connection that another core accepted and passed to this one.
-    pub(crate) fn accepted_elsewhere(&mut self, at: SocketAddr, fd: OwnedFd) {
-        match (0..).zip(&self.listeners.all).find(|(_, listener)| listener.at == Some(at)) {
+    pub(crate) fn accepted_elsewhere(&mut self, at: &Address, fd: OwnedFd) {
+        match (0..)
+            .zip(&self.listeners.all)
+            .find(|(_, listener)| listener.at.as_ref() == Some(at) && !listener.is_removed)
+        {
             Some((index, Listener { fd: Some(_), .. })) => self.add_accepted(index, fd),
             Some((index, Listener { fd: None, .. })) => self.add_without_socket(index, fd),
             None => {}
@@ -273,7 +269,11 @@ impl<M> CoreContext<M> {
         }
         // A Unix socket can belong to the same listener as a TCP port. The port's TLS setting does not apply to clients
         // of the Unix socket.
-        let tls = if at.is_some() && matches!(from, Address::Unix(_)) { TlsMode::Off } else { policy.tls };
+        let tls = if matches!((at, &from), (Some(Address::Ip(_)), Address::Unix(_))) {
+            TlsMode::Off
+        } else {
+            policy.tls
+        };
         self.add_client(fd, Opened::Accepted { listener: *id, from, identity: None }, tls, permit);
     }
 }

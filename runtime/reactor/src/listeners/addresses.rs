@@ -4,7 +4,7 @@
 use super::in_use::{has_live_listener, retry_while_in_use};
 use super::policy::{PortPolicy, TlsMode};
 use super::socket::{bind_shared, claim, listen_shared, overlap, release_claim, set_keepalive};
-use super::unix_socket::UnixSocket;
+use super::unix_socket::{UnixSocket, listen_unix};
 use crate::lifecycle::fatal::ExitError;
 use crate::tls::Provider;
 use machine::{Address, CoreId};
@@ -14,7 +14,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 /// An upper bound on the number of cores.
@@ -30,6 +30,8 @@ pub struct ListenAddresses {
     /// The Unix sockets. Each is attached to a TCP address, which is its key here. The service's listener for that
     /// address also receives the Unix socket's connections.
     unix: Arc<Mutex<BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>>>,
+    /// The Unix sockets at which the service listens by their paths.
+    paths: Arc<Mutex<BTreeMap<Box<str>, (Weak<Socket>, Arc<SharedBy>)>>>,
     /// The TLS certificates and settings. They are not in `RuntimeConfig`, because a new field there would break
     /// existing programs that list all the fields of that struct.
     tls: Arc<OnceLock<Arc<dyn Provider>>>,
@@ -329,6 +331,29 @@ impl ListenAddresses {
         Ok(Some(Joined { sockets: vec![socket], at, bound, shared_by: shared_by.clone() }))
     }
 
+    /// Returns the socket that listens at a path. The first core that asks for it creates it.
+    pub(super) fn open_path(&self, path: &str) -> io::Result<(Arc<Socket>, Arc<SharedBy>)> {
+        let mut paths = self.paths.lock().expect("the lock is not poisoned");
+        paths.retain(|_, (socket, _)| socket.strong_count() > 0);
+        let (known, shared_by) =
+            paths.entry(path.into()).or_insert_with(|| (Weak::new(), SharedBy::no_cores()));
+        let socket = known.upgrade().map_or_else(|| listen_unix(path).map(Arc::new), Ok)?;
+        *known = Arc::downgrade(&socket);
+        Ok((socket, shared_by.clone()))
+    }
+
+    /// Closes a core's socket and its duplicate. The address is released with its last socket.
+    pub(super) fn leave(&self, socket: Socket) {
+        let Some(at) = socket.local_addr().ok().and_then(|at| at.as_socket()) else { return };
+        let mut reserved = self.reserved();
+        let Some(address) = reserved.get_mut(&at) else { return };
+        address.listening.retain(|duplicate| duplicate.cookie().ok() != socket.cookie().ok());
+        drop(socket);
+        if address.listening.is_empty() {
+            reserved.remove(&at);
+        }
+    }
+
     fn join_tcp(
         &self,
         at: SocketAddr,
@@ -341,7 +366,11 @@ impl ListenAddresses {
             of_others.extend(self.join_tcp(other, (core, cores), keepalive)?.sockets);
         }
         let mut reserved = self.reserved();
-        let address = reserved.get_mut(&at).expect("the address was reserved above");
+        let Some(address) = reserved.get_mut(&at) else {
+            // The last other core has just left the address.
+            drop(reserved);
+            return self.join_tcp(at, (core, cores), keepalive);
+        };
         let mut sockets =
             address.sockets_for(core.index(), cores, at, keepalive).map_err(|error| refusal(at, &error))?;
         for socket in &sockets {

@@ -7,6 +7,7 @@ mod forms;
 mod guards;
 mod live;
 mod process;
+mod real_cores;
 mod requests;
 mod sockets;
 mod streams;

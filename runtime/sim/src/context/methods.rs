@@ -190,9 +190,7 @@ impl<M: Message> Context for SimContext<M> {
     }
 
     fn transfer_connection(&mut self, conn: ConnId, to: CoreId, state: Parcel) -> Result<(), Parcel> {
-        let is_open = |found: &&mut Conn| {
-            found.open && found.gone.is_none() && !found.finish && !found.read_closed_reported
-        };
+        let is_open = |found: &&mut Conn| found.open && found.gone.is_none();
         let Some(found) = self.conn(conn).filter(is_open) else { return Err(state) };
         found.is_in_transfer = true;
         self.transfers.push((conn, to, state));

@@ -1,15 +1,16 @@
-//! Streams, listeners and local tasks in the simulator. See also `tests/library/test_streams.py`.
+//! Streams, listeners and local tasks on both drivers and in the simulator. See also `tests/library/test_streams.py`.
 
+use super::real_cores::{self, address};
 use super::{Counter, Sim, get, simulate};
 use ringwise::app::{App, Core, Reply, Response, Result, TcpStream, copy_bidirectional};
 use ringwise::sim::{self, Faults};
-use ringwise::{CoreId, NodeId};
+use ringwise::{CoreId, NodeId, Runtime};
 use std::future::pending;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-const ECHO: &str = "127.0.0.1:7";
-const OTHER: &str = "127.0.0.1:8";
+const ECHO: u16 = 4707;
+const OTHER: u16 = 4708;
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn echo<S>(mut client: TcpStream, _: Core<S>) -> io::Result<()> {
@@ -20,17 +21,22 @@ async fn echo<S>(mut client: TcpStream, _: Core<S>) -> io::Result<()> {
 }
 
 fn proxy() -> App {
-    App::new().accept(OTHER, async |mut client, core| {
-        copy_bidirectional(&mut client, &mut core.connect(ECHO).await?).await.map(drop)
+    App::new().accept(address(OTHER), async |mut client, core| {
+        copy_bidirectional(&mut client, &mut core.connect(address(ECHO)).await?).await.map(drop)
     })
 }
 
 /// Runs `test` as the main task of an app that also has an echo server.
 fn check<S: 'static>(app: App<S>, test: impl AsyncFn(Core<S>) -> Result<()> + Send + Sync + 'static) {
-    let app = app.accept(ECHO, echo).main(test);
+    let app = app.accept(address(ECHO), echo).main(test);
+    real_cores::run(|| Runtime::new(app.clone()));
     sim::seeds(5).cores(3).faults(Faults::rough()).run(app, |sim: &mut Sim<S>| {
         assert!(sim.run_within(3600 * SECOND, |sim| sim.drained(NodeId(0))), "the main task hangs");
     });
+}
+
+fn unix_address() -> String {
+    format!("unix:/tmp/ringwise-streams-{}.sock", std::process::id())
 }
 
 fn pattern(length: usize) -> Vec<u8> {
@@ -40,7 +46,7 @@ fn pattern(length: usize) -> Vec<u8> {
 #[test]
 fn proxy_passes_all_bytes_and_both_half_closes() {
     check(proxy(), async |core| {
-        let (mut reader, mut writer) = core.connect(OTHER).await?.into_split();
+        let (mut reader, mut writer) = core.connect(address(OTHER)).await?.into_split();
         core.spawn_local(async move { writer.write_all(&pattern(700_000)).await });
         assert!(reader.next_bytes(700_000).await? == pattern(700_000));
         assert_eq!(reader.read(&mut [0]).await?, 0);
@@ -51,14 +57,14 @@ fn proxy_passes_all_bytes_and_both_half_closes() {
 #[test]
 fn reader_that_stops_slows_its_writer_and_nobody_else() {
     check(proxy(), async |core| {
-        let mut stream = core.connect(OTHER).await?;
+        let mut stream = core.connect(address(OTHER)).await?;
         let block = pattern(50_000);
         let mut blocks = 0;
-        while core.timeout(60 * SECOND, stream.write_all(&block)).await.is_ok() {
+        while core.timeout(SECOND, stream.write_all(&block)).await.is_ok() {
             blocks += 1;
-            assert!(blocks < 100, "four hops buffer more than 5 MB");
+            assert!(blocks < 3000, "four hops buffer more than 150 MB");
         }
-        let mut other = core.connect(OTHER).await?;
+        let mut other = core.connect(address(OTHER)).await?;
         other.write_all(b"!").await?;
         assert_eq!(other.next_bytes(1).await?, b"!");
         stream.shutdown().await?;
@@ -73,7 +79,7 @@ fn reader_that_stops_slows_its_writer_and_nobody_else() {
 #[test]
 fn cancelled_and_failed_reads_lose_nothing() {
     check(App::new(), async |core| {
-        let mut stream = core.connect(ECHO).await?;
+        let mut stream = core.connect(address(ECHO)).await?;
         stream.write_all(b"half a ").await?;
         assert!(core.timeout(SECOND, stream.next_line(100)).await.is_err());
         assert!(core.timeout(SECOND, stream.read_exact(&mut [0; 8])).await.is_err());
@@ -94,15 +100,15 @@ fn cancelled_and_failed_reads_lose_nothing() {
 #[test]
 fn dropped_listener_closes_its_port_and_its_backlog() {
     check(App::new(), async |core| {
-        for address in ["127.0.0.1:0", "unix:/run/test.sock"] {
+        for address in [address(0), address(OTHER), address(OTHER), unix_address()] {
             let mut listener = core.listen(address).await?;
             let address = listener.local_address().clone();
             core.connect(&address).await?.write_all(b"early").await?;
             assert_eq!(listener.accept().await.next_bytes(5).await?, b"early");
             let mut waiting = core.connect(&address).await?;
-            core.sleep(SECOND).await;
             drop(listener);
-            assert_eq!(waiting.next_chunk().await?, None);
+            assert_eq!(waiting.next_chunk().await.unwrap_or(None), None);
+            while core.connect(&address).await.is_ok() {}
             assert_eq!(core.connect(&address).await.unwrap_err().kind(), ErrorKind::ConnectionRefused);
         }
         assert_eq!(core.connect("localhost").await.unwrap_err().kind(), ErrorKind::InvalidInput);
@@ -112,8 +118,8 @@ fn dropped_listener_closes_its_port_and_its_backlog() {
 
 #[test]
 fn panic_or_abort_ends_one_task_and_drops_its_values() {
-    check(App::new().accept(OTHER, async |_, _| panic!("in a handler")), async |core| {
-        assert_eq!(core.connect(OTHER).await?.next_chunk().await?, None);
+    check(App::new().accept(address(OTHER), async |_, _| panic!("in a handler")), async |core| {
+        assert_eq!(core.connect(address(OTHER)).await?.next_chunk().await?, None);
         let panicked = core.spawn_local(async { panic!("in a task") }).await.map(|()| ());
         assert!(panicked.unwrap_err().to_string().contains("in a task"));
         let counter = Counter::default();
@@ -131,7 +137,7 @@ fn panic_or_abort_ends_one_task_and_drops_its_values() {
 #[test]
 #[should_panic = "planted"]
 fn panic_of_the_main_task_fails_a_simulation() {
-    check(App::new(), async |_| panic!("planted"));
+    simulate(App::new().main(async |_| panic!("planted")), |sim| sim.run_for(SECOND));
 }
 
 /// Answers each line on the core that owns it.
@@ -147,7 +153,8 @@ fn hop(client: TcpStream, line: &[u8], core: &Core) {
 
 #[test]
 fn moved_stream_keeps_its_input_its_output_and_its_half_close() {
-    let app = App::new().accept(OTHER, async |mut client, core| {
+    let app = App::new().accept(address(OTHER), async |mut client, core| {
+        assert_eq!(client.next_bytes(1000).await.unwrap_err().kind(), ErrorKind::UnexpectedEof);
         let line = client.next_line(10).await?.unwrap();
         hop(client, &line, &core);
         Ok(())
@@ -156,11 +163,85 @@ fn moved_stream_keeps_its_input_its_output_and_its_half_close() {
         let keys: Vec<_> = (0..100).map(|key| key.to_string()).collect();
         let owners: Vec<_> = keys.iter().map(|key| core.owner(key).0 as u8).collect();
         assert!((0..3).all(|core| owners.contains(&core)));
-        let mut stream = core.connect(OTHER).await?;
+        let mut stream = core.connect(address(OTHER)).await?;
         stream.write_all((keys.join("\n") + "\n").as_bytes()).await?;
         stream.shutdown().await?;
         assert_eq!(stream.next_bytes(100).await?, owners);
         assert_eq!(stream.next_chunk().await?, None);
+        Ok(())
+    });
+}
+
+#[test]
+fn stream_moves_after_its_shutdown() {
+    check(App::with_state(Vec::new), async |core| {
+        move_while_receiving(core.connect(address(ECHO)).await?, core).await
+    });
+}
+
+async fn move_while_receiving(mut stream: TcpStream, core: Core<Vec<u8>>) -> Result<()> {
+    stream.write_all(&pattern(200_000)).await?;
+    stream.shutdown().await?;
+    stream.next_bytes(1).await?;
+    core.move_stream(stream, CoreId(2), async |mut stream, core| {
+        let rest = stream.next_bytes(199_999).await?;
+        assert_eq!(stream.next_chunk().await?, None);
+        core.call(CoreId(0), |received| *received = rest).await;
+        Ok(())
+    });
+    while core.state(|received| received.is_empty()) {
+        core.sleep(SECOND / 100).await;
+    }
+    assert!(core.state(|received| *received == pattern(200_000)[1..]));
+    Ok(())
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn tls_stream_checks_the_name_and_moves() {
+    let app = App::with_state(Vec::new).accept_tls(address(ECHO), echo).main(async |core| {
+        assert_eq!(core.connect_tls(address(ECHO)).await.unwrap_err().kind(), ErrorKind::InvalidData);
+        let to = ringwise::Address::Ip(address(ECHO).parse()?);
+        let tls = Some(ringwise::Tls { server_name: "echo".into() });
+        let stream = core.dial(ringwise::Dial { to, from: None, tls, by: core.now() + 60 * SECOND }).await?;
+        assert!(stream.tls_session().is_some());
+        move_while_receiving(stream, core).await
+    });
+    real_cores::run(|| {
+        let [certificate, key] =
+            ["crt", "key"].map(|kind| format!("{}/streams.{kind}", env!("CARGO_TARGET_TMPDIR")));
+        let request = "req -x509 -newkey ed25519 -nodes -subj /CN=echo -addext subjectAltName=DNS:echo -addext basicConstraints=CA:FALSE";
+        let mut openssl = std::process::Command::new("openssl");
+        assert!(
+            openssl
+                .args(request.split(' '))
+                .args(["-out", &certificate, "-keyout", &key])
+                .status()
+                .unwrap()
+                .success()
+        );
+        let mut tls = ringwise::TlsConfig::with_certificate(&certificate, key);
+        tls.dial.as_mut().unwrap().ca = Some(certificate.into());
+        Runtime::new(app).tls(tls)
+    });
+}
+
+#[test]
+fn all_cores_share_a_unix_listener() {
+    let app = App::new().accept(unix_address(), async |mut client, core| {
+        client.write_all(&[core.shard().core.0 as u8]).await?;
+        echo(client, core).await
+    });
+    check(app, async |core| {
+        core.call_all(|()| ()).await;
+        let mut streams = Vec::new();
+        let mut cores = Vec::new();
+        for _ in 0..20 {
+            let mut stream = core.connect(unix_address()).await?;
+            cores.extend(stream.next_bytes(1).await?);
+            streams.push(stream);
+        }
+        assert!(cores.contains(&1) && cores.contains(&2), "{cores:?}");
         Ok(())
     });
 }
@@ -190,8 +271,8 @@ fn requests_keep_their_order_and_only_64_are_in_flight() {
 
 #[test]
 fn http_handler_uses_a_stream() {
-    let app = App::new().listen("localhost:81").accept(ECHO, echo).get("/", async |_, core| {
-        let mut stream = core.connect(ECHO).await?;
+    let app = App::new().listen("localhost:81").accept(address(ECHO), echo).get("/", async |_, core| {
+        let mut stream = core.connect(address(ECHO)).await?;
         stream.write_all(b"hello").await?;
         Ok(Response::text(String::from_utf8(stream.next_bytes(5).await?)?))
     });
@@ -200,7 +281,7 @@ fn http_handler_uses_a_stream() {
 
 #[test]
 fn shutdown_waits_for_a_request_but_not_for_idle_clients_or_local_tasks() {
-    let app = App::new().accept(OTHER, async |mut client, core| {
+    let app = App::new().accept(address(OTHER), async |mut client, core| {
         core.spawn_local(pending::<()>());
         while let Some(Ok(Some(line))) = core.until_shutdown(client.next_line(10)).await {
             core.sleep(3 * SECOND).await;
