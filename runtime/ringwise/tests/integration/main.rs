@@ -6,3 +6,4 @@ mod durable_map;
 #[cfg(feature = "http")]
 mod http_client;
 mod mistakes;
+mod replies;
