@@ -4,6 +4,7 @@
 use super::error::HttpError;
 use super::live::Inbox;
 use serde::Deserialize;
+use std::borrow::Cow;
 use std::fmt::{self, Display};
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -31,12 +32,27 @@ pub struct Request {
 pub struct FormPart<'a> {
     /// The name of the form's field.
     pub name: &'a str,
-    /// The name of the file, if the part is a file. The client chooses it freely, so do not use it as a path.
+    /// The name of the file, if the part is a file. The client chooses it freely, so do not use it as a path. It is empty if
+    /// the user has chosen no file.
     pub file_name: Option<&'a str>,
     /// The media type that the client has declared.
     pub media: Option<&'a str>,
     /// The content.
     pub bytes: &'a [u8],
+}
+
+impl<'a> FormPart<'a> {
+    /// Returns `name` with its quotes, which clients send as `%22` or `\"`.
+    #[must_use]
+    pub fn decoded_name(&self) -> Cow<'a, str> {
+        multipart::decode_name(self.name)
+    }
+
+    /// Like [`decoded_name`](Self::decoded_name), for `file_name`.
+    #[must_use]
+    pub fn decoded_file_name(&self) -> Option<Cow<'a, str>> {
+        self.file_name.map(multipart::decode_name)
+    }
 }
 
 const FIRST_HEADER_LINE: usize = 3;

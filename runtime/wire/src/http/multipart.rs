@@ -1,9 +1,10 @@
 //! Parses a complete `multipart/form-data` body (RFC 7578) in place, in time that is linear in its length.
 //!
-//! Quoted names follow the HTML standard, in which a backslash is an ordinary character and browsers write a quote as `%22`.
+//! Names are returned as the client has written them, and [`decode_name`] restores their quotes.
 
 use core::fmt;
 use memchr::memmem;
+use std::borrow::Cow;
 
 /// The maximum number of parts, which bounds the memory of the result.
 const PARTS_MAX: usize = 1024;
@@ -67,10 +68,14 @@ pub fn parse<'a>(content_type: &str, body: &'a [u8]) -> Result<Vec<Part<'a>>, Ba
 }
 
 fn parse_part(part: &[u8]) -> Result<Part<'_>, BadForm> {
-    let head_end = memmem::find(part, b"\r\n\r\n").ok_or(BAD_HEADER)?;
+    let (head, bytes) = match memmem::find(part, b"\r\n\r\n") {
+        Some(at) => (&part[..at], &part[at + 4..]),
+        // A part without content needs no empty line (RFC 2046, section 5.1.1), and Werkzeug writes none.
+        None => (part.strip_suffix(b"\r\n").ok_or(BAD_HEADER)?, &[][..]),
+    };
     let mut disposition = None;
     let mut media = None;
-    for line in str::from_utf8(&part[..head_end]).map_err(|_| BAD_HEADER)?.split("\r\n") {
+    for line in str::from_utf8(head).map_err(|_| BAD_HEADER)?.split("\r\n") {
         let (name, value) = line.split_once(':').ok_or(BAD_HEADER)?;
         let earlier = match name {
             _ if name.eq_ignore_ascii_case("content-disposition") => disposition.replace(value),
@@ -83,7 +88,47 @@ fn parse_part(part: &[u8]) -> Result<Part<'_>, BadForm> {
     }
     let [name, file_name] =
         parameters(disposition.ok_or(NO_NAME)?, "form-data", ["name", "filename"]).ok_or(NO_NAME)?;
-    Ok(Part { name: name.ok_or(NO_NAME)?, file_name, media, bytes: &part[head_end + 4..] })
+    Ok(Part { name: name.ok_or(NO_NAME)?, file_name, media, bytes })
+}
+
+/// Restores the quotes in the name of a field or a file. A backslash is an escape only in a name that contains `\"`.
+#[must_use]
+pub fn decode_name(name: &str) -> Cow<'_, str> {
+    if name.contains(r#"\""#) {
+        name.split(r"\\").map(|piece| piece.replace(r#"\""#, "\"")).collect::<Vec<_>>().join(r"\").into()
+    } else if name.contains("%22") {
+        name.replace("%22", "\"").into()
+    } else {
+        name.into()
+    }
+}
+
+/// The ways in which clients write a quote inside a quoted value. A header is read in the first way in which it is well-formed.
+#[derive(Clone, Copy)]
+enum Quoting {
+    /// Browsers and curl write `%22`, and a backslash is an ordinary character.
+    Percent,
+    /// MIME and `curl --form-escape` write `\"`.
+    Backslash,
+    /// Werkzeug's encoder writes the quote as it is.
+    Unescaped,
+}
+
+impl Quoting {
+    /// Splits the text after an opening quote at the closing quote.
+    fn split(self, text: &str) -> Option<(&str, &str)> {
+        let mut quotes = text.match_indices('"').map(|(at, _)| (&text[..at], &text[at + 1..]));
+        match self {
+            Self::Percent => quotes.next(),
+            Self::Backslash => {
+                quotes.find(|(value, _)| (value.len() - value.trim_end_matches('\\').len()).is_multiple_of(2))
+            }
+            // A value is ambiguous if it seems to contain another parameter.
+            Self::Unescaped => quotes
+                .find(|(_, after)| after.is_empty() || after.starts_with(';'))
+                .filter(|(value, _)| !value.contains("=\"")),
+        }
+    }
 }
 
 /// Returns the wanted parameters of a value such as `kind; a=1; b="2"`. Returns `None` if the value is of another kind, is malformed, or
@@ -93,13 +138,24 @@ fn parameters<'a, const N: usize>(
     kind: &str,
     wanted: [&str; N],
 ) -> Option<[Option<&'a str>; N]> {
-    let (first, mut rest) = text.split_once(';')?;
+    let (_, rest) =
+        text.split_once(';').filter(|(first, _)| first.trim_ascii().eq_ignore_ascii_case(kind))?;
+    [Quoting::Percent, Quoting::Backslash, Quoting::Unescaped]
+        .into_iter()
+        .find_map(|quoting| parameters_with(quoting, rest, wanted))
+}
+
+fn parameters_with<'a, const N: usize>(
+    quoting: Quoting,
+    mut rest: &'a str,
+    wanted: [&str; N],
+) -> Option<[Option<&'a str>; N]> {
     let mut found = [None; N];
     while !rest.trim_ascii().is_empty() {
-        let (name, after) = rest.split_once('=')?;
+        let (name, after) = rest.split_once('=').filter(|(name, _)| !name.contains('"'))?;
         let (value, after) = match after.strip_prefix('"') {
-            Some(quoted) => quoted.split_once('"')?,
-            None => after.split_at(after.find([';', ' ']).unwrap_or(after.len())),
+            Some(quoted) => quoting.split(quoted)?,
+            None => after.split_at(after.find([';', ' ', '"']).unwrap_or(after.len())),
         };
         let index = wanted.iter().position(|each| name.trim_ascii().eq_ignore_ascii_case(each));
         if index.is_some_and(|index| found[index].replace(value).is_some()) {
@@ -110,7 +166,7 @@ fn parameters<'a, const N: usize>(
             more => more.strip_prefix(';')?,
         };
     }
-    first.trim_ascii().eq_ignore_ascii_case(kind).then_some(found)
+    Some(found)
 }
 
 #[cfg(test)]
@@ -134,6 +190,38 @@ mod tests {
         assert_eq!(parse(MEDIA, b"preamble\r\n--b--"), Ok(Vec::new()));
     }
 
+    /// The samples are from Werkzeug 3.1.9, curl 7.88.1 and Chromium 156, with the boundary replaced. Without `--form-escape`, curl writes
+    /// the same bytes as Chromium.
+    #[test]
+    fn forms_of_real_clients_keep_their_empty_fields_and_quotes() {
+        let samples: [(&[u8], &str); 3] = [
+            (include_bytes!("../../corpus/http_multipart/werkzeug"), r"\"),
+            (include_bytes!("../../corpus/http_multipart/chromium"), r"\"),
+            (include_bytes!("../../corpus/http_multipart/curl_form_escape"), r"\\"),
+        ];
+        for (form, backslash) in samples {
+            let parts = parse(MEDIA, form).unwrap();
+            let fields: Vec<_> =
+                parts.iter().map(|part| format!("{}={}", decode_name(part.name), part.bytes.len())).collect();
+            assert_eq!(fields.join(" "), "empty=0 a\"b=1 none=0 file=3 file=3 file=3 file=3");
+            let files: Vec<_> = parts.iter().filter_map(|part| part.file_name).map(decode_name).collect();
+            assert_eq!(
+                files.join("|"),
+                format!("|say \"hi\".txt|a;b{backslash}ä.txt|end{backslash}|100%.txt")
+            );
+        }
+    }
+
+    #[test]
+    fn escaped_quote_does_not_end_a_name() {
+        for name in [r#"a";b"#, r#"a"; b="c"#, r#"a\"\"#, "\""] {
+            let header = format!("form-data; name={name:?}; filename={name:?}");
+            for found in parameters(&header, "form-data", ["name", "filename"]).unwrap() {
+                assert_eq!(decode_name(found.unwrap()), name);
+            }
+        }
+    }
+
     #[test]
     fn truncated_form_is_refused() {
         for length in 0..FORM.len() - 2 {
@@ -154,6 +242,8 @@ mod tests {
             "; name=b",
             "; filename=\"a",
             "; filename=\"a\"b",
+            "; filename=\"a\" name=\"b\"",
+            "; filename=\"a\"; filename=\"b\"",
             "\r\n folded: 1",
             "\nA: 1",
             &format!("\r\n{valid}"),
