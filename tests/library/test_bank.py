@@ -164,6 +164,19 @@ def test_link_address_in_use_is_reported_in_one_sentence(tmp_path):
     assert "cannot accept links from other nodes" in second.logged()
 
 
+def test_nodes_find_each_other_by_name_and_report_readiness(tmp_path):
+    bank = Bank(tmp_path, 3)
+    bank.kill(1)
+    bank.kill(2)
+    until(lambda: bank.attempt(0, None, "GET", "/readyz").status_code == 503, "the loss of the majority")
+    assert bank.attempt(0, None, "GET", "/healthz").status_code == 200
+    bank.links = [link.replace("127.0.0.1", "localhost") for link in bank.links]
+    for node in range(3):
+        bank.kill_and_restart(node)
+    bank.pay("rent")
+    assert bank.send(None, "GET", "/readyz").status_code == 200
+
+
 def test_key_encrypts_the_links(tmp_path):
     with Relay() as relay:
         bank = Bank(tmp_path, 3, relay=relay)

@@ -14,6 +14,7 @@
 use ringwise::app::{App, Core, HttpError, Keys, Request, Response, Result, Table, Transaction};
 use ringwise::{ClusterKey, Runtime};
 use serde::{Deserialize, Serialize};
+use std::net::ToSocketAddrs;
 
 const PASSWORD_HASHES: Table<String> = Table::transactional("password hashes");
 const SESSIONS: Table<String> = Table::transactional("sessions");
@@ -129,7 +130,8 @@ async fn feed(_: Request, core: Core, name: String) -> Result {
 }
 
 fn app(address: &str) -> App {
-    App::new().listen(address).body_max(1024).post("/login", login).guarded(authenticate, |group| {
+    let app = App::new().listen(address).body_max(1024).health_routes();
+    app.post("/login", login).guarded(authenticate, |group| {
         group
             .get("/account", async |_, core, name| Ok(Response::json(&ACCOUNTS.get(&core, &name).await?)))
             .put("/transfers/{id}", transfer)
@@ -145,8 +147,12 @@ fn main() -> ringwise::Result {
         [_, address, directory] => Runtime::new(app(address)).data(directory).serve(),
         [_, address, directory, node, key_file, links @ ..] => {
             let key = ClusterKey::new(&std::fs::read(key_file)?).ok_or("the key is too short")?;
-            let links = links.iter().map(|link| link.parse()).collect::<Result<Vec<_>, _>>()?;
-            Runtime::new(app(address)).data(directory).replicate(node.parse()?, &links, key).serve()
+            let own = links.get(node.parse::<usize>()?).ok_or("NODE must be the index of a link address")?;
+            let listen = own.to_socket_addrs()?.next().ok_or("this node's name has no address")?;
+            Runtime::new(app(address))
+                .data(directory)
+                .replicate_by_name(node.parse()?, listen, links, key)
+                .serve()
         }
         _ => Err("usage: bank ADDRESS DIRECTORY [NODE KEY_FILE LINK_ADDRESS...]".into()),
     }

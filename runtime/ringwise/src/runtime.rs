@@ -264,15 +264,31 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
     #[cfg(feature = "raft")]
     #[must_use]
     pub fn replicate(mut self, node: u16, nodes: &[SocketAddr], key: reactor::ClusterKey) -> Self {
-        let Some(&at) = nodes.get(usize::from(node)) else {
-            fatal::exit(ExitError::misuse(format!(
-                "there is no node {node} among {} nodes, which are counted from 0",
-                nodes.len()
-            )));
-        };
+        require_node(node, nodes.len());
+        let at = nodes[usize::from(node)];
         let others = (0..).map(NodeId).zip(nodes.iter().copied()).filter(|(other, _)| other.0 != node);
         self.settings.config = self.settings.config.replicated(nodes.len() as u16);
         self.cluster(NodeId(node), ClusterConfig { at, version: 1, nodes: others.collect(), key: Some(key) })
+    }
+
+    /// Like [`replicate`](Self::replicate), for addresses that may have host names, such as `shop-0.shop:7200`. This node accepts links at
+    /// `listen`, such as `0.0.0.0:7200`. A name is resolved at each attempt to connect, so it need not exist yet, and its address may change.
+    #[cfg(feature = "raft")]
+    #[must_use]
+    pub fn replicate_by_name(
+        mut self,
+        node: u16,
+        listen: SocketAddr,
+        nodes: &[impl AsRef<str>],
+        key: reactor::ClusterKey,
+    ) -> Self {
+        require_node(node, nodes.len());
+        let app = self.settings.config.replicated_at(nodes);
+        self.settings.config = app.unwrap_or_else(|mistake| fatal::exit(ExitError::misuse(mistake)));
+        self.cluster(
+            NodeId(node),
+            ClusterConfig { at: listen, version: 1, nodes: Vec::new(), key: Some(key) },
+        )
     }
 
     /// Makes a [backup](crate::guide::data#when-most-nodes-are-lost) from the [data directory](Self::data) of a stopped node of a
@@ -306,6 +322,16 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
             Ok(()) => Ok(()),
             Err(why) => fatal::exit(explain_foreign_data(why, name)),
         }
+    }
+}
+
+/// Exits unless `node` is one of `count` nodes.
+#[cfg(all(feature = "http", feature = "raft"))]
+fn require_node(node: u16, count: usize) {
+    if usize::from(node) >= count {
+        fatal::exit(ExitError::misuse(format!(
+            "there is no node {node} among {count} nodes, which are counted from 0"
+        )));
     }
 }
 

@@ -68,7 +68,7 @@ impl RequestId {
 
     /// Returns this id, changed so that the response closes the connection.
     pub(crate) fn last(self) -> Self {
-        Self { form: ResponseForm::LAST, ..self }
+        Self { form: ResponseForm { origin: self.form.origin, ..ResponseForm::LAST }, ..self }
     }
 
     /// Packs the id into two integers.

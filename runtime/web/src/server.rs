@@ -2,8 +2,10 @@
 
 mod access;
 pub(crate) mod body;
+pub(crate) mod cors;
 pub(crate) mod forward;
 pub(crate) mod live;
+mod own_answers;
 pub(crate) mod parser;
 pub(crate) mod routing;
 pub(crate) mod session;
@@ -53,6 +55,10 @@ pub struct HttpServer<R: 'static> {
     pub(crate) routes: Routes<R>,
     pub(crate) fallback: Option<R>,
     pub(crate) has_kit: bool,
+    /// The origins in `config.origins` that may send cookies and any header.
+    trusted_origins: Vec<Box<str>>,
+    /// The requests that the server has answered itself, if the service wants to know them.
+    own_answers: Option<VecDeque<own_answers::OwnAnswer>>,
     pub(crate) guard: Guard<R>,
     pub(crate) sessions: Sessions,
     pub(crate) live: Live,
@@ -105,6 +111,8 @@ impl<R: Copy> HttpServer<R> {
             routes: Routes::new(routes.into(), config.slash),
             fallback: None,
             has_kit: true,
+            trusted_origins: Vec::new(),
+            own_answers: None,
             guard: Guard::default(),
             sessions: Sessions::default(),
             live: Live::default(),

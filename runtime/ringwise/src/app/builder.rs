@@ -5,6 +5,7 @@ use super::error::HttpError;
 use super::files::Files;
 use super::handle::Core;
 use super::net::{TcpStream, listening_address};
+use super::next::Next;
 use super::request::Request;
 use super::response::Response;
 use super::route_path;
@@ -35,6 +36,7 @@ pub struct App<S = ()> {
     pub(super) new_state: Arc<dyn Fn() -> S + Send + Sync>,
     /// The handlers, in the order of `settings.routes`.
     pub(super) handlers: Vec<StarterFactory<(Request, Core<S>), Response>>,
+    pub(super) hooks: Vec<StarterFactory<(Request, Core<S>, Next), Response>>,
     pub(super) stream_handlers: Vec<StarterFactory<(TcpStream, Core<S>), (), io::Error>>,
     pub(super) background: Vec<(Placement, StarterFactory<Core<S>, ()>)>,
     pub(super) metrics: fn(&S, &mut Metrics),
@@ -49,11 +51,14 @@ pub(super) struct Settings {
     body_max: usize,
     upload_max: u64,
     has_kit: bool,
+    trusted_origins: Vec<String>,
     pub(super) is_simulated: bool,
     pub(super) has_disk: bool,
     pub(super) preparation: Preparation,
     /// All nodes of the cluster. The list is empty unless the app is replicated.
     pub(super) nodes: Vec<NodeId>,
+    /// The link addresses of `nodes`, unless the runtime's `ClusterConfig` has them.
+    pub(super) node_addresses: Vec<Address>,
 }
 
 /// The requests that one handler receives.
@@ -128,15 +133,18 @@ impl<S: 'static> App<S> {
             body_max: DEFAULT_BODY_MAX,
             upload_max: DEFAULT_UPLOAD_MAX,
             has_kit: true,
+            trusted_origins: Vec::new(),
             is_simulated: true,
             has_disk: true,
             preparation: Preparation::default(),
             nodes: Vec::new(),
+            node_addresses: Vec::new(),
         };
         Self {
             settings,
             new_state: Arc::new(new_state),
             handlers: Vec::new(),
+            hooks: Vec::new(),
             stream_handlers: Vec::new(),
             background: Vec::new(),
             metrics: |_, _| {},
@@ -234,6 +242,21 @@ impl<S: 'static> App<S> {
         self.server(|config| config.host_names.push(name.into()))
     }
 
+    /// Lets the pages of another origin, such as `http://localhost:5173`, use the app like its own pages. They may send cookies and any
+    /// header, and read the headers of responses. A page must call `fetch(url, {credentials: "include"})`.
+    ///
+    /// Browsers send a [`Cookie`](super::Cookie) from another port or subdomain. For an unrelated domain, write a `Set-Cookie` header with
+    /// `SameSite=None; Secure`.
+    ///
+    /// # Panics
+    /// Panics unless `origin` names one origin as browsers send it. `*`, `null` and a trailing slash are refused.
+    #[track_caller]
+    pub fn trust_origin(mut self, origin: &str) -> Self {
+        web::assert_origin(origin);
+        self.settings.trusted_origins.push(origin.into());
+        self
+    }
+
     /// Sets the maximum size of a request body, in bytes. A request with a larger body gets status 413. The default is 2 MiB.
     pub fn body_max(mut self, bytes: usize) -> Self {
         self.settings.body_max = bytes;
@@ -276,6 +299,7 @@ impl<S> Clone for App<S> {
             settings: self.settings.clone(),
             new_state: self.new_state.clone(),
             handlers: self.handlers.clone(),
+            hooks: self.hooks.clone(),
             stream_handlers: self.stream_handlers.clone(),
             background: self.background.clone(),
             metrics: self.metrics,
@@ -292,7 +316,8 @@ impl Settings {
             let route = Route::new(method, path, index).body(rule);
             if method == Method::Get { route.read_only() } else { route }
         });
-        HttpServer::new(self.server.clone(), routes.collect::<Vec<_>>()).with_kit(self.has_kit)
+        let server = HttpServer::new(self.server.clone(), routes.collect::<Vec<_>>()).with_kit(self.has_kit);
+        self.trusted_origins.iter().fold(server, |server, origin| server.trust_origin(origin))
     }
 }
 

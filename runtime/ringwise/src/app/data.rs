@@ -13,6 +13,7 @@ mod table;
 mod transaction;
 mod watch;
 
+pub(super) use access::probe;
 #[cfg(feature = "raft")]
 pub(crate) use backup::backup_of_survivor;
 pub use keys::Keys;

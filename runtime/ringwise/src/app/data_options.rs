@@ -88,6 +88,26 @@ impl<S: 'static> App<S> {
         !self.settings.nodes.is_empty()
     }
 
+    /// Makes the app a cluster of the nodes with these link addresses.
+    #[cfg(feature = "raft")]
+    pub(crate) fn replicated_at(mut self, nodes: &[impl AsRef<str>]) -> Result<Self, String> {
+        let parse = |text: &str| match super::net::remote_address(text) {
+            Ok(machine::Address::Unix(_)) | Err(_) => Err(format!(
+                "`{text}` is not the address of a node: write a host and a port, such as shop-0:7200"
+            )),
+            Ok(address) => Ok(address),
+        };
+        self.settings.node_addresses =
+            nodes.iter().map(|text| parse(text.as_ref())).collect::<Result<_, _>>()?;
+        Ok(self.replicated(nodes.len() as u16))
+    }
+
+    pub(super) fn link_nodes(&self, cx: &mut impl Context) {
+        for (node, address) in self.settings.nodes.iter().zip(&self.settings.node_addresses) {
+            cx.set_node_address(*node, Some(address.clone()));
+        }
+    }
+
     pub(super) fn data_info(&self) -> DataInfo {
         let schema_version = self.settings.preparation.migrations.len() as u32;
         DataInfo {

@@ -314,6 +314,10 @@ impl<S> Core<S> {
         self.0.is_simulated
     }
 
+    pub(super) fn has_open_tables(&self) -> bool {
+        self.0.held.borrow().is_none()
+    }
+
     pub(super) fn open_tables(&self) {
         self.0.operations.borrow_mut().extend(self.0.held.take().into_iter().flatten());
     }

@@ -20,6 +20,8 @@ pub(super) enum Origin {
         id: RequestId,
         route: usize,
     },
+    /// The hooks of a request that the server has answered itself.
+    Hook,
     /// The handler of an accepted or moved stream.
     Stream,
     Spawned,
@@ -41,19 +43,23 @@ impl Origin {
         Name(self, routes)
     }
 
-    /// Logs the error of a task, unless it concerns only the client. Control characters are replaced by spaces, because the error may
-    /// contain text from a client, who could otherwise forge log lines.
+    /// Logs the error of a task, unless it concerns only the client.
     pub(super) fn log_failure(&self, result: &Result<Response, HttpError>, routes: &[Endpoint]) {
         let Err(error) = result else { return };
         let is_for_client = match self {
-            Self::Request { .. } => error.cause.is_none(),
+            Self::Request { .. } | Self::Hook => error.cause.is_none(),
             Self::Producer { .. } => error.status < 500,
             Self::Stream | Self::Spawned | Self::Local | Self::Background(_) => error.status == DISCONNECTED,
         };
         if !is_for_client {
-            log::error!("{} failed: {}", self.name(routes), error.to_string().replace(char::is_control, " "));
+            log_error(self.name(routes), error);
         }
     }
+}
+
+/// Control characters are replaced by spaces, because the error may contain text from a client, who could otherwise forge log lines.
+pub(super) fn log_error(task: impl Display, error: &HttpError) {
+    log::error!("{task} failed: {}", error.to_string().replace(char::is_control, " "));
 }
 
 impl Display for Name<'_> {
@@ -63,6 +69,7 @@ impl Display for Name<'_> {
                 let Endpoint { method, path, .. } = self.1[route];
                 write!(f, "{} {path}", method.as_str())
             }
+            Origin::Hook => f.write_str("a hook"),
             Origin::Stream => f.write_str("the handler of a stream"),
             Origin::Spawned | Origin::Local => f.write_str("a spawned task"),
             Origin::Background(_) => f.write_str("a background task"),

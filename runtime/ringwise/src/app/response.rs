@@ -71,6 +71,12 @@ impl Response {
         Self { status, ..self }
     }
 
+    /// Returns the status.
+    #[must_use]
+    pub fn status_code(&self) -> u16 {
+        self.status
+    }
+
     /// Adds a header. If the header is `Content-Type`, or one of the security headers that HTML pages get by default, the given value
     /// replaces the default.
     ///

@@ -6,6 +6,7 @@ use super::builder::{App, Protocol, Starter};
 use super::calls::Calls;
 use super::error::HttpError;
 use super::handle::{Continuation, Core, Operation};
+use super::hooks::Hooks;
 use super::live::{Live, Reply};
 use super::net::{Moving, Sockets, TcpStream};
 use super::oneshot::Sender;
@@ -18,6 +19,7 @@ use machine::id::Key;
 use machine::{Address, BlockingWork, ConnId, Context, Instant, ListenerId, TimerId, WorkError};
 use std::collections::BTreeMap;
 use std::io;
+use std::rc::Rc;
 use std::time::Duration;
 use web::HttpServer;
 use web::client::{ClientError, ClientResponse, HttpClient};
@@ -42,7 +44,7 @@ const THREAD_TIMER: TimerId = TimerId(2);
 /// One core's instance of an [`App`]. Tests use it as the service type when they run the app in a [simulation](crate::guide::web#testing).
 pub struct AppService<S: 'static = (), M: Mode = ()> {
     app: App<S>,
-    handlers: Vec<Starter<(Request, Core<S>), Response>>,
+    hooks: Rc<Hooks<S>>,
     stream_handlers: Vec<Starter<(TcpStream, Core<S>), (), io::Error>>,
     /// The listeners of the app. Those that tasks have opened are in `sockets`.
     listeners: BTreeMap<ListenerId, Protocol>,
@@ -70,7 +72,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
 
     fn start_handler(&mut self, request: web::Request<'_, usize>, cx: &mut impl Context) {
         let web::Request { id, to: route, .. } = request;
-        if self.unfinished / TASKS_PER_CONNECTION_MAX >= self.app.settings.server.limits.connections_max {
+        if self.is_busy() {
             return self.server.refuse(id, 503, "the server is busy", cx);
         }
         let handshake = self.server.handshake(&request, cx);
@@ -79,10 +81,12 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         if is_upload {
             request.parts = Some(self.live.begin_upload(id, self.tasks.connection_waker(id.conn())));
         }
-        self.spawn(
-            Origin::Request { id, route, handshake },
-            self.handlers[route]((request, self.core.clone())),
-        );
+        let task = self.hooks.handle(route, request, &handshake);
+        self.spawn(Origin::Request { id, route, handshake }, task);
+    }
+
+    fn is_busy(&self) -> bool {
+        self.unfinished / TASKS_PER_CONNECTION_MAX >= self.app.settings.server.limits.connections_max
     }
 
     fn spawn(&mut self, origin: Origin, task: BoxFuture<Result<Response, HttpError>>) {
@@ -122,6 +126,11 @@ impl<S: 'static, M: Mode> AppService<S, M> {
     /// Continues all work that an event has made possible.
     fn advance(&mut self, cx: &mut impl Context) {
         self.core.set_time(cx.clocks());
+        while let Some((request, status)) = self.server.next_own_answer(Request::new) {
+            if !self.is_busy() {
+                self.spawn(Origin::Hook, self.hooks.report(request, status));
+            }
+        }
         while self.steps_left > 0 && self.step(cx) {
             self.steps_left -= 1;
         }
@@ -199,7 +208,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             Origin::Background(index) if result.is_err() => {
                 self.start_background(index, BACKGROUND_RESTART_DELAY)
             }
-            Origin::Stream | Origin::Spawned | Origin::Local | Origin::Background(_) => {}
+            Origin::Hook | Origin::Stream | Origin::Spawned | Origin::Local | Origin::Background(_) => {}
         }
     }
 

@@ -16,7 +16,7 @@ use machine::{ConnId, Context, Input, Instant};
 use std::borrow::Cow;
 use wire::Outcome;
 use wire::advice::option_or_api;
-use wire::http::{Method, RequestHead};
+use wire::http::RequestHead;
 use wire::websocket::{Data, Text};
 
 pub(crate) fn cross_origin() -> &'static str {
@@ -71,7 +71,10 @@ impl<R: Copy> HttpServer<R> {
         let mut session = self.sessions.take(conn)?;
         let event = loop {
             match self.step(&mut session, input, cx) {
-                Step::Event(event) => break Some(event),
+                Step::Event(event) => {
+                    session.undelivered = None;
+                    break Some(event);
+                }
                 Step::Again => {}
                 Step::Wait => break None,
             }
@@ -150,6 +153,9 @@ impl<R: Copy> HttpServer<R> {
         session.began = cx.now();
         session.received = 0;
         let id = session.reserve(self.response_form(&head));
+        if self.own_answers.is_some() {
+            session.undelivered = Some((id.ticket, input.bytes()[..used].into()));
+        }
         let (route, parameters) = match self.find_route(&head) {
             Ok(route) => route,
             Err(built_in) => {
@@ -211,7 +217,7 @@ impl<R: Copy> HttpServer<R> {
             BuiltIn::Foreign => self.write_refusal(session, id, 403, cross_origin(), cx),
             BuiltIn::Nothing => self.write_refusal(session, id, 404, "there is nothing here", cx),
             BuiltIn::OtherMethods(allowed) => {
-                self.write_allowed_methods(session, (id, &allowed, head.method == Method::Options), cx);
+                self.write_allowed_methods(session, (id, &allowed, head), cx);
             }
             BuiltIn::File(asset) => {
                 let tags = head.fields.get("if-none-match").and_then(|tags| core::str::from_utf8(tags).ok());
@@ -233,6 +239,7 @@ impl<R: Copy> HttpServer<R> {
         if self.is_draining {
             return self.write_refusal(session, id, 503, "draining", cx);
         }
+        self.record_own_answer(session, id, 200);
         self.begin_stream(session, id, GAUGES, cx);
         self.schedule_live(cx);
     }

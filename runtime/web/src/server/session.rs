@@ -7,7 +7,7 @@
 use crate::limits::Limits;
 use crate::request::{REQUESTS_MAX, RequestId, ResponseForm};
 use core::time::Duration;
-use machine::{ConnId, Context, Instant, NodeId, Progress, Reader, ReplyQueue, User};
+use machine::{ConnId, Context, Instant, NodeId, Progress, Reader, ReplyQueue, Ticket, User};
 use std::net::IpAddr;
 use wire::http::{Body, RequestReader};
 use wire::websocket::Socket;
@@ -70,6 +70,8 @@ pub(crate) struct Session {
     pub(crate) reader: RequestReader,
     pub(crate) replies: ReplyQueue,
     pub(crate) reading: Reading,
+    /// The head of a request that the service has not received, if the server records its own answers.
+    pub(crate) undelivered: Option<(Ticket, Box<[u8]>)>,
     /// The time at which the current head or body started.
     pub(crate) began: Instant,
     /// The number of body bytes received. For a buffered body, this field and `received_at` are updated only when the
@@ -124,6 +126,7 @@ impl Session {
             reader: RequestReader::new(limits.http),
             replies: ReplyQueue::new(),
             reading: Reading::Head,
+            undelivered: None,
             began: now,
             received: 0,
             received_at: now,

@@ -41,6 +41,14 @@ enum Kind {
 #[derive(Debug)]
 pub struct Handshake(Option<Box<Result<String, Denial>>>);
 
+impl Handshake {
+    /// Returns the status and the message with which a WebSocket would be refused.
+    #[must_use]
+    pub fn denial(&self) -> Option<(u16, &'static str)> {
+        self.0.as_deref().map_or(Some(NO_UPGRADE), |checked| checked.as_ref().err().copied())
+    }
+}
+
 impl<R: Copy> HttpServer<R> {
     /// Applies the checks of a WebSocket route to a request, so that [`open_socket`](Self::open_socket) can answer it later.
     #[doc(hidden)]

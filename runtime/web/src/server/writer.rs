@@ -7,12 +7,13 @@ use crate::asset::Asset;
 use crate::request::{RequestId, ResponseForm};
 use crate::response::{InvalidResponse, JSON, Response, ResponseBody};
 use crate::server::HttpServer;
+use crate::server::cors::allow_credentials;
 use crate::server::forward::{Call, OwnedResponse};
 use crate::server::session::{Reading, Session};
 use machine::reply_queue::Piece;
 use machine::{ConnId, Context, Now, WallTime};
 use serde::Serialize;
-use wire::http::{DATE_BYTES, Framing, HeadWriter, Version, chunk};
+use wire::http::{DATE_BYTES, Framing, HeadWriter, Method, RequestHead, Version, chunk};
 
 /// The largest body, in bytes, that is copied into the head's buffer. A larger body is written separately.
 const INLINE_BODY_MAX: usize = 32 * 1024;
@@ -142,6 +143,7 @@ impl<R: Copy> HttpServer<R> {
         if let Err(error) = response.check() {
             return self.replace_invalid(session, id, &error, cx);
         }
+        self.record_own_answer(session, id, response.status);
         let has_body = !matches!(response.status, 100..200 | 204 | 304);
         let framing = if has_body { Framing::Length(response.body.len() as u64) } else { Framing::None };
         self.encode_head(cx.clocks(), id, &response, framing);
@@ -216,16 +218,17 @@ impl<R: Copy> HttpServer<R> {
     pub(crate) fn write_allowed_methods(
         &mut self,
         session: &mut Session,
-        (id, allowed, is_options): (RequestId, &str, bool),
+        (id, allowed, head): (RequestId, &str, &RequestHead<'_>),
         cx: &mut impl Context,
     ) {
+        let headers = self.allowed_headers(id, head);
         let fields = [
             ("Allow", allowed),
             ("Access-Control-Allow-Methods", allowed),
-            ("Access-Control-Allow-Headers", "Authorization, Content-Type, Idempotency-Key"),
+            ("Access-Control-Allow-Headers", headers.unwrap_or_default()),
         ];
-        let fields = if id.form.origin > 0 { &fields[..] } else { &fields[..1] };
-        if is_options {
+        let fields = if headers.is_some() { &fields[..] } else { &fields[..1] };
+        if head.method == Method::Options {
             return self.write_response(session, id, Response::empty(204).with(fields), cx);
         }
         self.write_refusal_with(session, id, (405, "this method is not allowed for this path", fields), cx);
@@ -283,6 +286,12 @@ impl<R: Copy> HttpServer<R> {
                 "the origin {:?} is not a valid header value",
                 self.config.origins[origin]
             );
+            head.known("Vary", "Origin");
+            if self.trusted_origins.contains(&self.config.origins[origin]) {
+                allow_credentials(&mut head, response);
+            }
+        } else if !self.trusted_origins.is_empty() {
+            // A cache must not give this response to a trusted origin.
             head.known("Vary", "Origin");
         }
         head.framing(framing);
@@ -342,7 +351,8 @@ impl<R: Copy> HttpServer<R> {
 }
 
 /// Returns the additional headers of an error response with this status.
-pub(crate) fn refusal_fields(status: u16) -> &'static [(&'static str, &'static str)] {
+#[must_use]
+pub fn refusal_fields(status: u16) -> &'static [(&'static str, &'static str)] {
     match status {
         429 | 503 => &[("Retry-After", RETRY_AFTER)],
         426 => &[("Upgrade", "websocket"), ("Connection", "Upgrade")],

@@ -48,6 +48,11 @@ where
     core.access(owner, access(core, kind, scope, TRANSACTION_BYTES_MAX, checked))
 }
 
+/// Reads no entry, but fails whenever a handler's read would fail.
+pub(in crate::app) async fn probe<S: 'static>(core: &Core<S>) -> Result<(), HttpError> {
+    request(core, CoreId(0), Kind::Read, Scope::Key(vec![PINNED]), |_| Ok(())).await
+}
+
 /// Runs a closure that prepares the data, and therefore cannot wait for the preparation.
 pub(super) fn request_early<S: 'static, R, F>(
     core: &Core<S>,

@@ -31,7 +31,7 @@ impl Response {
         let run = async |outbox, messages: Option<_>| {
             converse(Socket { outbox, messages: messages.expect("a socket has an inbox") }).await
         };
-        Self::live("", Producer::park(Kind::Socket, run))
+        Self::live("", Producer::park(Kind::Socket, run)).status(101)
     }
 
     /// Creates a response whose body is written piece by piece. If the closure fails, the connection ends without the end of the body, so
@@ -91,6 +91,21 @@ impl Events {
     /// Fails like `send`.
     pub async fn send_named(&self, name: &str, data: &str) -> Result<(), HttpError> {
         let mut bytes = Vec::new();
+        wire::sse::event(name, data, &mut bytes);
+        self.0.send(Piece::Bytes(bytes)).await
+    }
+
+    /// Like [`send_named`](Self::send_named), for an event with an ID. `name` may be empty. A browser that reconnects sends the last ID that
+    /// it has received in the header `Last-Event-ID`.
+    ///
+    /// # Errors
+    /// Also fails if the ID contains a control character, which that header cannot carry.
+    pub async fn send_with_id(&self, id: impl fmt::Display, name: &str, data: &str) -> Result<(), HttpError> {
+        let field = format!("id: {id}");
+        if field.contains(char::is_control) {
+            return Err("the ID of an event contains a control character".into());
+        }
+        let mut bytes = (field + "\n").into_bytes();
         wire::sse::event(name, data, &mut bytes);
         self.0.send(Piece::Bytes(bytes)).await
     }

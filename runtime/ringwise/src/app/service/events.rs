@@ -4,6 +4,7 @@ use super::{AppService, SHUTDOWN_TIMER, STEPS_MAX, THREAD_TIMER, WAKE_TIMER};
 use crate::app::builder::{App, Listener, Placement};
 use crate::app::calls::Calls;
 use crate::app::handle::Core;
+use crate::app::hooks::Hooks;
 use crate::app::live::Live;
 use crate::app::net::{Sockets, listening_address};
 use crate::app::origin::Origin;
@@ -35,16 +36,17 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
                 Err(error) => cx.fail(&error.to_string()),
             }
         }
+        app.link_nodes(cx);
         let core = Core::new((app.new_state)(), app.settings.is_simulated, app.data_info(), cx);
         Self {
             app: app.clone().with_preparation(&core),
-            handlers: app.handlers.iter().map(|factory| factory()).collect(),
+            hooks: Hooks::new(app, &core),
             stream_handlers: app.stream_handlers.iter().map(|factory| factory()).collect(),
             listeners,
             sockets: Sockets::new(core.socket_requests().clone()),
             tasks: Tasks::new(cx.timer_waker(THREAD_TIMER)),
             unfinished: 0,
-            server: app.settings.new_server(),
+            server: app.settings.new_server().with_own_answers(!app.hooks.is_empty()),
             live: Live::default(),
             client: HttpClient::new(app.settings.client.clone()),
             work: BlockingWork::new(),

@@ -231,3 +231,18 @@ fn invalid_or_reused_live_response_gets_status_500() {
         assert_eq!(get(sim, "/reused"), "500 internal server error");
     });
 }
+
+#[test]
+fn events_resume_after_the_last_id() {
+    let app = App::new().get("/feed", async |request, _| {
+        let last: u64 = request.header("last-event-id").unwrap_or("0").parse()?;
+        Ok(Response::events(async move |events| {
+            assert!(events.send_with_id("1\ndata: forged", "", "").await.is_err());
+            events.send_with_id(last + 1, "note", "a").await
+        }))
+    });
+    simulate(app, |sim| {
+        let client = open(sim, "GET /feed", "Last-Event-ID: 7\r\n");
+        assert!(!read_until(sim, client, "id: 8\nevent: note\ndata: a\n\n").contains("forged"));
+    });
+}

@@ -99,3 +99,14 @@ fn malformed_and_unreachable_routes_are_refused() {
         assert!(is_accepted(path), "{path}");
     }
 }
+
+#[test]
+fn health_routes_exist_only_on_request() {
+    for (app, status) in [(App::new(), "404"), (App::new().health_routes(), "200")] {
+        simulate(app, |sim| {
+            sim.run_for(std::time::Duration::from_secs(5));
+            assert!(get(sim, "/healthz").starts_with(status));
+            assert!(get(sim, "/readyz").starts_with(status));
+        });
+    }
+}

@@ -173,3 +173,21 @@ fn follower_with_a_full_disk_refuses_writes_and_delays_no_other_node() {
         assert_eq!(sim.wait_http(early).unwrap().status, 200);
     });
 }
+
+#[test]
+fn isolated_node_is_healthy_but_not_ready() {
+    simulate(app().health_routes(), |sim| {
+        let probe = |sim: &mut Sim, node| {
+            ["/healthz", "/readyz"].map(|path| ask(sim, node, ClientRequest::get(path)).0)
+        };
+        let nodes @ [isolated, second, third] = settle(sim);
+        sim.cut_link(isolated, second, true);
+        sim.cut_link(isolated, third, true);
+        settle(sim);
+        assert_eq!(nodes.map(|node| probe(sim, node)), [[200, 503], [200, 200], [200, 200]]);
+        sim.heal_link(isolated, second);
+        sim.heal_link(isolated, third);
+        settle(sim);
+        assert_eq!(probe(sim, isolated), [200, 200]);
+    });
+}
