@@ -5,6 +5,7 @@ use crate::blob_store::BlobRequest;
 use crate::buffer_pressure::BufferPressure;
 use crate::closing::Progress;
 use crate::event::{Address, Command, Dial, Signal, User};
+use crate::file_io::FileRequest;
 use crate::forward::ForwardedCall;
 use crate::id::{ChildId, ConnId, CoreId, ListenerId, LogPosition, NodeId, Peer, ShardInfo, TimerId};
 use crate::input::Input;
@@ -13,6 +14,7 @@ use crate::reply_queue::{Piece, Ticket};
 use crate::rng::Seed;
 use crate::time::{Instant, Now, WallTime};
 use crate::tls::{TlsRole, TlsSession};
+use crate::udp::{UdpId, UdpRequest};
 use crate::work::Work;
 use core::borrow::Borrow;
 use core::ops::Range;
@@ -472,6 +474,18 @@ pub trait Context {
     #[doc(hidden)]
     fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
         self.run_blocking(ticket, Work::new(|| result));
+    }
+
+    /// Starts a request for a file. `on_file_reply` reports the result with this ticket.
+    #[doc(hidden)]
+    fn file_request(&mut self, ticket: Ticket, _request: FileRequest) {
+        panic!("this context cannot execute the file request of {ticket:?}");
+    }
+
+    /// Starts a request for a UDP socket. `on_udp_event` reports the result.
+    #[doc(hidden)]
+    fn udp_request(&mut self, socket: UdpId, _request: UdpRequest) {
+        panic!("this context cannot execute the request of {socket:?}");
     }
 
     /// Starts a child process in its own process group. `on_child` reports the result.

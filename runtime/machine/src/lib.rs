@@ -29,6 +29,8 @@ mod core_call;
 mod disk_use;
 pub mod event;
 #[doc(hidden)]
+pub mod file_io;
+#[doc(hidden)]
 pub mod forward;
 pub mod id;
 pub mod input;
@@ -48,6 +50,8 @@ pub mod time;
 pub mod timers;
 pub mod timing;
 pub mod tls;
+#[doc(hidden)]
+pub mod udp;
 pub mod work;
 
 pub use blob::Blob;

@@ -4,6 +4,7 @@ use crate::blob::Blob;
 use crate::blob_store::BlobEvent;
 use crate::context::Context;
 use crate::event::{ChildEvent, DisconnectReason, LinkEvent, Listening, Opened, Recovered, StorageEvent};
+use crate::file_io::FileReply;
 use crate::id::{ChildId, ConnId, CoreId, ListenerId, NodeId, Peer, TimerId};
 use crate::input::Input;
 use crate::message::{Archived, Message};
@@ -12,6 +13,7 @@ use crate::parcel::Parcel;
 use crate::reply_queue::Ticket;
 use crate::time::Instant;
 use crate::timing::EventTiming;
+use crate::udp::{UdpEvent, UdpId};
 use core::any::type_name;
 use std::net::IpAddr;
 
@@ -196,6 +198,28 @@ pub trait Service: Sized + 'static {
         cx: &mut impl Context<Message = Self::Message>,
     ) {
         missing::<Self>("on_work_done", "it runs blocking work");
+    }
+
+    /// Called with the result of `Context::file_request`.
+    #[doc(hidden)]
+    fn on_file_reply(
+        &mut self,
+        ticket: Ticket,
+        reply: std::io::Result<FileReply>,
+        cx: &mut impl Context<Message = Self::Message>,
+    ) {
+        missing::<Self>("on_file_reply", "it uses files");
+    }
+
+    /// Called with the result of `Context::udp_request`.
+    #[doc(hidden)]
+    fn on_udp_event(
+        &mut self,
+        socket: UdpId,
+        event: UdpEvent,
+        cx: &mut impl Context<Message = Self::Message>,
+    ) {
+        missing::<Self>("on_udp_event", "it uses UDP");
     }
 
     /// Called when a child process has started, failed to start or exited. Its output arrives on its pipes, which are

@@ -7,6 +7,7 @@ use crate::connections::{Arrival, Connections, Handshakes};
 use crate::cores::channels::CoreChannels;
 use crate::cores::cpu_time;
 use crate::driver::Ring;
+use crate::file_io::Files;
 use crate::lifecycle::CoreLifecycle;
 use crate::limits::Limits;
 use crate::listeners::Listeners;
@@ -15,9 +16,12 @@ use crate::stall_detector::StallDetector;
 use crate::stall_heartbeats::StallHeartbeats;
 use crate::supervisor::children::Children;
 use crate::timers::RuntimeTimers;
+use crate::udp::UdpSockets;
 use crate::wal::storage::Storage;
 use machine::buffer_budget::{Budget, Buffers as _};
+use machine::file_io::{FileReply, FileRequest};
 use machine::forward::ForwardedCall;
+use machine::udp::{UdpEvent, UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, BufferPressure, ChildEvent, ChildId, Command, ConnId, Context,
     CoreId, Dial, DisconnectReason, Event, EventTiming, Input, Instant, LinkEvent, ListenerId, Listening,
@@ -52,6 +56,8 @@ pub(crate) struct CoreContext<M> {
     pub(crate) listeners: Listeners,
     pub(crate) children: Children,
     pub(crate) blob_store: BlobStore,
+    pub(crate) files: Files,
+    pub(crate) udp: UdpSockets,
     /// The number of `run_blocking` calls whose result has not arrived yet.
     pub(crate) pending_work: usize,
     pub(crate) storage: Storage,
@@ -87,6 +93,8 @@ pub(crate) enum PendingEvent {
     Metrics(Ticket, Vec<Metrics>),
     Resolved(Ticket, Result<Vec<IpAddr>, Box<str>>),
     WorkDone(Ticket, Parcel),
+    File(Ticket, std::io::Result<FileReply>),
+    Udp(UdpId, UdpEvent),
 }
 
 impl PendingEvent {
@@ -99,7 +107,8 @@ impl PendingEvent {
             Self::Writable(_) => Some(Event::Room),
             Self::Reset(_) | Self::Closed(..) => Some(Event::End),
             Self::Listening(..) => Some(Event::Listen),
-            Self::Storage(_) | Self::BlobStore(_) => Some(Event::Stored),
+            Self::Storage(_) | Self::BlobStore(_) | Self::File(..) => Some(Event::Stored),
+            Self::Udp(..) => Some(Event::Bytes),
             Self::Child(..) => Some(Event::Child),
             Self::Link(..) => Some(Event::Link),
             Self::Metrics(..) | Self::Resolved(..) | Self::WorkDone(..) => Some(Event::Gathered),
@@ -391,6 +400,14 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn timer_waker(&self, timer: TimerId) -> std::task::Waker {
         self.channels.handles().clone().timer_waker(self.shard.core, timer)
+    }
+
+    fn file_request(&mut self, ticket: Ticket, request: FileRequest) {
+        self.start_file_request(ticket, request);
+    }
+
+    fn udp_request(&mut self, socket: UdpId, request: UdpRequest) {
+        self.start_udp_request(socket, request);
     }
 
     fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {

@@ -89,6 +89,7 @@ impl Ring {
         poll_once(fd: RawFd, events: i16, tag: Tag);
         poll_changes(fd: RawFd, events: i16, tag: Tag);
         read_word(fd: RawFd, into: *mut u64, tag: Tag);
+        read_at(fd: RawFd, into: *mut u8, len: usize, offset: u64, tag: Tag);
         write_at(fd: RawFd, bytes: &[u8], offset: u64, is_synced: bool, tag: Tag);
         sync(fd: RawFd, is_data: bool, tag: Tag);
         send(fd: RawFd, bytes: &[u8], tag: Tag);

@@ -154,14 +154,24 @@ impl Epoll {
         self.wakeup = Some((fd, Some(tag)));
     }
 
+    pub(crate) fn read_at(&mut self, fd: RawFd, into: *mut u8, len: usize, offset: u64, tag: Tag) {
+        // A pointer is not `Send`.
+        let address = into.expose_provenance();
+        self.disk.start(tag, move || {
+            let into = std::ptr::with_exposed_provenance_mut(address);
+            // SAFETY: the caller leaves the buffer alone until the completion, or until it has dropped this driver, which waits for the read.
+            result_or_errno(unsafe { libc::pread(fd, into, len, offset.cast_signed()) })
+        });
+    }
+
     pub(crate) fn write_at(&mut self, fd: RawFd, bytes: &[u8], offset: u64, is_synced: bool, tag: Tag) {
         // SAFETY: the caller keeps the bytes until the completion, or until it has dropped this driver, which waits for the write.
         let bytes = unsafe { std::slice::from_raw_parts(bytes.as_ptr(), bytes.len()) };
-        self.disk.start(Operation::Write { fd, offset, bytes, is_synced }, tag);
+        self.disk.start(tag, move || Operation::Write { fd, offset, bytes, is_synced }.perform());
     }
 
     pub(crate) fn sync(&mut self, fd: RawFd, is_data: bool, tag: Tag) {
-        self.disk.start(Operation::Sync { fd, is_data }, tag);
+        self.disk.start(tag, move || Operation::Sync { fd, is_data }.perform());
     }
 
     pub(crate) fn send(&mut self, fd: RawFd, bytes: &[u8], tag: Tag) {

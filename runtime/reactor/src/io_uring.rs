@@ -186,6 +186,12 @@ impl Uring {
         self.push(opcode::Read::new(types::Fd(fd), into.cast(), 8).build(), tag);
     }
 
+    /// Reads at most `len` bytes of a file to `into`, which must live until the completion.
+    pub(crate) fn read_at(&mut self, fd: RawFd, into: *mut u8, len: usize, offset: u64, tag: Tag) {
+        let len = u32::try_from(len).unwrap_or(u32::MAX);
+        self.push(opcode::Read::new(types::Fd(fd), into, len).offset(offset).build(), tag);
+    }
+
     /// Writes to a file. `bytes` must stay valid until the completion. If `is_synced` is set, the data is durable when
     /// the request completes.
     pub(crate) fn write_at(&mut self, fd: RawFd, bytes: &[u8], offset: u64, is_synced: bool, tag: Tag) {

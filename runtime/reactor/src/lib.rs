@@ -16,6 +16,7 @@ mod cores;
 pub mod doctor;
 mod driver;
 mod epoll;
+mod file_io;
 mod files;
 mod hot_upgrade;
 mod io_uring;
@@ -36,6 +37,7 @@ mod timers;
 #[doc(hidden)]
 pub mod tls;
 mod turn;
+mod udp;
 mod unpin;
 pub mod wal;
 mod work;

@@ -13,6 +13,7 @@ use crate::cores::recovery_pace::RecoveryPace;
 use crate::cores::sleep;
 use crate::doctor::{self, CoreSetup};
 use crate::driver::{Driver, Ring};
+use crate::file_io::Files;
 use crate::hot_upgrade::UpgradeHandover;
 use crate::io_uring::ReceiveBuffers;
 use crate::lifecycle::CoreLifecycle;
@@ -32,6 +33,7 @@ use crate::supervisor::SupervisorClient;
 use crate::supervisor::children::Children;
 use crate::timers::{RuntimeTimers, clock};
 use crate::turn::Core;
+use crate::udp::UdpSockets;
 use crate::wal::WalOptions;
 use crate::wal::generations::{Generations, RecoveryScope};
 use crate::wal::storage::Storage;
@@ -310,6 +312,8 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         listeners: Listeners::new(start.listen, reserve),
         children: Children::new(start.supervisor),
         blob_store: start.blob_store,
+        files: Files::default(),
+        udp: UdpSockets::default(),
         pending_work: 0,
         storage: Storage::new(start.generations.clone(), start.warn),
         links: Links::new(start.name, start.cluster, start.warn),

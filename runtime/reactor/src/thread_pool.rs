@@ -18,7 +18,7 @@ const WAITING_MAX: usize = 4096;
 /// one blocks its thread for seconds if a name server is down.
 const SYSTEM_CALL_THREADS_MAX: usize = 512;
 
-/// The pool for the runtime's own blocking calls: host name lookups and the removal of large files. A service's
+/// The pool for the runtime's own blocking calls: host name lookups and calls to the file system. A service's
 /// blocking work runs in a separate pool, so that the runtime and the service cannot starve each other of threads.
 pub(crate) static SYSTEM_CALLS: ThreadPool =
     ThreadPool::new("system calls", SYSTEM_CALL_THREADS_MAX, 2 << 20);

@@ -283,7 +283,10 @@ impl<S: Service> Core<S> {
                 self.prefetch(some);
             }
             for completion in some {
-                let is_input = matches!(completion.tag.op, Op::Receive | Op::ReceiveLarge | Op::Readable);
+                let is_input = matches!(
+                    completion.tag.op,
+                    Op::Receive | Op::ReceiveLarge | Op::Readable | Op::UdpReadable
+                );
                 if is_input && (must_hold || !self.held.is_empty()) {
                     self.held.push_back(*completion);
                 } else {
@@ -322,6 +325,9 @@ impl<S: Service> Core<S> {
             (Op::Accept, _) => self.cx.accepted(tag.index, result, more),
             (Op::Connect, _) => self.cx.attempt_completed(tag.index, result),
             (Op::Disk, _) => self.cx.disk_completed(tag.index, result),
+            (Op::File, _) => self.cx.file_request_completed(tag.index, result),
+            (Op::UdpReadable, _) => self.cx.udp_readable(tag, result),
+            (Op::UdpWritable, _) => self.cx.udp_writable(tag, result),
             (Op::Supervisor, _) => self.cx.supervisor_ready(tag.index),
             (Op::Cancel | Op::Send, _) => {}
             (Op::Receive, Some(id)) => self.received(id, completion),

@@ -21,7 +21,9 @@ mod cookie;
 mod data;
 mod data_options;
 mod error;
+mod file_system;
 mod files;
+mod fs;
 mod group;
 mod handle;
 mod health;
@@ -42,6 +44,8 @@ mod signal;
 mod storage;
 mod task_options;
 mod tasks;
+mod udp;
+mod wait_list;
 
 pub use builder::App;
 pub use cookie::Cookie;
@@ -49,10 +53,13 @@ pub use cookie::Cookie;
 pub(crate) use data::backup_of_survivor;
 pub use data::{Keys, Table, Transaction, Watch};
 pub use error::HttpError;
+pub use fs::File;
 pub use group::Group;
 pub use handle::Core;
 pub use join::JoinHandle;
 pub use live::{BodyWriter, Events, Message, Socket};
+#[doc(inline)]
+pub use machine::file_io::OpenMode;
 pub use net::{ReadHalf, TcpListener, TcpStream, WriteHalf, copy_bidirectional};
 pub use next::Next;
 pub use request::{FormPart, Request};
@@ -62,6 +69,7 @@ pub use sharding::Reply;
 pub use storage::Mode;
 #[cfg(feature = "raft")]
 pub use storage::{ArchivedNodeMessage, NodeMessage};
+pub use udp::UdpSocket;
 #[doc(no_inline)]
 pub use web::client::ClientRequest;
 

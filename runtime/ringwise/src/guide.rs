@@ -20,6 +20,9 @@ pub mod data {}
 #[cfg(feature = "http")]
 #[doc = include_str!("../guide/streams.md")]
 pub mod streams {}
+#[cfg(feature = "http")]
+#[doc = include_str!("../guide/files_and_udp.md")]
+pub mod files_and_udp {}
 #[doc = include_str!("../guide/service.md")]
 pub mod service {}
 #[doc = include_str!("../guide/messages.md")]

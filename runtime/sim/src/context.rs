@@ -15,9 +15,11 @@ use core::ops::Range;
 use core::time::Duration;
 use machine::address_race::AddressRace;
 use machine::buffer_budget::{Budget, Charge, SharedTotal};
+use machine::file_io::{FileReply, FileRequest};
 use machine::forward::ForwardedCall;
 use machine::id::Key;
 use machine::message::{Batch, Message};
+use machine::udp::{UdpEvent, UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, ChildEvent, ChildId, Command, ConnId, CoreId, Dial,
     DisconnectReason, Instant, LinkEvent, ListenerId, Listening, Metrics, NodeId, Now, Opened, Parcel,
@@ -83,6 +85,8 @@ pub(crate) enum CoreReport {
     Gathered(Ticket, Vec<Metrics>),
     Resolved(Ticket, Result<Vec<IpAddr>, Box<str>>),
     WorkDone(Ticket, Parcel),
+    File(Ticket, std::io::Result<FileReply>),
+    Udp(UdpId, UdpEvent),
 }
 
 /// A request that the simulation carries out as soon as the service's callback returns.
@@ -103,6 +107,8 @@ pub(crate) enum Request {
     Resolve(Ticket, Box<str>),
     Work(Ticket, Work),
     RefuseWork(Ticket, Parcel),
+    File(Ticket, FileRequest),
+    Udp(UdpId, UdpRequest),
     /// The service closed a connection. The fields are its id, the service's end of the wire and the output that is not yet flushed.
     Close(ConnId, Option<Ends>, Vec<u8>),
     /// The output of a connection is sent before the end of the turn.

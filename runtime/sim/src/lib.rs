@@ -23,6 +23,7 @@ mod context;
 mod counts;
 mod disk;
 mod event_queue;
+mod file_system;
 mod link;
 mod net;
 mod released;
@@ -34,6 +35,7 @@ mod simulation;
 mod timer_waker;
 mod trace;
 pub mod transcript;
+mod udp;
 
 pub use children::{ChildScript, Fate, Process, Stage};
 pub use counts::Counts;

@@ -140,7 +140,8 @@ pub struct Faults {
     pub reset: u64,
     /// The probability that a dial (an outgoing connection attempt) fails as refused or unreachable.
     pub refuse: u64,
-    /// The probability that a dial gets no answer and times out.
+    /// The probability that a dial gets no answer and times out. It is also the default for the
+    /// [loss and duplication](crate::Simulation::set_datagram_faults) of datagrams.
     pub lose_dial: u64,
     /// The probability that bytes which have already arrived are still delivered after the service has paused their connection.
     pub slack: u64,

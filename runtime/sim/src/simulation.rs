@@ -7,9 +7,11 @@ mod buffers;
 mod child_processes;
 pub(crate) mod client;
 mod completions;
+mod datagrams;
 mod dial;
 mod disk_damage;
 mod events;
+mod file_io;
 mod links;
 mod names;
 mod node_faults;
@@ -34,12 +36,14 @@ use crate::context::SimContext;
 use crate::counts::Counts;
 use crate::disk::Log;
 use crate::event_queue::EventQueue;
+use crate::file_system::FileSystem;
 use crate::link::Links;
 use crate::net::Wire;
 use crate::server::Server;
 use crate::setup::Setup;
 use crate::timer_waker::WokenTimer;
 use crate::trace::{Step, Trace};
+use crate::udp::UdpSockets;
 use client::ClientState;
 use core::ops::RangeInclusive;
 use core::time::Duration;
@@ -76,6 +80,8 @@ pub struct Simulation<S: Service> {
     tls: tls::TlsSettings,
     scripts: Option<ScriptFor>,
     work_duration: RangeInclusive<Duration>,
+    /// The probabilities that a datagram is lost and that it is duplicated.
+    datagram_faults: (u64, u64),
     trace: Trace,
     counts: Counts,
     rngs: RandomStreams,
@@ -138,6 +144,8 @@ struct Node<S: Service> {
     /// An extra delay for every commit of a log to the disk.
     disk_delay: Duration,
     is_disk_hung: bool,
+    files: FileSystem,
+    udp: UdpSockets,
     blobs: BTreeMap<BlobKey, Blob>,
     /// The time at which the last queued blob store request completes.
     blobs_busy_until: Instant,
@@ -220,6 +228,7 @@ impl<S: Service> Simulation<S> {
             tls: tls::TlsSettings::default(),
             scripts: None,
             work_duration: WORK_DURATION,
+            datagram_faults: (setup.faults.lose_dial, setup.faults.lose_dial),
             trace: Trace::default(),
             counts: Counts::new(),
             rngs: RandomStreams::new(seed),

@@ -1,16 +1,15 @@
-//! Performs the log's writes and syncs on other threads, because epoll cannot wait for a file.
+//! Performs the reads, writes and syncs of files on other threads, because epoll cannot wait for a file.
 
 use crate::io_uring::Tag;
 use crate::syscall::eventfd;
 use crate::thread_pool::ThreadPool;
-use crate::wal::Operation;
 use flume::{Receiver, Sender};
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
 
-/// A core has at most three operations in flight, so with this many threads no operation waits for another.
+/// A core has at most three operations of its log in flight, and 64 of its tasks. On up to 61 cores, no operation waits for another.
 const THREADS_MAX: usize = 4096;
 
 static POOL: ThreadPool = ThreadPool::new("disk", THREADS_MAX, 256 << 10);
@@ -49,14 +48,14 @@ impl DiskThreads {
         self.replies.eventfd.as_raw_fd()
     }
 
-    pub(super) fn start(&mut self, operation: Operation<'static>, tag: Tag) {
+    pub(super) fn start(&mut self, tag: Tag, operation: impl Fn() -> i32 + Copy + Send + 'static) {
         self.in_flight += 1;
         let replies = self.replies.clone();
         // A reference that the job captured directly would have to stay valid after the reply, until the job returns.
         let boxed = Box::new(operation);
-        if POOL.try_run(move || replies.send(tag, boxed.perform())).is_err() {
+        if POOL.try_run(move || replies.send(tag, boxed())).is_err() {
             // The process may start no more threads. Blocking the core is better than saving nothing.
-            self.replies.send(tag, operation.perform());
+            self.replies.send(tag, operation());
         }
     }
 

@@ -12,12 +12,16 @@ pub(crate) enum Op {
     ReceiveLarge,
     /// Polls a pipe for readability.
     Readable,
+    UdpReadable,
+    UdpWritable,
     /// Polls a connection for writability.
     Writable,
     Connect,
     /// Cancels another request. Its completion is ignored.
     Cancel,
     Disk,
+    /// Reads, writes or syncs a file of the service.
+    File,
     /// Polls the supervisor's socket.
     Supervisor,
     /// Polls for errors on a connection that is not being read.
@@ -28,16 +32,19 @@ pub(crate) enum Op {
 impl Op {
     fn from_bits(bits: u8) -> Option<Self> {
         // This runs for every completion, so it uses a lookup table.
-        const ALL: [Op; 12] = [
+        const ALL: [Op; 15] = [
             Op::Wake,
             Op::Accept,
             Op::Receive,
             Op::ReceiveLarge,
             Op::Readable,
+            Op::UdpReadable,
+            Op::UdpWritable,
             Op::Writable,
             Op::Connect,
             Op::Cancel,
             Op::Disk,
+            Op::File,
             Op::Supervisor,
             Op::Hangup,
             Op::Send,

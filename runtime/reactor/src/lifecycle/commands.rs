@@ -2,6 +2,7 @@
 
 use super::fatal::ExitError;
 use flume::Sender;
+use machine::file_io::FileId;
 use machine::{Address, BlobEvent, ConnId, CoreId, Instant, Metrics, Parcel, Ticket, TimerId};
 use std::io;
 use std::net::SocketAddr;
@@ -40,10 +41,18 @@ pub(crate) enum CoreCommand {
     BlobStore(BlobEvent),
     /// The result of blocking work, or its panic.
     WorkDone(Ticket, std::thread::Result<Parcel>),
+    /// The result of a request for a file that ran on a thread.
+    File(Ticket, io::Result<FileOutcome>),
     /// Make this timer of the service expire now.
     FireTimer(TimerId),
     /// A connection that another core accepted on a shared address and passed to this core.
     Accepted(Address, OwnedFd),
+}
+
+pub(crate) enum FileOutcome {
+    Opened(FileId, std::fs::File),
+    Length(u64),
+    Done,
 }
 
 /// The recipient of a lookup's result.

@@ -120,6 +120,7 @@ impl<S: Service> Core<S> {
             CoreCommand::Resolved(requester, found) => cx.resolved(requester, found),
             CoreCommand::FireTimer(timer) => self.cx.service_timers.set(timer, Some(self.cx.now.at)),
             CoreCommand::WorkDone(ticket, result) => cx.work_done(ticket, result),
+            CoreCommand::File(ticket, outcome) => cx.file_call_returned(ticket, outcome),
             CoreCommand::Accepted(at, fd) => cx.accepted_elsewhere(&at, fd),
         }
     }

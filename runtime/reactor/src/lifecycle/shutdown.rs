@@ -63,10 +63,13 @@ impl<S: Service> Core<S> {
         self.cx.stop_listening();
         self.cx.lifecycle.exit = Exit::Ending;
         self.cx.connections.ids().for_each(|id| self.cx.kill(id));
+        self.cx.close_all_udp();
         let cancel_until = clock::instant() + CANCEL_MAX;
         self.run_while(|core| {
+            let has_sockets = !core.cx.connections.is_empty() || !core.cx.udp.is_empty();
             core.cx.storage.is_in_flight()
-                || (!core.cx.connections.is_empty() && clock::instant() < cancel_until)
+                || core.cx.files.is_in_flight()
+                || (has_sockets && clock::instant() < cancel_until)
         });
         if is_graceful
             && let Some(sentence) =

@@ -53,6 +53,8 @@ impl<S: Service> Core<S> {
             PendingEvent::Metrics(ticket, cores) => service.on_metrics(ticket, &cores, cx),
             PendingEvent::Resolved(ticket, found) => service.on_resolved(ticket, found, cx),
             PendingEvent::WorkDone(ticket, result) => service.on_work_done(ticket, result, cx),
+            PendingEvent::File(ticket, reply) => service.on_file_reply(ticket, reply, cx),
+            PendingEvent::Udp(socket, event) => service.on_udp_event(socket, event, cx),
         }
         if let Some(event) = timed {
             report_timing(&mut self.service, &mut self.cx, event, 1);

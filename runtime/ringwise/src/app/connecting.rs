@@ -1,7 +1,9 @@
-//! The methods with which a task opens connections and listeners.
+//! The methods with which a task opens connections, listeners and UDP sockets.
 
 use super::handle::Core;
 use super::net::{TcpListener, TcpStream, listening_address, remote_address};
+use super::udp::UdpSocket;
+use machine::udp::UdpId;
 use machine::{Address, Dial, Tls};
 use std::io;
 use std::time::Duration;
@@ -45,6 +47,20 @@ impl<S: 'static> Core<S> {
     /// Like [`listen`](Self::listen), but clients must use TLS. `Runtime::tls` sets the certificate.
     pub async fn listen_tls(&self, address: impl ToString) -> io::Result<TcpListener> {
         TcpListener::bind(listening_address(&address.to_string())?, true, self.socket_requests()).await
+    }
+
+    /// Binds a UDP socket to an address such as `0.0.0.0:5353` or `[::1]:0`. A socket serves only one IP version.
+    ///
+    /// # Errors
+    /// Fails if the address is malformed or cannot be bound.
+    pub async fn bind_udp(&self, address: impl ToString) -> io::Result<UdpSocket> {
+        UdpSocket::bind(UdpId(self.next_serial()), &address.to_string(), false, self.udp_queue()).await
+    }
+
+    /// Like [`bind_udp`](Self::bind_udp), but every core may bind the same address (`SO_REUSEPORT`). So may other processes of the same
+    /// user, as a hot upgrade requires. All datagrams from one source go to one socket, until a socket is added or closed.
+    pub async fn bind_udp_shared(&self, address: impl ToString) -> io::Result<UdpSocket> {
+        UdpSocket::bind(UdpId(self.next_serial()), &address.to_string(), true, self.udp_queue()).await
     }
 
     fn plain_dial(&self, address: &str) -> io::Result<Dial> {

@@ -4,11 +4,13 @@
 //! therefore queues operations, and the service starts them as soon as the future has been polled.
 
 use super::error::HttpError;
+use super::fs::FileQueue;
 use super::net::{Requests, TcpStream};
 use super::oneshot::{self, Sender};
 use super::signal::Signal;
 use super::storage::{Access, AnyValue, Outcome};
 use super::tasks::BoxFuture;
+use super::udp::UdpQueue;
 use machine::message::Batch;
 use machine::{Context, CoreId, Instant, NodeId, Now, Rng, ShardInfo, WallTime, WorkError};
 use state::ring::Ring;
@@ -76,6 +78,8 @@ struct Shared<S> {
     operations: RefCell<VecDeque<Operation<S>>>,
     sleepers: RefCell<BTreeMap<SleepKey, Sender<()>>>,
     sockets: Requests,
+    files: FileQueue,
+    udp: UdpQueue,
     shutdown: Signal,
     ring: OnceCell<Ring>,
     last_serial: Cell<u64>,
@@ -279,6 +283,14 @@ impl<S: 'static> Core<S> {
         &self.0.sockets
     }
 
+    pub(super) fn file_queue(&self) -> &FileQueue {
+        &self.0.files
+    }
+
+    pub(super) fn udp_queue(&self) -> &UdpQueue {
+        &self.0.udp
+    }
+
     pub(super) fn shutdown_signal(&self) -> &Signal {
         &self.0.shutdown
     }
@@ -300,6 +312,8 @@ impl<S> Core<S> {
             operations: RefCell::default(),
             sleepers: RefCell::default(),
             sockets: Requests::default(),
+            files: FileQueue::default(),
+            udp: UdpQueue::default(),
             shutdown: Signal::default(),
             ring: OnceCell::new(),
             last_serial: Cell::new(0),

@@ -5,6 +5,7 @@ mod events;
 use super::builder::{App, Protocol, Starter};
 use super::calls::Calls;
 use super::error::HttpError;
+use super::fs::StartedRequests;
 use super::handle::{Continuation, Core, Operation};
 use super::hooks::Hooks;
 use super::live::{Live, Reply};
@@ -15,6 +16,7 @@ use super::request::Request;
 use super::response::Response;
 use super::storage::{AnyValue, Mode};
 use super::tasks::{BoxFuture, Tasks, Woken};
+use super::udp::UdpSockets;
 use machine::id::Key;
 use machine::{Address, BlockingWork, ConnId, Context, Instant, ListenerId, TimerId, WorkError};
 use std::collections::BTreeMap;
@@ -49,6 +51,8 @@ pub struct AppService<S: 'static = (), M: Mode = ()> {
     /// The listeners of the app. Those that tasks have opened are in `sockets`.
     listeners: BTreeMap<ListenerId, Protocol>,
     sockets: Sockets,
+    files: StartedRequests,
+    udp: UdpSockets,
     core: Core<S>,
     tasks: Tasks<Origin, Result<Response, HttpError>>,
     /// The number of running tasks that delay a shutdown.
@@ -135,6 +139,8 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             self.steps_left -= 1;
         }
         self.sockets.execute_requests(cx);
+        self.files.start_waiting(self.core.file_queue(), cx);
+        self.udp.start_waiting(self.core.udp_queue(), cx);
         let has_more = self.steps_left == 0;
         let wake_at = if has_more { Some(cx.now() + CONTINUE_DELAY) } else { self.core.earliest_deadline() };
         if wake_at != self.wake_at {

@@ -1,4 +1,4 @@
-//! An event that happens once, and that any number of tasks on a core can await.
+//! An event that any number of tasks on a core can await.
 
 use super::oneshot::{self, Sender};
 use machine::Slab;
@@ -17,7 +17,12 @@ struct Waiting<'a>(&'a Signal, Key);
 impl Signal {
     pub(super) fn raise(&self) {
         self.is_raised.set(true);
-        let mut waiters = self.waiters.take();
+        self.wake_waiters();
+    }
+
+    /// Unlike [`raise`](Self::raise), this does not affect later waits.
+    pub(super) fn wake_waiters(&self) {
+        let mut waiters = self.waiters.borrow_mut();
         waiters.keys().into_iter().filter_map(|key| waiters.remove(key)).for_each(|waiter| waiter.send(()));
     }
 

@@ -48,3 +48,8 @@ pub(crate) fn trial(name: &str, test: fn()) -> Trial {
         Ok(())
     })
 }
+
+/// Drops a future soon after its first request has started.
+pub(crate) async fn abandon(core: &ringwise::app::Core, future: impl Future) {
+    let _ = core.timeout(Duration::from_micros(1), future).await;
+}

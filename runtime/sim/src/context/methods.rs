@@ -7,8 +7,10 @@ use core::ops::Range;
 use core::time::Duration;
 use machine::blob::BLOB_MIN;
 use machine::buffer_budget::Buffers as _;
+use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
 use machine::message::Message;
+use machine::udp::{UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobRequest, BufferPressure, ChildId, Command, ConnId, Context, CoreId, Dial, Input,
     Instant, ListenerId, LogPosition, NodeId, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket,
@@ -347,6 +349,14 @@ impl<M: Message> Context for SimContext<M> {
 
     fn pending_work(&self) -> usize {
         self.pending_work
+    }
+
+    fn file_request(&mut self, ticket: Ticket, request: FileRequest) {
+        self.requests.push(Request::File(ticket, request));
+    }
+
+    fn udp_request(&mut self, socket: UdpId, request: UdpRequest) {
+        self.requests.push(Request::Udp(socket, request));
     }
 
     fn timer_waker(&self, timer: TimerId) -> Waker {

@@ -67,6 +67,17 @@ impl<S: Service> Simulation<S> {
                     shard.on_work_done(ticket, result, out)
                 });
             }
+            CoreReport::File(ticket, reply) => {
+                let ids = (ticket.0, reply.is_ok().into());
+                self.call(node, core, "on_stored file", ids, |shard, out| {
+                    shard.on_file_reply(ticket, reply, out)
+                });
+            }
+            CoreReport::Udp(id, event) => {
+                self.call(node, core, "on_bytes udp", (id.0, 0), |shard, out| {
+                    shard.on_udp_event(id, event, out)
+                });
+            }
             CoreReport::Reload { .. } => self.deliver_reload(node, core),
             CoreReport::Gathered(ticket, gauges) => {
                 let ids = (ticket.0, 0);

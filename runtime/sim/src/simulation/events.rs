@@ -4,11 +4,15 @@
 use super::Simulation;
 use crate::net::Owner;
 use crate::timer_waker::WokenTimer;
+use crate::udp::SocketKey;
+use machine::file_io::FileRequest;
 use machine::id::Key;
+use machine::udp::{Datagram, UdpEvent};
 use machine::{
     Address, BlobRequest, ChildId, ConnId, CoreId, DisconnectReason, Instant, NodeId, Parcel, Service,
     Ticket, TimerId, Work,
 };
+use std::net::SocketAddr;
 
 /// A node and its generation, which together identify one run of its process.
 pub(super) type Generation = (NodeId, u64);
@@ -30,6 +34,8 @@ pub(super) enum Event {
     ClientFails(usize, DisconnectReason),
     /// Messages from the first node arrive at the second.
     Link(NodeId, NodeId),
+    /// A datagram from the first node arrives at this address of the second.
+    Datagram(NodeId, NodeId, SocketAddr, Box<Datagram>),
     /// Two nodes try to connect.
     LinkTry(NodeId, NodeId),
     /// A cut link times out. The number is the link's generation at the time of the cut. A link gets a new generation each time it ends.
@@ -80,6 +86,10 @@ pub(super) enum NodeEvent {
     WorkEnds(CoreId, Ticket, Work),
     /// The service learns that its blocking work was refused.
     WorkRefused(CoreId, Ticket, Parcel),
+    /// A request for a file takes effect.
+    File(CoreId, Ticket, Box<FileRequest>),
+    /// A request of a UDP socket completes.
+    Udp(SocketKey, UdpEvent),
     /// A commit (one write of the core's log to the disk) completes.
     Commit(CoreId),
     /// A commit that found the disk full is retried.
@@ -122,6 +132,7 @@ impl<S: Service> Simulation<S> {
             Event::ConnectRequest(caller, from, at) => self.connect_request(caller, from, &at),
             Event::ClientFails(client, why) => self.client_ends(client, why),
             Event::Link(from, to) => self.link_delivers(from, to),
+            Event::Datagram(from, node, to, datagram) => self.datagram_arrives(from, node, to, *datagram),
             Event::LinkTry(one, other) => self.link_try(one, other),
             Event::LinkDies(one, other, generation) => {
                 if self.links.generation(one, other) == generation && self.links.is_cut(one, other) {
@@ -163,6 +174,8 @@ impl<S: Service> Simulation<S> {
             NodeEvent::BlobStore(core, request) => self.carry_out_blob_request(node, core, request),
             NodeEvent::WorkRefused(core, ticket, result) => self.report_work(node, core, ticket, result),
             NodeEvent::WorkEnds(core, ticket, work) => self.finish_work(node, core, ticket, work),
+            NodeEvent::File(core, ticket, request) => self.finish_file_request(node, core, ticket, *request),
+            NodeEvent::Udp(socket, event) => self.report_udp(node, socket, event),
             NodeEvent::Commit(core) => self.commit_ends(node, core),
             NodeEvent::Retry(core) => self.commit_begins(node, core),
             NodeEvent::ChildStarts(child) => self.child_starts(node, child),

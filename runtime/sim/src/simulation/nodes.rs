@@ -6,7 +6,9 @@ use super::{Core, Lane, Node, Simulation, ThreadPool};
 use crate::clock::NodeClock;
 use crate::context::{CoreReport, ProcessState, SimContext};
 use crate::disk::Log;
+use crate::file_system::FileSystem;
 use crate::net::Owner;
+use crate::udp::UdpSockets;
 use core::time::Duration;
 use machine::buffer_budget::SharedTotal;
 use machine::id::Key;
@@ -41,6 +43,8 @@ impl<S: Service> Simulation<S> {
             earlier_logs: Vec::new(),
             disk_delay: Duration::ZERO,
             is_disk_hung: false,
+            files: FileSystem::default(),
+            udp: UdpSockets::default(),
             blobs: BTreeMap::new(),
             blobs_busy_until: Instant::ZERO,
             disk_full: false,
@@ -181,6 +185,7 @@ impl<S: Service> Simulation<S> {
         found.kept.fill_with(Log::default);
         found.earlier_logs.clear();
         found.blobs.clear();
+        found.files = FileSystem::default();
     }
 
     /// From now on, `Context::fail` kills only the calling node instead of failing the test.
@@ -210,6 +215,8 @@ impl<S: Service> Simulation<S> {
     }
 
     fn down(&mut self, node: NodeId, power: bool) {
+        // The files of a process that has already ended can still lose their unsynced changes.
+        self.nodes[usize::from(node.0)].files.end_process(power, &mut self.rngs.disk);
         if !self.node(node).alive {
             return;
         }
@@ -219,6 +226,7 @@ impl<S: Service> Simulation<S> {
         found.is_powered_off = power;
         found.children.clear();
         found.pool = ThreadPool::default();
+        found.udp = UdpSockets::default();
         found.listeners.clear();
         for core in self.core_ids(node) {
             let context = &mut self.core_mut(node, core).context;

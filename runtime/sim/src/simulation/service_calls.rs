@@ -90,6 +90,8 @@ impl<S: Service> Simulation<S> {
             Request::Gather(ticket) => self.gather(node, core, ticket),
             Request::BlobStore(request) => self.request_blob(node, core, request),
             Request::Resolve(ticket, host) => self.resolve(node, core, ticket, host),
+            Request::File(ticket, request) => self.start_file_request(node, core, ticket, request),
+            Request::Udp(socket, request) => self.start_udp_request(node, (core, socket), request),
             Request::Work(ticket, work) => self.queue_work(node, core, ticket, work),
             Request::RefuseWork(ticket, result) => self.refuse_work(node, core, ticket, result),
             Request::Close(conn, ends, pending) => {

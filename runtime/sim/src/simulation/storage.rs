@@ -7,6 +7,7 @@ use super::Simulation;
 use super::events::NodeEvent;
 use crate::context::CoreReport;
 use crate::disk::Log;
+use crate::file_system::FileSystem;
 use core::time::Duration;
 use machine::{Blob, BlobKey, CoreId, NodeId, Service, StorageEvent};
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ pub struct DiskImage {
     kept: Vec<Log>,
     earlier_logs: Vec<Log>,
     blobs: BTreeMap<BlobKey, Blob>,
+    files: FileSystem,
 }
 
 impl<S: Service> Simulation<S> {
@@ -66,7 +68,7 @@ impl<S: Service> Simulation<S> {
     fn used_bytes(&self, node: NodeId) -> u64 {
         let found = self.node(node);
         let logs = found.cores.iter().map(|core| core.context.log.bytes());
-        logs.chain(found.blobs.values().map(|blob| blob.len() as u64)).sum()
+        logs.chain(found.blobs.values().map(|blob| blob.len() as u64)).sum::<u64>() + found.files.used_bytes()
     }
 
     /// Decides whether a core's log needs a snapshot. The cores that write logs have equal shares of the free space.
@@ -100,7 +102,7 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Sets the capacity of every node's disk, in bytes. Records, blobs and snapshots take up space, including unfinished snapshots. The
+    /// Sets the capacity of every node's disk, in bytes. Records, files, blobs and snapshots take up space, including unfinished snapshots. The
     /// logs of an earlier [number of cores](Self::set_cores) do not. `Context::is_snapshot_needed` returns `true` when space gets short.
     pub fn set_disk_size(&mut self, bytes: u64) {
         self.note(None, "disk size", 0, bytes);
@@ -151,6 +153,7 @@ impl<S: Service> Simulation<S> {
             kept: found.kept.clone(),
             earlier_logs: found.earlier_logs.clone(),
             blobs: found.blobs.clone(),
+            files: found.files.clone(),
         }
     }
 
@@ -164,6 +167,7 @@ impl<S: Service> Simulation<S> {
         let found = self.node_mut(node);
         found.children_spawned.resize(image.kept.len(), 0);
         (found.kept, found.earlier_logs, found.blobs) = (image.kept, image.earlier_logs, image.blobs);
+        found.files = image.files;
     }
 
     /// Makes the node's disk fail. Nothing more is stored until the node restarts.

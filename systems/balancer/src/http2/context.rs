@@ -6,7 +6,9 @@ use super::PROTOCOL;
 use super::multiplexer::Multiplexer;
 use super::stream::{State, is_stream};
 use crate::message::Message;
+use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
+use machine::udp::{UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobRequest, BufferPressure, ChildId, Command, ConnId, Context, CoreId, Dial, Input,
     Instant, ListenerId, LogPosition, NodeId, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket,
@@ -255,6 +257,8 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn blob_store(&mut self, request: BlobRequest);
         fn run_blocking(&mut self, ticket: Ticket, work: Work);
         fn refuse_work(&mut self, ticket: Ticket, result: Parcel);
+        fn file_request(&mut self, ticket: Ticket, request: FileRequest);
+        fn udp_request(&mut self, socket: UdpId, request: UdpRequest);
         fn spawn(&mut self, command: Command) -> ChildId;
         fn signal(&mut self, child: ChildId, signal: Signal);
         fn adopt(&mut self, child: ChildId);

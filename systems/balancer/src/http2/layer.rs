@@ -7,6 +7,8 @@ use super::multiplexer::Multiplexer;
 use super::stream::{Role, Stream};
 use crate::config::Settings;
 use crate::message::{ArchivedMessage, Context, Message};
+use machine::file_io::FileReply;
+use machine::udp::{UdpEvent, UdpId};
 use machine::{
     Blob, BlobEvent, ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, EventTiming, Input, Instant,
     LinkEvent, ListenerId, Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service,
@@ -173,6 +175,8 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
         fn on_storage(event: StorageEvent);
         fn on_blob_store(event: BlobEvent);
         fn on_work_done(ticket: Ticket, result: Parcel);
+        fn on_file_reply(ticket: Ticket, reply: std::io::Result<FileReply>);
+        fn on_udp_event(socket: UdpId, event: UdpEvent);
         fn on_child(child: ChildId, event: ChildEvent);
         fn on_listen(listener: ListenerId, event: Listening);
         fn on_metrics(ticket: Ticket, cores: &[Metrics]);

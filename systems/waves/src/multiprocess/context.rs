@@ -3,7 +3,9 @@
 use super::delivery::{Deliveries, Delivery};
 use super::packet::Packet;
 use crate::message::{Cx, Message};
+use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
+use machine::udp::{UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobRequest, BufferPressure, ChildId, Command, ConnId, Context, CoreId, Dial, Input,
     Instant, ListenerId, LogPosition, NodeId, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket,
@@ -143,6 +145,8 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn blob_store(&mut self, request: BlobRequest);
         fn run_blocking(&mut self, ticket: Ticket, work: Work);
         fn refuse_work(&mut self, ticket: Ticket, result: Parcel);
+        fn file_request(&mut self, ticket: Ticket, request: FileRequest);
+        fn udp_request(&mut self, socket: UdpId, request: UdpRequest);
         fn spawn(&mut self, command: Command) -> ChildId;
         fn signal(&mut self, child: ChildId, signal: Signal);
         fn lease_children(&mut self, until: Instant);

@@ -3,6 +3,7 @@
 use super::{AppService, SHUTDOWN_TIMER, STEPS_MAX, THREAD_TIMER, WAKE_TIMER};
 use crate::app::builder::{App, Listener, Placement};
 use crate::app::calls::Calls;
+use crate::app::fs::StartedRequests;
 use crate::app::handle::Core;
 use crate::app::hooks::Hooks;
 use crate::app::live::Live;
@@ -10,11 +11,15 @@ use crate::app::net::{Sockets, listening_address};
 use crate::app::origin::Origin;
 use crate::app::storage::{Mode, Storage};
 use crate::app::tasks::Tasks;
+use crate::app::udp::UdpSockets;
+use machine::file_io::FileReply;
+use machine::udp::{UdpEvent, UdpId};
 use machine::{
     Archived, BlockingWork, ConnId, Context, CoreId, DisconnectReason, Input, Instant, LinkEvent, ListenerId,
     Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
 use std::collections::BTreeMap;
+use std::io;
 use std::time::Duration;
 use web::HttpEvent;
 use web::client::HttpClient;
@@ -44,6 +49,8 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             stream_handlers: app.stream_handlers.iter().map(|factory| factory()).collect(),
             listeners,
             sockets: Sockets::new(core.socket_requests().clone()),
+            files: StartedRequests::default(),
+            udp: UdpSockets::default(),
             tasks: Tasks::new(cx.timer_waker(THREAD_TIMER)),
             unfinished: 0,
             server: app.settings.new_server().with_own_answers(!app.hooks.is_empty()),
@@ -208,6 +215,21 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     fn on_work_done(&mut self, _: Ticket, result: Parcel, cx: &mut impl Context<Message = M>) {
         let (sender, result) = self.work.on_work_done(result);
         sender.send(result);
+        self.advance(cx);
+    }
+
+    fn on_file_reply(
+        &mut self,
+        ticket: Ticket,
+        reply: io::Result<FileReply>,
+        cx: &mut impl Context<Message = M>,
+    ) {
+        self.files.on_reply(ticket, reply);
+        self.advance(cx);
+    }
+
+    fn on_udp_event(&mut self, socket: UdpId, event: UdpEvent, cx: &mut impl Context<Message = M>) {
+        self.udp.on_event(socket, event, cx);
         self.advance(cx);
     }
 

@@ -1,0 +1,89 @@
+//! Executes a service's [requests for UDP sockets](machine::udp). The ring reports when a socket is ready, and the core then makes
+//! non-blocking calls, so the kernel never holds a buffer of ours.
+//!
+//! A socket receives and sends at most [`BATCH_MAX`] datagrams between two polls, so the other sockets are served in between.
+
+mod requests;
+
+use machine::udp::{BATCH_MAX, Datagram, UdpId, UdpRequest};
+use socket2::{Domain, Type};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, UdpSocket};
+
+/// The length field of a datagram has 16 bits.
+const DATAGRAM_BYTES_MAX: usize = 1 << 16;
+
+#[derive(Default)]
+pub(crate) struct UdpSockets {
+    sockets: BTreeMap<UdpId, Socket>,
+    /// The requests to bind a port that a closing socket still has.
+    postponed: BTreeMap<UdpId, UdpRequest>,
+    /// Empty until the first receive.
+    buffer: Vec<u8>,
+}
+
+struct Socket {
+    socket: UdpSocket,
+    address: SocketAddr,
+    is_receiving: bool,
+    /// The datagram that waits for a poll.
+    unsent: Option<Datagram>,
+    sends_left: usize,
+    /// The service has closed the socket, which stays open until its polls have ended.
+    is_closing: bool,
+}
+
+impl UdpSockets {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sockets.is_empty()
+    }
+
+    fn get(&mut self, id: UdpId) -> &mut Socket {
+        self.sockets.get_mut(&id).expect("a socket outlives its requests")
+    }
+}
+
+impl Socket {
+    fn bind(at: SocketAddr, is_shared: bool) -> io::Result<Self> {
+        let socket = socket2::Socket::new(Domain::for_address(at), Type::DGRAM.nonblocking(), None)?;
+        if at.is_ipv6() {
+            socket.set_only_v6(true)?;
+        }
+        // With SO_REUSEPORT, the kernel could assign a port that unrelated sockets already share.
+        socket.set_reuse_port(is_shared && at.port() != 0)?;
+        socket.bind(&at.into())?;
+        socket.set_reuse_port(is_shared)?;
+        let socket = UdpSocket::from(socket);
+        let address = socket.local_addr()?;
+        Ok(Self {
+            socket,
+            address,
+            is_receiving: false,
+            unsent: None,
+            sends_left: BATCH_MAX,
+            is_closing: false,
+        })
+    }
+
+    fn receive_batch(&self, buffer: &mut [u8]) -> Vec<io::Result<Datagram>> {
+        let receive = || {
+            let received = unless_blocked(self.socket.recv_from(buffer))?;
+            Some(received.map(|(length, peer)| Datagram { peer, bytes: buffer[..length].to_vec() }))
+        };
+        std::iter::from_fn(receive).take(BATCH_MAX).collect()
+    }
+
+    /// Returns `None` if the datagram must wait for a poll.
+    fn try_send(&mut self, datagram: &Datagram) -> Option<io::Result<()>> {
+        self.sends_left = self.sends_left.checked_sub(1)?;
+        unless_blocked(self.socket.send_to(&datagram.bytes, datagram.peer).map(drop))
+    }
+}
+
+fn unless_blocked<T>(result: io::Result<T>) -> Option<io::Result<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => None,
+        result => Some(result),
+    }
+}

@@ -1,0 +1,121 @@
+//! An open file.
+
+use super::requests::{FileQueue, Target};
+use machine::file_io::{FileAccess, FileId, FileReply, FileRequest};
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::rc::Rc;
+
+/// A longer read or write takes several requests, so that its copies do not stall the core.
+const REQUEST_BYTES_MAX: usize = 256 * 1024;
+
+/// An open [file](crate::guide::files_and_udp). It has no cursor and no buffer, so the tasks of a core can share it in an `Rc`.
+///
+/// Operations that run concurrently take effect in any order. If you drop the future of a write, any part of the write may still happen,
+/// but before the later operations of this `File`. Dropping the file closes it without a sync.
+pub struct File {
+    id: FileId,
+    target: Rc<Target>,
+    queue: FileQueue,
+}
+
+impl File {
+    pub(in crate::app) async fn open(
+        id: FileId,
+        request: FileRequest,
+        queue: &FileQueue,
+    ) -> io::Result<Self> {
+        let target = queue.new_target(id);
+        queue.execute(request, target.clone()).await?;
+        Ok(Self { id, target, queue: queue.clone() })
+    }
+
+    /// Reads from an offset, and returns the number of bytes. It fills the buffer unless the file ends first.
+    pub async fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        check_range(offset, buffer.len())?;
+        let mut filled = 0;
+        while filled < buffer.len() {
+            let part = self.read_part(offset + filled as u64, buffer.len() - filled).await?;
+            if part.is_empty() {
+                break;
+            }
+            buffer[filled..][..part.len()].copy_from_slice(&part);
+            filled += part.len();
+        }
+        Ok(filled)
+    }
+
+    /// Like [`read_at`](Self::read_at), but fails with `UnexpectedEof` if the file ends first.
+    pub async fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        if self.read_at(buffer, offset).await? < buffer.len() {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        Ok(())
+    }
+
+    /// Writes all bytes at an offset. A gap after the old end of the file reads as zeros.
+    ///
+    /// # Errors
+    /// After an error, such as `StorageFull`, a part of the bytes may have been written.
+    pub async fn write_all_at(&self, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
+        check_range(offset, bytes.len())?;
+        while !bytes.is_empty() {
+            let part = bytes[..bytes.len().min(REQUEST_BYTES_MAX)].to_vec();
+            let written = self.access(FileAccess::Write { offset, bytes: part }).await?.length;
+            if written == 0 {
+                return Err(ErrorKind::WriteZero.into());
+            }
+            bytes = &bytes[written as usize..];
+            offset += written;
+        }
+        Ok(())
+    }
+
+    /// Makes the completed writes and the length durable (`fdatasync`). The file's name needs
+    /// [`sync_dir`](crate::app::Core::sync_dir).
+    ///
+    /// # Errors
+    /// After an error, the unsynced writes may be lost even if another sync succeeds.
+    pub async fn sync_data(&self) -> io::Result<()> {
+        self.access(FileAccess::Sync { is_data: true }).await.map(drop)
+    }
+
+    /// Like [`sync_data`](Self::sync_data), but includes metadata such as the modification time (`fsync`).
+    pub async fn sync_all(&self) -> io::Result<()> {
+        self.access(FileAccess::Sync { is_data: false }).await.map(drop)
+    }
+
+    /// Returns the length in bytes.
+    pub async fn length(&self) -> io::Result<u64> {
+        Ok(self.access(FileAccess::Length).await?.length)
+    }
+
+    /// Truncates the file, or extends it with zeros.
+    pub async fn set_length(&self, length: u64) -> io::Result<()> {
+        check_range(length, 0)?;
+        self.access(FileAccess::SetLength(length)).await.map(drop)
+    }
+
+    /// Makes one request. The result is empty at the end of the file.
+    pub(in crate::app) async fn read_part(&self, offset: u64, length_max: usize) -> io::Result<Vec<u8>> {
+        Ok(self.access(FileAccess::Read { offset, length: length_max.min(REQUEST_BYTES_MAX) }).await?.bytes)
+    }
+
+    async fn access(&self, access: FileAccess) -> io::Result<FileReply> {
+        self.queue.execute(FileRequest::Access(self.id, access), self.target.clone()).await
+    }
+}
+
+impl fmt::Debug for File {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("File").finish_non_exhaustive()
+    }
+}
+
+/// The kernel's offsets are signed, and it would take -1 for the position of the descriptor.
+fn check_range(offset: u64, length: usize) -> io::Result<()> {
+    match i64::try_from(offset.saturating_add(length as u64)) {
+        Ok(_) => Ok(()),
+        Err(_) => Err(io::Error::new(ErrorKind::InvalidInput, "a file must be shorter than 2^63 bytes")),
+    }
+}

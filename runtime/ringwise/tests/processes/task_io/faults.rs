@@ -1,0 +1,105 @@
+//! The faults that the simulator applies to files and datagrams.
+
+use crate::support::trial;
+use libtest_mimic::Trial;
+use ringwise::app::{App, AppService, OpenMode};
+use ringwise::sim::{Faults, Setup, Simulation};
+use ringwise::{CoreId, NodeId};
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+type Sim<S = ()> = Simulation<AppService<S>>;
+
+const NODE: NodeId = NodeId(0);
+const OTHER: NodeId = NodeId(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+pub(super) fn trials() -> [Trial; 3] {
+    [
+        trial("task_io::power_cut_tears_only_unsynced_writes", torn_writes),
+        trial("task_io::faults_of_the_disk_reach_files", disk_faults),
+        trial("task_io::datagrams_are_lost_duplicated_and_reordered", network_faults),
+    ]
+}
+
+fn torn_writes() {
+    let app = App::new().main(async |core| {
+        let file = core.open_file_with("/data/log", OpenMode::Write).await?;
+        Ok(file.write_all_at(&[2; 1024], 512).await?)
+    });
+    let mut outcomes = BTreeSet::new();
+    for seed in 0..300 {
+        let mut sim = Sim::new(seed, Setup::new(app.clone()));
+        sim.write_file(NODE, "data/log", [1; 1024]);
+        sim.run_until(|sim| sim.drained(NODE));
+        let sectors =
+            |sim: &Sim| Vec::from_iter(sim.read_file(NODE, "data/log").unwrap().into_iter().step_by(512));
+        sim.kill(NODE);
+        assert_eq!(sectors(&sim), [1, 2, 2]);
+        sim.power_cut(NODE);
+        outcomes.insert(sectors(&sim));
+        let image = sim.copy_disk(NODE);
+        sim.wipe_disk(NODE);
+        assert_eq!(sim.read_file(NODE, "data/log"), None);
+        sim.restore_disk(NODE, image);
+        assert!(outcomes.contains(&sectors(&sim)));
+    }
+    assert_eq!(
+        Vec::from_iter(outcomes),
+        [&[1, 1][..], &[1, 1, 0], &[1, 1, 2], &[1, 2], &[1, 2, 0], &[1, 2, 2]]
+    );
+}
+
+fn disk_faults() {
+    let check = |disk_fails, fault: fn(&mut Sim), expected| {
+        let app = App::new().main(async move |core| {
+            let write = async { core.create_file("file").await?.write_all_at(&vec![0; 300_000], 0).await };
+            assert_eq!(core.timeout(SECOND, write).await.flatten().unwrap_err().kind(), expected);
+            Ok(())
+        });
+        let mut sim = Sim::new(0, Setup::new(app).faults(Faults { disk_fails, ..Faults::none() }));
+        fault(&mut sim);
+        sim.run_until(|sim| sim.drained(NODE));
+    };
+    check(0, |sim| sim.fill_disk(NODE), ErrorKind::StorageFull);
+    check(0, |sim| sim.set_disk_size(1000), ErrorKind::StorageFull);
+    check(0, |sim| sim.set_disk_hung(NODE, true), ErrorKind::TimedOut);
+    check(1000, |_| {}, ErrorKind::Other);
+}
+
+/// Sends the numbers below 200 to a port that all cores of another node share. Returns those that arrive, and the hash of the trace.
+fn transmit(ip: fn(NodeId) -> IpAddr, prepare: fn(&mut Sim<Vec<u8>>)) -> (Vec<u8>, u64) {
+    let app = App::with_state(Vec::new).background_on_each_core(async move |core| {
+        let socket = core.bind_udp_shared(if ip(NODE).is_ipv4() { "0.0.0.0:53" } else { "[::]:53" }).await?;
+        if (core.shard().node, core.shard().core) == (NODE, CoreId(0)) {
+            core.sleep(SECOND).await;
+            for number in 0..200 {
+                socket.send_to(&[number], SocketAddr::new(ip(OTHER), 53)).await?;
+            }
+        }
+        loop {
+            let mut number = [0];
+            assert_eq!(socket.recv_from(&mut number).await?.1.ip(), ip(NODE));
+            core.state(|received| received.extend(number));
+        }
+    });
+    let mut sim = Sim::new(1, Setup::new(app).nodes(2).cores(2).faults(Faults::harsh()));
+    prepare(&mut sim);
+    sim.run_for(5 * SECOND);
+    let received = [0, 1].map(|core| sim.shard(OTHER, CoreId(core)).state(std::mem::take));
+    (received.concat(), sim.trace_hash())
+}
+
+fn network_faults() {
+    for ip in [<Sim>::ip, <Sim>::ipv6] {
+        let (received, hash) = transmit(ip, |_| {});
+        let distinct = BTreeSet::from_iter(&received).len();
+        assert!(distinct < 200 && distinct < received.len() && !received.is_sorted());
+        assert_eq!(transmit(ip, |_| {}), (received, hash));
+        assert_eq!(transmit(ip, |sim| sim.set_datagram_faults(0, 0)).0.len(), 200);
+        assert!(transmit(ip, |sim| sim.cut_link(NODE, OTHER, false)).0.is_empty());
+        assert!(!transmit(ip, |sim| sim.cut_link(OTHER, NODE, false)).0.is_empty());
+    }
+}

@@ -1,0 +1,116 @@
+//! The contents of one file. A power cut keeps any subset of the changes since the last sync, and tears a write between its sectors.
+
+use machine::Rng;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+const SECTOR_BYTES: usize = 512;
+const SECTOR: u64 = SECTOR_BYTES as u64;
+/// Older changes become durable without a sync, as the kernel's writeback makes them. This bounds the memory for a file that is never synced.
+const UNSYNCED_MAX: usize = 1 << 16;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Contents {
+    current: Image,
+    durable: Image,
+    unsynced: VecDeque<Change>,
+}
+
+/// A sparse file. Missing sectors, and all bytes beyond `length`, are zero.
+#[derive(Clone, Debug, Default)]
+struct Image {
+    length: u64,
+    sectors: BTreeMap<u64, Vec<u8>>,
+}
+
+#[derive(Clone, Debug)]
+enum Change {
+    /// The number of a sector, and all its bytes up to the end of the file.
+    Sector(u64, Vec<u8>),
+    /// The new length of an append can reach the disk without its data.
+    Extend(u64),
+    SetLength(u64),
+}
+
+impl Contents {
+    pub(super) fn length(&self) -> u64 {
+        self.current.length
+    }
+
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.current.sectors.len() as u64 * SECTOR
+    }
+
+    pub(super) fn read(&self, offset: u64, length_max: usize) -> Vec<u8> {
+        let length = self.length().saturating_sub(offset).min(length_max as u64) as usize;
+        let mut bytes = Vec::with_capacity(length);
+        for (number, part) in sector_parts(offset, length) {
+            let sector = self.current.sectors.get(&number).map_or(&[0; SECTOR_BYTES][..], Vec::as_slice);
+            bytes.extend_from_slice(&sector[part]);
+        }
+        bytes
+    }
+
+    pub(super) fn write(&mut self, offset: u64, mut bytes: &[u8]) {
+        self.change(Change::Extend(offset + bytes.len() as u64));
+        for (number, part) in sector_parts(offset, bytes.len()) {
+            let (first, rest) = bytes.split_at(part.len());
+            let mut sector = self.read(number * SECTOR, SECTOR_BYTES);
+            sector[part].copy_from_slice(first);
+            self.change(Change::Sector(number, sector));
+            bytes = rest;
+        }
+    }
+
+    pub(super) fn set_length(&mut self, length: u64) {
+        self.change(Change::SetLength(length));
+    }
+
+    pub(super) fn sync(&mut self) {
+        self.unsynced.drain(..).for_each(|change| self.durable.apply(&change));
+    }
+
+    pub(super) fn cut_power(&mut self, rng: &mut Rng) {
+        // With a fixed probability, a long write would hardly ever be kept or lost as a whole.
+        let kept_per_mille = rng.below(3) * 500;
+        self.unsynced.retain(|_| rng.chance_per_mille(kept_per_mille));
+        self.sync();
+        self.current = self.durable.clone();
+    }
+
+    fn change(&mut self, change: Change) {
+        self.current.apply(&change);
+        self.unsynced.push_back(change);
+        let excess = self.unsynced.len().saturating_sub(UNSYNCED_MAX);
+        self.unsynced.drain(..excess).for_each(|change| self.durable.apply(&change));
+    }
+}
+
+impl Image {
+    fn apply(&mut self, change: &Change) {
+        match *change {
+            Change::Sector(number, ref bytes) => {
+                let sector = self.sectors.entry(number).or_insert_with(|| vec![0; SECTOR_BYTES]);
+                sector[..bytes.len()].copy_from_slice(bytes);
+                self.length = self.length.max(number * SECTOR + bytes.len() as u64);
+            }
+            Change::Extend(length) => self.length = self.length.max(length),
+            Change::SetLength(length) => {
+                self.length = length;
+                drop(self.sectors.split_off(&length.div_ceil(SECTOR)));
+                if let Some(last) = self.sectors.get_mut(&(length / SECTOR)) {
+                    last[(length % SECTOR) as usize..].fill(0);
+                }
+            }
+        }
+    }
+}
+
+/// Splits a range of a file into the numbers of its sectors and the ranges within them.
+fn sector_parts(offset: u64, length: usize) -> impl Iterator<Item = (u64, Range<usize>)> {
+    let end = offset + length as u64;
+    (offset / SECTOR..end.div_ceil(SECTOR)).map(move |number| {
+        let start = number * SECTOR;
+        (number, offset.saturating_sub(start) as usize..(end - start).min(SECTOR) as usize)
+    })
+}

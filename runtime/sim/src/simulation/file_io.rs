@@ -1,0 +1,88 @@
+//! Requests for files. Each takes effect after its own random delay, and suffers the same faults of the disk as a log.
+
+use super::Simulation;
+use super::events::NodeEvent;
+use crate::context::CoreReport;
+use core::time::Duration;
+use machine::file_io::{FileAccess, FileRequest};
+use machine::{CoreId, NodeId, Service, Ticket};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+/// The range of a request's duration, in nanoseconds.
+const DURATION: (u64, u64) = (10_000, 1_000_000);
+/// The interval between retries on a hung disk.
+const RETRY: Duration = Duration::from_millis(100);
+
+impl<S: Service> Simulation<S> {
+    /// Returns the contents of a file that the node's tasks can open, or `None` if there is no such file.
+    #[must_use]
+    pub fn read_file(&self, node: NodeId, path: impl AsRef<Path>) -> Option<Vec<u8>> {
+        self.node(node).files.read(path.as_ref())
+    }
+
+    /// Stores a file and its directories durably, for the node's tasks to open.
+    ///
+    /// # Panics
+    /// If the path names a directory, or leads through a file.
+    pub fn write_file(&mut self, node: NodeId, path: impl AsRef<Path>, bytes: impl AsRef<[u8]>) {
+        self.node_mut(node).files.install(path.as_ref(), bytes.as_ref()).expect("cannot write the file");
+    }
+
+    pub(super) fn start_file_request(
+        &mut self,
+        node: NodeId,
+        core: CoreId,
+        ticket: Ticket,
+        request: FileRequest,
+    ) {
+        let mut duration = Duration::from_nanos(self.rngs.disk.between(DURATION.0, DURATION.1));
+        duration += self.node(node).disk_delay;
+        if self.inject_fault(self.setup.faults.slow_disk, "fault: slow disk") {
+            duration += self.random_duration(self.setup.faults.slow_disk_max);
+        }
+        self.schedule_on(node, self.time + duration, NodeEvent::File(core, ticket, Box::new(request)));
+    }
+
+    pub(super) fn finish_file_request(
+        &mut self,
+        node: NodeId,
+        core: CoreId,
+        ticket: Ticket,
+        request: FileRequest,
+    ) {
+        if self.node(node).is_disk_hung {
+            return self.schedule_on(
+                node,
+                self.time + RETRY,
+                NodeEvent::File(core, ticket, Box::new(request)),
+            );
+        }
+        if let FileRequest::Access(_, FileAccess::Write { bytes, .. }) = &request {
+            self.trace.bytes(bytes);
+        }
+        let reply = self
+            .check_disk(node, core, &request)
+            .and_then(|()| self.node_mut(node).files.execute(core, request));
+        self.core_mut(node, core).context.reports.push_back(CoreReport::File(ticket, reply));
+        self.wake_soon(node, core);
+    }
+
+    /// A failed disk refuses writes and syncs, and a full disk refuses writes. An injected failure affects only this request,
+    /// because a failed log would end an app before its task sees the error.
+    fn check_disk(&mut self, node: NodeId, core: CoreId, request: &FileRequest) -> io::Result<()> {
+        let FileRequest::Access(_, access @ (FileAccess::Write { .. } | FileAccess::Sync { .. })) = request
+        else {
+            return Ok(());
+        };
+        if self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed")
+            || self.core_mut(node, core).context.log.failed
+        {
+            Err(io::Error::other("the disk has failed"))
+        } else if matches!(access, FileAccess::Write { .. }) && self.is_full(node) {
+            Err(ErrorKind::StorageFull.into())
+        } else {
+            Ok(())
+        }
+    }
+}
