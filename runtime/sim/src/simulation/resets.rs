@@ -47,7 +47,7 @@ impl<S: Service> Simulation<S> {
             && !found.is_in_transfer
         {
             found.reset = ResetState::Reported;
-            self.call(node, core, "on_end tolerated reset", (conn.to_bits(), 0), |shard, out| {
+            self.call(node, core, "on_end reset", (conn.to_bits(), 0), |shard, out| {
                 shard.on_reset(conn, out)
             });
         }
