@@ -9,7 +9,7 @@ from benchmarks import results, rows, tools
 from support.installs import cargo_output
 from support.programs import BALANCER, DHT, EXAMPLES, PROGRAMS, ROOT, SCHEDULER
 
-# Unless `tests/prepare.py --benchmarks` has run, the tests build web_bench and runtime_bench, and install the peers.
+# Unless `tests/prepare.py --benchmarks` has run, the tests build web_bench and install the peers.
 SECONDS_MAX = 1800
 LOADGEN_OPTIONS = "--requests 200 --duration 200s --timeout 100s"
 pytestmark = [pytest.mark.extended, pytest.mark.timeout(SECONDS_MAX)]

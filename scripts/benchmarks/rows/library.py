@@ -1,23 +1,19 @@
 """The rows of servers that are built on our library, beside the same servers on other libraries and beside nginx."""
 
 import json
-import math
 import shlex
 from functools import partial
 
-from benchmarks.clients import benchmark_rate, run_loadgen, start_benchmark
-from benchmarks.loads import paced, rates, throughput
-from benchmarks.ratios import Sample
+from benchmarks.clients import run_loadgen
+from benchmarks.loads import paced, throughput
 from benchmarks.servers import PAGE, nginx
 from benchmarks.setups import Row, Setup, Special
-from benchmarks.testbed import CpuTimer, Server, Testbed, announced
+from benchmarks.testbed import Server, Testbed, announced
 
 ITEM = {"name": "A box of apples", "cents": 1250, "tags": ["fruit", "fresh"]}
 ITEMS = 1000
 READ = f"--keys {ITEMS} --expect-body apples --timeout 30s"
 WRITE = f"{READ} --method PUT -H 'Content-Type: application/json' --body {shlex.quote(json.dumps(ITEM))}"
-# The programs of scripts/runtime_bench listen on these fixed ports.
-PING_PORTS = {"Ringwise": 7101, "glommio": 7102, "tokio": 7103}
 
 
 def page_server(bed: Testbed, name: str) -> Server:
@@ -40,16 +36,6 @@ def json_service(bed: Testbed, name: str) -> Server:
     return server
 
 
-def ping_server(bed: Testbed, name: str) -> Server:
-    return Server([bed.serve([f"{bed.tools['runtime_bench']}/{name.lower()}"], PING_PORTS[name])], PING_PORTS[name])
-
-
-def pings(bed: Testbed, server: Server, depth: int) -> Sample:
-    count, timer = math.ceil(bed.seconds * (100_000 if depth == 1 else 400_000)), CpuTimer(server)
-    client = start_benchmark(bed, server, f"-t ping_inline -c 50 -P {depth} -n {count}", "redis-benchmark")
-    return rates(count, count / benchmark_rate(client), timer.seconds())
-
-
 def json_rows(connections: int, length: int) -> list[Row]:
     closed, suffix = partial(throughput, connections=connections, length=length), f", {connections:,} connections"
     return [
@@ -67,9 +53,5 @@ SETUPS = [
     ]),
     Setup("one core", ["Ringwise", "axum", "actix-web"], json_service, has_one_core=True, tools="web_bench", rows=[
         *json_rows(50, length=1), *json_rows(10_000, length=6),
-    ]),
-    Setup("one core", list(PING_PORTS), ping_server, has_one_core=True, tools="runtime_bench", rows=[
-        Special(f"library-ping-{depth}", f"PING, depth {depth}", partial(pings, depth=depth), "redis-benchmark")
-        for depth in (1, 16)
     ]),
 ]  # fmt: skip

@@ -1,0 +1,44 @@
+//! An echo server, an HTTP server and a TCP proxy on five runtimes, and their client. The script `run` compares them.
+//!
+//! They are one program, so that all have the same allocator and compiler settings. A server uses every CPU of its affinity mask.
+
+mod client;
+mod http;
+mod on_compio;
+mod on_glommio;
+mod on_monoio;
+mod on_ringwise;
+mod on_tokio;
+mod server;
+
+use server::{Workload, on_each_core};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|proxy ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http ADDRESS";
+
+fn main() -> ringwise::Result {
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    let [role, protocol, address, rest @ ..] = &words[..] else { return Err(USAGE.into()) };
+    let address = address.parse()?;
+    if role == "client" {
+        return client::run(protocol, address);
+    }
+    let workload = match (protocol.as_str(), rest) {
+        ("echo", []) => Workload::Echo,
+        ("http", []) => Workload::Http,
+        ("proxy", [upstream]) => Workload::Proxy(upstream.parse()?),
+        _ => return Err(USAGE.into()),
+    };
+    let serve = match role.as_str() {
+        "ringwise" => return on_ringwise::serve(address, workload),
+        "tokio" => on_tokio::serve,
+        "glommio" => on_glommio::serve,
+        "monoio" => on_monoio::serve,
+        "compio" => on_compio::serve::<false>,
+        "compio-multishot" => on_compio::serve::<true>,
+        _ => return Err(USAGE.into()),
+    };
+    Ok(on_each_core(move || serve(address, workload))?)
+}

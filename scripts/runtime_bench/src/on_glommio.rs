@@ -1,0 +1,49 @@
+//! The servers on glommio.
+
+use crate::http::{self, FuturesIo};
+use crate::server::{BUFFER_BYTES, SUBMISSIONS, Workload};
+use futures_lite::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, io::split};
+use glommio::net::{TcpListener, TcpStream};
+use glommio::{LocalExecutorBuilder, spawn_local};
+use std::{io, net::SocketAddr};
+
+pub fn serve(address: SocketAddr, workload: Workload) -> io::Result<()> {
+    LocalExecutorBuilder::default().ring_depth(SUBMISSIONS as usize).make()?.run(async {
+        let listener = TcpListener::bind(address)?;
+        loop {
+            let client = listener.accept().await?;
+            client.set_nodelay(true)?;
+            match workload {
+                Workload::Echo => drop(spawn_local(echo(client)).detach()),
+                Workload::Http => drop(spawn_local(http::serve(FuturesIo(Box::pin(client)))).detach()),
+                Workload::Proxy(upstream) => drop(spawn_local(proxy(client, upstream)).detach()),
+            }
+        }
+    })
+}
+
+async fn echo(mut client: TcpStream) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    while let count @ 1.. = client.read(&mut buffer).await? {
+        client.write_all(&buffer[..count]).await?;
+    }
+    Ok(())
+}
+
+async fn proxy(client: TcpStream, upstream: SocketAddr) -> io::Result<()> {
+    let server = TcpStream::connect(upstream).await?;
+    server.set_nodelay(true)?;
+    let (from_client, to_client) = split(client);
+    let (from_server, to_server) = split(server);
+    // With a task for each direction, a message does not cause a poll of the other socket.
+    spawn_local(copy(from_client, to_server)).detach();
+    copy(from_server, to_client).await
+}
+
+async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    while let count @ 1.. = from.read(&mut buffer).await? {
+        to.write_all(&buffer[..count]).await?;
+    }
+    to.close().await
+}

@@ -1,0 +1,28 @@
+//! The servers on Ringwise, with its default settings.
+
+use crate::http;
+use crate::server::Workload;
+use hyper_util::rt::TokioIo;
+use ringwise::app::{App, copy_bidirectional};
+use std::net::SocketAddr;
+
+pub fn serve(address: SocketAddr, workload: Workload) -> ringwise::Result {
+    let app = match workload {
+        Workload::Echo => App::new().accept(address, async |mut client, _| {
+            while let Some(chunk) = client.next_chunk().await? {
+                client.write_all(&chunk).await?;
+            }
+            Ok(())
+        }),
+        Workload::Http => App::new().accept(address, async |client, _| {
+            // The other runtimes also drop the errors of their tasks.
+            let _ = http::serve(TokioIo::new(client)).await;
+            Ok(())
+        }),
+        Workload::Proxy(upstream) => App::new().accept(address, async move |mut client, core| {
+            let mut server = core.connect(upstream).await?;
+            copy_bidirectional(&mut client, &mut server).await.map(drop)
+        }),
+    };
+    ringwise::Runtime::new(app).serve()
+}

@@ -1,0 +1,40 @@
+//! The servers on tokio, with one single-threaded runtime for each core.
+
+use crate::http;
+use crate::server::{BUFFER_BYTES, Workload, listen};
+use hyper_util::rt::TokioIo;
+use std::{io, net::SocketAddr};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional_with_sizes};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::spawn;
+
+pub fn serve(address: SocketAddr, workload: Workload) -> io::Result<()> {
+    let listener = listen(address)?;
+    listener.set_nonblocking(true)?;
+    tokio::runtime::Builder::new_current_thread().enable_io().build()?.block_on(async {
+        let listener = TcpListener::from_std(listener)?;
+        loop {
+            let (client, _) = listener.accept().await?;
+            match workload {
+                Workload::Echo => drop(spawn(echo(client))),
+                Workload::Http => drop(spawn(http::serve(TokioIo::new(client)))),
+                Workload::Proxy(upstream) => drop(spawn(proxy(client, upstream))),
+            }
+        }
+    })
+}
+
+async fn echo(mut client: TcpStream) -> io::Result<()> {
+    let mut buffer = Vec::with_capacity(BUFFER_BYTES);
+    while client.read_buf(&mut buffer).await? > 0 {
+        client.write_all(&buffer).await?;
+        buffer.clear();
+    }
+    Ok(())
+}
+
+async fn proxy(mut client: TcpStream, upstream: SocketAddr) -> io::Result<()> {
+    let mut server = TcpStream::connect(upstream).await?;
+    server.set_nodelay(true)?;
+    copy_bidirectional_with_sizes(&mut client, &mut server, BUFFER_BYTES, BUFFER_BYTES).await.map(drop)
+}

@@ -1,0 +1,35 @@
+"""Runs scripts/runtime_bench at a small size. No figure is checked."""
+
+import subprocess
+
+import pytest
+from support.installs import cargo_output
+from support.programs import ROOT
+
+BENCH = ROOT / "scripts/runtime_bench"
+pytestmark = [pytest.mark.extended, pytest.mark.timeout(1800)]
+
+
+@pytest.fixture(scope="module")
+def program():
+    return cargo_output(BENCH) / "runtime_bench"
+
+
+def run(program, *words):
+    command = [BENCH / "run", f"--program={program}", "--rounds=1", "--seconds=0.05", "--connections=200", *words]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+def test_each_runtime_runs_each_server(program):
+    done = run(program)
+    assert done.returncode == 0, done.stderr
+    for runtime in "ringwise", "tokio", "glommio", "monoio", "compio":
+        assert done.stdout.count(f"| {runtime} ") == 3
+
+
+@pytest.mark.parametrize(("kind", "actual"), [("echo", "http"), ("http", "echo"), ("ping", "echo")])
+def test_wrong_reply_fails_the_run(program, kind, actual):
+    external = ["--external", "other", kind, f"{program} tokio {actual} 127.0.0.1:{{port}}"]
+    done = run(program, "--runtimes=tokio", "--servers", "echo", "http", *external)
+    assert done.returncode == 1 and "wrong reply" in done.stderr
+    assert "| other " not in done.stdout
