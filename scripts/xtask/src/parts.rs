@@ -39,6 +39,7 @@ const PARTS: &[(&[Tier], Part)] = &[
     (&[Fast, Ci, System, All], Part::new("build tests", Compiler, programs::build)),
     (&[Ci, System, All], Part::new("doctests", Compiler, |root, _| doctests(root))),
     (&[Ci, System, All], Part::new("clippy", Compiler, |root, _| clippy(root))),
+    (&[System, All], Part::new("ecosystem", Compiler, ecosystem)),
     (&[All], Part::new("new system", Compiler, |root, _| new_system::check(root))),
     (&[Ci, System, All], Part::new("documents", Compiler, |root, _| released::documents(root))),
     (&[Ci, System, All], Part::new("released api", Compiler, |root, _| released::api(root))),
@@ -109,6 +110,15 @@ fn clippy(root: &Path) -> Result<(), String> {
     const LIBRARY: &str = "clippy -p ringwise --locked --quiet -- -D warnings";
     run_captured(cargo(root, CLIPPY))?;
     run_captured(cargo(root, &LIBRARY.split(' ').collect::<Vec<_>>()))
+}
+
+/// Lints and tests the library's examples with third-party crates, if the library is selected.
+fn ecosystem(root: &Path, selection: &Selection) -> Result<(), String> {
+    if !selection.includes_library() {
+        return Ok(());
+    }
+    let commands = [&["test", "--locked", "--quiet"], CLIPPY];
+    combined(commands.into_iter().map(|words| run_captured(end_to_end::cargo_in_ecosystem(root, words))))
 }
 
 /// Lints and tests the tool for scaling runs, which is a workspace of its own.

@@ -37,7 +37,16 @@ pub(super) fn build(root: &Path, selection: &Selection) -> Result<(), String> {
     if selection.tier != Tier::Fast {
         command.args(TEST_PROGRAMS.split(' '));
     }
-    BUILT.get_or_init(|| run(command)).clone()
+    let examples =
+        selection.includes_library().then(|| cargo_in_ecosystem(root, &["build", "--locked", "--examples"]));
+    BUILT.get_or_init(|| [command].into_iter().chain(examples).try_for_each(run)).clone()
+}
+
+/// Returns a command for the workspace `scripts/ecosystem`, which shares the root's target directory to reuse its dependencies.
+pub(super) fn cargo_in_ecosystem(root: &Path, words: &[&str]) -> Command {
+    let mut command = cargo(&root.join("scripts/ecosystem"), words);
+    command.env("CARGO_TARGET_DIR", root.join("target"));
+    command
 }
 
 /// Installs the third-party clients and servers that the tests use.

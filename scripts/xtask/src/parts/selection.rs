@@ -54,6 +54,11 @@ impl Selection {
         Ok(Self { tier: Tier::System, directories: directories.collect() })
     }
 
+    /// Returns whether all tests of the library are selected.
+    pub(super) fn includes_library(&self) -> bool {
+        self.tier == Tier::All || self.directories.iter().any(|directory| directory == "runtime")
+    }
+
     /// Returns the selected directories of end-to-end tests.
     pub(super) fn end_to_end_directories(&self) -> impl Iterator<Item = &str> {
         self.directories.iter().map(String::as_str).filter(|directory| directory.starts_with("tests/"))

@@ -1,0 +1,126 @@
+//! A hyper client and a hyper server on two simulated nodes.
+
+use axum::body::{Body, Bytes, to_bytes};
+use axum::{Router, routing::post};
+use ecosystem::HEAD_TIMEOUT;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use ringwise::app::{App, AppService, Core, Result};
+use ringwise::sim::{self, Faults, Setup, Simulation};
+use ringwise::{CoreId, NodeId};
+use std::time::Duration;
+
+const SERVER: NodeId = NodeId(0);
+const CLIENT: NodeId = NodeId(1);
+const CORES: u16 = 2;
+const TIMEOUT: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Debug, PartialEq)]
+enum Outcome {
+    Echoed,
+    Wrong,
+    Failed(String),
+}
+
+type Outcomes = Vec<Outcome>;
+type Cluster = Simulation<AppService<Outcomes>>;
+
+fn server() -> App<Outcomes> {
+    let router = Router::new().route("/", post(async |body: Bytes| body));
+    App::with_state(Vec::new)
+        .accept("0.0.0.0:80", async move |stream, core| ecosystem::serve(stream, core, router.clone()).await)
+}
+
+fn client() -> App<Outcomes> {
+    App::with_state(Vec::new).background_on_each_core(async |core| {
+        loop {
+            if let Err(error) = use_connection(&core).await {
+                core.state(|outcomes| outcomes.push(Outcome::Failed(error.to_string())));
+            }
+            core.sleep(PAUSE).await;
+        }
+    })
+}
+
+/// Sends requests on a new connection until one fails.
+async fn use_connection(core: &Core<Outcomes>) -> Result<()> {
+    let stream = core.timeout(TIMEOUT, core.connect("node0:80")).await??;
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    core.spawn_local(connection);
+    loop {
+        let outcome = core.timeout(TIMEOUT, echo(&mut sender, core)).await??;
+        core.state(|outcomes| outcomes.push(outcome));
+        core.sleep(PAUSE).await;
+    }
+}
+
+async fn echo(sender: &mut http1::SendRequest<Body>, core: &Core<Outcomes>) -> Result<Outcome> {
+    let sent = core.random().to_string().repeat(1 << (core.random() % 13));
+    sender.ready().await?;
+    let response = sender.send_request(hyper::Request::post("/").body(Body::from(sent.clone()))?).await?;
+    let is_ok = response.status() == 200;
+    let received = to_bytes(Body::new(response.into_body()), usize::MAX).await?;
+    Ok(if is_ok && received == sent { Outcome::Echoed } else { Outcome::Wrong })
+}
+
+/// Runs until each core of the client has had `count` more outcomes that match.
+fn expect(sim: &mut Cluster, count: usize, matches: impl Fn(&Outcome) -> bool) {
+    let matching = |sim: &Cluster, core| {
+        sim.shard(CLIENT, CoreId(core)).state(|outcomes| outcomes.iter().filter(|each| matches(each)).count())
+    };
+    let goals: Vec<_> = (0..CORES).map(|core| (core, matching(sim, core) + count)).collect();
+    sim.run_until(|sim| goals.iter().all(|&(core, goal)| matching(sim, core) >= goal));
+}
+
+/// Returns the hash of the trace, which covers the bytes on the network, and the client's outcomes.
+fn run_through_faults(seed: u64) -> (u64, Outcomes) {
+    let echoed = |outcome: &Outcome| *outcome == Outcome::Echoed;
+    let timed_out = |outcome: &Outcome| matches!(outcome, Outcome::Failed(error) if error == "timed out");
+    let mut sim = Cluster::stopped(seed, Setup::new(server()).nodes(2).cores(CORES).faults(Faults::harsh()));
+    sim.set_config(CLIENT, client());
+    sim.restart(SERVER);
+    sim.restart(CLIENT);
+    sim.run_until(|sim| sim.counts().of("fault: reset") >= 2);
+    expect(&mut sim, 3, echoed);
+
+    for is_symmetric in [true, false] {
+        sim.cut_link(SERVER, CLIENT, is_symmetric);
+        // The partition outlasts the server's timeout.
+        expect(&mut sim, 6, timed_out);
+        sim.heal_link(SERVER, CLIENT);
+        expect(&mut sim, 3, echoed);
+    }
+    sim.kill(SERVER);
+    expect(&mut sim, 1, |outcome| !echoed(outcome));
+    sim.restart(SERVER);
+    expect(&mut sim, 3, echoed);
+
+    let outcomes: Outcomes =
+        (0..CORES).flat_map(|core| sim.shard(CLIENT, CoreId(core)).state(std::mem::take)).collect();
+    assert!(!outcomes.contains(&Outcome::Wrong), "{outcomes:?}");
+    (sim.trace_hash(), outcomes)
+}
+
+#[test]
+fn hyper_recovers_from_resets_and_partitions_with_one_trace_per_seed() {
+    let mut runs = Vec::new();
+    sim::for_seeds(5, |seed| runs.push(run_through_faults(seed)));
+    assert!(runs.windows(2).all(|pair| pair[0].0 != pair[1].0));
+    // A date from the system clock would now differ.
+    std::thread::sleep(Duration::from_secs(1));
+    let mut runs = runs.into_iter();
+    sim::for_seeds(5, |seed| assert_eq!(Some(run_through_faults(seed)), runs.next()));
+}
+
+#[test]
+fn head_timeout_of_hyper_uses_virtual_time() {
+    sim::seeds(3).run(server(), |sim: &mut Cluster| {
+        let client = sim.client();
+        sim.run_for(HEAD_TIMEOUT / 2);
+        sim.send(client, "GET /missing HTTP/1.1\r\n\r\nGET /unfinished");
+        sim.run_for(HEAD_TIMEOUT - PAUSE);
+        assert!(sim.received(client).starts_with(b"HTTP/1.1 404") && !sim.is_closed(client));
+        assert!(sim.run_within(2 * PAUSE, |sim| sim.is_closed(client)));
+    });
+}
