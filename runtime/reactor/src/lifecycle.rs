@@ -75,6 +75,10 @@ impl CoreLifecycle {
         }
     }
 
+    pub(crate) fn is_stopping_accept(&self) -> bool {
+        matches!(self.phase, Phase::StoppingAccept(_))
+    }
+
     pub(crate) fn is_shutting_down(&self) -> bool {
         matches!(self.phase, Phase::ShuttingDown(_))
     }

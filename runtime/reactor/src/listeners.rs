@@ -19,6 +19,7 @@ use machine::{Address, ListenerId};
 pub use policy::{AddressLimit, PortPolicy, TlsMode};
 use socket2::Socket;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -66,6 +67,11 @@ enum Acceptor {
 }
 
 impl Listener {
+    fn ip_address(&self) -> Option<SocketAddr> {
+        let Some(Address::Ip(at)) = self.at else { return None };
+        (!self.is_removed).then_some(at)
+    }
+
     fn without_socket(id: ListenerId) -> Self {
         let policy = PortPolicy::default();
         Self {

@@ -81,6 +81,10 @@ impl<M> CoreContext<M> {
             if let Some(fd) = fd {
                 self.listeners.accept(&mut self.ring, index, fd);
             }
+            // The shutdown waits until no accept request is left.
+            if self.lifecycle.is_stopping_accept() {
+                self.stop_accepting(index);
+            }
         }
         self.pending.extend(events.into_iter().map(|event| PendingEvent::Listening(id, event)));
         id
@@ -97,7 +101,8 @@ impl<M> CoreContext<M> {
             Address::Ip(at) => {
                 let (core, keepalive) = (self.shard.core, self.limits.keepalive);
                 let addresses = &self.listeners.addresses;
-                let at = addresses.with_earlier_port(at, self.listeners.all.iter().filter_map(|own| own.at));
+                let at = addresses
+                    .with_earlier_port(at, self.listeners.all.iter().filter_map(Listener::ip_address));
                 let joined = match acceptor {
                     Acceptor::EachCore => addresses.join(at, (core, self.shard.cores.into()), keepalive),
                     Acceptor::FirstCore if core == CoreId(0) => addresses.join(at, (core, 1), keepalive),

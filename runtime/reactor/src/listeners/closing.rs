@@ -24,7 +24,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    fn stop_accepting(&mut self, index: u32) {
+    pub(super) fn stop_accepting(&mut self, index: u32) {
         let listener = &mut self.listeners.all[index as usize];
         let Some(fd) = listener.fd.take() else { return };
         listener.shared_by.set(self.shard.core.index(), false);

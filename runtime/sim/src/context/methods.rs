@@ -183,8 +183,10 @@ impl<M: Message> Context for SimContext<M> {
     }
 
     fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool {
-        let is_moved =
-            self.is_plain_socket(conn) && self.transfer_connection(conn, to, Parcel::new((), 0)).is_ok();
+        let is_half_closed = self.conn(conn).is_some_and(|found| found.finish || found.read_closed_reported);
+        let is_moved = !is_half_closed
+            && self.is_plain_socket(conn)
+            && self.transfer_connection(conn, to, Parcel::new((), 0)).is_ok();
         if is_moved && let Some(found) = self.conn(conn) {
             found.moved_from = Some(from.clone());
         }
