@@ -174,12 +174,6 @@ impl<C: Clone + Send> Runtime<C> {
         if let Some(directory) = self.settings.data.as_ref().filter(|directory| !directory.exists()) {
             log::info!("{} does not exist, so {name} starts without data", directory.display());
         }
-        // Services on several nodes may address each other's cores, and `RecoveryScope::Own` needs the same cores at every start.
-        if self.settings.cluster.is_none()
-            && (self.settings.data.is_none() || self.settings.recovery == RecoveryScope::All)
-        {
-            reactor::fit_default_cores(reactor::MEMORY_PER_CORE);
-        }
         let cores = core_count(&self.settings.cores);
         let mut handover = if self.settings.hot_upgrade { UpgradeHandover::take(cores)? } else { None };
         if let Some(handover) = &mut handover {

@@ -1,7 +1,7 @@
 //! Lowers the default number of cores, so that a program with small limits still starts on a large machine.
 //!
-//! A program must ask for this before it first counts its cores. It is not automatic, because some services cannot open their data with
-//! another number of cores. Cores that the operator has named are never limited.
+//! A program must ask for this before it first counts its cores. The library does not, because a user's service may be unable to recover
+//! its data with another number of cores. Cores that the operator has named are never limited.
 
 use super::cgroup::ContainerLimits;
 use crate::syscall::limit_of;
