@@ -11,7 +11,8 @@ from balancer.server import Balancer
 from dht.server import Server
 from faas.server import Faas, sum_of
 from scheduler.server import Scheduler
-from support.programs import DHT
+from support.processes import Process
+from support.programs import DHT, EXAMPLES
 from support.timeouts import STABLE_LEASES, WAIT_SECONDS_MAX
 from support.waiting import until, until_steady
 
@@ -109,7 +110,7 @@ def test_a_sleep_directly_after_work_counts_as_idle_time():
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[] if name == "waves" else [extended]) for name in WORKLOADS]
+    "name", [pytest.param(name, marks=[] if name == "waves" else [extended]) for name in WORKLOADS if name != "bank"]
 )
 def test_few_descriptors_lower_the_default_cores(name, tmp_path):
     with WORKLOADS[name](machine(192, files=1024), tmp_path) as process:
@@ -117,13 +118,29 @@ def test_few_descriptors_lower_the_default_cores(name, tmp_path):
         assert "using 16 of 192 CPUs: to use more, raise the hard limit on open files" in process.logged()
 
 
+def test_a_service_of_the_library_keeps_its_cores(tmp_path):
+    """A user's `on_recover` may be unable to handle another number."""
+    with Process([*machine(6, files=256), EXAMPLES / "bank", "127.0.0.1:0", tmp_path]) as process:
+        until(lambda: "runs on" in process.logged(), "the start")
+        assert len(core_sleeps(process)) == 6
+
+
 @pytest.mark.root
-@pytest.mark.parametrize(("file", "limit", "cores"), [("cpu.max", "250000 100000", 3), ("memory.max", 128 << 20, 4)])
-def test_a_small_container_lowers_the_default_cores(file, limit, cores, tmp_path):
+@pytest.mark.parametrize(
+    ("file", "limit", "data", "cores"),
+    [
+        ("cpu.max", "250000 100000", 0, 3),
+        ("memory.max", 256 << 20, "166mb", 1),
+        ("memory.max", 512 << 20, "256mb", 4),
+        ("memory.max", 512 << 20, "512mb", 2),
+        ("memory.max", 512 << 20, 0, 2),
+    ],
+)
+def test_a_small_container_lowers_the_default_cores(file, limit, data, cores, tmp_path):
     """The server sees a directory of the test in place of its control group."""
     (tmp_path / file).write_text(str(limit))
     container = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /sys/fs/cgroup && exec "$@"', tmp_path]
-    with Server(under=[*container, *machine(64)]) as server:
+    with Server("--max-memory", data, under=[*container, *machine(64)]) as server:
         assert len(core_sleeps(server.process)) == len(server.cores) == cores
 
 
@@ -152,3 +169,22 @@ def test_faas_has_a_slot_for_each_cpu_but_fewer_cores():
     with server:
         assert len(core_sleeps(server.process)) == 16
         until(lambda: sum_of(server, "faas_slots") == 24, "all slots")
+
+
+@extended
+def test_faas_keeps_its_tasks_when_the_default_cores_shrink(tmp_path):
+    def start(under):
+        server = Faas("--data", tmp_path, "--workers", 1, mode="local", store=None)
+        server.command[:0] = under
+        return server
+
+    def submit():
+        return [server.execute(function, -index, headers={"Idempotency-Key": str(index)}) for index in range(100)]
+
+    with start(all_cores(24)) as server:
+        function = server.register(abs)
+        tasks = submit()
+    for under in machine(24), machine(24, files=256):
+        with start(under) as server:
+            assert [server.result(task)[1] for task in tasks] == list(range(100))
+            assert submit() == tasks

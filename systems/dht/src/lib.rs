@@ -45,6 +45,8 @@ mod values;
 #[doc(hidden)]
 pub use arrangement::Spread;
 pub use config::access_control::{AccessControl, AclFile};
+#[doc(hidden)]
+pub use config::container_memory::cores_that_fit;
 pub use config::eviction_policy::{EvictionPolicy, PolicyChoice};
 pub use config::keyspace_events::KeyspaceEvents;
 pub use config::memory_amount::MemoryShare;

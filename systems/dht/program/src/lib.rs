@@ -33,7 +33,7 @@ use clap::{ArgAction, Args, Parser, Subcommand};
 use cli::doctor::{self, Start};
 use cli::network::ports::Guard;
 use cli::network::server_options::ServerOptions;
-use cli::options::{self};
+use cli::options;
 use cli::process::logs::{self, Level};
 use cli::security::auth;
 use dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits, Spread};

@@ -100,12 +100,18 @@ const DURABILITIES: &[(&str, &str, Durability)] = &[
 ];
 
 impl LimitOptions {
-    /// Keeps a small cache from using many cores. A core reports each change of 1/256 of its share of the memory to all other cores, so
-    /// with tiny shares, every write would cause a broadcast.
+    /// Fits the cores into the container's memory.
+    ///
+    /// Also keeps a small cache from using many cores. A core reports each change of 1/256 of its share of the memory to all other
+    /// cores, so with tiny shares, every write would cause a broadcast.
     pub(crate) fn limit_default_cores(&self) {
         const SHARE_MIN: u64 = 4 << 20;
         /// Broadcasts among this many cores are affordable, and `CONFIG SET` may still raise the limit.
         const CORES_MIN: u64 = 8;
+        if let Some(bytes) = reactor::cgroup::ContainerLimits::of_this_process().memory {
+            let cores = dht::cores_that_fit(self.max_memory, bytes);
+            reactor::limit_default_cores(cores as usize, Some("the container's memory limit"));
+        }
         if self.max_memory > 0 {
             let cores = (self.max_memory / SHARE_MIN).max(CORES_MIN);
             reactor::limit_default_cores(cores as usize, Some("--max-memory"));

@@ -5,10 +5,19 @@ const MIB: u64 = 1 << 20;
 const NEEDED_PERCENT: u64 = 115;
 const CORE_BYTES: u64 = 50 * MIB;
 
+/// Returns how many busy cores fit into a container beside `memory_max` bytes of data. If that limit is 0 or leaves less, the cores get a
+/// quarter of the container.
+#[must_use]
+pub fn cores_that_fit(memory_max: u64, container_bytes: u64) -> u64 {
+    let needed = memory_max.div_ceil(100).saturating_mul(NEEDED_PERCENT);
+    let left = if memory_max == 0 { 0 } else { container_bytes.saturating_sub(needed) };
+    left.max(container_bytes / 4) / CORE_BYTES
+}
+
 /// Returns a warning if the kernel may kill the process before its data reach `memory_max`, which is 0 without a limit.
 pub(crate) fn warning(memory_max: u64, container_bytes: u64, cores: u16) -> Option<String> {
-    // Only a busy core needs all its buffers, and a small container rarely keeps all cores of its machine busy.
-    let reserve = (CORE_BYTES * u64::from(cores)).min(container_bytes / 4);
+    // Some room for data must remain in a tiny container, or beside many `--cores`.
+    let reserve = (CORE_BYTES * u64::from(cores)).min(container_bytes / 2);
     let fitting = (container_bytes - reserve) / NEEDED_PERCENT * 100;
     let problem = match memory_max {
         0 => "is not set".to_owned(),
@@ -30,7 +39,7 @@ mod tests {
     #[test]
     fn warns_unless_the_limit_leaves_room_for_the_process() {
         let warns = |own: u64, container: u64, cores| warning(own * MIB, container * MIB, cores).is_some();
-        assert!(warns(0, 512, 1) && warns(512, 512, 1) && warns(4096, 4608, 4));
-        assert!(!warns(4096, 5120, 4) && !warns(100, 256, 64) && !warns(16, 32, 1));
+        assert!(warns(0, 512, 1) && warns(512, 512, 1) && warns(4096, 4608, 4) && warns(166, 256, 8));
+        assert!(!warns(4096, 5120, 4) && !warns(100, 256, 64) && !warns(12, 32, 1));
     }
 }
