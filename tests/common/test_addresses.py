@@ -149,6 +149,7 @@ def test_hot_upgrade_changes_the_addresses_and_keeps_the_ports(release, port, tm
         ("", True, "0.0.0.0 ::"),
         ("--bind 127.0.0.1 -::1", True, "127.0.0.1 ::1"),
         ("--bind 127.0.0.1 -::1", False, "127.0.0.1"),
+        ("--bind 127.0.0.1 ::1", False, "127.0.0.1"),
         ("--protected-mode yes", True, "127.0.0.1 ::1"),
         ("--protected-mode yes", False, "127.0.0.1"),
     ],

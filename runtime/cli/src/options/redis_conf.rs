@@ -366,7 +366,7 @@ fn is_yes(name: &str, word: &str) -> Result<bool, String> {
 }
 
 /// Parses the value of `bind`. Returns the addresses to listen on, and the optional addresses that this machine lacks. An address is
-/// optional if it starts with `-`.
+/// optional if it starts with `-`. So is `::1`, because old packages of Redis list it on machines without IPv6 too.
 fn addresses(value: &str) -> Result<(Vec<&str>, Vec<&str>), String> {
     let mut present = Vec::new();
     let mut absent = Vec::new();
@@ -376,7 +376,7 @@ fn addresses(value: &str) -> Result<(Vec<&str>, Vec<&str>), String> {
             "::*" => "::",
             host => host,
         };
-        if word.starts_with('-') && !values::host(host).is_ok_and(ip_list::is_available) {
+        if (word.starts_with('-') || word == "::1") && !values::host(host).is_ok_and(ip_list::is_available) {
             absent.push(word);
         } else {
             present.push(host);

@@ -12,7 +12,7 @@ use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
 use super::state::State;
 use balancer::Settings;
 use balancer::config::Driver;
-use cli::options::{self};
+use cli::options;
 use cli::process::logs;
 use cli::security::tls_options;
 use reactor::ExitError;
