@@ -67,7 +67,11 @@ class Sandbox:
     def open_closed(self, closed: str, can_hide: bool) -> str | None:
         message = f"own-user: {closed} is not world-readable, so functions read only Python, system and --mount paths"
         self.remarks.append(message)
-        self.open_places = ["/"] if self.config["unrestricted"] else common_places() + self.mounts
+        places = common_places()
+        if os.path.realpath(self.config["directory"]).startswith("/dev/shm/"):
+            places.remove("/dev/shm")
+            self.remarks.append("own-user: /dev/shm holds the files of all functions, so none can read it: set TMPDIR")
+        self.open_places = ["/"] if self.config["unrestricted"] else places + self.mounts
         for place in self.config["hidden"]:
             for mount in self.mounts:
                 if not can_hide and os.path.commonpath((mount, place)) == mount:
