@@ -6,7 +6,7 @@ use super::{CLIENT_PORT, Work};
 use clap::Args;
 use cli::network::free_ports::{self, LASTING};
 use cli::network::server_options::ServerOptions;
-use cli::options::{self};
+use cli::options;
 use cli::security::link_options::LinkOptions;
 use reactor::ExitError;
 use scheduler::NodeKind;

@@ -13,7 +13,7 @@ pub(super) fn subcommand(data_of_up: Option<&Path>, suits_serve: bool) -> OsStri
 }
 
 /// Returns whether a directory has the log of a single node, which `up` would ignore.
-fn has_log(data: &Path) -> bool {
+pub(super) fn has_log(data: &Path) -> bool {
     let mut entries = std::fs::read_dir(data).into_iter().flatten().flatten();
     entries.any(|entry| {
         ["core-", "era-"].iter().any(|prefix| entry.file_name().to_string_lossy().starts_with(prefix))

@@ -213,6 +213,10 @@ impl DataDirectory {
                 self.dir.display(),
                 found.trim()
             ))),
+            Err(_) if super::start::has_log(&self.dir) => Err(ExitError::unreadable(format!(
+                "{} holds the data of a single node: run `scheduler serve`, or use another --data DIR",
+                self.dir.display()
+            ))),
             Err(_) => std::fs::write(&path, wanted)
                 .map_err(|error| ExitError::unreadable(format!("{}: {error}", path.display()))),
         }
