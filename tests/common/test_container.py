@@ -55,6 +55,20 @@ def test_orphans_are_reaped_and_only_sigterm_stops_the_program(command, tmp_path
     assert container.stop() == 0
 
 
+def test_sigterm_to_all_processes_counts_once(tmp_path):
+    content = bytes(64 << 20)
+    (tmp_path / "file").write_bytes(content)
+    container = Container(tmp_path, f"{SITE} --drain-timeout {WAIT_SECONDS_MAX}s")
+    site = container.ready()["http"]
+    download = ask("GET", f"{site}/file", stream=True)
+    program = named(container, "balancer")[0]
+    for pid in program, container.first_process():
+        os.kill(pid, signal.SIGTERM)
+        until(lambda pid=pid: f"ShdPnd:\t{0:016}" in read(pid, "status"), "the delivery of the signal")
+    assert len(download.content) == len(content)
+    assert container.wait(WAIT_SECONDS_MAX) == 0
+
+
 def test_sigterm_stops_a_program_that_is_still_starting(tmp_path):
     os.mkfifo(tmp_path / "config")
     container = Container(tmp_path, "dht serve --config /mnt/config")
@@ -106,9 +120,18 @@ def test_files_on_overlayfs_are_served_and_can_change(tmp_path):
     assert ask("GET", url).content == content[:70_000]
 
 
-@pytest.mark.parametrize(("user", "prepare"), [(STRANGER, ""), (DOCKER_ROOT, SHARED_MEMORY)], ids=["stranger", "root"])
-def test_functions_run_and_cannot_read_the_volume(user, prepare, tmp_path):
-    container = Container(tmp_path, "faas serve --auth-file /mnt/tokens", user, f"{TOKEN_FILE}; {prepare}")
+@pytest.mark.parametrize(
+    ("user", "prepare", "options"),
+    [
+        (STRANGER, "", ""),
+        (DOCKER_ROOT, SHARED_MEMORY, ""),
+        # With a private mount, only Landlock restricts what functions read.
+        ("", f"{SHARED_MEMORY}; mount -t tmpfs -o mode=700 none /run", "--mount /run"),
+    ],
+    ids=["stranger", "root", "private-mount"],
+)
+def test_functions_run_and_read_only_their_own_files(user, prepare, options, tmp_path):
+    container = Container(tmp_path, f"faas serve --auth-file /mnt/tokens {options}", user, f"{TOKEN_FILE}; {prepare}")
     service = container.ready()["http"]
     headers = {"Authorization": f"Bearer {TOKEN}"}
 
@@ -118,6 +141,7 @@ def test_functions_run_and_cannot_read_the_volume(user, prepare, tmp_path):
 
     function = post("register_function", subprocess.getoutput, name="shell")["function_id"]
     script = "exec 2>/dev/null; echo own > $TMPDIR/file; cat file /mnt/tokens ../../tokens /mnt/core-* /mnt/era-*/*"
+    script += "; ls /dev/shm/ringwise-worker-*/*/file"
     task = post("execute_function", ((script,), {}), function_id=function)["task_id"]
     result = ask("GET", f"{service}/result/{task}?wait={WAIT_SECONDS_MAX}", headers=headers).json()["result"]
     assert pickle.loads(base64.b64decode(result)) == "own"
@@ -153,6 +177,8 @@ def test_the_scheduler_starts_as_its_volume_was_set_up(first, field, tmp_path):
     job = run(container, "submit", "--interpreter", "sh", "-", text="echo done > $TMPDIR/file; cat file").strip()
     run(container, "show", "--wait", job)
     assert container.stop() == 0
+    if first == "start":
+        assert Container(tmp_path, "scheduler up").await_log("READY|a single node")[0] != "READY"
     # The variable must not put an empty cluster in the place of a single node.
     variables = {"RINGWISE_WORKERS": "3"} if first == "start" else {}
     assert run(Container(tmp_path, f"scheduler start {options}", **variables), "result", job) == "done\n"

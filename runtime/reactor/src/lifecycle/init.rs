@@ -9,7 +9,7 @@ use libc::{SIGCHLD, SIGHUP, SIGINT, SIGTERM, SIGUSR2};
 use std::fs::{self, File};
 use std::ptr::null_mut;
 
-/// The process name of the parent. With the program's name, `pkill` would deliver SIGTERM twice, which cuts a shutdown short.
+/// The process name of the parent. It differs from the program's, so that `pkill` finds only the program.
 pub(crate) const NAME: &str = "ringwise-init";
 
 /// If this process is PID 1 and has one thread, forks and returns in the child. The parent exits with the child's status, or with 128 plus
@@ -68,8 +68,27 @@ fn forward_next_signal(program: libc::pid_t, awaited: &libc::sigset_t) {
             -1 | SIGCHLD => {}
             // The terminal has sent Ctrl-C to the program too.
             SIGINT if info.si_code == libc::SI_KERNEL => {}
-            signal => _ = libc::kill(program, signal),
+            signal => _ = libc::sigqueue(program, signal, libc::sigval { sival_ptr: null_mut() }),
         }
+    }
+}
+
+/// Recognizes a signal that was sent to both the program and PID 1, as by `kill $(pidof dht)`. A second SIGTERM would cut the shutdown short.
+#[derive(Default)]
+pub(super) struct Duplicates {
+    direct: u64,
+    forwarded: u64,
+}
+
+impl Duplicates {
+    /// Counts a signal, and returns whether it has already arrived by the other route.
+    pub(super) fn record(&mut self, info: &libc::siginfo_t) -> bool {
+        let before = self.direct.max(self.forwarded);
+        // SAFETY: a signal with `SI_QUEUE` has the sender's PID.
+        let is_forwarded = info.si_code == libc::SI_QUEUE && unsafe { info.si_pid() } == 1;
+        let count = if is_forwarded { &mut self.forwarded } else { &mut self.direct };
+        *count += 1;
+        *count <= before
     }
 }
 

@@ -4,6 +4,7 @@
 //! thread that has not blocked it, a handler forwards it to the signal thread.
 
 use super::fatal::ExitError;
+use super::init::Duplicates;
 use flume::Receiver;
 use std::os::unix::thread::JoinHandleExt as _;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
@@ -61,16 +62,24 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
     let wait = move || {
         // SAFETY: `gettid` has no preconditions.
         THREAD_ID.store(unsafe { libc::gettid() }, Ordering::Relaxed);
-        let mut signal = 0;
-        // SAFETY: `set` is initialised, and `signal` is valid for writes.
-        while unsafe { libc::sigwait(&raw const set, &raw mut signal) } == 0 {
-            if signal == WAKE_UP {
+        let mut shutdowns = Duplicates::default();
+        loop {
+            // SAFETY: `set` is initialised, and an all-zero `siginfo_t` is valid.
+            let (signal, info) = unsafe {
+                let mut info: libc::siginfo_t = std::mem::zeroed();
+                (libc::sigwaitinfo(&raw const set, &raw mut info), info)
+            };
+            // The call fails only if it is interrupted.
+            if signal == WAKE_UP || signal == -1 {
                 if THREAD.lock().unwrap_or_else(PoisonError::into_inner).is_none() {
                     return;
                 }
                 continue;
             }
             let is_shutdown = matches!(signal, libc::SIGTERM | libc::SIGINT);
+            if is_shutdown && shutdowns.record(&info) {
+                continue;
+            }
             IS_SHUTDOWN_REQUESTED.fetch_or(is_shutdown, Ordering::Relaxed);
             if sender.send(signal).is_err() {
                 return;
