@@ -128,6 +128,7 @@ impl<C: Clone + Send> Runtime<C> {
     ///
     /// State is transferred through [`on_upgrade`](Service::on_upgrade) and
     /// [`on_import_state`](Service::on_import_state). The process must still be single-threaded when `run` is called.
+    /// Unix listeners are not handed over, so the upgrade of a service that has one fails, and the old process continues.
     #[must_use]
     pub fn hot_upgrade(self) -> Self {
         self.with(|settings| settings.hot_upgrade = true)

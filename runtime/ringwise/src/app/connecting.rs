@@ -39,7 +39,8 @@ impl<S: 'static> Core<S> {
     /// share its connections. Most servers use [`App::accept`](super::App::accept) instead.
     ///
     /// # Errors
-    /// Fails if the address is malformed or cannot be bound.
+    /// Fails if the address is malformed or cannot be bound. The first attempt at a port that is in use blocks the core for up to
+    /// about two seconds, in case a killed process is about to release it.
     pub async fn listen(&self, address: impl ToString) -> io::Result<TcpListener> {
         TcpListener::bind(listening_address(&address.to_string())?, false, self.socket_requests()).await
     }

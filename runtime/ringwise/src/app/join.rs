@@ -81,6 +81,8 @@ impl<S: 'static> Core<S> {
 
     /// Awaits a future. Drops it and returns `None` if it would have to wait during a shutdown. Use this while waiting for a client's
     /// next request, so that idle clients do not delay the shutdown.
+    ///
+    /// After `None`, the shutdown waits for the task, even for the main task or a local one. Background tasks are cancelled instead.
     pub async fn until_shutdown<F: IntoFuture>(&self, future: F) -> Option<F::Output> {
         unless(pin!(self.shutdown_signal().wait()), pin!(future.into_future())).await
     }

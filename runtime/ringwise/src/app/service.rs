@@ -175,9 +175,15 @@ impl<S: 'static, M: Mode> AppService<S, M> {
 
     fn poll(&mut self, task: Key, cx: &mut impl Context) {
         let routes = &self.app.settings.routes;
-        if let Some((origin, output)) =
-            self.tasks.poll(task, |origin| cx.end_event_part(&origin.name(routes)))
-        {
+        let ended = self.tasks.poll(task, |origin| {
+            cx.end_event_part(&origin.name(routes));
+            // A task that reacts to the shutdown gets time to clean up.
+            if self.core.shutdown_signal().take_was_noticed() && matches!(origin, Origin::Local) {
+                *origin = Origin::Spawned;
+                self.unfinished += 1;
+            }
+        });
+        if let Some((origin, output)) = ended {
             let result = output.unwrap_or_else(|panic| Err(format!("it panicked: {panic}").into()));
             self.finish(origin, result, cx);
         }
@@ -226,6 +232,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
 
     fn is_idle(&self) -> bool {
         self.unfinished == 0
+            && self.sockets.moved_streams == 0
             && self.server.is_empty()
             && self.client.is_empty()
             && self.work.pending() == 0

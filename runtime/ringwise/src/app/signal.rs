@@ -8,6 +8,7 @@ use std::cell::{Cell, RefCell};
 #[derive(Default)]
 pub(super) struct Signal {
     is_raised: Cell<bool>,
+    was_noticed: Cell<bool>,
     waiters: RefCell<Slab<Sender<()>>>,
 }
 
@@ -32,6 +33,12 @@ impl Signal {
             let _waiting = Waiting(self, self.waiters.borrow_mut().insert(sender));
             raised.await;
         }
+        self.was_noticed.set(true);
+    }
+
+    /// Returns whether a wait has completed since the last call.
+    pub(super) fn take_was_noticed(&self) -> bool {
+        self.was_noticed.take()
     }
 }
 

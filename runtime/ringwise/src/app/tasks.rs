@@ -87,11 +87,11 @@ impl<L, T> Tasks<L, T> {
     }
 
     /// Polls a task, and then passes its label to `polled`. If the task has ended, returns its label and either its output or the message of its panic.
-    pub(super) fn poll(&mut self, key: Key, polled: impl FnOnce(&L)) -> Option<(L, Result<T, String>)> {
+    pub(super) fn poll(&mut self, key: Key, polled: impl FnOnce(&mut L)) -> Option<(L, Result<T, String>)> {
         let task = self.tasks.get_mut(key)?;
         task.state.is_queued.swap(false, Ordering::AcqRel);
         let poll = catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(&task.waker)));
-        polled(&task.label);
+        polled(&mut task.label);
         let outcome = match poll {
             Ok(Poll::Pending) => return None,
             Ok(Poll::Ready(output)) => Ok(output),

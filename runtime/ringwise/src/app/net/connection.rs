@@ -2,7 +2,7 @@
 
 use super::input::Unread;
 use machine::blob::BLOB_MIN;
-use machine::{Address, ConnId, Context, DisconnectReason, TlsSession};
+use machine::{Address, ConnId, Context, CoreId, DisconnectReason, TlsSession};
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
 use std::mem::take;
@@ -19,6 +19,8 @@ pub(super) type SharedConnection = Rc<RefCell<Connection>>;
 pub(super) struct Connection {
     /// `None` before the dial has started, and once the connection has ended or left this core.
     pub(super) id: Option<ConnId>,
+    /// The core from which the stream first moved. Its shutdown waits for the stream, because the target may have completed its own.
+    pub(super) home: Option<CoreId>,
     pub(super) peer: Address,
     pub(super) tls: Option<Box<TlsSession>>,
     pub(super) input: Unread,
@@ -54,6 +56,7 @@ impl Connection {
     pub(super) fn new(peer: Address) -> Self {
         Self {
             id: None,
+            home: None,
             peer,
             tls: None,
             input: Unread::default(),
@@ -146,12 +149,19 @@ impl Connection {
     }
 
     pub(super) fn on_bytes(&mut self, id: ConnId, bytes: &[u8], cx: &mut impl Context) {
-        if self.reading == Reading::Open && self.reader.is_none() && self.input.bytes().len() >= UNREAD_HIGH {
-            self.reading = Reading::Paused;
-            cx.pause(id);
+        if self.reader.is_none() && self.input.bytes().len() >= UNREAD_HIGH {
+            self.pause(id, cx);
         }
         self.input.append(bytes);
         wake(&mut self.reader);
+    }
+
+    /// Stops reading until the task waits for input.
+    pub(super) fn pause(&mut self, id: ConnId, cx: &mut impl Context) {
+        if self.reading == Reading::Open {
+            self.reading = Reading::Paused;
+            cx.pause(id);
+        }
     }
 
     pub(super) fn on_writable(&mut self) {

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 /// inputs have ended. Dropping the future loses no bytes.
 ///
 /// # Errors
-/// Fails if either connection fails.
+/// Fails if either connection fails. To pass the failure on, [abort](TcpStream::abort) both streams.
 pub async fn copy_bidirectional(a: &mut TcpStream, b: &mut TcpStream) -> io::Result<(u64, u64)> {
     let mut counts = (0, 0);
     poll_fn(|cx| {

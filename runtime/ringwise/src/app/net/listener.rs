@@ -23,7 +23,7 @@ impl TcpListener {
         backlog.borrow_mut().bound = Some(sender);
         let mut listener = Self { backlog: backlog.clone(), address: at.clone(), requests: requests.clone() };
         requests.push(Request::Listen { backlog, at: at.into(), is_tls });
-        listener.address = bound.await.map_err(|why| io::Error::other(String::from(why)))?;
+        listener.address = bound.await.map_err(|why| bind_error(&why))?;
         Ok(listener)
     }
 
@@ -44,6 +44,12 @@ impl TcpListener {
         })
         .await
     }
+}
+
+/// The runtime reports the failure only as text.
+fn bind_error(why: &str) -> io::Error {
+    let is_in_use = why.contains("another program listens") || why.contains("in use");
+    io::Error::new(if is_in_use { io::ErrorKind::AddrInUse } else { io::ErrorKind::Other }, why)
 }
 
 impl Drop for TcpListener {

@@ -12,6 +12,7 @@ use std::task::Waker;
 pub(super) enum Request {
     Dial(SharedConnection, Box<Dial>),
     Flush(SharedConnection),
+    Abort(SharedConnection),
     Close(SharedConnection),
     LocalAddress(SharedConnection, Sender<Option<SocketAddr>>),
     Listen { backlog: SharedBacklog, at: Box<Address>, is_tls: bool },

@@ -10,6 +10,8 @@ use std::rc::Rc;
 
 /// A listener resets new connections while this many wait for its task.
 const BACKLOG_MAX: usize = 16_384;
+/// Only this many of the waiting connections are read, so that the input of the others stays in the kernel.
+const BACKLOG_READ_MAX: usize = 16;
 
 /// Each method for an event returns false if the connection or listener belongs to another component.
 pub(in crate::app) struct Sockets {
@@ -17,14 +19,19 @@ pub(in crate::app) struct Sockets {
     /// The open connections, by the index of their ids.
     connections: Vec<Option<SharedConnection>>,
     listeners: BTreeMap<ListenerId, SharedBacklog>,
+    /// The number of streams whose [home](Connection::home) is this core.
+    pub(in crate::app) moved_streams: usize,
 }
+
+/// A parcel for the home of a stream that has been dropped.
+pub(in crate::app) struct MovedStreamEnded;
 
 /// A connection on its way to another core, and the task `T` that serves it there.
 pub(in crate::app) struct Moving<T>(Connection, T);
 
 impl Sockets {
     pub(in crate::app) fn new(requests: Requests) -> Self {
-        Self { requests, connections: Vec::new(), listeners: BTreeMap::new() }
+        Self { requests, connections: Vec::new(), listeners: BTreeMap::new(), moved_streams: 0 }
     }
 
     pub(in crate::app) fn stream_count(&self) -> usize {
@@ -43,6 +50,7 @@ impl Sockets {
         match request {
             Request::Dial(connection, dial) => self.insert(cx.dial(*dial), connection),
             Request::Flush(connection) => connection.borrow_mut().flush(cx),
+            Request::Abort(connection) => self.remove(&connection).into_iter().for_each(|id| cx.abort(id)),
             Request::Close(connection) => self.close(&connection, cx),
             Request::LocalAddress(connection, result) => {
                 result.send(connection.borrow().id.and_then(|id| cx.local_address(id)));
@@ -74,6 +82,9 @@ impl Sockets {
     fn close(&mut self, connection: &SharedConnection, cx: &mut impl Context) {
         if let Some(id) = self.remove(connection) {
             cx.close(id);
+        }
+        if let Some(home) = connection.borrow_mut().home.take() {
+            cx.send_parcel(home, Parcel::new(MovedStreamEnded, 1));
         }
     }
 
@@ -115,7 +126,11 @@ impl Sockets {
             self.listeners.get(&listener).filter(|backlog| backlog.borrow().connections.len() < BACKLOG_MAX);
         let Some(backlog) = backlog.cloned() else { return cx.abort(id) };
         let mut backlog = backlog.borrow_mut();
-        backlog.connections.push_back(self.add_accepted(id, from, cx));
+        let connection = self.add_accepted(id, from, cx);
+        if backlog.connections.len() >= BACKLOG_READ_MAX {
+            connection.borrow_mut().pause(id, cx);
+        }
+        backlog.connections.push_back(connection);
         wake(&mut backlog.acceptor);
     }
 
@@ -163,7 +178,9 @@ impl Sockets {
         cx: &mut impl Context,
     ) {
         let id = self.remove(&stream.0.connection);
-        let connection = stream.0.connection.borrow_mut().detach();
+        let mut connection = stream.0.connection.borrow_mut().detach();
+        self.moved_streams += usize::from(connection.home.is_none());
+        connection.home.get_or_insert(cx.core());
         let bytes = size_of::<Moving<T>>() + connection.input.bytes().len();
         let parcel = Parcel::new(Moving(connection, task), bytes);
         let Some(id) = id else { return cx.send_parcel(to, parcel) };

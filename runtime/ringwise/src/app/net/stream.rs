@@ -15,7 +15,8 @@ use std::task::{Context, Poll, ready};
 
 /// A TCP or Unix connection, with or without TLS. The [guide](crate::guide::streams) explains streams.
 ///
-/// Both directions are buffered, and output needs no flush. Dropping the stream closes the connection after all output has been sent.
+/// Both directions are buffered, and output needs no flush. Dropping the stream closes the connection after all output has been sent,
+/// unless the peer [stalls](crate::Limits::flush) or the shutdown times out. Only a reply proves that the peer has received something.
 /// Methods fail if the connection has failed, but the input that was buffered before can still be read.
 #[derive(Debug)]
 pub struct TcpStream(pub(super) Owner);
@@ -69,6 +70,11 @@ impl TcpStream {
     #[must_use]
     pub fn tls_session(&self) -> Option<TlsSession> {
         self.0.connection.borrow().tls.as_deref().cloned()
+    }
+
+    /// Resets the connection and discards its unsent output, so that the peer cannot mistake a failure for the end of the data.
+    pub fn abort(self) {
+        self.0.requests.push(Request::Abort(self.0.connection.clone()));
     }
 
     /// Splits the stream, so that one task can read while another writes. The connection is closed when both halves have been dropped.

@@ -7,7 +7,7 @@ use crate::app::fs::StartedRequests;
 use crate::app::handle::Core;
 use crate::app::hooks::Hooks;
 use crate::app::live::Live;
-use crate::app::net::{Sockets, listening_address};
+use crate::app::net::{MovedStreamEnded, Sockets, listening_address};
 use crate::app::origin::Origin;
 use crate::app::storage::{Mode, Storage};
 use crate::app::tasks::Tasks;
@@ -152,9 +152,10 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     }
 
     fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = M>) {
-        match parcel.open() {
+        match parcel.open().map_err(Parcel::open) {
             Ok(moving) => self.serve_moved(None, moving, cx),
-            Err(parcel) => self.calls.on_parcel(from, parcel, cx),
+            Err(Ok(MovedStreamEnded)) => self.sockets.moved_streams -= 1,
+            Err(Err(parcel)) => self.calls.on_parcel(from, parcel, cx),
         }
         self.advance(cx);
     }

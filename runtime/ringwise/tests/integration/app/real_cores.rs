@@ -7,8 +7,12 @@ use std::{env, thread};
 
 const AS_PROGRAM: &str = "RINGWISE_TEST_AS_PROGRAM";
 
+pub(super) fn is_running() -> bool {
+    env::var_os(AS_PROGRAM).is_some()
+}
+
 pub(super) fn run<S: 'static>(runtime: impl FnOnce() -> Runtime<App<S>>) {
-    if env::var_os(AS_PROGRAM).is_some() {
+    if is_running() {
         runtime().serve().unwrap();
         process::exit(0);
     }

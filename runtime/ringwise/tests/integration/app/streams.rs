@@ -59,10 +59,12 @@ fn reader_that_stops_slows_its_writer_and_nobody_else() {
     check(proxy(), async |core| {
         let mut stream = core.connect(address(OTHER)).await?;
         let block = pattern(50_000);
+        // The kernel has larger socket buffers than the simulator.
+        let blocks_max = if real_cores::is_running() { 3000 } else { 100 };
         let mut blocks = 0;
         while core.timeout(SECOND, stream.write_all(&block)).await.is_ok() {
             blocks += 1;
-            assert!(blocks < 3000, "four hops buffer more than 150 MB");
+            assert!(blocks < blocks_max, "the writer is never slowed");
         }
         let mut other = core.connect(address(OTHER)).await?;
         other.write_all(b"!").await?;
@@ -266,6 +268,48 @@ fn requests_keep_their_order_and_only_64_are_in_flight() {
             assert!(task.await?);
         }
         Ok(())
+    });
+}
+
+#[test]
+fn aborted_stream_is_an_error_for_its_peer() {
+    let app = App::new()
+        .accept(address(OTHER), async |mut client, _| client.next_bytes(1).await.map(|_| client.abort()));
+    check(app, async |core| {
+        let mut stream = core.connect(address(OTHER)).await?;
+        stream.write_all(b"!").await?;
+        assert_eq!(stream.next_chunk().await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+        if real_cores::is_running() {
+            let taken = std::net::TcpListener::bind(address(0))?;
+            assert_eq!(core.listen(taken.local_addr()?).await.unwrap_err().kind(), ErrorKind::AddrInUse);
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn shutdown_waits_for_the_cleanup_of_main_and_for_a_stream_that_it_moves() {
+    let finished = Counter::default();
+    let counter = finished.clone();
+    let app = App::new().main(async move |core| {
+        let listener = core.listen(address(OTHER)).await?;
+        let stream = core.connect(listener.local_address()).await?;
+        core.until_shutdown(pending::<()>()).await;
+        core.sleep(SECOND).await;
+        let counter = counter.clone();
+        core.move_stream(stream, CoreId(1), async move |_stream, core| {
+            core.sleep(SECOND).await;
+            counter.add(1);
+            Ok(())
+        });
+        Ok(())
+    });
+    simulate(app, |sim| {
+        finished.reset();
+        sim.run_for(SECOND);
+        sim.drain(NodeId(0));
+        assert!(sim.run_within(5 * SECOND, |sim| sim.drained(NodeId(0))));
+        assert_eq!(finished.get(), 1);
     });
 }
 
