@@ -60,7 +60,7 @@ def test_sigterm_to_all_processes_counts_once(tmp_path):
     (tmp_path / "file").write_bytes(content)
     container = Container(tmp_path, f"{SITE} --drain-timeout {WAIT_SECONDS_MAX}s")
     site = container.ready()["http"]
-    download = ask("GET", f"{site}/file", stream=True)
+    download = ask("GET", f"{site}/file", stream=True, headers={"Connection": "close"})
     program = named(container, "balancer")[0]
     for pid in program, container.first_process():
         os.kill(pid, signal.SIGTERM)
