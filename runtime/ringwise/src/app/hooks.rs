@@ -19,7 +19,8 @@ type Task = BoxFuture<Result<Response, HttpError>>;
 
 impl<S: 'static> App<S> {
     /// Adds a [hook](crate::guide::web#logs-and-tracing) around every request, including those of routes that are added later. The first
-    /// hook is the outermost. A hook calls [`Next::run`] and may change the response, or answers without that call.
+    /// hook is the outermost. A hook calls [`Next::run`] and may change the response, or answers without that call. To restrict
+    /// access, test [`Next::route`] and the decoded parameters, because a client can percent-encode the parameters in `Request::path`.
     ///
     /// The server answers some requests itself, such as those for unknown paths or its own assets, preflights, and bodies that are too large.
     /// The hooks then run afterwards: [`Next::route`] is `None`, `Next::run` returns only the status, and their result is discarded.
