@@ -92,6 +92,13 @@ impl FileSystem {
         Ok(FileReply::default())
     }
 
+    /// Applies the damage of a failed sync. A directory suffers none.
+    pub(crate) fn fail_sync(&mut self, core: CoreId, id: FileId, rng: &mut Rng) {
+        if let Some(&(inode, _)) = self.open_files.get(&(core, id)) {
+            self.contents(inode).fail_sync(rng);
+        }
+    }
+
     pub(crate) fn read(&self, path: &Path) -> Option<Vec<u8>> {
         Some(self.files[&self.names.look_up(path).ok()?.1?].read(0, usize::MAX))
     }

@@ -50,6 +50,6 @@ pub(crate) fn trial(name: &str, test: fn()) -> Trial {
 }
 
 /// Drops a future soon after its first request has started.
-pub(crate) async fn abandon(core: &ringwise::app::Core, future: impl Future) {
+pub(crate) async fn abandon<S: 'static>(core: &ringwise::app::Core<S>, future: impl Future) {
     let _ = core.timeout(Duration::from_micros(1), future).await;
 }

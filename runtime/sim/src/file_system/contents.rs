@@ -70,6 +70,11 @@ impl Contents {
         self.unsynced.drain(..).for_each(|change| self.durable.apply(&change));
     }
 
+    /// Linux marks a page as clean after a failed writeback. Reads still return its data, but no later sync stores it.
+    pub(super) fn fail_sync(&mut self, rng: &mut Rng) {
+        self.unsynced.retain(|change| !matches!(change, Change::Sector(..)) || rng.below(2) == 0);
+    }
+
     pub(super) fn cut_power(&mut self, rng: &mut Rng) {
         // With a fixed probability, a long write would hardly ever be kept or lost as a whole.
         let kept_per_mille = rng.below(3) * 500;

@@ -7,6 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
+/// Linux's limits on the lengths of a name and of a path.
+const NAME_BYTES_MAX: usize = 255;
+const PATH_BYTES_MAX: usize = 4095;
+
 pub(super) type Inode = u64;
 /// A name and its new file, or `None` if the name is removed.
 type Assignment = (PathBuf, Option<Inode>);
@@ -23,8 +27,15 @@ pub(super) struct Names {
 impl Names {
     /// Normalizes a path whose parent exists. The working directory is the root.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
-        if path.as_os_str().is_empty() {
+        let bytes = path.as_os_str().as_encoded_bytes();
+        if bytes.is_empty() {
             return Err(ErrorKind::NotFound.into());
+        }
+        if bytes.contains(&0) {
+            return Err(ErrorKind::InvalidInput.into());
+        }
+        if bytes.len() > PATH_BYTES_MAX || path.iter().any(|name| name.len() > NAME_BYTES_MAX) {
+            return Err(ErrorKind::InvalidFilename.into());
         }
         let mut resolved = PathBuf::from("/");
         for component in path.components() {
@@ -34,6 +45,10 @@ impl Names {
                 Component::ParentDir => _ = resolved.pop(),
                 Component::Prefix(_) | Component::RootDir | Component::CurDir => {}
             }
+        }
+        // `Path::components` omits these endings.
+        if bytes.ends_with(b"/") || bytes.ends_with(b"/.") {
+            self.require_directory(&resolved)?;
         }
         Ok(resolved)
     }

@@ -71,13 +71,16 @@ impl<S: Service> Simulation<S> {
     /// A failed disk refuses writes and syncs, and a full disk refuses writes. An injected failure affects only this request,
     /// because a failed log would end an app before its task sees the error.
     fn check_disk(&mut self, node: NodeId, core: CoreId, request: &FileRequest) -> io::Result<()> {
-        let FileRequest::Access(_, access @ (FileAccess::Write { .. } | FileAccess::Sync { .. })) = request
+        let FileRequest::Access(id, access @ (FileAccess::Write { .. } | FileAccess::Sync { .. })) = request
         else {
             return Ok(());
         };
         if self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed")
             || self.core_mut(node, core).context.log.failed
         {
+            if matches!(access, FileAccess::Sync { .. }) {
+                self.nodes[usize::from(node.0)].files.fail_sync(core, *id, &mut self.rngs.disk);
+            }
             Err(io::Error::other("the disk has failed"))
         } else if matches!(access, FileAccess::Write { .. }) && self.is_full(node) {
             Err(ErrorKind::StorageFull.into())

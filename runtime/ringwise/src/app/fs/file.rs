@@ -11,8 +11,9 @@ const REQUEST_BYTES_MAX: usize = 256 * 1024;
 
 /// An open [file](crate::guide::files_and_udp). It has no cursor and no buffer, so the tasks of a core can share it in an `Rc`.
 ///
-/// Operations that run concurrently take effect in any order. If you drop the future of a write, any part of the write may still happen,
-/// but before the later operations of this `File`. Dropping the file closes it without a sync.
+/// Operations that run concurrently take effect in any order. If you drop the future of a change, such as a write or a rename, any part
+/// of the change may still happen. Later operations of the same `File` wait for it, and so do all calls on this core that take a path.
+/// Dropping the file closes it without a sync.
 pub struct File {
     id: FileId,
     target: Rc<Target>,
@@ -75,14 +76,15 @@ impl File {
     /// [`sync_dir`](crate::app::Core::sync_dir).
     ///
     /// # Errors
-    /// After an error, the unsynced writes may be lost even if another sync succeeds.
+    /// After an error, the unsynced writes may be lost, so all further syncs of this `File` fail too. Open the file again, and repeat
+    /// those writes.
     pub async fn sync_data(&self) -> io::Result<()> {
-        self.access(FileAccess::Sync { is_data: true }).await.map(drop)
+        self.sync(true).await
     }
 
     /// Like [`sync_data`](Self::sync_data), but includes metadata such as the modification time (`fsync`).
     pub async fn sync_all(&self) -> io::Result<()> {
-        self.access(FileAccess::Sync { is_data: false }).await.map(drop)
+        self.sync(false).await
     }
 
     /// Returns the length in bytes.
@@ -99,6 +101,11 @@ impl File {
     /// Makes one request. The result is empty at the end of the file.
     pub(in crate::app) async fn read_part(&self, offset: u64, length_max: usize) -> io::Result<Vec<u8>> {
         Ok(self.access(FileAccess::Read { offset, length: length_max.min(REQUEST_BYTES_MAX) }).await?.bytes)
+    }
+
+    async fn sync(&self, is_data: bool) -> io::Result<()> {
+        self.access(FileAccess::Sync { is_data }).await?;
+        self.queue.confirm_sync(&self.target).await
     }
 
     async fn access(&self, access: FileAccess) -> io::Result<FileReply> {

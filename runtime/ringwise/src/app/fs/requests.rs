@@ -3,11 +3,11 @@
 use crate::app::oneshot::{self, Sender};
 use crate::app::signal::Signal;
 use crate::app::wait_list::WaitList;
-use machine::file_io::{FileId, FileReply, FileRequest};
+use machine::file_io::{FileAccess, FileId, FileReply, FileRequest, OpenMode};
 use machine::{Context, Ticket};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::rc::Rc;
 
 /// Further requests of a core wait in their futures. This bounds the buffers and threads that a slow disk can occupy.
@@ -16,7 +16,13 @@ const IN_FLIGHT_MAX: usize = 64;
 type ReplySender = Sender<io::Result<FileReply>>;
 
 #[derive(Clone, Default)]
-pub(in crate::app) struct FileQueue(Rc<WaitList<Waiting>>);
+pub(in crate::app) struct FileQueue(Rc<Requests>);
+
+#[derive(Default)]
+struct Requests {
+    waiting: WaitList<Waiting>,
+    in_flight: RefCell<BTreeMap<Ticket, InFlight>>,
+}
 
 struct Waiting {
     request: FileRequest,
@@ -24,13 +30,26 @@ struct Waiting {
     target: Rc<Target>,
 }
 
+struct InFlight {
+    effect: Effect,
+    file: Option<FileId>,
+    reply: ReplySender,
+    replied: Rc<Signal>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    None,
+    Change,
+    Sync,
+}
+
 /// The file to which requests refer. They keep it open until their replies.
 #[derive(Default)]
 pub(super) struct Target {
     /// `None` for a request that needs no open file.
     file: Option<(FileId, FileQueue)>,
-    in_flight: RefCell<BTreeMap<Ticket, ReplySender>>,
-    replied: Signal,
+    sync_failure: Cell<Option<ErrorKind>>,
 }
 
 /// The service's part of the requests.
@@ -46,21 +65,69 @@ impl FileQueue {
     }
 
     pub(super) fn new_target(&self, id: FileId) -> Rc<Target> {
-        Rc::new(Target {
-            file: Some((id, self.clone())),
-            in_flight: RefCell::default(),
-            replied: Signal::default(),
-        })
+        Rc::new(Target { file: Some((id, self.clone())), sync_failure: Cell::new(None) })
     }
 
     pub(super) async fn execute(&self, request: FileRequest, target: Rc<Target>) -> io::Result<FileReply> {
-        // A write whose future was dropped must not overwrite a later one.
-        while !target.in_flight.borrow().values().all(Sender::is_awaited) {
-            target.replied.wait().await;
-        }
+        // A change whose future was dropped must not undo a later one. A path can lead to any file.
+        let has_path = !matches!(request, FileRequest::Access(..));
+        self.wait_for(|other| {
+            other.effect == Effect::Change
+                && !other.reply.is_awaited()
+                && (has_path || other.file == target.id())
+        })
+        .await;
         let (reply, replied) = oneshot::channel();
-        let _place = self.0.push_guarded(Waiting { request, reply, target });
+        let _place = self.0.waiting.push_guarded(Waiting { request, reply, target });
         replied.await
+    }
+
+    /// Checks a sync that has succeeded. Linux reports a lost write to only one sync of a descriptor, which may be an earlier or a
+    /// concurrent one.
+    pub(super) async fn confirm_sync(&self, target: &Target) -> io::Result<()> {
+        self.wait_for(|other| other.effect == Effect::Sync && other.file == target.id()).await;
+        target
+            .sync_failure
+            .get()
+            .map_or(Ok(()), |kind| Err(io::Error::new(kind, "another sync of this file has failed")))
+    }
+
+    /// Waits for the matching requests that are in flight now. Later requests cannot prolong the wait.
+    async fn wait_for(&self, matches: impl Fn(&InFlight) -> bool) {
+        let signals: Vec<_> = self
+            .0
+            .in_flight
+            .borrow()
+            .values()
+            .filter(|other| matches(other))
+            .map(|other| other.replied.clone())
+            .collect();
+        for replied in signals {
+            replied.wait().await;
+        }
+    }
+}
+
+impl Effect {
+    fn of(request: &FileRequest) -> Self {
+        match request {
+            FileRequest::Access(_, FileAccess::Sync { .. }) => Self::Sync,
+            FileRequest::Access(_, FileAccess::Read { .. } | FileAccess::Length)
+            | FileRequest::Open(_, _, OpenMode::Read | OpenMode::Write)
+            | FileRequest::OpenDirectory(..)
+            | FileRequest::Close(_) => Self::None,
+            FileRequest::Access(..)
+            | FileRequest::Open(..)
+            | FileRequest::Rename(..)
+            | FileRequest::Remove(_)
+            | FileRequest::CreateDirectories(_) => Self::Change,
+        }
+    }
+}
+
+impl Target {
+    fn id(&self) -> Option<FileId> {
+        self.file.as_ref().map(|(id, _)| *id)
     }
 }
 
@@ -68,7 +135,7 @@ impl Drop for Target {
     fn drop(&mut self) {
         if let Some((id, queue)) = &self.file {
             let (reply, _) = oneshot::channel();
-            queue.0.push(Waiting { request: FileRequest::Close(*id), reply, target: Rc::default() });
+            queue.0.waiting.push(Waiting { request: FileRequest::Close(*id), reply, target: Rc::default() });
         }
     }
 }
@@ -76,21 +143,32 @@ impl Drop for Target {
 impl StartedRequests {
     #[inline]
     pub(in crate::app) fn start_waiting(&mut self, queue: &FileQueue, cx: &mut impl Context) {
-        while !queue.0.is_empty()
+        while !queue.0.waiting.is_empty()
             && self.targets.len() < IN_FLIGHT_MAX
-            && let Some(Waiting { request, reply, target }) = queue.0.pop()
+            && let Some(Waiting { request, reply, target }) = queue.0.waiting.pop()
         {
             self.last_ticket += 1;
             let ticket = Ticket(self.last_ticket);
-            target.in_flight.borrow_mut().insert(ticket, reply);
+            let started =
+                InFlight { effect: Effect::of(&request), file: target.id(), reply, replied: Rc::default() };
+            queue.0.in_flight.borrow_mut().insert(ticket, started);
             self.targets.insert(ticket, target);
             cx.file_request(ticket, request);
         }
     }
 
-    pub(in crate::app) fn on_reply(&mut self, ticket: Ticket, reply: io::Result<FileReply>) {
+    pub(in crate::app) fn on_reply(
+        &mut self,
+        queue: &FileQueue,
+        ticket: Ticket,
+        reply: io::Result<FileReply>,
+    ) {
         let target = self.targets.remove(&ticket).expect("a request has one reply");
-        target.in_flight.borrow_mut().remove(&ticket).expect("a started request has a sender").send(reply);
-        target.replied.wake_waiters();
+        let request = queue.0.in_flight.borrow_mut().remove(&ticket).expect("the request has started");
+        if let (Effect::Sync, Err(error)) = (request.effect, &reply) {
+            target.sync_failure.set(Some(error.kind()));
+        }
+        request.reply.send(reply);
+        request.replied.raise();
     }
 }

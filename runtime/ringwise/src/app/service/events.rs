@@ -225,7 +225,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         reply: io::Result<FileReply>,
         cx: &mut impl Context<Message = M>,
     ) {
-        self.files.on_reply(ticket, reply);
+        self.files.on_reply(self.core.file_queue(), ticket, reply);
         self.advance(cx);
     }
 

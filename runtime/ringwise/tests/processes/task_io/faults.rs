@@ -1,13 +1,14 @@
 //! The faults that the simulator applies to files and datagrams.
 
-use crate::support::trial;
+use crate::support::{abandon, trial};
 use libtest_mimic::Trial;
-use ringwise::app::{App, AppService, OpenMode};
+use ringwise::app::{App, AppService, Core, File, OpenMode};
 use ringwise::sim::{Faults, Setup, Simulation};
 use ringwise::{CoreId, NodeId};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
 use std::time::Duration;
 
 type Sim<S = ()> = Simulation<AppService<S>>;
@@ -16,10 +17,13 @@ const NODE: NodeId = NodeId(0);
 const OTHER: NodeId = NodeId(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-pub(super) fn trials() -> [Trial; 3] {
+pub(super) fn trials() -> [Trial; 6] {
     [
         trial("task_io::power_cut_tears_only_unsynced_writes", torn_writes),
         trial("task_io::faults_of_the_disk_reach_files", disk_faults),
+        trial("task_io::dropped_changes_precede_a_retry", dropped_changes),
+        trial("task_io::failed_sync_loses_writes_despite_a_retry", retried_sync),
+        trial("task_io::successful_sync_hides_no_failure_of_another", hidden_sync_failures),
         trial("task_io::datagrams_are_lost_duplicated_and_reordered", network_faults),
     ]
 }
@@ -67,6 +71,70 @@ fn disk_faults() {
     check(0, |sim| sim.set_disk_size(1000), ErrorKind::StorageFull);
     check(0, |sim| sim.set_disk_hung(NODE, true), ErrorKind::TimedOut);
     check(1000, |_| {}, ErrorKind::Other);
+}
+
+fn dropped_changes() {
+    let app = App::new().main(async |core| {
+        for round in 0..400 {
+            let old = core.create_file("file").await?;
+            match round % 5 {
+                0 => abandon(&core, old.write_all_at(b"older", 0)).await,
+                1 => abandon(&core, old.set_length(1)).await,
+                2 => abandon(&core, core.create_file("file")).await,
+                3 => abandon(&core, core.remove_file("file")).await,
+                _ => abandon(&core, core.rename_file("file", "other")).await,
+            }
+            drop(old);
+            core.create_file("file").await?.write_all_at(b"new", 0).await?;
+            assert_eq!(core.read_file("file").await?, b"new", "round {round}");
+        }
+        Ok(())
+    });
+    Sim::new(0, Setup::new(app)).run_until(|sim| sim.drained(NODE));
+}
+
+/// Runs a task on a disk that often fails, and cuts the power. The task returns whether it has stored `new` in `file`. Returns the
+/// contents of that file after the runs in which the task has returned true.
+fn acknowledged_contents(
+    save: impl AsyncFn(&Core<bool>, File) -> bool + Send + Sync + 'static,
+) -> Vec<Vec<u8>> {
+    let app = App::with_state(|| false).background_on_each_core(async move |core| {
+        let file = core.open_file_with("file", OpenMode::Write).await?;
+        let is_saved = file.write_all_at(b"new", 0).await.is_ok() && save(&core, file).await;
+        core.state(|state| *state = is_saved);
+        Ok(())
+    });
+    let run = |seed| {
+        let faults = Faults { disk_fails: 300, ..Faults::none() };
+        let mut sim = Sim::new(seed, Setup::new(app.clone()).cores(1).faults(faults));
+        sim.write_file(NODE, "file", "old");
+        sim.run_for(SECOND);
+        let is_saved = sim.shard(NODE, CoreId(0)).state(|state| *state);
+        sim.power_cut(NODE);
+        is_saved.then(|| sim.read_file(NODE, "file").unwrap())
+    };
+    Vec::from_iter(BTreeSet::from_iter((0..100).filter_map(run)))
+}
+
+fn retried_sync() {
+    let contents = acknowledged_contents(async |core, file| {
+        file.sync_data().await.is_err() && core.open_file("file").await.unwrap().sync_data().await.is_ok()
+    });
+    assert_eq!(contents, [b"new", b"old"]);
+}
+
+fn hidden_sync_failures() {
+    let after_dropped = acknowledged_contents(async |core, file| {
+        abandon(core, file.sync_data()).await;
+        file.sync_data().await.is_ok()
+    });
+    let beside_another = acknowledged_contents(async |core, file| {
+        let file = Rc::new(file);
+        let shared = file.clone();
+        core.spawn_local(async move { shared.sync_data().await });
+        file.sync_data().await.is_ok()
+    });
+    assert_eq!([after_dropped, beside_another], [[b"new"]; 2]);
 }
 
 /// Sends the numbers below 200 to a port that all cores of another node share. Returns those that arrive, and the hash of the trace.

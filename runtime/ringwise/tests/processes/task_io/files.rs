@@ -2,7 +2,9 @@
 
 use crate::support::abandon;
 use ringwise::app::{Core, OpenMode, Result};
-use std::io::ErrorKind::{AlreadyExists, InvalidInput, IsADirectory, NotADirectory, NotFound, UnexpectedEof};
+use std::io::ErrorKind::{
+    AlreadyExists, InvalidFilename, InvalidInput, IsADirectory, NotADirectory, NotFound, UnexpectedEof,
+};
 use std::rc::Rc;
 
 pub(super) async fn check_all(core: &Core) -> Result<()> {
@@ -33,7 +35,7 @@ async fn reads_return_writes_and_holes(core: &Core) -> Result<()> {
 }
 
 async fn open_files_outlive_their_names(core: &Core) -> Result<()> {
-    core.create_dir_all("a/b").await?;
+    core.create_dir_all("a/b/").await?;
     core.create_dir_all("a").await?;
     let old = core.open_file_with("a/b/name", OpenMode::CreateNew).await?;
     old.write_all_at(b"older", 0).await?;
@@ -54,6 +56,9 @@ async fn mistakes_are_errors(core: &Core) -> Result<()> {
     let file = core.create_file("file").await?;
     let read_only = core.open_file("file").await?;
     assert!(read_only.write_all_at(b"x", 0).await.is_err());
+    assert!(core.create_file("missing/").await.is_err());
+    assert!(core.rename_file("file", "missing/").await.is_err());
+    core.create_file("n".repeat(255)).await?;
     let cases = [
         (core.open_file("").await.err(), NotFound),
         (core.open_file("new").await.err(), NotFound),
@@ -70,6 +75,12 @@ async fn mistakes_are_errors(core: &Core) -> Result<()> {
         (core.rename_file("file", "a").await.err(), IsADirectory),
         (core.create_dir_all("file/a").await.err(), NotADirectory),
         (core.sync_dir("file").await.err(), NotADirectory),
+        (core.open_file("file/").await.err(), NotADirectory),
+        (core.remove_file("file/.").await.err(), NotADirectory),
+        (core.create_file("nul\0").await.err(), InvalidInput),
+        (core.create_file("n".repeat(256)).await.err(), InvalidFilename),
+        (core.create_dir_all("n".repeat(256)).await.err(), InvalidFilename),
+        (core.open_file("./".repeat(2046) + "file").await.err(), InvalidFilename),
         (read_only.set_length(1).await.err(), InvalidInput),
         (file.write_all_at(b"x", u64::MAX).await.err(), InvalidInput),
         (file.read_at(&mut [0], u64::MAX).await.err(), InvalidInput),
