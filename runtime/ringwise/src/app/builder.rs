@@ -11,7 +11,6 @@ use super::response::Response;
 use super::route_path;
 use super::tasks::BoxFuture;
 use machine::{Address, Metrics, NodeId};
-use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,8 +22,8 @@ const DEFAULT_UPLOAD_MAX: u64 = 1 << 30;
 
 /// A function that creates the future of a handler or background task. Every core has its own copy, so that a request does not update a
 /// reference count that is shared between cores.
-pub(super) type Starter<A, T, E = HttpError> = Box<dyn Fn(A) -> BoxFuture<Result<T, E>>>;
-type StarterFactory<A, T, E = HttpError> = Arc<dyn Fn() -> Starter<A, T, E> + Send + Sync>;
+pub(super) type Starter<A, T> = Box<dyn Fn(A) -> BoxFuture<Result<T, HttpError>>>;
+type StarterFactory<A, T> = Arc<dyn Fn() -> Starter<A, T> + Send + Sync>;
 
 /// The addresses, handlers and settings of a service. Each core keeps its own state of type `S`.
 ///
@@ -37,7 +36,7 @@ pub struct App<S = ()> {
     /// The handlers, in the order of `settings.routes`.
     pub(super) handlers: Vec<StarterFactory<(Request, Core<S>), Response>>,
     pub(super) hooks: Vec<StarterFactory<(Request, Core<S>, Next), Response>>,
-    pub(super) stream_handlers: Vec<StarterFactory<(TcpStream, Core<S>), (), io::Error>>,
+    pub(super) stream_handlers: Vec<StarterFactory<(TcpStream, Core<S>), Response>>,
     pub(super) background: Vec<(Placement, StarterFactory<Core<S>, ()>)>,
     pub(super) metrics: fn(&S, &mut Metrics),
 }
@@ -345,9 +344,9 @@ impl Listener {
     }
 }
 
-pub(super) fn factory<A: 'static, T, E>(
-    function: impl AsyncFn(A) -> Result<T, E> + Send + Sync + 'static,
-) -> StarterFactory<A, T, E> {
+pub(super) fn factory<A: 'static, T>(
+    function: impl AsyncFn(A) -> Result<T, HttpError> + Send + Sync + 'static,
+) -> StarterFactory<A, T> {
     let shared = Arc::new(function);
     Arc::new(move || {
         let local = Rc::new(shared.clone());

@@ -94,7 +94,8 @@ impl<S: 'static, T: Storage> Calls<S, T> {
 
     /// Sends one result that the storage has released to the core that requested it. Returns false if there is no such result.
     pub(super) fn release_durable(&mut self, cx: &mut impl Context) -> bool {
-        let Some((caller, outcome)) = self.storage.as_mut().and_then(T::finished) else { return false };
+        let storage = self.storage.as_mut().filter(|_| self.has_disk);
+        let Some((caller, outcome)) = storage.and_then(T::finished) else { return false };
         self.send(caller.core, Envelope::Result(caller.call, outcome), cx);
         true
     }

@@ -77,17 +77,17 @@ impl Display for Name<'_> {
     }
 }
 
-/// Like [`without_response`], for the handler of a stream. A peer that has disconnected is no failure of the handler.
-pub(super) fn stream_task(task: BoxFuture<io::Result<()>>) -> BoxFuture<Result<Response, HttpError>> {
-    without_response(async {
-        task.await.or_else(|error| match error.kind() {
+/// Converts the result of a stream's handler. A peer that has disconnected is no failure of the handler.
+pub(super) fn stream_outcome(result: io::Result<()>) -> Result<Response, HttpError> {
+    if let Err(error) = result {
+        match error.kind() {
             ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof => {
-                log::debug!("a stream has ended: {error}");
-                Ok(())
+                log::debug!("a stream has ended: {error}")
             }
-            _ => Err(error.into()),
-        })
-    })
+            _ => return Err(error.into()),
+        }
+    }
+    Ok(Response::empty(204))
 }
 
 /// Gives a task the output type of a handler. The response is discarded.

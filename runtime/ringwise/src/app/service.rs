@@ -11,7 +11,7 @@ use super::hooks::Hooks;
 use super::live::{Live, Reply};
 use super::net::{Moving, Sockets, TcpStream};
 use super::oneshot::Sender;
-use super::origin::{Origin, stream_task, without_response};
+use super::origin::{Origin, stream_outcome, without_response};
 use super::request::Request;
 use super::response::Response;
 use super::storage::{AnyValue, Mode};
@@ -20,7 +20,6 @@ use super::udp::UdpSockets;
 use machine::id::Key;
 use machine::{Address, BlockingWork, ConnId, Context, Instant, ListenerId, TimerId, WorkError};
 use std::collections::BTreeMap;
-use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 use web::HttpServer;
@@ -47,7 +46,7 @@ const THREAD_TIMER: TimerId = TimerId(2);
 pub struct AppService<S: 'static = (), M: Mode = ()> {
     app: App<S>,
     hooks: Rc<Hooks<S>>,
-    stream_handlers: Vec<Starter<(TcpStream, Core<S>), (), io::Error>>,
+    stream_handlers: Vec<Starter<(TcpStream, Core<S>), Response>>,
     /// The listeners of the app. Those that tasks have opened are in `sockets`.
     listeners: BTreeMap<ListenerId, Protocol>,
     sockets: Sockets,
@@ -103,10 +102,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             Some(Protocol::Http) => self.server.on_open_from(conn, &from, cx),
             Some(&Protocol::Stream(handler)) => {
                 let stream = self.sockets.adopt(conn, from, cx);
-                self.spawn(
-                    Origin::Stream,
-                    stream_task(self.stream_handlers[handler]((stream, self.core.clone()))),
-                );
+                self.spawn(Origin::Stream, self.stream_handlers[handler]((stream, self.core.clone())));
             }
             None => self.sockets.enqueue(listener, conn, from, cx),
         }
@@ -114,7 +110,12 @@ impl<S: 'static, M: Mode> AppService<S, M> {
 
     fn serve_moved(&mut self, conn: Option<ConnId>, moving: Moving<Continuation<S>>, cx: &impl Context) {
         let (stream, serve) = self.sockets.receive(conn, moving, cx);
-        self.spawn(Origin::Stream, stream_task(serve(stream, self.core.clone())));
+        self.continue_stream(stream, serve);
+    }
+
+    fn continue_stream(&mut self, stream: TcpStream, serve: Continuation<S>) {
+        let task = serve(stream, self.core.clone());
+        self.spawn(Origin::Stream, Box::pin(async { stream_outcome(task.await) }));
     }
 
     fn start_background(&mut self, index: usize, delay: Duration) {
@@ -189,6 +190,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         }
     }
 
+    #[inline(never)]
     fn start_operation(&mut self, operation: Operation<S>, cx: &mut impl Context) {
         match operation {
             Operation::Call(owner, job, result) => self.calls.start(owner, job, result, cx),
@@ -199,13 +201,14 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             Operation::Spawn(task) => self.spawn(Origin::Spawned, without_response(task)),
             Operation::SpawnLocal(task) => self.spawn(Origin::Local, without_response(task)),
             Operation::Move(stream, to, serve) if to == cx.core() => {
-                self.spawn(Origin::Stream, stream_task(serve(stream, self.core.clone())));
+                self.continue_stream(stream, serve);
             }
             Operation::Move(stream, to, serve) => self.sockets.send(&stream, to, serve, cx),
             Operation::ShutDown => cx.begin_shutdown(),
         }
     }
 
+    #[inline(never)]
     fn finish(&mut self, origin: Origin, result: Result<Response, HttpError>, cx: &mut impl Context) {
         self.unfinished -= usize::from(origin.delays_shutdown());
         origin.log_failure(&result, &self.app.settings.routes);

@@ -4,6 +4,7 @@ use super::builder::{App, Listener, Placement, Protocol, factory};
 use super::error::HttpError;
 use super::handle::{Core, Job, Operation};
 use super::net::TcpStream;
+use super::origin::stream_outcome;
 use machine::CoreId;
 use std::io;
 use std::sync::Arc;
@@ -79,7 +80,8 @@ impl<S: 'static> App<S> {
     ) -> Self {
         let protocol = Protocol::Stream(self.stream_handlers.len());
         self.settings.listeners.extend(Listener::list(address, is_tls, protocol));
-        self.stream_handlers.push(factory(async move |(stream, core)| handler(stream, core).await));
+        self.stream_handlers
+            .push(factory(async move |(stream, core)| stream_outcome(handler(stream, core).await)));
         self
     }
 }

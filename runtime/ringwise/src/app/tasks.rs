@@ -40,6 +40,8 @@ pub(super) enum Woken {
 /// The tasks that have been woken. The lock is contended only if a task awaits the result of another thread.
 struct RunQueue {
     woken: Mutex<VecDeque<Woken>>,
+    /// Whether `woken` has entries. It is written under the lock, and lets the core skip the lock at the end of each event.
+    has_woken: AtomicBool,
     thread: ThreadId,
     /// Wakes the core itself. When another thread wakes a task, the core may be asleep, and it needs an event to poll that task.
     core: Waker,
@@ -58,7 +60,12 @@ struct ConnectionWaker {
 
 impl<L, T> Tasks<L, T> {
     pub(super) fn new(core: Waker) -> Self {
-        let queue = RunQueue { woken: Mutex::default(), thread: THREAD.with(|id| *id), core };
+        let queue = RunQueue {
+            woken: Mutex::default(),
+            has_woken: AtomicBool::new(false),
+            thread: THREAD.with(|id| *id),
+            core,
+        };
         Self { tasks: Slab::new(), queue: Arc::new(queue) }
     }
 
@@ -66,7 +73,7 @@ impl<L, T> Tasks<L, T> {
         let key = self.tasks.next_key();
         let state = Arc::new(TaskWaker { key, is_queued: AtomicBool::new(true), queue: self.queue.clone() });
         self.tasks.insert(Task { label, future, waker: state.clone().into(), state });
-        self.queue.woken().push_back(Woken::Task(key));
+        self.queue.push(Woken::Task(key));
     }
 
     /// Returns a waker that queues [`Woken::Connection`] each time that it is woken.
@@ -83,7 +90,9 @@ impl<L, T> Tasks<L, T> {
     }
 
     pub(super) fn next_woken(&mut self) -> Option<Woken> {
-        self.queue.woken().pop_front()
+        let mut woken = self.queue.has_woken.load(Ordering::Acquire).then(|| self.queue.woken())?;
+        self.queue.has_woken.store(woken.len() > 1, Ordering::Release);
+        woken.pop_front()
     }
 
     /// Polls a task, and then passes its label to `polled`. If the task has ended, returns its label and either its output or the message of its panic.
@@ -102,12 +111,20 @@ impl<L, T> Tasks<L, T> {
 }
 
 impl RunQueue {
+    #[inline]
     fn woken(&self) -> MutexGuard<'_, VecDeque<Woken>> {
         self.woken.lock().expect("nothing panics while the queue is locked")
     }
 
+    #[inline]
+    fn push(&self, entry: Woken) {
+        let mut woken = self.woken();
+        woken.push_back(entry);
+        self.has_woken.store(true, Ordering::Release);
+    }
+
     fn push_from_any_thread(&self, woken: Woken) {
-        self.woken().push_back(woken);
+        self.push(woken);
         if THREAD.with(|id| *id) != self.thread {
             self.core.wake_by_ref();
         }

@@ -70,6 +70,7 @@ impl Connection {
     }
 
     /// Waits until `count` bytes are unread, or the peer has sent its last byte.
+    #[inline]
     pub(super) fn poll_input(&mut self, count: usize, waker: &Waker) -> Poll<io::Result<&mut Unread>> {
         if self.input.bytes().len() >= count || self.reading == Reading::Closed {
             return Poll::Ready(Ok(&mut self.input));
@@ -84,6 +85,7 @@ impl Connection {
     }
 
     /// Waits until another chunk may be [written](Self::write).
+    #[inline]
     pub(super) fn poll_writable(&mut self, waker: &Waker) -> Poll<io::Result<()>> {
         match (self.ended, self.writing) {
             (Some(reason), _) => Poll::Ready(Err(error(reason))),
@@ -93,6 +95,7 @@ impl Connection {
         }
     }
 
+    #[inline]
     pub(super) fn write(&mut self, chunk: Vec<u8>) {
         if self.output.is_empty() {
             self.output = chunk;
@@ -110,6 +113,7 @@ impl Connection {
         Ok(())
     }
 
+    #[inline]
     pub(super) fn needs_flush(&self) -> bool {
         !self.output.is_empty() || self.reading == Reading::Resuming || self.writing == Writing::Closing
     }
@@ -198,6 +202,7 @@ pub(super) fn register<T>(slot: &mut Option<Waker>, waker: &Waker) -> Poll<T> {
     Poll::Pending
 }
 
+#[inline]
 pub(super) fn wake(slot: &mut Option<Waker>) {
     if let Some(waker) = slot.take() {
         waker.wake();

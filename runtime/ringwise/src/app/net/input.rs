@@ -7,11 +7,17 @@ pub(super) struct Unread {
 }
 
 impl Unread {
+    #[inline]
     pub(super) fn bytes(&self) -> &[u8] {
         &self.buffer[self.consumed..]
     }
 
+    #[inline]
     pub(super) fn append(&mut self, bytes: &[u8]) {
+        if self.buffer.is_empty() {
+            self.buffer = bytes.to_vec();
+            return;
+        }
         if self.consumed > self.buffer.len() / 2 {
             self.buffer.drain(..self.consumed);
             self.consumed = 0;
@@ -31,6 +37,7 @@ impl Unread {
     }
 
     /// Removes up to `count_max` bytes. They are not copied if they are the whole buffer.
+    #[inline]
     pub(super) fn take(&mut self, count_max: usize) -> Vec<u8> {
         if self.consumed == 0 && self.buffer.len() <= count_max {
             return std::mem::take(&mut self.buffer);

@@ -33,6 +33,7 @@ pub(super) struct Backlog {
 pub(in crate::app) struct Requests(Rc<RefCell<VecDeque<Request>>>);
 
 impl Requests {
+    #[inline]
     pub(super) fn push(&self, request: Request) {
         self.0.borrow_mut().push_back(request);
     }
