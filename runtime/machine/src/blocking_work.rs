@@ -34,6 +34,12 @@ impl fmt::Display for WorkError {
 
 impl std::error::Error for WorkError {}
 
+impl From<WorkError> for std::io::Error {
+    fn from(error: WorkError) -> Self {
+        Self::other(error)
+    }
+}
+
 /// Runs closures that return an `R` on the runtime's thread pool.
 ///
 /// Each closure has a tag of type `T`, such as the id of the request that needs the result. The tag stays on this core.

@@ -171,8 +171,8 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             THREAD_TIMER => {}
             SHUTDOWN_TIMER => {
                 log::warn!(
-                    "the shutdown timed out; handlers and tasks that are still running: {}",
-                    self.unfinished
+                    "the shutdown timed out; handlers, tasks and blocking closures that are still running: {}",
+                    self.unfinished + self.work.pending() + self.sockets.moved_streams
                 );
                 self.complete_shutdown(cx);
             }

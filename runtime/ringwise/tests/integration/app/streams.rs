@@ -122,7 +122,7 @@ fn dropped_listener_closes_its_port_and_its_backlog() {
 fn panic_or_abort_ends_one_task_and_drops_its_values() {
     check(App::new().accept(address(OTHER), async |_, _| panic!("in a handler")), async |core| {
         assert_eq!(core.connect(address(OTHER)).await?.next_chunk().await?, None);
-        let panicked = core.spawn_local(async { panic!("in a task") }).await.map(|()| ());
+        let panicked: io::Result<()> = core.spawn_local(async { panic!("in a task") }).await;
         assert!(panicked.unwrap_err().to_string().contains("in a task"));
         let counter = Counter::default();
         let held = counter.clone();
