@@ -55,6 +55,14 @@ def test_orphans_are_reaped_and_only_sigterm_stops_the_program(command, tmp_path
     assert container.stop() == 0
 
 
+def test_daemonize_does_not_end_the_container(tmp_path):
+    container = Container(tmp_path, "dht --daemonize yes --dir /mnt --pidfile /mnt/pid")
+    with redis.Redis(*address(container.ready()["resp"])) as client:
+        assert client.ping()
+    assert container.stop() == 0
+    assert not (tmp_path / "pid").exists()
+
+
 def test_sigterm_to_all_processes_counts_once(tmp_path):
     content = bytes(64 << 20)
     (tmp_path / "file").write_bytes(content)

@@ -54,7 +54,7 @@ pub use files::create_private_folder;
 pub use hot_upgrade::{PROTOCOL, UpgradeHandover};
 pub use lifecycle::fatal::{self, ExitError};
 #[doc(hidden)]
-pub use lifecycle::init::fork_if_init;
+pub use lifecycle::init::{fork_if_init, was_started_as_init};
 pub use lifecycle::signals::{reclaim_signals, shutdown_requested, terminate, wait_for_shutdown};
 pub use limits::Limits;
 pub use listeners::{AddressLimit, ListenAddresses, PortPolicy, TlsMode};

@@ -8,9 +8,18 @@ use crate::syscall::check;
 use libc::{SIGCHLD, SIGHUP, SIGINT, SIGTERM, SIGUSR2};
 use std::fs::{self, File};
 use std::ptr::null_mut;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The process name of the parent. It differs from the program's, so that `pkill` finds only the program.
 pub(crate) const NAME: &str = "ringwise-init";
+
+static HAS_FORKED: AtomicBool = AtomicBool::new(false);
+
+/// Returns whether the program was started as PID 1, so that its exit ends the container.
+#[must_use]
+pub fn was_started_as_init() -> bool {
+    std::process::id() == 1 || HAS_FORKED.load(Ordering::Relaxed)
+}
 
 /// If this process is PID 1 and has one thread, forks and returns in the child. The parent exits with the child's status, or with 128 plus
 /// the number of the signal that has killed the child.
@@ -33,6 +42,7 @@ pub fn fork_if_init() -> Result<(), ExitError> {
         let _ = fs::write("/proc/self/comm", NAME);
         std::process::exit(wait_for(program, &awaited));
     }
+    HAS_FORKED.store(true, Ordering::Relaxed);
     // SIGHUP and SIGUSR2 stay blocked, so they do not end the container of a program that does not handle them.
     let unblocked = signal_set(&[SIGCHLD, SIGTERM, SIGINT]);
     // SAFETY: the set is initialised, and `setpgid` takes only integers.

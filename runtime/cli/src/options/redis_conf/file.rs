@@ -77,7 +77,7 @@ impl File {
     /// `daemonize yes` is ignored if the exit of this process would end a container or a service of systemd.
     fn wants_daemon(&self) -> bool {
         self.get("daemonize").is_some_and(|value| value.eq_ignore_ascii_case("yes"))
-            && std::process::id() != 1
+            && !reactor::was_started_as_init()
             && std::env::var_os(SOCKET_VARIABLE).is_none()
     }
 
