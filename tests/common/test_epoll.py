@@ -72,6 +72,7 @@ def test_child_nodes_inherit_a_demand_for_epoll(monkeypatch):
         until(lambda: sum(map(uses_epoll, descendants(server.pid))) == 3, "three nodes to use epoll")
 
 
+@pytest.mark.timeout(1200)  # Each of the inner tests has the usual timeout.
 def test_every_program_passes_its_quick_tests(tmp_path):
     command = [*UNDER_FILTER, sys.executable, "-m", "pytest", "-m", "quick", "--basetemp", tmp_path]
     assert Process(command, cwd=ROOT).wait() == 0

@@ -156,7 +156,10 @@ def test_a_file_for_an_import_does_not_stop_the_next_start(tmp_path):
 def test_a_replica_restarts_in_the_directory_of_its_primary(tmp_path):
     with Redis(dir=tmp_path) as redis:
         for _ in range(2):
-            assert reply(serve(tmp_path, f"replicaof 127.0.0.1 {redis.resp[1]}"), "ROLE")[0] == b"slave"
+            with serve(tmp_path, f"replicaof 127.0.0.1 {redis.resp[1]}") as server:
+                assert "READONLY" in str(ask(server.resp, "SET", "key", "early"))
+                # ROLE reports the primary only once the node has stored it.
+                until(lambda at=server.resp: ask(at, "ROLE")[0] == b"slave", "the role of a replica")
             ask(redis.resp, "SAVE")
 
 
