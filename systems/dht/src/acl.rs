@@ -4,7 +4,6 @@
 //! whether the rules allow a request. A user is immutable once it is shared, so sessions and transactions can hold it on any core.
 
 pub(crate) mod denial;
-pub(crate) mod failed_logins;
 pub(crate) mod file;
 pub(crate) mod log;
 pub(crate) mod selector;

@@ -8,6 +8,7 @@ mod candidates;
 pub(crate) mod load;
 pub(crate) mod planner;
 
+use crate::keyspace::store::StoreId;
 use core::ops::Range;
 use core::time::Duration;
 use machine::CoreId;
@@ -29,10 +30,6 @@ pub enum Spread {
     /// For tests. While commands arrive, the node changes to a random arrangement at random intervals of at most this length.
     Random(Duration),
 }
-
-/// Identifies a store by the number of the core that loads it, and at whose port it answers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct StoreId(pub(crate) u16);
 
 /// The first `active_cores` cores of a node are in use, and the first `data_cores` of them hold the stores.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]

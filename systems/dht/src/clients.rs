@@ -26,10 +26,11 @@ mod waits;
 
 use crate::acl::table::UserTable;
 use crate::acl::user::PasswordHash;
-use crate::arrangement::{Arrangement, StoreId};
+use crate::arrangement::Arrangement;
 use crate::commands::server_command::{ClientFilter, Pause};
 use crate::config::{Config, Limits};
 use crate::execution::transaction::WatchedKeys;
+use crate::keyspace::store::StoreId;
 use crate::message::{ClientLoad, DhtContext};
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::Result;

@@ -7,12 +7,13 @@ pub(crate) mod routes;
 pub(crate) mod shard_protocol;
 pub(crate) mod topology;
 
-use crate::arrangement::{Arrangement, StoreId};
+use crate::arrangement::Arrangement;
 use crate::commands::server_command::ClusterQuery;
 use crate::config::Config;
 use crate::config::nodes::{self, Node};
 use crate::config::tls::TlsSetup;
 use crate::keyspace::store::Store;
+use crate::keyspace::store::StoreId;
 use crate::keyspace::stores::Stores;
 use crate::protocol::errors::{Error, Result};
 use machine::Seed;

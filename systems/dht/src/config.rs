@@ -2,7 +2,6 @@
 
 pub(crate) mod access_control;
 pub mod auth;
-pub(crate) mod container_memory;
 pub(crate) mod encoding_parameters;
 pub(crate) mod eviction_policy;
 pub(crate) mod keyspace_events;
@@ -12,7 +11,6 @@ pub(crate) mod output_limits;
 pub(crate) mod parameters;
 pub(crate) mod renamed_commands;
 pub(crate) mod replica_of;
-pub(crate) mod replication;
 pub(crate) mod settings;
 pub(crate) mod stored_settings;
 pub(crate) mod tls;

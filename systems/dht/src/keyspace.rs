@@ -54,8 +54,8 @@ mod users;
 pub(crate) mod waiters;
 mod watches;
 
-use crate::arrangement::StoreId;
 use crate::config::keyspace_events::Class;
+use crate::keyspace::store::StoreId;
 use crate::values::ValueRef;
 use effect::Effect;
 use events::Events;

@@ -27,10 +27,12 @@ mod cluster;
 mod commands;
 mod config;
 mod execution;
+mod failed_logins;
 mod keyspace;
 mod log;
 mod membership;
 mod message;
+mod node_config;
 mod protocol;
 #[doc(hidden)]
 pub mod rdb;
@@ -38,6 +40,7 @@ mod replicaof;
 mod replication;
 mod service;
 mod shard_map;
+mod sharding;
 mod stats;
 mod timer;
 mod values;
@@ -45,8 +48,6 @@ mod values;
 #[doc(hidden)]
 pub use arrangement::Spread;
 pub use config::access_control::{AccessControl, AclFile};
-#[doc(hidden)]
-pub use config::container_memory::cores_that_fit;
 pub use config::eviction_policy::{EvictionPolicy, PolicyChoice};
 pub use config::keyspace_events::KeyspaceEvents;
 pub use config::memory_amount::MemoryShare;
@@ -54,10 +55,7 @@ pub use config::output_limits::{OutputLimit, OutputLimits};
 #[doc(hidden)]
 pub use config::renamed_commands::RenamedCommands;
 pub use config::replica_of::{Primary, ReplicaOf};
-pub use config::replication::Replication;
-#[doc(hidden)]
-pub use config::settings::Host;
-pub use config::settings::{FullConfig, Settings};
+pub use config::settings::Settings;
 pub use config::tls::{TlsAddress, TlsSetup};
 pub use config::{Announce, Config, Durability, Limits, auth, nodes};
 #[doc(hidden)]
@@ -69,6 +67,12 @@ pub use log::{LOG_VERSION, export};
 #[doc(hidden)]
 pub use membership::view::{Standing, View};
 pub use message::Message;
+pub use node_config::FullConfig;
+#[doc(hidden)]
+pub use node_config::Host;
+#[doc(hidden)]
+pub use node_config::container_memory::cores_that_fit;
+pub use node_config::replication::Replication;
 pub use protocol::framed_text;
 #[doc(hidden)]
 pub use replication::joining::TO_JOIN_AGAIN;

@@ -6,7 +6,7 @@ use crate::commands::server_command::Query;
 use crate::keyspace::eviction::Ranks;
 use crate::membership::view::View;
 use crate::protocol::errors::StorageError;
-use crate::shard_map::request::ShardRequest;
+use crate::sharding::request::ShardRequest;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::key_survey::KeyReport;
 use crate::stats::latency::LatencySeries;

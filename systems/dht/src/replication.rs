@@ -33,7 +33,6 @@ mod transfer;
 mod views;
 
 use crate::config::Config;
-use crate::config::replication::Replication;
 use crate::log::record;
 use crate::log::recovery::Summary;
 use crate::log::replicated::{EntryReader, Stored};
@@ -42,6 +41,7 @@ use crate::log::snapshots::Snapshots;
 use crate::membership::member_list::MemberList;
 use crate::membership::view::View;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, ToReplica, ToSequencer};
+use crate::node_config::replication::Replication;
 use crate::timer::Timer;
 use checkpoints::SnapshotPoint;
 use checks::Checks;

@@ -7,30 +7,17 @@ mod assignment;
 mod json;
 pub(crate) mod operation;
 pub(crate) mod plan;
-pub(crate) mod request;
-pub(crate) mod slot_ranges;
 pub(crate) mod topology;
 
 use crate::config::tls::TlsAddress;
 use crate::membership::member_list::Endpoint;
+use crate::sharding::slot_ranges::SlotRanges;
+use crate::sharding::{SHARDS_MAX, ShardId};
 use operation::Operation;
 use rkyv::{Archive, Deserialize, Serialize};
-use slot_ranges::SlotRanges;
 
 /// The name that the first shard gets if it is started without `--shard`.
 pub(crate) const DEFAULT_NAME: &str = "main";
-/// The maximum number of shards. The limit exists because every leader has a link to every other leader, and because the map must fit into
-/// one log entry.
-pub(crate) const SHARDS_MAX: usize = 256;
-
-/// The number of a shard. Numbers are never reused.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ShardId(pub u16);
-
-impl ShardId {
-    /// The shard that starts with all slots. Every other shard starts with none.
-    pub(crate) const FIRST: Self = Self(0);
-}
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ShardMap {

@@ -4,7 +4,7 @@
 //! The queue is bounded: another shard's update is acknowledged only when its job is done, and the sending shard limits its unacknowledged
 //! bytes.
 
-use crate::shard_map::ShardId;
+use crate::sharding::ShardId;
 use core::time::Duration;
 use machine::Instant;
 use std::collections::VecDeque;

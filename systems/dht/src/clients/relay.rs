@@ -14,7 +14,7 @@
 use crate::clients::pipe::Link;
 use crate::cluster::gathering::Gathering;
 use crate::protocol::reply::ReplyTo;
-use crate::shard_map::ShardId;
+use crate::sharding::ShardId;
 use machine::{Blob, ConnId, Instant};
 use state::Slot;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

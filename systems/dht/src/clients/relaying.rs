@@ -9,7 +9,7 @@ use crate::config::tls::TlsSetup;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::Result;
 use crate::protocol::reply::{Reply, ReplyTo};
-use crate::shard_map::ShardId;
+use crate::sharding::ShardId;
 use machine::{Context, Instant, Piece, Ticket};
 
 impl Session {

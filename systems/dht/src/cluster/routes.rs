@@ -3,8 +3,9 @@
 use super::listing::{ListedNode, Listing, id_of, push_range};
 use super::topology::Client;
 use crate::protocol::errors::Error;
+use crate::shard_map::ShardMember;
 use crate::shard_map::topology::{ShardState, Topology};
-use crate::shard_map::{ShardId, ShardMember};
+use crate::sharding::ShardId;
 use machine::Instant;
 use state::Slot;
 use std::collections::BTreeMap;

@@ -8,7 +8,7 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::events::Outbound;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
-use crate::shard_map::ShardId;
+use crate::sharding::ShardId;
 
 const FLAGS: Flags = INTERNAL | WRITE | NOSCRIPT | IRREVERSIBLE;
 

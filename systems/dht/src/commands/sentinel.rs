@@ -2,8 +2,8 @@
 
 use crate::commands::args::Args;
 use crate::commands::row::*;
+use crate::commands::server_command::SentinelQuery;
 use crate::commands::server_command::{SentinelCommand, ServerCommand};
-use crate::membership::discovery::SentinelQuery;
 use crate::protocol::errors::{Error, Result};
 
 /// Most client libraries do not send the data server's password to a Sentinel, so these commands need no authentication.

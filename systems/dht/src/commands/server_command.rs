@@ -5,11 +5,22 @@ use crate::commands::tracking::TrackingCommand;
 use crate::config::parameters::ConfigChange;
 use crate::config::replica_of::Primary;
 use crate::keyspace::directory::TopicKind;
-use crate::membership::discovery::SentinelQuery;
-use crate::shard_map::request::ShardRequest;
-use crate::shard_map::slot_ranges::SlotRanges;
+use crate::sharding::request::ShardRequest;
+use crate::sharding::slot_ranges::SlotRanges;
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::resp::{Version, Writer};
+
+/// A subcommand of SENTINEL that only reads.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SentinelQuery {
+    Address,
+    Master,
+    Masters,
+    Replicas,
+    Sentinels,
+    Quorum,
+    MyId,
+}
 
 /// A command that the client's own core carries out.
 #[derive(Debug)]

@@ -4,8 +4,8 @@ use crate::commands::args::Args;
 use crate::commands::row::*;
 use crate::commands::server_command::ServerCommand;
 use crate::protocol::errors::{Error, Result, shown};
-use crate::shard_map::SHARDS_MAX;
-use crate::shard_map::request::{Goal, ShardRequest, Start};
+use crate::sharding::SHARDS_MAX;
+use crate::sharding::request::{Goal, ShardRequest, Start};
 
 const OPERATOR: Flags = ADMIN | NOSCRIPT | LOADING | STALE | NO_MULTI;
 

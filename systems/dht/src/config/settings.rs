@@ -1,85 +1,10 @@
-//! The settings that are not part of [`Config`] and [`Limits`](super::Limits). Those two structs are in the released API, where a new field
-//! would be a breaking change.
+//! The settings that are not part of [`Config`](super::Config) and [`Limits`](super::Limits). Those two structs are in the released API,
+//! where a new field would be a breaking change.
 
-use crate::arrangement::Spread;
-use crate::config::Config;
-use crate::config::access_control::AccessControl;
 use crate::config::eviction_policy::{EvictionPolicy, PolicyChoice};
 use crate::config::keyspace_events::KeyspaceEvents;
-use crate::config::renamed_commands::RenamedCommands;
 use crate::config::replica_of::ReplicaOf;
-use crate::config::replication::Replication;
-use crate::config::tls::TlsSetup;
 use core::time::Duration;
-use machine::WallTime;
-
-/// The configuration of a [`DhtWithSettings`](crate::DhtWithSettings).
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct FullConfig {
-    /// The basic configuration, which is also the configuration of a plain [`Dht`](crate::Dht).
-    pub base: Config,
-    /// The settings that `base` has no fields for.
-    pub settings: Settings,
-    /// The TLS settings of the client ports.
-    pub tls: TlsSetup,
-    /// Present if the node is a member of a replicated cluster.
-    pub replication: Option<Replication>,
-    /// The users with their permissions. If this field is set, clients are authenticated against it instead of against [`Config::users`].
-    pub acl: Option<AccessControl>,
-    /// The tokens that the status page and the metrics require. By default, they require none.
-    pub page_tokens: web::Tokens,
-    /// When the node uses more than one core.
-    #[doc(hidden)]
-    pub spread: Spread,
-    #[doc(hidden)]
-    pub host: Host,
-    #[doc(hidden)]
-    pub renamed_commands: RenamedCommands,
-    /// For simulations. If this is set, the service panics after any event that leaves its state inconsistent.
-    #[doc(hidden)]
-    pub checks_invariants: bool,
-}
-
-impl FullConfig {
-    /// Creates a configuration from `base` and `settings`.
-    #[must_use]
-    pub fn new(base: Config, settings: Settings) -> Self {
-        Self {
-            base,
-            settings,
-            tls: TlsSetup::default(),
-            replication: None,
-            acl: None,
-            page_tokens: web::Tokens::default(),
-            spread: Spread::default(),
-            host: Host::default(),
-            renamed_commands: RenamedCommands::default(),
-            checks_invariants: false,
-        }
-    }
-}
-
-/// The facts about the machine and the process that the service cannot find out by itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Host {
-    /// The operating system, its release and the architecture.
-    pub os: String,
-    /// The memory of the machine.
-    pub memory_bytes: u64,
-    /// The memory limit of the process's control groups.
-    pub container_bytes: Option<u64>,
-    /// Random bytes that differ after each start.
-    pub run_id: [u8; 20],
-    /// The time of the start. Recovered keys count as used at this time.
-    pub started_at: WallTime,
-}
-
-impl From<Config> for FullConfig {
-    fn from(base: Config) -> Self {
-        Self::new(base, Settings::default())
-    }
-}
 
 /// Further settings, which CONFIG SET and a reload can change while the service runs.
 #[derive(Clone, Debug, PartialEq, Eq)]

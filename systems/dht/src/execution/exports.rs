@@ -6,12 +6,12 @@
 //! move between cores during an export.
 
 use super::Engine;
-use crate::arrangement::StoreId;
 use crate::execution::outbox::{ExportPart, Remaining, Shipment};
 use crate::execution::transaction::{Extent, Order, Purpose, Transaction};
 use crate::keyspace::export::{Backlog, Chunk, ExportId};
 use crate::keyspace::snapshot::{Output as _, Snapshot};
 use crate::keyspace::store::Store;
+use crate::keyspace::store::StoreId;
 use crate::keyspace::stores::Stores;
 use crate::message::{DhtContext, ExportRequest};
 use crate::rdb::write::{LargeKeyWriter, encode_libraries, write_entry};

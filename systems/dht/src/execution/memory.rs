@@ -12,7 +12,7 @@ use crate::keyspace::eviction::{Candidates, Ranks, sample_ranks};
 use crate::keyspace::stores::Stores;
 use crate::message::{DhtContext, MemoryUse, Message};
 use crate::protocol::errors::{Error, Result};
-use crate::shard_map::slot_ranges::SlotRanges;
+use crate::sharding::slot_ranges::SlotRanges;
 use core::time::Duration;
 use machine::{CoreId, Rng, Seed, ShardInfo, WallTime};
 

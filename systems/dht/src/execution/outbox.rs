@@ -1,12 +1,12 @@
 //! Everything that this core sends in a turn, gathered into one parcel for each destination.
 
 use crate::acl::denial::Denial;
-use crate::acl::failed_logins::LoginSource;
 use crate::acl::log::AclLogEntry;
 use crate::arrangement::load::CoreLoad;
 use crate::execution::migration::shipment::MigrationShipment;
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Plan, Release, Transaction};
+use crate::failed_logins::LoginSource;
 use crate::keyspace::common::{Common, Source};
 use crate::keyspace::directory::TopicChange;
 use crate::keyspace::events::Event;

@@ -11,8 +11,8 @@ use crate::execution::outbox::Shipment;
 use crate::keyspace::Keyspace;
 use crate::keyspace::ownership::Ownership;
 use crate::protocol::errors::{Error, Result};
-use crate::shard_map::ShardId;
-use crate::shard_map::slot_ranges::SlotRanges;
+use crate::sharding::ShardId;
+use crate::sharding::slot_ranges::SlotRanges;
 use state::{Slot, SlotSet};
 
 pub(crate) const SLOT_HAS_MOVED: Error =

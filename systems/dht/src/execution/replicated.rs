@@ -8,7 +8,6 @@
 use super::Engine;
 use super::raft_state::{RaftRole, Renewal, Replicated};
 use super::role::Role;
-use crate::config::replication::Replication;
 use crate::execution::checks::begin_check;
 use crate::execution::transaction::{SnapshotStart, Transaction};
 use crate::keyspace::apply::apply_on_follower;
@@ -17,11 +16,12 @@ use crate::keyspace::events::ShardRole;
 use crate::log::SEQUENCER;
 use crate::membership::view::View;
 use crate::message::{DhtContext, LogState, Message, ToReplica};
+use crate::node_config::replication::Replication;
 use crate::protocol::errors::StorageError;
 use crate::replication::directive::Directive;
-use crate::shard_map::ShardId;
-use crate::shard_map::slot_ranges::SlotRanges;
 use crate::shard_map::topology::Topology;
+use crate::sharding::ShardId;
+use crate::sharding::slot_ranges::SlotRanges;
 use std::sync::Arc;
 
 impl Engine {

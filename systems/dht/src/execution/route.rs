@@ -1,6 +1,5 @@
 //! Creates [transactions](super::transaction), and computes the cores that they visit.
 
-use crate::arrangement::StoreId;
 use crate::cluster::Cluster;
 use crate::commands::request::{self, Request};
 use crate::commands::row::{Handler, IRREVERSIBLE, READONLY, Reach, StoreOf};
@@ -11,6 +10,7 @@ use crate::execution::transaction::{
     WatchedKeys,
 };
 use crate::keyspace::loan::Loan;
+use crate::keyspace::store::StoreId;
 use crate::keyspace::waiters::WaitToken;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::reply::ReplyTo;

@@ -3,12 +3,12 @@
 
 use super::Engine;
 use super::role::Role;
-use crate::arrangement::StoreId;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::{Purpose, SnapshotStart, Transaction};
 use crate::keyspace::effect::{Effect, users, write_library};
 use crate::keyspace::snapshot::{Effects, Snapshot};
 use crate::keyspace::store::Store;
+use crate::keyspace::store::StoreId;
 use crate::keyspace::stores::Stores;
 use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;

@@ -2,13 +2,13 @@
 //! back afterwards. Each core that a transaction visits is called a stop.
 
 use super::Engine;
-use crate::arrangement::StoreId;
 use crate::commands::request::Request;
 use crate::execution::locks::Access;
 use crate::execution::outbox::Shipment;
 use crate::execution::route::Router;
 use crate::execution::transaction::{Attempt, Order, Purpose, Release, Stop, Transaction};
 use crate::keyspace::Keyspace;
+use crate::keyspace::store::StoreId;
 use crate::message::DhtContext;
 use crate::stats::core_stats::StoreStats;
 use machine::CoreId;

@@ -8,13 +8,14 @@
 //! lock at its second stop.
 
 use crate::acl::user::User;
-use crate::arrangement::{Arrangement, StoreId};
+use crate::arrangement::Arrangement;
 use crate::cluster::Cluster;
 use crate::commands::request::{self, Request};
 use crate::commands::row::{CHANGES_USERS, DENYOOM, Flags, INTERNAL, PUBSUB, WRITE};
 use crate::execution::locks::Access;
 use crate::keyspace::export::ExportId;
 use crate::keyspace::loan::Loan;
+use crate::keyspace::store::StoreId;
 use crate::keyspace::stores::Stores;
 use crate::keyspace::waiters::WaitToken;
 use crate::protocol::buffer::{Buffer, Mark};

@@ -15,7 +15,7 @@ use crate::keyspace::effect::{Effect, libraries, users};
 use crate::keyspace::events::{Outbound, ShardRole};
 use crate::keyspace::programs::{DefinitionsVersion, logged_script};
 use crate::protocol::errors::{Error, Result};
-use crate::shard_map::ShardId;
+use crate::sharding::ShardId;
 use scripting::Library;
 
 const NOT_COORDINATOR: Error = Error::new("TRYAGAIN another shard is becoming the coordinator");

@@ -5,7 +5,7 @@
 
 use crate::keyspace::directory::{Counts, Directory, TopicKind};
 use crate::protocol::{glob_pattern, monitor_line};
-use crate::shard_map::ShardId;
+use crate::sharding::ShardId;
 use machine::{CoreId, WallTime};
 use smallvec::SmallVec;
 use std::sync::Arc;

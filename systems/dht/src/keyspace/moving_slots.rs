@@ -9,7 +9,7 @@ use crate::keyspace::effect::Effect;
 use crate::keyspace::ownership::Ownership;
 use crate::keyspace::snapshot::{Effects, Snapshot};
 use crate::keyspace::store::Store;
-use crate::shard_map::slot_ranges::SlotRanges;
+use crate::sharding::slot_ranges::SlotRanges;
 use core::mem::{replace, take};
 use machine::Seed;
 use state::Slot;

@@ -6,8 +6,8 @@
 
 use crate::keyspace::effect::Effect;
 use crate::protocol::archive;
-use crate::shard_map::ShardId;
-use crate::shard_map::slot_ranges::SlotRanges;
+use crate::sharding::ShardId;
+use crate::sharding::slot_ranges::SlotRanges;
 use rkyv::{Archive, Deserialize, Serialize};
 use state::Slot;
 
@@ -63,7 +63,7 @@ impl Ownership {
         !self.absent.contains(slot.number())
     }
 
-    /// Whether the ownership is known to be current in this [generation](crate::shard_map::Shard::generation) of the shard. The ownership
+    /// Whether the ownership is known to be current in this generation of the shard. The ownership
     /// that `dht cluster recover` finds may still include slots that have left the shard.
     pub(crate) fn is_verified(&self, generation: u64) -> bool {
         self.last_import >= generation

@@ -13,7 +13,7 @@
 use crate::config::DATABASES;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
 use crate::keyspace::effect::{self, Effect};
-use crate::shard_map::slot_ranges::SlotRanges;
+use crate::sharding::slot_ranges::SlotRanges;
 use crate::values::hash::Hash;
 use crate::values::list::{End, List, ListRef};
 use crate::values::{Type, ValueRef, downcast_mut};

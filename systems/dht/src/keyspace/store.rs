@@ -1,7 +1,6 @@
 //! Everything that is kept about the keys of one core's slots. A store can move to another core, and a command on all keys borrows all
 //! stores.
 
-use crate::arrangement::StoreId;
 use crate::config::DATABASES;
 use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::eviction_policy::EvictionPolicy;
@@ -19,7 +18,7 @@ use crate::keyspace::upstream::Upstream;
 use crate::keyspace::user_store::UserStore;
 use crate::keyspace::waiters::Waiters;
 use crate::keyspace::watches::Watches;
-use crate::shard_map::slot_ranges::SlotRanges;
+use crate::sharding::slot_ranges::SlotRanges;
 use crate::values::{self, ValueRef};
 use machine::{Rng, Seed, WallTime};
 use state::table::{Compactor, Detached, EntryLocation, Object, Place};
@@ -35,6 +34,10 @@ const FREE_LATER_MAX: usize = 16;
 const FREE_SEGMENTS: usize = 128;
 /// The number of keys that one step looks up while it rebuilds an index of field expiries.
 const REINDEXED_KEYS: usize = 256;
+
+/// Identifies a store by the number of the core that loads it, and at whose port it answers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct StoreId(pub(crate) u16);
 
 /// Calls a closure with each snapshot of a store. This is a macro because the snapshots have different types.
 macro_rules! for_each_snapshot {

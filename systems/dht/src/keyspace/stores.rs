@@ -4,7 +4,7 @@
 //! store as *touched*. The totals are updated, and background work is scheduled, only for those stores. A request visits all stores only
 //! to evict a key.
 
-use crate::arrangement::StoreId;
+use crate::keyspace::store::StoreId;
 use crate::keyspace::store::{Size, Store};
 use core::ops::{Index, IndexMut};
 use machine::WallTime;

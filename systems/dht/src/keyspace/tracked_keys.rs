@@ -4,7 +4,7 @@
 //! As in Redis, the table ignores databases, and a client that has disconnected stays listed under a key until that key is invalidated.
 
 use crate::keyspace::invalidations::{Invalidation, Invalidations, Tracker};
-use crate::shard_map::slot_ranges::SlotRanges;
+use crate::sharding::slot_ranges::SlotRanges;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Included, Unbounded};

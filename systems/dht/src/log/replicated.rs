@@ -10,7 +10,8 @@ use crate::log::record::{
 };
 use crate::membership::member_list::{FOUNDER, MemberList};
 use crate::protocol::archive;
-use crate::shard_map::{ShardId, ShardMap};
+use crate::shard_map::ShardMap;
+use crate::sharding::ShardId;
 use consensus::Replay;
 use machine::{NodeId, WallTime};
 use rkyv::{Archive, Deserialize, Serialize};
@@ -44,7 +45,7 @@ pub(crate) struct Membership {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub(crate) struct Placement {
     pub(crate) shard: ShardId,
-    /// The group's [generation](crate::shard_map::Shard::generation), a number that grows whenever `dht cluster recover` replaces the
+    /// The group's generation, a number that grows whenever `dht cluster recover` replaces the
     /// group. It may be newer than the generation that `map` lists for the shard.
     pub(crate) generation: u64,
     pub(crate) map: Arc<ShardMap>,

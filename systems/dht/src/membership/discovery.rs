@@ -1,24 +1,13 @@
 //! Presents a [`View`] as Redis Sentinel would: the leader is the master, the other members are its replicas, and every member is a
 //! Sentinel.
 
+use crate::commands::server_command::SentinelQuery;
 use crate::membership::member_list::Endpoint;
 use crate::membership::view::{MemberView, Standing, View};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::write_field;
 use std::net::SocketAddr;
 use wire::resp::Writer;
-
-/// A subcommand of SENTINEL that only reads.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum SentinelQuery {
-    Address,
-    Master,
-    Masters,
-    Replicas,
-    Sentinels,
-    Quorum,
-    MyId,
-}
 
 pub(crate) const UNKNOWN_NAME: Error = Error::new("ERR No such master with that name");
 const NO_LEADER: Error = Error::new("CLUSTERDOWN this node knows no leader");

@@ -10,11 +10,11 @@
 //! group](super::shards) of its shard.
 
 use super::{Replica, start_group};
-use crate::config::replication::Replication;
 use crate::log::record::RecordReader;
 use crate::log::replicated::{Checkpoint, EntryReader, Membership, Placement};
 use crate::membership::member_list::{FOUNDER, Member, MemberList};
 use crate::message::DhtContext;
+use crate::node_config::replication::Replication;
 use crate::replication::links::{Link, process_id};
 use crate::replication::protocol::{Control, Status};
 use crate::replication::seeds::Seeds;

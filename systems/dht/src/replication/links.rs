@@ -1,9 +1,9 @@
 //! The links to other nodes, and the last status that each link has delivered.
 
 use crate::config::Config;
-use crate::config::replication::Replication;
 use crate::membership::member_list::Endpoint;
 use crate::message::DhtContext;
+use crate::node_config::replication::Replication;
 use crate::protocol::archive;
 use crate::replication::protocol::{BUSY, CONTROL, Control, RAFT, Status, VERSIONS};
 use machine::{Address, ConnId, Metrics};

@@ -16,13 +16,14 @@ mod states;
 
 use super::Replica;
 use crate::commands::server_command::Query;
-use crate::config::replication::Replication;
 use crate::log::replicated::Placement;
 use crate::message::DhtContext;
+use crate::node_config::replication::Replication;
 use crate::protocol::archive;
 use crate::replication::joining::RESOLVE_TICKS;
+use crate::shard_map::ShardMap;
 use crate::shard_map::topology::Topology;
-use crate::shard_map::{ShardId, ShardMap};
+use crate::sharding::ShardId;
 use awareness::Awareness;
 use coordinator::Coordination;
 use founding::Search;

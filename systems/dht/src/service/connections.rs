@@ -2,9 +2,10 @@
 
 use super::DhtCore;
 use super::encrypted_pipes::UPGRADE;
-use crate::arrangement::{Spread, StoreId};
+use crate::arrangement::Spread;
 use crate::clients::Port;
 use crate::commands::server_command::Query;
+use crate::keyspace::store::StoreId;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
 use crate::stats::metrics_server::PageRoute;

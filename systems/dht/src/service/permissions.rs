@@ -5,7 +5,6 @@
 
 use super::DhtCore;
 use crate::acl::denial::{Denial, Reason};
-use crate::acl::failed_logins::LoginSource;
 use crate::acl::log::AclLogEntry;
 use crate::acl::user::{DEFAULT, PasswordHash};
 use crate::clients::session::Session;
@@ -13,6 +12,7 @@ use crate::commands::row::Command;
 use crate::commands::server_command::Credentials;
 use crate::commands::{permissions, request};
 use crate::execution::outbox::AclEvent;
+use crate::failed_logins::LoginSource;
 use crate::message::DhtContext;
 use crate::protocol::errors::{Error, Result, WRONGPASS};
 use machine::{ConnId, CoreId};

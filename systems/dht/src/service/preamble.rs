@@ -23,7 +23,7 @@ use crate::commands::needs::PIPE_COMMAND;
 use crate::membership::view::View;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply_counter::Farewell;
-use crate::shard_map::ShardId;
+use crate::sharding::ShardId;
 use machine::Address;
 use std::sync::Arc;
 use wire::cluster_auth::{CHALLENGE, End, Key, PROOF};

@@ -2,18 +2,18 @@
 
 use super::DhtCore;
 use crate::acl::log::AclLogEntry;
-use crate::arrangement::StoreId;
 use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
 use crate::commands::permissions::allows_on_all_keys;
 use crate::commands::server_command::{LatencyQuery, Query};
 use crate::commands::table::{COMMANDS, id_of};
 use crate::commands::tracking::TrackingOptions;
+use crate::keyspace::store::StoreId;
 use crate::log::SEQUENCER;
 use crate::message::{DhtContext, Message, QueryResult, Stamp};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::{Reply, ReplyTo};
-use crate::shard_map::request::ShardRequest;
+use crate::sharding::request::ShardRequest;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::info::{self, ServerInfo, SnapshotInfo};
 use crate::stats::key_survey::KeyReport;

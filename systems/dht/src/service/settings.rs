@@ -14,12 +14,13 @@ use crate::commands::replicaof::in_config_set;
 use crate::commands::row::Command;
 use crate::commands::server_command::Query;
 use crate::commands::table::id_of;
+use crate::config::Config;
 use crate::config::parameters::{self, ConfigChange};
 use crate::config::stored_settings::{VALUE_MAX, Values, stored_name};
-use crate::config::{Config, container_memory};
 use crate::log::SEQUENCER;
 use crate::membership::view::MemberView;
 use crate::message::DhtContext;
+use crate::node_config::container_memory;
 use crate::protocol::archive;
 use crate::protocol::errors::{Error, Result};
 

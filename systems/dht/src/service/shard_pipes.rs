@@ -12,7 +12,7 @@ use crate::message::DhtContext;
 use crate::protocol::errors::Result;
 use crate::protocol::reply::ReplyFormat;
 use crate::protocol::reply_counter::Farewell;
-use crate::shard_map::ShardId;
+use crate::sharding::ShardId;
 use core::mem::take;
 use core::time::Duration;
 use machine::blob::BLOB_MIN;

@@ -14,7 +14,7 @@ use crate::message::DhtContext;
 use crate::protocol::buffer::Buffer;
 use crate::protocol::errors::Result;
 use crate::protocol::reply::{Reply, ReplyFormat, ReplyTo};
-use crate::shard_map::ShardId;
+use crate::sharding::ShardId;
 use machine::{Instant, Piece};
 use state::Slot;
 use wire::resp::{self, write_request};

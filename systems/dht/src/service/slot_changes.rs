@@ -13,7 +13,7 @@ use crate::commands::row::{Command, Handler, WRITE};
 use crate::execution::ownership::SlotState;
 use crate::keyspace::waiters::Waiter;
 use crate::message::DhtContext;
-use crate::shard_map::ShardId;
+use crate::sharding::ShardId;
 use core::time::Duration;
 use machine::ConnId;
 use state::Slot;

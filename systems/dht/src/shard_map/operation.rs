@@ -1,9 +1,10 @@
 //! An *operation* moves slots between shards: a rebalance evens out their shares, and a drain empties one shard. One shard, the
 //! *coordinator*, drives the operation. All state is in the shard map, so a new leader of that shard can continue the operation.
 
-use super::request::Goal;
-use super::slot_ranges::SlotRanges;
-use super::{Shard, ShardId, ShardMap, Usage};
+use super::{Shard, ShardMap, Usage};
+use crate::sharding::ShardId;
+use crate::sharding::request::Goal;
+use crate::sharding::slot_ranges::SlotRanges;
 use rkyv::{Archive, Deserialize, Serialize};
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]

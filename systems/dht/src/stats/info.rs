@@ -1,13 +1,13 @@
 //! Formats the replies to INFO and MEMORY STATS.
 
 use crate::acl::denial::Reason;
-use crate::arrangement::StoreId;
 use crate::commands::row::INTERNAL;
 use crate::commands::server_command::InfoSections;
 use crate::commands::table::COMMANDS;
 use crate::config::eviction_policy::PolicyChoice;
-use crate::config::settings::Host;
 use crate::config::{Durability, Limits, REDIS_VERSION};
+use crate::keyspace::store::StoreId;
+use crate::node_config::Host;
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::stats::histogram::Histogram;
 use crate::stats::recent_traffic::{self, Traffic};

@@ -3,7 +3,7 @@
 
 use super::protocol::Part;
 use crate::keyspace::effect::{Effect, Scope};
-use crate::shard_map::slot_ranges::SlotRanges;
+use crate::sharding::slot_ranges::SlotRanges;
 use std::collections::VecDeque;
 
 /// Effects are grouped into chunks. A new chunk begins once the current chunk has at least this many bytes. The target applies a chunk in

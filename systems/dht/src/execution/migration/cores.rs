@@ -6,7 +6,7 @@ use crate::keyspace::apply::apply_on_follower;
 use crate::keyspace::common::Source;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
-use crate::shard_map::slot_ranges::SlotRanges;
+use crate::sharding::slot_ranges::SlotRanges;
 use crate::timer::Timer;
 use core::mem::take;
 use core::time::Duration;

@@ -6,7 +6,7 @@
 //! them), and the target *activates* them (starts serving them).
 
 use crate::keyspace::ownership::SlotRelease;
-use crate::shard_map::slot_ranges::SlotRanges;
+use crate::sharding::slot_ranges::SlotRanges;
 use rkyv::{Archive, Deserialize, Serialize};
 
 #[derive(Archive, Serialize, Deserialize, Debug)]

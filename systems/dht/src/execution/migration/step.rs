@@ -9,7 +9,8 @@ use crate::keyspace::ownership::Ownership;
 use crate::keyspace::store::Store;
 use crate::keyspace::stores::Stores;
 use crate::message::LogState;
-use crate::shard_map::{ShardId, ShardMap};
+use crate::shard_map::ShardMap;
+use crate::sharding::ShardId;
 use machine::Instant;
 
 /// A message that is sent once a batch of core 0's journal is committed.
@@ -27,7 +28,7 @@ pub(super) struct Step<'a> {
     /// The newest map that this shard has committed.
     pub(super) map: &'a ShardMap,
     pub(super) own: ShardId,
-    /// The [generation](crate::shard_map::Shard::generation) of this shard. It is 0 unless the shard has ever been recovered.
+    /// The generation of this shard. It is 0 unless the shard has ever been recovered.
     pub(super) generation: u64,
     pub(super) now: Instant,
     pub(super) logged_bytes: usize,

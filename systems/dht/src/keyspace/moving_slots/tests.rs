@@ -1,15 +1,15 @@
 //! Changes keys and ownership at random while a snapshot is being copied.
 
 use super::*;
-use crate::arrangement::StoreId;
 use crate::keyspace::apply::{apply, apply_on_follower};
 use crate::keyspace::databases::visit_slot;
 use crate::keyspace::effect::{self, Consumer};
 use crate::keyspace::field_expiries::FieldExpiries;
 use crate::keyspace::journal::Journal;
 use crate::keyspace::ownership::Import;
+use crate::keyspace::store::StoreId;
 use crate::keyspace::stores::Stores;
-use crate::shard_map::ShardId;
+use crate::sharding::ShardId;
 use crate::values::Type;
 use crate::values::hash::Field;
 use crate::values::list::End;

@@ -9,8 +9,9 @@ use crate::keyspace::apply::apply_on_follower;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::ownership::{Ownership, SlotRelease};
 use crate::log::replicated::Placement;
-use crate::shard_map::slot_ranges::SlotRanges;
-use crate::shard_map::{ShardId, ShardMap};
+use crate::shard_map::ShardMap;
+use crate::sharding::ShardId;
+use crate::sharding::slot_ranges::SlotRanges;
 
 impl Restored {
     pub(super) fn served_slots(&self) -> SlotRanges {

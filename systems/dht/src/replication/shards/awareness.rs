@@ -5,7 +5,7 @@
 
 use crate::membership::member_list::Member;
 use crate::replication::Replica;
-use crate::shard_map::ShardId;
+use crate::sharding::ShardId;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

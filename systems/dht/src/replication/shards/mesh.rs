@@ -5,12 +5,13 @@
 
 use super::ShardEvent;
 use super::protocol::{self, Channel, Greeting, Hello, Identity, LeaderMessage, MapVersion, NodeMessage};
-use crate::config::replication::Replication;
 use crate::message::DhtContext;
+use crate::node_config::replication::Replication;
 use crate::protocol::archive;
 use crate::replication::Replica;
 use crate::replication::links::process_id;
-use crate::shard_map::{ShardId, ShardMap};
+use crate::shard_map::ShardMap;
+use crate::sharding::ShardId;
 use machine::{Address, ConnId};
 use peers::Peers;
 use sha2::{Digest, Sha256};

@@ -5,9 +5,10 @@ use super::protocol::{Identity, LeaderMessage};
 use crate::message::DhtContext;
 use crate::replication::Replica;
 use crate::shard_map::plan::{DEFAULT_RATE, Plan};
-use crate::shard_map::request::Start;
-use crate::shard_map::slot_ranges::SlotRanges;
-use crate::shard_map::{ShardId, ShardMap, Usage};
+use crate::shard_map::{ShardMap, Usage};
+use crate::sharding::ShardId;
+use crate::sharding::request::Start;
+use crate::sharding::slot_ranges::SlotRanges;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A plan that is waiting for counts.

@@ -3,9 +3,10 @@
 
 use crate::log::replicated::Placement;
 use crate::shard_map::operation::MoveProgress;
-use crate::shard_map::slot_ranges::SlotRanges;
 use crate::shard_map::topology::ShardState;
-use crate::shard_map::{ShardId, ShardMap, ShardMember};
+use crate::shard_map::{ShardMap, ShardMember};
+use crate::sharding::ShardId;
+use crate::sharding::slot_ranges::SlotRanges;
 use core::ops::RangeInclusive;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::sync::Arc;
