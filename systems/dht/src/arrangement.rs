@@ -8,9 +8,9 @@ mod candidates;
 pub(crate) mod load;
 pub(crate) mod planner;
 
-use crate::keyspace::store::StoreId;
 use core::ops::Range;
 use core::time::Duration;
+use dht_data::keyspace::store::StoreId;
 use machine::CoreId;
 use rkyv::{Archive, Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Sends published messages and [definitions](crate::keyspace::definitions) (users, function libraries and scripts) from core 0 of this
+//! Sends published messages and [definitions](dht_data::keyspace::definitions) (users, function libraries and scripts) from core 0 of this
 //! shard's leader to the other shards.
 //!
 //! A command queues an [`Outbound`] event, which reaches core 0 when the command's writes are committed. The command's reply is held until
@@ -13,14 +13,14 @@ pub(crate) mod jobs;
 pub(crate) mod publications;
 mod stream;
 
-use crate::keyspace::definitions::is_full_copy;
-use crate::keyspace::events::Outbound;
 use crate::message::DhtContext;
 use crate::replication::Replica;
 use crate::replication::shards::protocol::Channel;
 use crate::shard_map::topology::Topology;
-use crate::sharding::ShardId;
 use core::time::Duration;
+use dht_data::keyspace::definitions::is_full_copy;
+use dht_data::keyspace::events::Outbound;
+use dht_data::sharding::ShardId;
 use jobs::{Job, Jobs, Work};
 use machine::{CoreId, Instant, Metrics};
 use std::collections::{BTreeMap, VecDeque};

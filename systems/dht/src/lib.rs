@@ -13,51 +13,44 @@
 //! - Only the core that holds a value touches it.
 //! - A connection never makes a core buffer more than its [limits](Limits) allow.
 //!
-//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `arrangement`, `acl`, `config`, `membership`,
-//! `shard_map`, `values`, `keyspace`, `rdb`, `commands`, `stats`, `message`, `log`, `replicaof`, `replication`, `broadcast`, `cluster`, `execution`,
-//! `clients` and `service`. None of these modules deals directly with sockets, threads, clocks or files.
+//! The data types, the key space and the commands are in the crate `dht-data`. This crate is the node around them. Its modules are layers,
+//! each of which uses only those before it: `timer`, `failed_logins`, `arrangement`, `node_config`, `membership`, `shard_map`, `stats`,
+//! `message`, `log`, `replicaof`, `replication`, `broadcast`, `cluster`, `execution`, `clients` and `service`. None of these modules deals
+//! directly with sockets, threads, clocks or files.
 
 #![forbid(unsafe_code)]
 
-mod acl;
 mod arrangement;
 mod broadcast;
 mod clients;
 mod cluster;
-mod commands;
-mod config;
 mod execution;
 mod failed_logins;
-mod keyspace;
 mod log;
 mod membership;
 mod message;
 mod node_config;
-mod protocol;
-#[doc(hidden)]
-pub mod rdb;
 mod replicaof;
 mod replication;
 mod service;
 mod shard_map;
-mod sharding;
 mod stats;
 mod timer;
-mod values;
 
 #[doc(hidden)]
 pub use arrangement::Spread;
-pub use config::access_control::{AccessControl, AclFile};
-pub use config::eviction_policy::{EvictionPolicy, PolicyChoice};
-pub use config::keyspace_events::KeyspaceEvents;
-pub use config::memory_amount::MemoryShare;
-pub use config::output_limits::{OutputLimit, OutputLimits};
+pub use dht_data::config::access_control::{AccessControl, AclFile};
+pub use dht_data::config::eviction_policy::{EvictionPolicy, PolicyChoice};
+pub use dht_data::config::keyspace_events::KeyspaceEvents;
+pub use dht_data::config::memory_amount::MemoryShare;
+pub use dht_data::config::output_limits::{OutputLimit, OutputLimits};
 #[doc(hidden)]
-pub use config::renamed_commands::RenamedCommands;
-pub use config::replica_of::{Primary, ReplicaOf};
-pub use config::settings::Settings;
-pub use config::tls::{TlsAddress, TlsSetup};
-pub use config::{Announce, Config, Durability, Limits, auth, nodes};
+pub use dht_data::config::renamed_commands::RenamedCommands;
+pub use dht_data::config::replica_of::{Primary, ReplicaOf};
+pub use dht_data::config::settings::Settings;
+pub use dht_data::config::tls::{TlsAddress, TlsSetup};
+pub use dht_data::config::{Announce, Config, Durability, Limits, auth, nodes};
+pub use dht_data::protocol::framed_text;
 #[doc(hidden)]
 pub use execution::inspection::MoveStage;
 #[doc(hidden)]
@@ -73,7 +66,11 @@ pub use node_config::Host;
 #[doc(hidden)]
 pub use node_config::container_memory::cores_that_fit;
 pub use node_config::replication::Replication;
-pub use protocol::framed_text;
 #[doc(hidden)]
 pub use replication::joining::TO_JOIN_AGAIN;
 pub use service::{Dht, DhtWithSettings};
+
+#[doc(hidden)]
+pub mod rdb {
+    pub use dht_data::rdb::crc64;
+}

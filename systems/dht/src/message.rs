@@ -1,17 +1,17 @@
 //! The control messages between cores. Requests, replies, values and effects travel as parcels instead
 //! ([`Shipment`](crate::execution::outbox::Shipment)), because they are moved and not copied.
 
-use crate::acl::log::AclLogEntry;
-use crate::commands::server_command::Query;
-use crate::keyspace::eviction::Ranks;
 use crate::membership::view::View;
-use crate::protocol::errors::StorageError;
-use crate::sharding::request::ShardRequest;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::key_survey::KeyReport;
 use crate::stats::latency::LatencySeries;
 use crate::stats::runtime_stats::RuntimeStats;
 use crate::stats::slowlog::SlowEvent;
+use dht_data::acl::log::AclLogEntry;
+use dht_data::commands::server_command::Query;
+use dht_data::keyspace::eviction::Ranks;
+use dht_data::protocol::errors::StorageError;
+use dht_data::sharding::request::ShardRequest;
 use machine::Context;
 use rkyv::rancor::{Failure, Strategy};
 use rkyv::{Archive, Deserialize, Serialize};

@@ -4,12 +4,12 @@ pub(crate) mod container_memory;
 pub(crate) mod replication;
 
 use crate::arrangement::Spread;
-use crate::config::Config;
-use crate::config::access_control::AccessControl;
-use crate::config::renamed_commands::RenamedCommands;
-use crate::config::settings::Settings;
-use crate::config::tls::TlsSetup;
 use crate::node_config::replication::Replication;
+use dht_data::config::Config;
+use dht_data::config::access_control::AccessControl;
+use dht_data::config::renamed_commands::RenamedCommands;
+use dht_data::config::settings::Settings;
+use dht_data::config::tls::TlsSetup;
 use machine::WallTime;
 
 /// The configuration of a [`DhtWithSettings`](crate::DhtWithSettings).

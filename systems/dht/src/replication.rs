@@ -32,7 +32,6 @@ pub(crate) mod shards;
 mod transfer;
 mod views;
 
-use crate::config::Config;
 use crate::log::record;
 use crate::log::recovery::Summary;
 use crate::log::replicated::{EntryReader, Stored};
@@ -47,6 +46,7 @@ use checkpoints::SnapshotPoint;
 use checks::Checks;
 use consensus::{Group, Replay};
 use core::time::Duration;
+use dht_data::config::Config;
 use directive::Directives;
 use install::Install;
 use joining::Joining;

@@ -9,10 +9,10 @@ pub(crate) mod operation;
 pub(crate) mod plan;
 pub(crate) mod topology;
 
-use crate::config::tls::TlsAddress;
 use crate::membership::member_list::Endpoint;
-use crate::sharding::slot_ranges::SlotRanges;
-use crate::sharding::{SHARDS_MAX, ShardId};
+use dht_data::config::tls::TlsAddress;
+use dht_data::sharding::slot_ranges::SlotRanges;
+use dht_data::sharding::{SHARDS_MAX, ShardId};
 use operation::Operation;
 use rkyv::{Archive, Deserialize, Serialize};
 

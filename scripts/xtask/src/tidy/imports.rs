@@ -42,9 +42,10 @@ const TABLE: &[Row] = &[
         in_tests: &["ringwise"],
     },
     Row { name: "scripting", may: &["wire"], in_tests: &["machine"] },
+    Row { name: "dht-data", may: &["machine", "state", "wire", "scripting"], in_tests: &["sim"] },
     Row {
         name: "dht",
-        may: &["machine", "state", "wire", "web", "consensus", "peers", "scripting"],
+        may: &["machine", "state", "wire", "web", "consensus", "peers", "scripting", "dht-data"],
         in_tests: &["sim"],
     },
     Row {

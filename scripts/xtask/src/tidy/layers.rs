@@ -23,16 +23,12 @@ const TABLE: &[Layers] = &[
     // `waves` models.
     Layers { folder: "systems/waves/src", parts: &["*", "service", "multiprocess"] },
     Layers {
+        folder: "systems/dht/data/src",
+        parts: &["protocol", "acl", "config", "sharding", "values", "keyspace", "rdb", "commands"],
+    },
+    Layers {
         folder: "systems/dht/src",
         parts: &[
-            "protocol",
-            "acl",
-            "config",
-            "sharding",
-            "values",
-            "keyspace",
-            "rdb",
-            "commands",
             "timer",
             "failed_logins",
             "arrangement",

@@ -1,11 +1,11 @@
-//! The queue of work on the [definitions](crate::keyspace::definitions), which are the users, function libraries and scripts that all
+//! The queue of work on the [definitions](dht_data::keyspace::definitions), which are the users, function libraries and scripts that all
 //! shards share. Each job is a transaction on all stores, and only one job runs at a time.
 //!
 //! The queue is bounded: another shard's update is acknowledged only when its job is done, and the sending shard limits its unacknowledged
 //! bytes.
 
-use crate::sharding::ShardId;
 use core::time::Duration;
+use dht_data::sharding::ShardId;
 use machine::Instant;
 use std::collections::VecDeque;
 

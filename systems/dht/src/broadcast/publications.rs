@@ -1,8 +1,8 @@
 //! The encoding of a batch of published messages. Each message begins with a byte that is 1 for SPUBLISH and 0 for PUBLISH. The channel and
 //! the payload follow, each preceded by its length.
 
-use crate::keyspace::directory::TopicKind;
-use crate::values::varint;
+use dht_data::keyspace::directory::TopicKind;
+use dht_data::values::varint;
 
 pub(super) fn write(kind: TopicKind, channel: &[u8], message: &[u8], into: &mut Vec<u8>) {
     into.push((kind == TopicKind::ShardChannel).into());

@@ -1,8 +1,8 @@
 //! The client details that CLIENT LIST shows, and the filters of CLIENT LIST and CLIENT KILL.
 
-use crate::acl::user::{PasswordHash, User};
-use crate::commands::row::Command;
-use crate::commands::server_command::ClientFilter;
+use dht_data::acl::user::{PasswordHash, User};
+use dht_data::commands::row::Command;
+use dht_data::commands::server_command::ClientFilter;
 use machine::{Address, Instant};
 use std::net::SocketAddr;
 use std::sync::Arc;

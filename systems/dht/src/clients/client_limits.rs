@@ -4,9 +4,9 @@
 //! Both limits apply to the whole node, but each core has its own clients. Querying the other cores for every decision
 //! would cost a round trip, so each core broadcasts its numbers whenever they have changed significantly.
 
-use crate::config::Limits;
 use crate::message::ClientLoad;
 use core::time::Duration;
+use dht_data::config::Limits;
 use machine::{ConnId, Context, CoreId, ShardInfo};
 
 /// The interval between checks for clients that are idle or do not read their replies. A client can exceed its timeout by this long.
@@ -95,7 +95,7 @@ pub(super) fn reject(conn: ConnId, is_framed: bool, cx: &mut impl Context) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::memory_amount::MemoryShare;
+    use dht_data::config::memory_amount::MemoryShare;
     use machine::NodeId;
 
     fn limits(clients_max: u32) -> Limits {

@@ -4,7 +4,7 @@
 //! The length of a reply is not known when its request is forwarded. So the number of outstanding requests starts small, grows with
 //! each reply, and shrinks when a reply is long.
 
-use crate::commands::row::{COPIES, Command, FAST, READONLY};
+use dht_data::commands::row::{COPIES, Command, FAST, READONLY};
 
 /// The initial window, which is the number of requests that may be outstanding. A command that copies an element into its reply, such as
 /// HGET, also narrows a larger window to this size.
@@ -88,7 +88,7 @@ impl Forwarding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::table;
+    use dht_data::commands::table;
 
     #[test]
     fn short_replies_do_not_widen_the_window_for_commands_that_copy_elements() {

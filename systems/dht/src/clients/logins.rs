@@ -1,13 +1,13 @@
 //! Tracks the user of each session, and applies changed user definitions to the sessions of this core.
 
 use super::Clients;
-use crate::acl::table::UserTable;
-use crate::acl::user::{PasswordHash, User};
 use crate::clients::client_info::Login;
 use crate::clients::pipe::Origin;
 use crate::clients::session::Session;
-use crate::keyspace::directory::TopicKind;
-use crate::keyspace::waiters::Waiter;
+use dht_data::acl::table::UserTable;
+use dht_data::acl::user::{PasswordHash, User};
+use dht_data::keyspace::directory::TopicKind;
+use dht_data::keyspace::waiters::Waiter;
 use machine::{ConnId, Context};
 use std::sync::Arc;
 

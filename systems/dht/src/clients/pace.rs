@@ -4,8 +4,8 @@
 //! also read nothing until it has sent all requests. If the server stops reading from that client because too many replies are waiting, the
 //! two sides are deadlocked. The only sign of the deadlock is that the client accepts no bytes for a long time.
 
-use crate::config::output_limits::OutputLimit;
 use core::time::Duration;
+use dht_data::config::output_limits::OutputLimit;
 use machine::Instant;
 
 /// The maximum bytes of requests that are read from one client per turn of the event loop. Executing them takes up to a millisecond,

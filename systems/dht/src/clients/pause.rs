@@ -2,8 +2,8 @@
 
 use super::Clients;
 use crate::clients::session::{Awaited, Session};
-use crate::commands::server_command::Pause;
 use crate::timer::Timer;
+use dht_data::commands::server_command::Pause;
 use machine::{Context, Instant};
 
 impl Clients {

@@ -5,8 +5,8 @@
 //! reply, the client notices nothing. If the leader has declared that it did not execute the unanswered requests, those requests are sent
 //! to the next leader. In all other cases the outcome is unknown, and the client is disconnected.
 
-use crate::commands::needs::Change;
-use crate::protocol::reply_counter::{Farewell, ReplyCounter};
+use dht_data::commands::needs::Change;
+use dht_data::protocol::reply_counter::{Farewell, ReplyCounter};
 use machine::{ConnId, Context, Instant};
 use std::collections::VecDeque;
 

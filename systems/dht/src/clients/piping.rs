@@ -3,7 +3,7 @@
 use super::Clients;
 use crate::clients::pipe::{Link, Origin, Phase};
 use crate::clients::session::Session;
-use crate::protocol::reply_counter::Farewell;
+use dht_data::protocol::reply_counter::Farewell;
 use machine::{ConnId, Context};
 
 impl Session {

@@ -1,14 +1,14 @@
-//! Changes the subscriptions of this core's clients, and delivers [events](crate::keyspace::events) to them.
+//! Changes the subscriptions of this core's clients, and delivers [events](dht_data::keyspace::events) to them.
 //!
 //! A message is encoded once for each version of RESP. The runtime gathers everything that a turn writes to a connection into one send.
 
 use super::Clients;
 use crate::clients::Port;
 use crate::clients::session::Session;
-use crate::keyspace::directory::{TopicChange, TopicKind};
-use crate::keyspace::events::Event;
-use crate::protocol::errors::Result;
-use crate::protocol::glob_pattern;
+use dht_data::keyspace::directory::{TopicChange, TopicKind};
+use dht_data::keyspace::events::Event;
+use dht_data::protocol::errors::Result;
+use dht_data::protocol::glob_pattern;
 use machine::blob::BLOB_MIN;
 use machine::{Blob, ConnId, Context, Piece};
 use std::sync::Arc;

@@ -13,8 +13,8 @@
 
 use crate::clients::pipe::Link;
 use crate::cluster::gathering::Gathering;
-use crate::protocol::reply::ReplyTo;
-use crate::sharding::ShardId;
+use dht_data::protocol::reply::ReplyTo;
+use dht_data::sharding::ShardId;
 use machine::{Blob, ConnId, Instant};
 use state::Slot;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

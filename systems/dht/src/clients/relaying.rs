@@ -5,11 +5,11 @@ use crate::clients::pipe::{Origin, Phase};
 use crate::clients::relay::{Forwarded, Relay, ShardPipe};
 use crate::clients::session::Session;
 use crate::cluster::topology::Client;
-use crate::config::tls::TlsSetup;
-use crate::protocol::buffer::{Buffer, Mark};
-use crate::protocol::errors::Result;
-use crate::protocol::reply::{Reply, ReplyTo};
-use crate::sharding::ShardId;
+use dht_data::config::tls::TlsSetup;
+use dht_data::protocol::buffer::{Buffer, Mark};
+use dht_data::protocol::errors::Result;
+use dht_data::protocol::reply::{Reply, ReplyTo};
+use dht_data::sharding::ShardId;
 use machine::{Context, Instant, Piece, Ticket};
 
 impl Session {

@@ -8,7 +8,7 @@
 //! together.
 
 use crate::clients::session::Session;
-use crate::protocol::buffer::{Buffer, Mark};
+use dht_data::protocol::buffer::{Buffer, Mark};
 use machine::{Context, Piece, Ticket};
 
 /// The capacity, in bytes, that the buffer keeps between events.

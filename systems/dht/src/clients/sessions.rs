@@ -4,7 +4,7 @@ use crate::clients::session::{Awaited, Session};
 use crate::clients::subscribers::Subscribers;
 use crate::clients::tracking::Tracking;
 use crate::execution::transaction::WatchedKeys;
-use crate::keyspace::waiters::Waiter;
+use dht_data::keyspace::waiters::Waiter;
 use machine::{ConnId, Instant};
 use state::table::Object;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,10 +7,10 @@
 
 use super::Clients;
 use super::session::Session;
-use crate::config::output_limits::OutputLimit;
 use crate::message::DhtContext;
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::config::output_limits::OutputLimit;
 use machine::Context;
 
 /// The bytes of replies that one event may write before other clients get a turn. The runtime buffers the same amount

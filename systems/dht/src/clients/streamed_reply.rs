@@ -1,8 +1,8 @@
 //! A reply that is produced in parts, as fast as the client reads it. It is the last reply on its connection.
 
 use super::Clients;
-use crate::protocol::buffer::{Buffer, Mark};
-use crate::protocol::reply::ReplyTo;
+use dht_data::protocol::buffer::{Buffer, Mark};
+use dht_data::protocol::reply::ReplyTo;
 use machine::{ConnId, Context, Piece};
 
 impl Clients {

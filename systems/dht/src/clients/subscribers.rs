@@ -1,7 +1,7 @@
 //! The subscriptions of this core's clients, by client and by topic. A *topic* is anything that a client can subscribe to, such as a
 //! channel or a pattern.
 
-use crate::keyspace::directory::{ByKind, TopicChange, TopicKind};
+use dht_data::keyspace::directory::{ByKind, TopicChange, TopicKind};
 use machine::ConnId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! The state of a client that has turned CLIENT TRACKING on.
 
-use crate::commands::request::RequestTracking;
-use crate::commands::tracking::{PREFIXES_MAX, TrackingOptions, too_many_prefixes};
-use crate::protocol::errors::{Result, shown};
+use dht_data::commands::request::RequestTracking;
+use dht_data::commands::tracking::{PREFIXES_MAX, TrackingOptions, too_many_prefixes};
+use dht_data::protocol::errors::{Result, shown};
 use machine::{ConnId, CoreId};
 use std::collections::BTreeSet;
 use wire::resp::Writer;

@@ -4,10 +4,10 @@
 
 use super::Clients;
 use crate::clients::session::{Awaited, Session, Wait};
-use crate::keyspace::waiters::{WaitToken, Waiter};
-use crate::protocol::errors::Error;
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::keyspace::waiters::{WaitToken, Waiter};
+use dht_data::protocol::errors::Error;
 use machine::{ConnId, Context};
 use std::sync::Arc;
 

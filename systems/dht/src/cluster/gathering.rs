@@ -5,9 +5,9 @@
 //! digest of all slots.
 
 use crate::cluster::shard_protocol::Control;
-use crate::commands::row::Command;
-use crate::protocol::errors::{Error, Result};
-use crate::protocol::reply::Reply;
+use dht_data::commands::row::Command;
+use dht_data::protocol::errors::{Error, Result};
+use dht_data::protocol::reply::Reply;
 use machine::{Blob, Instant, Piece};
 use state::Slot;
 use state::hash::hash64;

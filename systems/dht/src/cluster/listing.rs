@@ -1,9 +1,9 @@
 //! The formats of CLUSTER SLOTS, SHARDS, NODES, REPLICAS and INFO.
 
-use crate::commands::server_command::ClusterQuery;
-use crate::protocol::errors::shown_up_to;
-use crate::protocol::reply::write_field;
 use core::fmt::Write as _;
+use dht_data::commands::server_command::ClusterQuery;
+use dht_data::protocol::errors::shown_up_to;
+use dht_data::protocol::reply::write_field;
 use state::Slot;
 use state::hash::hash64;
 use wire::resp::Writer;

@@ -10,13 +10,13 @@
 //! greeting frame, which contains the word `nodes`, the fingerprint of the sender's list, and credentials if users are configured. A node
 //! with a different list refuses the connection, and requests that arrive from another node are never forwarded again.
 
-use crate::config::Config;
-use crate::config::auth::Users;
-use crate::config::nodes::{Node, fingerprint};
-use crate::config::tls::TlsSetup;
-use crate::protocol::reply::ReplyTo;
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::config::Config;
+use dht_data::config::auth::Users;
+use dht_data::config::nodes::{Node, fingerprint};
+use dht_data::config::tls::TlsSetup;
+use dht_data::protocol::reply::ReplyTo;
 use machine::blob::BLOB_MIN;
 use machine::{Address, Blob, ConnId, Context, Dial, Input, Instant, NodeId, Piece, Tls};
 use std::collections::VecDeque;

@@ -2,10 +2,10 @@
 
 use super::listing::{ListedNode, Listing, id_of, push_range};
 use super::topology::Client;
-use crate::protocol::errors::Error;
 use crate::shard_map::ShardMember;
 use crate::shard_map::topology::{ShardState, Topology};
-use crate::sharding::ShardId;
+use dht_data::protocol::errors::Error;
+use dht_data::sharding::ShardId;
 use machine::Instant;
 use state::Slot;
 use std::collections::BTreeMap;

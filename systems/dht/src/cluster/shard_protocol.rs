@@ -1,7 +1,7 @@
 //! The additions to RESP on a pipe that leads to the leader of a shard.
 
-use crate::commands::needs::PIPE_COMMAND;
-use crate::sharding::ShardId;
+use dht_data::commands::needs::PIPE_COMMAND;
+use dht_data::sharding::ShardId;
 use wire::resp::write_request;
 
 /// A request that the forwarding node sends on its own behalf. The permissions of the pipe's client do not apply to it.

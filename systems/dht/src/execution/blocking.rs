@@ -1,4 +1,4 @@
-//! Executes blocking commands, and serves their [waiters](crate::keyspace::waiters).
+//! Executes blocking commands, and serves their [waiters](dht_data::keyspace::waiters).
 //!
 //! A waiter is a blocked command. When another command makes the awaited key ready, for example by pushing an element, the waiters are
 //! served right after that command, before any other command can see the key. The exception is a waiter that needs a key of another core,
@@ -6,25 +6,25 @@
 //! not overtake the first one.
 
 use super::Engine;
-use crate::acl::user::User;
-use crate::commands::attempt::{Attempt, Blocked};
-use crate::commands::permissions;
-use crate::commands::request::{self, Request};
-use crate::commands::row::{DENYOOM, Handler, WRITE};
-use crate::commands::table::id_of;
-use crate::config::Limits;
 use crate::execution::outbox::Shipment;
 use crate::execution::ownership::check_served;
 use crate::execution::replies::{self, Header, Kind};
 use crate::execution::tracked_requests::execute_tracked;
 use crate::execution::transaction::Transaction;
-use crate::keyspace::Keyspace;
-use crate::keyspace::stores::Stores;
-use crate::keyspace::waiters::{WaitToken, Waiter};
 use crate::message::LogState;
-use crate::protocol::buffer::Buffer;
-use crate::protocol::errors::Result;
-use crate::protocol::reply::Reply;
+use dht_data::acl::user::User;
+use dht_data::commands::attempt::{Attempt, Blocked};
+use dht_data::commands::permissions;
+use dht_data::commands::request::{self, Request};
+use dht_data::commands::row::{DENYOOM, Handler, WRITE};
+use dht_data::commands::table::id_of;
+use dht_data::config::Limits;
+use dht_data::keyspace::Keyspace;
+use dht_data::keyspace::stores::Stores;
+use dht_data::keyspace::waiters::{WaitToken, Waiter};
+use dht_data::protocol::buffer::Buffer;
+use dht_data::protocol::errors::Result;
+use dht_data::protocol::reply::Reply;
 use machine::CoreId;
 use smallvec::SmallVec;
 use state::Slot;

@@ -5,8 +5,8 @@
 //! removes its expired keys before it sets its time back.
 
 use super::Engine;
-use crate::keyspace::Keyspace;
 use core::time::Duration;
+use dht_data::keyspace::Keyspace;
 use machine::{Now, WallTime};
 
 /// While the wall clock is behind by at most this much, the time stands still instead of going back. Clients therefore do not notice the
@@ -101,7 +101,7 @@ impl Engine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Config;
+    use dht_data::config::Config;
     use machine::{CoreId, Instant, NodeId, Seed, ShardInfo};
 
     #[test]

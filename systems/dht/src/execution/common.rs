@@ -5,8 +5,8 @@
 
 use super::Engine;
 use crate::execution::outbox::Shipment;
-use crate::keyspace::common::{Common, Source};
 use crate::log::SEQUENCER;
+use dht_data::keyspace::common::{Common, Source};
 use std::sync::Arc;
 
 impl Engine {

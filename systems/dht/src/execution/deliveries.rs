@@ -4,7 +4,7 @@
 //! for the delivery of the event therefore need not wait for the log separately.
 
 use crate::execution::outbox::Outbox;
-use crate::protocol::buffer::Buffer;
+use dht_data::protocol::buffer::Buffer;
 use machine::CoreId;
 use std::collections::VecDeque;
 

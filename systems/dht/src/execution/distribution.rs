@@ -7,9 +7,9 @@
 
 use super::Engine;
 use crate::execution::outbox::Shipment;
-use crate::keyspace::effect::{Effect, Scope};
-use crate::keyspace::events::Cores;
 use crate::replication::directive::Directive;
+use dht_data::keyspace::effect::{Effect, Scope};
+use dht_data::keyspace::events::Cores;
 use std::sync::Arc;
 
 impl Engine {

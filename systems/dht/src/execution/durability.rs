@@ -8,11 +8,11 @@ use crate::execution::replies::{self, Header, Kind};
 use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;
 use crate::message::{DhtContext, LogState, ToSequencer};
-use crate::protocol::buffer::{Buffer, Mark};
-use crate::protocol::errors::StorageError;
-use crate::protocol::reply::{Reply, ReplyTo};
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::protocol::buffer::{Buffer, Mark};
+use dht_data::protocol::errors::StorageError;
+use dht_data::protocol::reply::{Reply, ReplyTo};
 use machine::CoreId;
 use std::collections::VecDeque;
 

@@ -1,15 +1,15 @@
 //! Executes the commands of an EXEC, once all their keys are on this core.
 
 use super::{Engine, call};
-use crate::commands::request::{self, Request};
-use crate::commands::row::{DENYOOM, WRITE};
-use crate::config::Limits;
 use crate::execution::ownership::check_served;
 use crate::execution::transaction::{Queued, WatchedKeys};
-use crate::keyspace::Keyspace;
-use crate::protocol::buffer::Buffer;
-use crate::protocol::errors::{Error, Result};
-use crate::protocol::reply::{Reply, ReplyFormat};
+use dht_data::commands::request::{self, Request};
+use dht_data::commands::row::{DENYOOM, WRITE};
+use dht_data::config::Limits;
+use dht_data::keyspace::Keyspace;
+use dht_data::protocol::buffer::Buffer;
+use dht_data::protocol::errors::{Error, Result};
+use dht_data::protocol::reply::{Reply, ReplyFormat};
 
 /// The size limit for the reply to an EXEC, in bytes. Once it is reached, the remaining reads return an error. The remaining writes are
 /// still executed, but an error replaces any reply longer than `SHORT_REPLY_MAX`.

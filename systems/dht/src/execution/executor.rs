@@ -2,16 +2,16 @@
 //!
 //! An executor borrows only the data that it needs and not the engine, so that it can also run on a pool thread.
 
-use crate::commands::request::{self, Decoded, Request};
-use crate::commands::row::Handler;
 use crate::execution::exec::{self, EXEC_REPLY_MAX};
 use crate::execution::ownership::check_served;
 use crate::execution::replies::{self, Header, Kind};
 use crate::execution::script_host::Environment;
 use crate::execution::transaction::{Purpose, Retry, Transaction, WatchedKeys};
-use crate::keyspace::Keyspace;
-use crate::protocol::buffer::{Buffer, Mark};
-use crate::protocol::reply::{Reply, ReplyTo};
+use dht_data::commands::request::{self, Decoded, Request};
+use dht_data::commands::row::Handler;
+use dht_data::keyspace::Keyspace;
+use dht_data::protocol::buffer::{Buffer, Mark};
+use dht_data::protocol::reply::{Reply, ReplyTo};
 
 /// The initial capacity of the vector for a request's words. It is large enough for the script calls that job queue libraries typically
 /// send.

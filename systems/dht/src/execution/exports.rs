@@ -8,15 +8,15 @@
 use super::Engine;
 use crate::execution::outbox::{ExportPart, Remaining, Shipment};
 use crate::execution::transaction::{Extent, Order, Purpose, Transaction};
-use crate::keyspace::export::{Backlog, Chunk, ExportId};
-use crate::keyspace::snapshot::{Output as _, Snapshot};
-use crate::keyspace::store::Store;
-use crate::keyspace::store::StoreId;
-use crate::keyspace::stores::Stores;
 use crate::message::{DhtContext, ExportRequest};
-use crate::rdb::write::{LargeKeyWriter, encode_libraries, write_entry};
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::keyspace::export::{Backlog, Chunk, ExportId};
+use dht_data::keyspace::snapshot::{Output as _, Snapshot};
+use dht_data::keyspace::store::Store;
+use dht_data::keyspace::store::StoreId;
+use dht_data::keyspace::stores::Stores;
+use dht_data::rdb::write::{LargeKeyWriter, encode_libraries, write_entry};
 use machine::Instant;
 
 /// The maximum number of exports that run at once. Each running export must copy a key before the first write to that key.

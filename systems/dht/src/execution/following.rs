@@ -2,26 +2,26 @@
 //! and applies the batches of changes that arrive from the primary.
 
 use super::Engine;
-use crate::commands::request;
-use crate::commands::row::{Command, Flags, Handler, READONLY, WRITE};
-use crate::commands::server_command::RoleChange;
-use crate::config::replica_of::Primary;
-use crate::config::{Config, Durability};
 use crate::execution::outbox::{ReplicaOfEvent, Shipment};
 use crate::execution::replies::{self, Header, Kind};
 use crate::execution::transaction::{Purpose, Transaction};
-use crate::keyspace::stores::Stores;
 use crate::log::SEQUENCER;
 use crate::membership::member_list::FOUNDER;
 use crate::message::{DhtContext, LogState};
 use crate::node_config::replication::Replication;
-use crate::protocol::errors::{Error, Result, StorageError};
-use crate::protocol::reply::{Reply, ReplyTo};
 use crate::replicaof::batch::{Batch, Outcome};
 use crate::replicaof::{Answer, Node, Order, Receiver};
 use crate::stats::replicaof::ReplicaOfStatus;
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::commands::request;
+use dht_data::commands::row::{Command, Flags, Handler, READONLY, WRITE};
+use dht_data::commands::server_command::RoleChange;
+use dht_data::config::replica_of::Primary;
+use dht_data::config::{Config, Durability};
+use dht_data::keyspace::stores::Stores;
+use dht_data::protocol::errors::{Error, Result, StorageError};
+use dht_data::protocol::reply::{Reply, ReplyTo};
 use machine::{ConnId, Instant};
 
 const READ_ONLY: Error = Error::new("READONLY You can't write against a read only replica.");

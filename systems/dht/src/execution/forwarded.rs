@@ -1,12 +1,12 @@
 //! Requests on one key that another core owns. With many cores, nearly every request takes this path.
 
 use super::Engine;
-use crate::commands::request::{Decoded, Request};
-use crate::commands::row::{ON_FIELD, WRITE};
 use crate::execution::replies::{self, Header, Kind};
 use crate::execution::transaction::Transaction;
-use crate::keyspace::field_prefetch::prefetch_fields;
-use crate::protocol::buffer::{Buffer, Mark};
+use dht_data::commands::request::{Decoded, Request};
+use dht_data::commands::row::{ON_FIELD, WRITE};
+use dht_data::keyspace::field_prefetch::prefetch_fields;
+use dht_data::protocol::buffer::{Buffer, Mark};
 use machine::CoreId;
 use smallvec::SmallVec;
 use state::Table;

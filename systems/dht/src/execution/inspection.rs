@@ -2,7 +2,7 @@
 //! check that no slot has two owners.
 
 use super::Engine;
-use crate::sharding::slot_ranges::SlotRanges;
+use dht_data::sharding::slot_ranges::SlotRanges;
 use machine::Instant;
 
 /// The stages through which a batch of slots passes while it moves from a source shard to a target shard.

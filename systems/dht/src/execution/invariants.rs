@@ -1,7 +1,7 @@
 //! The conditions that hold between any two events. Simulations check them after every event.
 
 use super::Engine;
-use crate::keyspace::store::StoreId;
+use dht_data::keyspace::store::StoreId;
 use machine::CoreId;
 
 impl Engine {

@@ -2,18 +2,18 @@
 //! transaction's requests and returns the borrowed keys.
 
 use super::Engine;
-use crate::commands::row::{CHANGES_USERS, DENYOOM, PUBSUB, WRITE};
 use crate::execution::executor::{Executor, Interrupted};
 use crate::execution::locks::Access;
 use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Header, Kind};
 use crate::execution::script_host::{BUDGET, Environment};
 use crate::execution::transaction::{Attempt, Collected, Order, Purpose, Release, Retry, Transaction};
-use crate::keyspace::Keyspace;
-use crate::keyspace::common::Source;
-use crate::keyspace::stores::Stores;
-use crate::protocol::buffer::{Buffer, Mark};
 use crate::stats::core_stats::StoreStats;
+use dht_data::commands::row::{CHANGES_USERS, DENYOOM, PUBSUB, WRITE};
+use dht_data::keyspace::Keyspace;
+use dht_data::keyspace::common::Source;
+use dht_data::keyspace::stores::Stores;
+use dht_data::protocol::buffer::{Buffer, Mark};
 
 impl Engine {
     /// Executes a transaction at its last stop, and then releases its locks on all cores that it has visited.

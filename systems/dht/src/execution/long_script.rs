@@ -5,7 +5,6 @@
 //! they can report BUSY and execute SCRIPT KILL.
 
 use super::Engine;
-use crate::commands::request;
 use crate::execution::durability::fail_writes;
 use crate::execution::executor::Executor;
 use crate::execution::outbox::{LongScriptEvent, Shipment};
@@ -13,14 +12,15 @@ use crate::execution::replies::{self, Header, Kind};
 use crate::execution::script_control::ScriptControl;
 use crate::execution::script_host::Environment;
 use crate::execution::transaction::{Attempt, Collected, Purpose, Transaction};
-use crate::keyspace::Keyspace;
-use crate::keyspace::journal::Journal;
 use crate::message::{DhtContext, LogState};
-use crate::protocol::buffer::{Buffer, Mark};
-use crate::protocol::errors::{Error, Result};
-use crate::protocol::reply::Reply;
 use crate::stats::Stats;
 use crate::timer::Timer;
+use dht_data::commands::request;
+use dht_data::keyspace::Keyspace;
+use dht_data::keyspace::journal::Journal;
+use dht_data::protocol::buffer::{Buffer, Mark};
+use dht_data::protocol::errors::{Error, Result};
+use dht_data::protocol::reply::Reply;
 use machine::{Instant, Now, Parcel, Ticket, WallTime, Work};
 use std::sync::Arc;
 use wire::resp::Writer;

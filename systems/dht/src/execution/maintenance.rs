@@ -1,11 +1,11 @@
 //! Background work in bounded steps: expiry, eviction, freeing removed data, and compaction. A core that has no such work sets no timer.
 
 use super::Engine;
-use crate::keyspace::Keyspace;
-use crate::keyspace::stores::Stores;
 use crate::message::DhtContext;
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::keyspace::Keyspace;
+use dht_data::keyspace::stores::Stores;
 use machine::{Instant, WallTime};
 use state::table::purge_free_pages;
 

@@ -7,13 +7,13 @@ use super::Engine;
 use super::memory_shares::MemoryShares;
 use super::queued_memory::QueuedMemory;
 use crate::execution::outbox::Shipment;
-use crate::keyspace::Keyspace;
-use crate::keyspace::eviction::{Candidates, Ranks, sample_ranks};
-use crate::keyspace::stores::Stores;
 use crate::message::{DhtContext, MemoryUse, Message};
-use crate::protocol::errors::{Error, Result};
-use crate::sharding::slot_ranges::SlotRanges;
 use core::time::Duration;
+use dht_data::keyspace::Keyspace;
+use dht_data::keyspace::eviction::{Candidates, Ranks, sample_ranks};
+use dht_data::keyspace::stores::Stores;
+use dht_data::protocol::errors::{Error, Result};
+use dht_data::sharding::slot_ranges::SlotRanges;
 use machine::{CoreId, Rng, Seed, ShardInfo, WallTime};
 
 /// A core publishes its memory use when the amount has changed by `1 / PUBLISH_STEPS` of the core's equal share of the limit.

@@ -5,8 +5,8 @@
 //! keys of the node: it draws a few of the reported ranks, from each holder in proportion to its number of evictable keys, and takes the
 //! holder of the highest rank.
 
-use crate::keyspace::eviction::pick;
 use crate::message::MemoryUse;
+use dht_data::keyspace::eviction::pick;
 use machine::{CoreId, Rng, ShardInfo};
 
 /// The number of ranks that one choice compares. The best of this many samples is about as good as the best candidate of an eviction.

@@ -1,26 +1,26 @@
 //! Everything that this core sends in a turn, gathered into one parcel for each destination.
 
-use crate::acl::denial::Denial;
-use crate::acl::log::AclLogEntry;
 use crate::arrangement::load::CoreLoad;
 use crate::execution::migration::shipment::MigrationShipment;
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Plan, Release, Transaction};
 use crate::failed_logins::LoginSource;
-use crate::keyspace::common::{Common, Source};
-use crate::keyspace::directory::TopicChange;
-use crate::keyspace::events::Event;
-use crate::keyspace::export::{Chunk, ExportId};
-use crate::keyspace::invalidations::Invalidation;
-use crate::keyspace::stores::Stores;
-use crate::keyspace::waiters::Waiter;
 use crate::log::sequencer::LogInput;
 use crate::message::{ClientLoad, DhtContext, MemoryUse, Message};
-use crate::protocol::buffer::Buffer;
 use crate::replicaof::Order;
 use crate::replicaof::batch::Batch;
 use crate::replication::directive::Directive;
 use crate::shard_map::topology::Topology;
+use dht_data::acl::denial::Denial;
+use dht_data::acl::log::AclLogEntry;
+use dht_data::keyspace::common::{Common, Source};
+use dht_data::keyspace::directory::TopicChange;
+use dht_data::keyspace::events::Event;
+use dht_data::keyspace::export::{Chunk, ExportId};
+use dht_data::keyspace::invalidations::Invalidation;
+use dht_data::keyspace::stores::Stores;
+use dht_data::keyspace::waiters::Waiter;
+use dht_data::protocol::buffer::Buffer;
 use machine::id::Key;
 use machine::{ConnId, CoreId, Now, Parcel, ShardInfo, WallTime};
 use state::table::Object;
@@ -30,7 +30,7 @@ use std::sync::Arc;
 /// A part of a parcel. The shipments from one core to another keep their order.
 #[derive(Debug)]
 pub(crate) enum Shipment {
-    /// Encoded [requests](crate::commands::request) that each access one key. The receiving core owns those keys.
+    /// Encoded [requests](dht_data::commands::request) that each access one key. The receiving core owns those keys.
     Requests(Buffer),
     /// Encoded [replies](crate::execution::replies) for clients of the receiver.
     Replies(Buffer),

@@ -5,14 +5,14 @@
 //! as it applies the release, without waiting for admitted requests.
 
 use super::Engine;
-use crate::commands::request::{self, Request};
-use crate::commands::row::INTERNAL;
 use crate::execution::outbox::Shipment;
-use crate::keyspace::Keyspace;
-use crate::keyspace::ownership::Ownership;
-use crate::protocol::errors::{Error, Result};
-use crate::sharding::ShardId;
-use crate::sharding::slot_ranges::SlotRanges;
+use dht_data::commands::request::{self, Request};
+use dht_data::commands::row::INTERNAL;
+use dht_data::keyspace::Keyspace;
+use dht_data::keyspace::ownership::Ownership;
+use dht_data::protocol::errors::{Error, Result};
+use dht_data::sharding::ShardId;
+use dht_data::sharding::slot_ranges::SlotRanges;
 use state::{Slot, SlotSet};
 
 pub(crate) const SLOT_HAS_MOVED: Error =

@@ -10,7 +10,7 @@
 //! a time by which all earlier requests of that pipeline had been sent. A transaction that began before that time starts again in
 //! [strict order](crate::execution::transaction::Order), which suspends pipelining on all cores.
 
-use crate::commands::request::Request;
+use dht_data::commands::request::Request;
 use machine::Instant;
 use state::Slot;
 use std::collections::VecDeque;

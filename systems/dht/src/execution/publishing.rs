@@ -1,15 +1,15 @@
-//! Sends [events](crate::keyspace::events) such as published messages to the cores that have receivers for them. Also updates each core's
+//! Sends [events](dht_data::keyspace::events) such as published messages to the cores that have receivers for them. Also updates each core's
 //! directory, which counts the subscribers of every channel and pattern.
 //!
 //! Events leave a core in the order in which they were produced, and after the replies of their commands. With `sync` durability, if a
 //! reply must wait for the log, the events of its command wait too.
 
 use super::Engine;
-use crate::commands::request::Request;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::Transaction;
-use crate::keyspace::directory::{TopicChange, TopicKind};
-use crate::keyspace::events::{Addressed, Event};
+use dht_data::commands::request::Request;
+use dht_data::keyspace::directory::{TopicChange, TopicKind};
+use dht_data::keyspace::events::{Addressed, Event};
 use machine::CoreId;
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -15,10 +15,10 @@ use super::Engine;
 use crate::arrangement::Arrangement;
 use crate::execution::outbox::{RearrangementMessage, Resumption, Shipment};
 use crate::execution::transaction::{Collected, Plan, Purpose, Transaction};
-use crate::keyspace::stores::Stores;
 use crate::log::SEQUENCER;
 use crate::message::{DhtContext, LogState, MemoryUse};
-use crate::protocol::errors::Error;
+use dht_data::keyspace::stores::Stores;
+use dht_data::protocol::errors::Error;
 use std::sync::Arc;
 
 /// A core's part in the change that is in progress.

@@ -10,18 +10,18 @@ use super::raft_state::{RaftRole, Renewal, Replicated};
 use super::role::Role;
 use crate::execution::checks::begin_check;
 use crate::execution::transaction::{SnapshotStart, Transaction};
-use crate::keyspace::apply::apply_on_follower;
-use crate::keyspace::common::Source;
-use crate::keyspace::events::ShardRole;
 use crate::log::SEQUENCER;
 use crate::membership::view::View;
 use crate::message::{DhtContext, LogState, Message, ToReplica};
 use crate::node_config::replication::Replication;
-use crate::protocol::errors::StorageError;
 use crate::replication::directive::Directive;
 use crate::shard_map::topology::Topology;
-use crate::sharding::ShardId;
-use crate::sharding::slot_ranges::SlotRanges;
+use dht_data::keyspace::apply::apply_on_follower;
+use dht_data::keyspace::common::Source;
+use dht_data::keyspace::events::ShardRole;
+use dht_data::protocol::errors::StorageError;
+use dht_data::sharding::ShardId;
+use dht_data::sharding::slot_ranges::SlotRanges;
 use std::sync::Arc;
 
 impl Engine {

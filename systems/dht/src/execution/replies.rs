@@ -1,8 +1,8 @@
 //! The encoding in which replies travel to the client's core. Each entry consists of a fixed header, followed by the bytes for the client.
 
-use crate::commands::request::field;
-use crate::protocol::buffer::{Buffer, Mark};
-use crate::protocol::reply::{ReplyFormat, ReplyTo};
+use dht_data::commands::request::field;
+use dht_data::protocol::buffer::{Buffer, Mark};
+use dht_data::protocol::reply::{ReplyFormat, ReplyTo};
 use machine::{ConnId, Ticket};
 
 const HEADER: usize = 31;

@@ -1,19 +1,19 @@
 //! Creates [transactions](super::transaction), and computes the cores that they visit.
 
 use crate::cluster::Cluster;
-use crate::commands::request::{self, Request};
-use crate::commands::row::{Handler, IRREVERSIBLE, READONLY, Reach, StoreOf};
-use crate::config::Limits;
 use crate::execution::locks::Access;
 use crate::execution::transaction::{
     Admission, Attempt, Extent, Order, Purpose, Queued, Retry, ScriptUse, Stop, Transaction, UndeclaredKeys,
     WatchedKeys,
 };
-use crate::keyspace::loan::Loan;
-use crate::keyspace::store::StoreId;
-use crate::keyspace::waiters::WaitToken;
-use crate::protocol::buffer::{Buffer, Mark};
-use crate::protocol::reply::ReplyTo;
+use dht_data::commands::request::{self, Request};
+use dht_data::commands::row::{Handler, IRREVERSIBLE, READONLY, Reach, StoreOf};
+use dht_data::config::Limits;
+use dht_data::keyspace::loan::Loan;
+use dht_data::keyspace::store::StoreId;
+use dht_data::keyspace::waiters::WaitToken;
+use dht_data::protocol::buffer::{Buffer, Mark};
+use dht_data::protocol::reply::ReplyTo;
 use machine::{CoreId, Now};
 use state::Slot;
 

@@ -1,8 +1,8 @@
 //! The state that a script on a pool thread shares with the cores, so that a core can stop the script.
 
-use crate::protocol::errors::{Error, Result};
 use core::sync::atomic::AtomicU8;
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use dht_data::protocol::errors::{Error, Result};
 use std::sync::{Mutex, MutexGuard};
 
 const READING: u8 = 0;

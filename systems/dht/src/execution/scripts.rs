@@ -1,13 +1,13 @@
 //! The fast path for scripts on this core, and the core's record of which scripts use undeclared keys.
 
 use super::Engine;
-use crate::acl::user::User;
-use crate::commands::request::Request;
-use crate::commands::row::{ProgramName, READONLY};
 use crate::execution::script_host::{BUDGET, Environment};
 use crate::execution::transaction::{Admission, Retry, UndeclaredKeys};
-use crate::keyspace::Keyspace;
-use crate::protocol::buffer::Buffer;
+use dht_data::acl::user::User;
+use dht_data::commands::request::Request;
+use dht_data::commands::row::{ProgramName, READONLY};
+use dht_data::keyspace::Keyspace;
+use dht_data::protocol::buffer::Buffer;
 use state::Slot;
 
 #[derive(Debug, Default)]

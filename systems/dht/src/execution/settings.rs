@@ -1,9 +1,9 @@
 //! Computes the settings in effect on this core, which are the node's own values with the shard's
-//! [stored settings](crate::config::stored_settings) on top.
+//! [stored settings](dht_data::config::stored_settings) on top.
 
 use super::Engine;
-use crate::commands::acl_rules::rule_context;
-use crate::config::stored_settings::Values;
+use dht_data::commands::acl_rules::rule_context;
+use dht_data::config::stored_settings::Values;
 
 #[derive(Debug, Default)]
 pub(crate) struct SettingSources {

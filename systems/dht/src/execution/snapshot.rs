@@ -5,18 +5,18 @@ use super::Engine;
 use super::role::Role;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::{Purpose, SnapshotStart, Transaction};
-use crate::keyspace::effect::{Effect, users, write_library};
-use crate::keyspace::snapshot::{Effects, Snapshot};
-use crate::keyspace::store::Store;
-use crate::keyspace::store::StoreId;
-use crate::keyspace::stores::Stores;
 use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;
 use crate::message::DhtContext;
-use crate::protocol::archive;
 use crate::stats::core_stats::CoreStats;
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::keyspace::effect::{Effect, users, write_library};
+use dht_data::keyspace::snapshot::{Effects, Snapshot};
+use dht_data::keyspace::store::Store;
+use dht_data::keyspace::store::StoreId;
+use dht_data::keyspace::stores::Stores;
+use dht_data::protocol::archive;
 use machine::{LogPosition, StorageEvent};
 
 /// One step copies at most this many entries and `STEP_BYTES` bytes. A step takes some tens of microseconds, so that requests behind it

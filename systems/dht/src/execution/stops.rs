@@ -2,15 +2,15 @@
 //! back afterwards. Each core that a transaction visits is called a stop.
 
 use super::Engine;
-use crate::commands::request::Request;
 use crate::execution::locks::Access;
 use crate::execution::outbox::Shipment;
 use crate::execution::route::Router;
 use crate::execution::transaction::{Attempt, Order, Purpose, Release, Stop, Transaction};
-use crate::keyspace::Keyspace;
-use crate::keyspace::store::StoreId;
 use crate::message::DhtContext;
 use crate::stats::core_stats::StoreStats;
+use dht_data::commands::request::Request;
+use dht_data::keyspace::Keyspace;
+use dht_data::keyspace::store::StoreId;
 use machine::CoreId;
 use state::Slot;
 

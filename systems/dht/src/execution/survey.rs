@@ -1,13 +1,13 @@
 //! Runs [surveys of the keys](crate::stats::key_survey) for the status page. A survey is a background scan that collects key statistics.
 
 use super::Engine;
-use crate::commands::request::{self, Request};
-use crate::keyspace::Keyspace;
 use crate::message::DhtContext;
-use crate::protocol::buffer::Buffer;
 use crate::stats::key_survey::{DURATION_MIN_MS, KeyReport, KeySurvey};
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::commands::request::{self, Request};
+use dht_data::keyspace::Keyspace;
+use dht_data::protocol::buffer::Buffer;
 use machine::WallTime;
 
 /// The pause between the steps of a scan, which keeps its share of the core at a few per cent.

@@ -1,10 +1,10 @@
 //! Executes the data commands of clients that have turned CLIENT TRACKING on.
 
-use crate::commands::request::Request;
-use crate::commands::row::{PUBSUB, READONLY};
-use crate::keyspace::Keyspace;
-use crate::keyspace::invalidations::Tracker;
-use crate::protocol::errors::Result;
+use dht_data::commands::request::Request;
+use dht_data::commands::row::{PUBSUB, READONLY};
+use dht_data::keyspace::Keyspace;
+use dht_data::keyspace::invalidations::Tracker;
+use dht_data::protocol::errors::Result;
 use machine::CoreId;
 
 /// Calls `execute` for the request of a tracking client. If the command only reads, its keys are then tracked.

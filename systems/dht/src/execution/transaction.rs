@@ -7,21 +7,21 @@
 //! exception to the ascending order: a route over two cores may be descending. To avoid a deadlock, the transaction then never waits for a
 //! lock at its second stop.
 
-use crate::acl::user::User;
 use crate::arrangement::Arrangement;
 use crate::cluster::Cluster;
-use crate::commands::request::{self, Request};
-use crate::commands::row::{CHANGES_USERS, DENYOOM, Flags, INTERNAL, PUBSUB, WRITE};
 use crate::execution::locks::Access;
-use crate::keyspace::export::ExportId;
-use crate::keyspace::loan::Loan;
-use crate::keyspace::store::StoreId;
-use crate::keyspace::stores::Stores;
-use crate::keyspace::waiters::WaitToken;
-use crate::protocol::buffer::{Buffer, Mark};
-use crate::protocol::errors::{Error, Result};
-use crate::protocol::reply::ReplyTo;
 use crate::replicaof::batch::Batch;
+use dht_data::acl::user::User;
+use dht_data::commands::request::{self, Request};
+use dht_data::commands::row::{CHANGES_USERS, DENYOOM, Flags, INTERNAL, PUBSUB, WRITE};
+use dht_data::keyspace::export::ExportId;
+use dht_data::keyspace::loan::Loan;
+use dht_data::keyspace::store::StoreId;
+use dht_data::keyspace::stores::Stores;
+use dht_data::keyspace::waiters::WaitToken;
+use dht_data::protocol::buffer::{Buffer, Mark};
+use dht_data::protocol::errors::{Error, Result};
+use dht_data::protocol::reply::ReplyTo;
 use machine::id::Key;
 use machine::{CoreId, Instant, Now, WallTime};
 use state::Slot;
@@ -34,7 +34,7 @@ pub(crate) type WatchedKeys = BTreeSet<(u8, Box<[u8]>)>;
 /// The commands that a client has queued.
 #[derive(Debug, Default)]
 pub(crate) struct Queued {
-    /// `count` encoded [requests](crate::commands::request).
+    /// `count` encoded [requests](dht_data::commands::request).
     pub(crate) requests: Buffer,
     pub(crate) count: usize,
     /// The union of the commands' flags.
@@ -46,7 +46,7 @@ pub(crate) struct Transaction {
     pub(super) purpose: Purpose,
     /// The core to which the client is connected.
     pub(super) home: CoreId,
-    /// Encoded [requests](crate::commands::request).
+    /// Encoded [requests](dht_data::commands::request).
     pub(super) requests: Buffer,
     /// The start of the requests that have not been executed yet.
     pub(super) position: Mark,

@@ -1,9 +1,9 @@
 //! Sets the users of the configuration, and reports ACL denials to other cores.
 
 use super::Engine;
-use crate::acl::table::UserTable;
 use crate::execution::outbox::{AclEvent, Shipment};
-use crate::keyspace::user_store::UserStore;
+use dht_data::acl::table::UserTable;
+use dht_data::keyspace::user_store::UserStore;
 use machine::CoreId;
 
 impl Engine {

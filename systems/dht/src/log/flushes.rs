@@ -1,8 +1,8 @@
 //! Finds the `FLUSHALL` and `FLUSHDB` commands in a log while it is read offline, and can end the replay before one of them.
 
-use crate::keyspace::apply::apply;
-use crate::keyspace::effect::Effect;
-use crate::keyspace::stores::Stores;
+use dht_data::keyspace::apply::apply;
+use dht_data::keyspace::effect::Effect;
+use dht_data::keyspace::stores::Stores;
 use std::collections::BTreeSet;
 
 /// A command that has emptied one or more databases.

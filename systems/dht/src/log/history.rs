@@ -4,8 +4,8 @@
 //! of the disks from old copies, the restored nodes use the following terms a second time, for other entries. Each node therefore remembers
 //! where each term began, and the wall-clock time of its first entry, which distinguishes two uses of a term.
 
-use crate::protocol::archive;
 use core::fmt;
+use dht_data::protocol::archive;
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// The history forgets the oldest term when it has this many. It then detects no divergence from a member that has missed all of them.

@@ -1,7 +1,7 @@
 //! Drops the effects on other cores' keys while the pieces of a long record are joined. Every core reads the whole log during recovery,
 //! and would otherwise keep its own copy of a large transaction.
 
-use crate::keyspace::effect::{Effect, Scope};
+use dht_data::keyspace::effect::{Effect, Scope};
 use state::SlotSet;
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! The framing of log format 3. A record, or a part of a snapshot, is one byte for its kind followed by [effects](crate::keyspace::effect).
+//! The framing of log format 3. A record, or a part of a snapshot, is one byte for its kind followed by [effects](dht_data::keyspace::effect).
 //!
 //! In formats 1 and 2 the first byte of a record is below 128, and in format 3 it is at least 128. Effects that are too long for one record
 //! are split into pieces. Recovery applies the pieces only if it finds the last one.

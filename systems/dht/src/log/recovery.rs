@@ -1,9 +1,6 @@
 //! Rebuilds a store from the stored snapshots and records. Each core reads all of them and keeps its own slots, so the number of cores
 //! may change between restarts.
 
-use crate::keyspace::apply::apply;
-use crate::keyspace::store::Store;
-use crate::keyspace::stores::Stores;
 use crate::log::SEQUENCER;
 use crate::log::flushes::Flushes;
 use crate::log::history::History;
@@ -11,6 +8,9 @@ use crate::log::legacy;
 use crate::log::piece_filter::PieceFilter;
 use crate::log::record::{self, Record, RecordReader};
 use crate::log::replicated::{Committed, EntryReader, Membership, Placement, Stored};
+use dht_data::keyspace::apply::apply;
+use dht_data::keyspace::store::Store;
+use dht_data::keyspace::stores::Stores;
 use machine::{Recovered, WallTime};
 
 #[derive(Debug, Default)]

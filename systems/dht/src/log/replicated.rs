@@ -9,10 +9,10 @@ use crate::log::record::{
     CHECK, GROUP, MEMBER_LIST, MEMBERSHIP, PLACED_MEMBERSHIP, PLACEMENT, Record, RecordReader,
 };
 use crate::membership::member_list::{FOUNDER, MemberList};
-use crate::protocol::archive;
 use crate::shard_map::ShardMap;
-use crate::sharding::ShardId;
 use consensus::Replay;
+use dht_data::protocol::archive;
+use dht_data::sharding::ShardId;
 use machine::{NodeId, WallTime};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::sync::Arc;

@@ -3,15 +3,15 @@
 //! The sequencer copies bytes and parses nothing. It makes all cores stop reading requests while the disk is slow, and makes them refuse
 //! writes while the disk is full. This bounds the amount of effects that wait here.
 
-use crate::config::{Config, Durability};
 use crate::log::record::RecordWriter;
 use crate::log::recovery::Summary;
 use crate::log::snapshots::Snapshots;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, ToSequencer};
-use crate::protocol::errors::StorageError;
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::config::{Config, Durability};
+use dht_data::protocol::errors::StorageError;
 use machine::{CoreId, LogPosition, StorageEvent};
 use std::collections::VecDeque;
 

@@ -6,15 +6,15 @@
 //! grants new credit when the disk can accept more. When all chunks have arrived and the log is durable up to the point, the snapshot is
 //! committed and replaces the log up to that point. If anything fails, the previous snapshot stays.
 
-use crate::config::{Config, Durability};
 use crate::log::SEQUENCER;
 use crate::log::record::{self, RecordWriter};
 use crate::log::recovery::Summary;
 use crate::message::{DhtContext, FromSequencer, Message, RequestOutcome, ToSequencer};
-use crate::protocol::errors::{Error, StorageError};
 use crate::stats::core_stats::CoreStats;
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::config::{Config, Durability};
+use dht_data::protocol::errors::{Error, StorageError};
 use machine::{CoreId, Instant, LogPosition, StorageEvent};
 
 /// After a failure, no snapshot starts automatically for this long. A client can still request a snapshot.

@@ -1,11 +1,11 @@
 //! Presents a [`View`] as Redis Sentinel would: the leader is the master, the other members are its replicas, and every member is a
 //! Sentinel.
 
-use crate::commands::server_command::SentinelQuery;
 use crate::membership::member_list::Endpoint;
 use crate::membership::view::{MemberView, Standing, View};
-use crate::protocol::errors::{Error, Result};
-use crate::protocol::reply::write_field;
+use dht_data::commands::server_command::SentinelQuery;
+use dht_data::protocol::errors::{Error, Result};
+use dht_data::protocol::reply::write_field;
 use std::net::SocketAddr;
 use wire::resp::Writer;
 

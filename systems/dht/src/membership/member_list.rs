@@ -3,8 +3,8 @@
 //! The member list defines which nodes belong to the cluster, and where they are. The leader changes the voters and learners of the Raft
 //! group until they match the list. The types in this file are stored on disk and sent to other nodes, so their layout must never change.
 
-use crate::config::tls::TlsAddress;
 use core::fmt;
+use dht_data::config::tls::TlsAddress;
 use machine::Address;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};

@@ -1,7 +1,7 @@
 //! The state of the cluster as one node sees it.
 
-use crate::config::tls::TlsAddress;
 use crate::membership::member_list::Endpoint;
+use dht_data::config::tls::TlsAddress;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::borrow::Cow;
 

@@ -1,7 +1,7 @@
 //! The configuration of a node that is a member of a replicated cluster.
 
-use crate::config::tls::TlsAddress;
 use core::time::Duration;
+use dht_data::config::tls::TlsAddress;
 use machine::Address;
 use std::net::SocketAddr;
 use wire::cluster_auth::Key;

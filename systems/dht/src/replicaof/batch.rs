@@ -5,25 +5,25 @@
 //! primary sends only commands that have succeeded, so an error here means that this node's copy would differ from the primary. Any error
 //! therefore stops the replication.
 
-use crate::commands::args::Args;
-use crate::commands::row::{CHANGES_USERS, Handler};
-use crate::commands::table;
-use crate::config::eviction_policy::EvictionPolicy;
-use crate::config::renamed_commands::RenamedCommands;
-use crate::config::{DATABASES, Limits};
-use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
-use crate::keyspace::journal::Journal;
-use crate::keyspace::stores::Stores;
-use crate::keyspace::upstream::{Contents, Position, Upstream};
-use crate::keyspace::{Keyspace, expiry_at};
 use crate::log::import::logged_commands::{Translation, translate};
-use crate::protocol::buffer::Buffer;
-use crate::protocol::errors::{Error, SHOWN_MAX};
-use crate::protocol::reply::{Reply, ReplyFormat};
-use crate::rdb::crc64;
-use crate::rdb::read::file::RdbKey;
-use crate::rdb::read::store::store;
 use crate::stats::Stats;
+use dht_data::commands::args::Args;
+use dht_data::commands::row::{CHANGES_USERS, Handler};
+use dht_data::commands::table;
+use dht_data::config::eviction_policy::EvictionPolicy;
+use dht_data::config::renamed_commands::RenamedCommands;
+use dht_data::config::{DATABASES, Limits};
+use dht_data::keyspace::databases::BEFORE_ANY_EXPIRY;
+use dht_data::keyspace::journal::Journal;
+use dht_data::keyspace::stores::Stores;
+use dht_data::keyspace::upstream::{Contents, Position, Upstream};
+use dht_data::keyspace::{Keyspace, expiry_at};
+use dht_data::protocol::buffer::Buffer;
+use dht_data::protocol::errors::{Error, SHOWN_MAX};
+use dht_data::protocol::reply::{Reply, ReplyFormat};
+use dht_data::rdb::crc64;
+use dht_data::rdb::read::file::RdbKey;
+use dht_data::rdb::read::store::store;
 use machine::WallTime;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;

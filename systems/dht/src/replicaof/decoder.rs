@@ -2,11 +2,11 @@
 //! and the stream of commands.
 
 use super::batch::{Work, check_database, check_lengths, command_reader, quoted};
-use crate::config::Limits;
-use crate::keyspace::upstream::Position;
-use crate::rdb::read::file::{RdbReader, RdbRecord};
-use crate::rdb::read::input::ReadError;
-use crate::rdb::read::value::Decoded;
+use dht_data::config::Limits;
+use dht_data::keyspace::upstream::Position;
+use dht_data::rdb::read::file::{RdbReader, RdbRecord};
+use dht_data::rdb::read::input::ReadError;
+use dht_data::rdb::read::value::Decoded;
 use wire::Outcome;
 use wire::resp::Reader;
 

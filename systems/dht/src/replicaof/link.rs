@@ -3,14 +3,14 @@
 
 use super::batch::Work;
 use super::decoder::{Decoder, Fault, Step};
-use crate::config::Config;
-use crate::config::replica_of::{Primary, ReplicaOf};
-use crate::keyspace::journal::Journal;
-use crate::keyspace::upstream::Upstream;
 use crate::message::DhtContext;
 use crate::stats::replicaof::{LinkCounters, LinkState, ReplicaOfStatus};
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::config::Config;
+use dht_data::config::replica_of::{Primary, ReplicaOf};
+use dht_data::keyspace::journal::Journal;
+use dht_data::keyspace::upstream::Upstream;
 use machine::{ConnId, Dial, DisconnectReason, Instant, Tls};
 use std::collections::VecDeque;
 

@@ -2,8 +2,8 @@
 //! follows its progress in the cluster's status.
 
 use super::Replica;
-use crate::commands::server_command::ClusterChange;
 use crate::message::DhtContext;
+use dht_data::commands::server_command::ClusterChange;
 use machine::NodeId;
 
 impl Replica {

@@ -8,11 +8,11 @@ use crate::log::history::History;
 use crate::log::record::{self, Record, RecordReader};
 use crate::log::replicated::{self, Checkpoint, EntryReader, Membership, Placement};
 use crate::message::DhtContext;
-use crate::protocol::archive;
 use crate::replication::directive::Directive;
 use crate::replication::protocol::{Control, SnapshotPart};
 use consensus::SnapshotPosition;
 use core::time::Duration;
+use dht_data::protocol::archive;
 use machine::{ConnId, LogPosition, NodeId, StorageEvent};
 
 /// Receiving a snapshot clears the data, but a read that began under a lease (the right to answer reads locally) might still be running.

@@ -5,9 +5,9 @@ use crate::log::record::{self, RecordWriter};
 use crate::log::replicated;
 use crate::log::sequencer::{CONGESTED_BYTES, acknowledge};
 use crate::message::{DhtContext, FromSequencer, LogState, Message};
-use crate::protocol::errors::StorageError;
 use crate::replication::directive::Directive;
 use crate::replication::handover::Handover;
+use dht_data::protocol::errors::StorageError;
 use machine::CoreId;
 use std::collections::VecDeque;
 

@@ -1,11 +1,11 @@
 //! The links to other nodes, and the last status that each link has delivered.
 
-use crate::config::Config;
 use crate::membership::member_list::Endpoint;
 use crate::message::DhtContext;
 use crate::node_config::replication::Replication;
-use crate::protocol::archive;
 use crate::replication::protocol::{BUSY, CONTROL, Control, RAFT, Status, VERSIONS};
+use dht_data::config::Config;
+use dht_data::protocol::archive;
 use machine::{Address, ConnId, Metrics};
 use peers::Peers;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,11 +2,11 @@
 //! leader.
 
 use super::Replica;
-use crate::config::Config;
-use crate::config::settings::Settings;
-use crate::config::stored_settings::StoredSettings;
 use crate::replication::protocol::Status;
 use core::time::Duration;
+use dht_data::config::Config;
+use dht_data::config::settings::Settings;
+use dht_data::config::stored_settings::StoredSettings;
 
 impl Replica {
     /// Records this node's options, which may have changed. `is_open` is true if the configuration requires no password. The

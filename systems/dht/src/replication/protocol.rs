@@ -3,14 +3,14 @@
 //! The layout of an archive is fixed within a protocol version. A release that changes a layout adds a version to [`VERSIONS`], and keeps
 //! using the old layout on links that have agreed on the old version.
 
-use crate::config::tls::TlsAddress;
 use crate::log::history::Mark;
 use crate::log::replicated::Checkpoint;
 use crate::membership::member_list::{Endpoint, MemberList};
 use crate::node_config::replication::Replication;
-use crate::protocol::archive;
 use consensus::SnapshotPosition;
 use core::ops::RangeInclusive;
+use dht_data::config::tls::TlsAddress;
+use dht_data::protocol::archive;
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// The protocol versions that this release speaks.

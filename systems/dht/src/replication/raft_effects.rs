@@ -4,10 +4,10 @@
 use super::Replica;
 use crate::log::replicated::{self, Committed};
 use crate::message::DhtContext;
-use crate::protocol::archive;
 use crate::replication::directive::Directive;
 use crate::replication::joining::TO_JOIN_AGAIN;
 use consensus::{ArchivedMessage, Effect, ParseError, Role};
+use dht_data::protocol::archive;
 use machine::{ConnId, NodeId, WallTime};
 use rkyv::rancor::Failure;
 

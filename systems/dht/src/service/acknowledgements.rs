@@ -7,14 +7,14 @@
 
 use super::DhtCore;
 use crate::clients::session::{Awaited, Session};
-use crate::commands::row::Command;
-use crate::commands::server_command::Acknowledgements;
-use crate::commands::table::id_of;
-use crate::config::Durability;
 use crate::log::SEQUENCER;
 use crate::message::{DhtContext, Message, Progress, ToReplica};
-use crate::protocol::errors::Result;
 use core::time::Duration;
+use dht_data::commands::row::Command;
+use dht_data::commands::server_command::Acknowledgements;
+use dht_data::commands::table::id_of;
+use dht_data::config::Durability;
+use dht_data::protocol::errors::Result;
 
 const WAIT: usize = id_of("wait");
 const WAITAOF: usize = id_of("waitaof");

@@ -1,22 +1,22 @@
 //! The ACL commands that need the connection or the process, and CONFIG SET requirepass. Pool threads read and write the ACL file.
 
 use super::DhtCore;
-use crate::acl::file;
-use crate::acl::user::{DEFAULT, PasswordHash, hexadecimal};
 use crate::clients::session::Session;
-use crate::commands::acl_rules::rule_context;
-use crate::commands::args::Args;
-use crate::commands::describe::list_category;
-use crate::commands::permissions;
-use crate::commands::request::Request;
-use crate::commands::server_command::{AclCommand, Query, ReplyMode};
-use crate::commands::table::{self, COMMANDS, id_of};
-use crate::config::access_control::AclFile;
-use crate::config::parameters::ConfigChange;
 use crate::execution::transaction::Transaction;
 use crate::message::DhtContext;
-use crate::protocol::errors::{Result, shown};
-use crate::protocol::reply::ReplyTo;
+use dht_data::acl::file;
+use dht_data::acl::user::{DEFAULT, PasswordHash, hexadecimal};
+use dht_data::commands::acl_rules::rule_context;
+use dht_data::commands::args::Args;
+use dht_data::commands::describe::list_category;
+use dht_data::commands::permissions;
+use dht_data::commands::request::Request;
+use dht_data::commands::server_command::{AclCommand, Query, ReplyMode};
+use dht_data::commands::table::{self, COMMANDS, id_of};
+use dht_data::config::access_control::AclFile;
+use dht_data::config::parameters::ConfigChange;
+use dht_data::protocol::errors::{Result, shown};
+use dht_data::protocol::reply::ReplyTo;
 use machine::{Parcel, Ticket, Work};
 
 /// The ticket of the work that reads or writes the ACL file.

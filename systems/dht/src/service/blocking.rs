@@ -2,18 +2,18 @@
 
 use super::DhtCore;
 use crate::clients::session::Session;
-use crate::commands::request::{self, Request};
-use crate::commands::row::WRITE;
-use crate::commands::table::id_of;
 use crate::execution::blocking::FirstAttempt;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::Transaction;
-use crate::keyspace::events::Cores;
-use crate::keyspace::waiters::{Errand, WaitToken, Waiter};
 use crate::message::DhtContext;
-use crate::protocol::reply::{ReplyFormat, ReplyTo};
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::commands::request::{self, Request};
+use dht_data::commands::row::WRITE;
+use dht_data::commands::table::id_of;
+use dht_data::keyspace::events::Cores;
+use dht_data::keyspace::waiters::{Errand, WaitToken, Waiter};
+use dht_data::protocol::reply::{ReplyFormat, ReplyTo};
 use machine::{ConnId, Ticket};
 use state::Slot;
 use std::collections::BTreeSet;

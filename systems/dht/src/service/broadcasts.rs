@@ -5,17 +5,17 @@
 use super::DhtCore;
 use crate::broadcast::jobs::Work;
 use crate::broadcast::publications;
-use crate::commands::request::Request;
-use crate::commands::row::Command;
-use crate::commands::table::{self, COMMANDS, id_of};
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::Transaction;
-use crate::keyspace::events::Outbound;
 use crate::message::DhtContext;
-use crate::protocol::reply::{ReplyFormat, ReplyTo};
 use crate::replication::shards::ShardEvent;
 use crate::replication::shards::protocol::Channel;
 use crate::timer::Timer;
+use dht_data::commands::request::Request;
+use dht_data::commands::row::Command;
+use dht_data::commands::table::{self, COMMANDS, id_of};
+use dht_data::keyspace::events::Outbound;
+use dht_data::protocol::reply::{ReplyFormat, ReplyTo};
 use machine::{ConnId, CoreId, Instant, Ticket};
 
 const SHARE: usize = id_of("share-defs");

@@ -3,10 +3,10 @@
 use super::DhtCore;
 use crate::clients::session::Session;
 use crate::cluster::topology::Client;
-use crate::commands::server_command::ClusterQuery;
-use crate::config::Announce;
 use crate::message::DhtContext;
-use crate::protocol::errors::{Error, Result, shown};
+use dht_data::commands::server_command::ClusterQuery;
+use dht_data::config::Announce;
+use dht_data::protocol::errors::{Error, Result, shown};
 use machine::Piece;
 
 impl DhtCore {

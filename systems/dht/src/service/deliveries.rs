@@ -5,9 +5,9 @@ use super::DhtCore;
 use crate::clients::session::Session;
 use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Entry, Kind};
-use crate::keyspace::events::Event;
 use crate::message::DhtContext;
-use crate::protocol::buffer::Buffer;
+use dht_data::keyspace::events::Event;
+use dht_data::protocol::buffer::Buffer;
 use machine::CoreId;
 
 impl DhtCore {

@@ -6,15 +6,15 @@
 
 use super::DhtCore;
 use crate::clients::session::Session;
-use crate::commands::server_replication::NO_REPLICAS;
 use crate::execution::outbox::{ExportPart, Remaining};
-use crate::keyspace::export::{Chunk, ExportId};
 use crate::message::{DhtContext, ExportRequest, Message};
-use crate::protocol::errors::{Error, Result};
-use crate::protocol::reply::ReplyTo;
-use crate::rdb::write::file::FileWriter;
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::commands::server_replication::NO_REPLICAS;
+use dht_data::keyspace::export::{Chunk, ExportId};
+use dht_data::protocol::errors::{Error, Result};
+use dht_data::protocol::reply::ReplyTo;
+use dht_data::rdb::write::file::FileWriter;
 use machine::{ConnId, CoreId, Instant};
 use std::collections::VecDeque;
 

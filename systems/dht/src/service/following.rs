@@ -4,12 +4,12 @@
 use super::DhtCore;
 use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
-use crate::commands::request;
-use crate::commands::server_command::RoleChange;
-use crate::commands::table::{COMMANDS, id_of};
 use crate::message::DhtContext;
-use crate::protocol::errors::{Error, Result};
 use crate::replicaof::FROM_SENTINEL;
+use dht_data::commands::request;
+use dht_data::commands::server_command::RoleChange;
+use dht_data::commands::table::{COMMANDS, id_of};
+use dht_data::protocol::errors::{Error, Result};
 
 const REPLICAOF: usize = id_of("replicaof");
 

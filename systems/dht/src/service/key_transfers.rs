@@ -1,15 +1,15 @@
 //! Sends the keys of a blocked MIGRATE (`commands/migrate.rs`) to the other server, and ends the client's wait.
 
 use super::DhtCore;
-use crate::commands::request::{self, Request};
-use crate::commands::table::{COMMANDS, id_of};
 use crate::execution::transaction::Transaction;
-use crate::keyspace::waiters::{KeyTransfer, Waiter};
 use crate::message::DhtContext;
-use crate::protocol::errors::shown_up_to;
-use crate::protocol::reply::{ReplyFormat, ReplyTo};
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::commands::request::{self, Request};
+use dht_data::commands::table::{COMMANDS, id_of};
+use dht_data::keyspace::waiters::{KeyTransfer, Waiter};
+use dht_data::protocol::errors::shown_up_to;
+use dht_data::protocol::reply::{ReplyFormat, ReplyTo};
 use machine::{ConnId, Dial, Input, Instant};
 use state::Slot;
 use std::collections::BTreeMap;

@@ -2,12 +2,12 @@
 
 use super::DhtCore;
 use crate::clients::session::Session;
-use crate::commands::request;
-use crate::commands::row::{Command, Handler, MAY_REPLICATE, ProgramName};
-use crate::commands::scripts::parse_sha;
-use crate::commands::server_command::Pause;
-use crate::commands::table::{self, id_of};
 use crate::message::DhtContext;
+use dht_data::commands::request;
+use dht_data::commands::row::{Command, Handler, MAY_REPLICATE, ProgramName};
+use dht_data::commands::scripts::parse_sha;
+use dht_data::commands::server_command::Pause;
+use dht_data::commands::table::{self, id_of};
 
 const EXEC: usize = id_of("exec");
 

@@ -4,17 +4,17 @@
 //! when the rules of their user change. The commands of a script are checked where the script runs.
 
 use super::DhtCore;
-use crate::acl::denial::{Denial, Reason};
-use crate::acl::log::AclLogEntry;
-use crate::acl::user::{DEFAULT, PasswordHash};
 use crate::clients::session::Session;
-use crate::commands::row::Command;
-use crate::commands::server_command::Credentials;
-use crate::commands::{permissions, request};
 use crate::execution::outbox::AclEvent;
 use crate::failed_logins::LoginSource;
 use crate::message::DhtContext;
-use crate::protocol::errors::{Error, Result, WRONGPASS};
+use dht_data::acl::denial::{Denial, Reason};
+use dht_data::acl::log::AclLogEntry;
+use dht_data::acl::user::{DEFAULT, PasswordHash};
+use dht_data::commands::row::Command;
+use dht_data::commands::server_command::Credentials;
+use dht_data::commands::{permissions, request};
+use dht_data::protocol::errors::{Error, Result, WRONGPASS};
 use machine::{ConnId, CoreId};
 use std::sync::Arc;
 

@@ -10,10 +10,10 @@ use super::encrypted_pipes::UPGRADE;
 use super::preamble::{ACCEPTED, Token};
 use crate::clients::pipe::{Link, Phase, Pipe};
 use crate::clients::session::Session;
-use crate::commands::needs::Change;
 use crate::membership::member_list::Endpoint;
 use crate::message::DhtContext;
-use crate::protocol::reply_counter::{Farewell, ReplyCounter};
+use dht_data::commands::needs::Change;
+use dht_data::protocol::reply_counter::{Farewell, ReplyCounter};
 use machine::blob::BLOB_MIN;
 use machine::{ConnId, Dial, Input, Piece, TlsRole};
 

@@ -14,16 +14,16 @@
 //! Such a token never expires, so it is accepted only together with a password hash.
 
 use super::DhtCore;
-use crate::acl::user::{PasswordHash, User, hexadecimal};
 use crate::clients::pipe::Origin;
 use crate::clients::relay::Settings;
 use crate::clients::session::Session;
 use crate::cluster::shard_protocol::Control;
-use crate::commands::needs::PIPE_COMMAND;
 use crate::membership::view::View;
-use crate::protocol::errors::{Error, Result};
-use crate::protocol::reply_counter::Farewell;
-use crate::sharding::ShardId;
+use dht_data::acl::user::{PasswordHash, User, hexadecimal};
+use dht_data::commands::needs::PIPE_COMMAND;
+use dht_data::protocol::errors::{Error, Result};
+use dht_data::protocol::reply_counter::Farewell;
+use dht_data::sharding::ShardId;
 use machine::Address;
 use std::sync::Arc;
 use wire::cluster_auth::{CHALLENGE, End, Key, PROOF};

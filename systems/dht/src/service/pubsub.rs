@@ -2,10 +2,10 @@
 
 use super::DhtCore;
 use crate::clients::session::Session;
-use crate::commands::request::{self, Request};
-use crate::commands::row::{Command, Handler, MAY_REPLICATE, NOSCRIPT, PUBSUB, READONLY, WRITE};
-use crate::keyspace::directory::TopicKind;
-use crate::protocol::errors::Result;
+use dht_data::commands::request::{self, Request};
+use dht_data::commands::row::{Command, Handler, MAY_REPLICATE, NOSCRIPT, PUBSUB, READONLY, WRITE};
+use dht_data::keyspace::directory::TopicKind;
+use dht_data::protocol::errors::Result;
 
 impl DhtCore {
     /// Returns true, and blocks the session, if its next request could overtake an earlier message or write.

@@ -1,19 +1,10 @@
 //! Commands about the cores themselves: each core is asked, and the results become one reply.
 
 use super::DhtCore;
-use crate::acl::log::AclLogEntry;
 use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
-use crate::commands::permissions::allows_on_all_keys;
-use crate::commands::server_command::{LatencyQuery, Query};
-use crate::commands::table::{COMMANDS, id_of};
-use crate::commands::tracking::TrackingOptions;
-use crate::keyspace::store::StoreId;
 use crate::log::SEQUENCER;
 use crate::message::{DhtContext, Message, QueryResult, Stamp};
-use crate::protocol::errors::{Error, Result};
-use crate::protocol::reply::{Reply, ReplyTo};
-use crate::sharding::request::ShardRequest;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::info::{self, ServerInfo, SnapshotInfo};
 use crate::stats::key_survey::KeyReport;
@@ -21,6 +12,15 @@ use crate::stats::latency::{self, LatencySeries};
 use crate::stats::metrics_server;
 use crate::stats::replication;
 use crate::stats::slowlog::{self, SlowEvent};
+use dht_data::acl::log::AclLogEntry;
+use dht_data::commands::permissions::allows_on_all_keys;
+use dht_data::commands::server_command::{LatencyQuery, Query};
+use dht_data::commands::table::{COMMANDS, id_of};
+use dht_data::commands::tracking::TrackingOptions;
+use dht_data::keyspace::store::StoreId;
+use dht_data::protocol::errors::{Error, Result};
+use dht_data::protocol::reply::{Reply, ReplyTo};
+use dht_data::sharding::request::ShardRequest;
 use machine::id::Key;
 use machine::{ConnId, CoreId, Instant, Ticket};
 use web::RequestId;

@@ -7,9 +7,9 @@
 use super::DhtCore;
 use super::dispatch::Parsed;
 use crate::clients::session::Session;
-use crate::commands::row::{Command, ON_FIELD};
-use crate::keyspace::field_prefetch::prefetch_fields;
 use crate::message::DhtContext;
+use dht_data::commands::row::{Command, ON_FIELD};
+use dht_data::keyspace::field_prefetch::prefetch_fields;
 use machine::blob::BLOB_MIN;
 use machine::{Blob, Input, Piece};
 use smallvec::SmallVec;

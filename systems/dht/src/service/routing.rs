@@ -9,11 +9,11 @@ use crate::clients::Port;
 use crate::clients::pipe::{Origin, Phase};
 use crate::clients::relay::{Target, WatchState};
 use crate::clients::session::Session;
-use crate::commands::needs::{Change, Need, Preferences, classify, is_login};
-use crate::commands::row::Command;
-use crate::commands::table;
 use crate::message::DhtContext;
-use crate::protocol::errors::Error;
+use dht_data::commands::needs::{Change, Need, Preferences, classify, is_login};
+use dht_data::commands::row::Command;
+use dht_data::commands::table;
+use dht_data::protocol::errors::Error;
 use machine::{ConnId, Input};
 
 const JOINING: Error =

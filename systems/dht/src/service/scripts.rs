@@ -6,10 +6,10 @@
 
 use super::DhtCore;
 use crate::clients::session::Session;
-use crate::commands::request::Request;
-use crate::commands::row::{Command, Handler, ProgramName, READONLY};
 use crate::execution::transaction::{Retry, Transaction};
-use crate::protocol::buffer::Buffer;
+use dht_data::commands::request::Request;
+use dht_data::commands::row::{Command, Handler, ProgramName, READONLY};
+use dht_data::protocol::buffer::Buffer;
 use state::Slot;
 
 /// The maximum number of scripts in one transaction, which bounds the time for which it holds its locks.

@@ -3,13 +3,13 @@
 use super::DhtCore;
 use crate::clients::Port;
 use crate::clients::session::Session;
-use crate::commands::needs::is_sentinel_topic;
-use crate::commands::row::Command;
-use crate::commands::server_command::{ClusterChange, Query, SentinelCommand};
 use crate::membership::discovery::{Discovery, UNKNOWN_NAME};
 use crate::membership::view::View;
 use crate::message::DhtContext;
-use crate::protocol::errors::{Error, Result};
+use dht_data::commands::needs::is_sentinel_topic;
+use dht_data::commands::row::Command;
+use dht_data::commands::server_command::{ClusterChange, Query, SentinelCommand};
+use dht_data::protocol::errors::{Error, Result};
 
 /// The limits on the subscriptions of a client that has not authenticated. They bound its memory, and the cost of its patterns.
 const ANONYMOUS_TOPICS_MAX: usize = 32;

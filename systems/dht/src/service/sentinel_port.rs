@@ -7,13 +7,13 @@ use super::DhtCore;
 use super::dispatch::Parsed;
 use super::pubsub::check_subscriber;
 use crate::clients::session::Session;
-use crate::commands::row::{Command, Handler, NO_AUTH};
-use crate::commands::server_command::{InfoSections, Query, ServerCommand};
-use crate::commands::table;
 use crate::membership::discovery::Discovery;
 use crate::message::DhtContext;
-use crate::protocol::errors::{NOAUTH, Result};
 use crate::stats::info::{self, ServerInfo};
+use dht_data::commands::row::{Command, Handler, NO_AUTH};
+use dht_data::commands::server_command::{InfoSections, Query, ServerCommand};
+use dht_data::commands::table;
+use dht_data::protocol::errors::{NOAUTH, Result};
 use machine::Instant;
 use std::net::SocketAddr;
 

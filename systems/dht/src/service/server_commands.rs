@@ -3,18 +3,18 @@
 use super::DhtCore;
 use crate::clients::Port;
 use crate::clients::session::Session;
-use crate::commands::args::Args;
-use crate::commands::request::Request;
-use crate::commands::row::Handler;
-use crate::commands::server_command::{ClientCommand, Hello, Pause, Query, ReplyMode, ServerCommand};
-use crate::commands::stateless::write_stateless;
-use crate::config::{REDIS_VERSION, parameters};
 use crate::membership::view::View;
 use crate::message::DhtContext;
-use crate::protocol::errors::{Result, shown};
-use crate::protocol::glob_pattern;
-use crate::protocol::reply::write_field;
 use crate::stats::replication;
+use dht_data::commands::args::Args;
+use dht_data::commands::request::Request;
+use dht_data::commands::row::Handler;
+use dht_data::commands::server_command::{ClientCommand, Hello, Pause, Query, ReplyMode, ServerCommand};
+use dht_data::commands::stateless::write_stateless;
+use dht_data::config::{REDIS_VERSION, parameters};
+use dht_data::protocol::errors::{Result, shown};
+use dht_data::protocol::glob_pattern;
+use dht_data::protocol::reply::write_field;
 use wire::resp::{Version, Writer};
 
 impl DhtCore {

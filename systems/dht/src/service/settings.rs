@@ -1,7 +1,7 @@
 //! Executes CONFIG SET, and passes the settings in effect to the components that enforce them.
 //!
 //! A value comes from the configuration, from a CONFIG SET that has changed only this node, or from the shard's
-//! [stored settings](crate::config::stored_settings). Each of these sources overrides those before it.
+//! [stored settings](dht_data::config::stored_settings). Each of these sources overrides those before it.
 //!
 //! A release without stored settings exits when it finds them in the log. The leader therefore stores the first setting only if every
 //! member is known to support them, and from then on admits only such nodes. A node whose admission is still uncommitted at that moment
@@ -10,19 +10,19 @@
 use super::DhtCore;
 use crate::clients::pipe::Origin;
 use crate::clients::session::Session;
-use crate::commands::replicaof::in_config_set;
-use crate::commands::row::Command;
-use crate::commands::server_command::Query;
-use crate::commands::table::id_of;
-use crate::config::Config;
-use crate::config::parameters::{self, ConfigChange};
-use crate::config::stored_settings::{VALUE_MAX, Values, stored_name};
 use crate::log::SEQUENCER;
 use crate::membership::view::MemberView;
 use crate::message::DhtContext;
 use crate::node_config::container_memory;
-use crate::protocol::archive;
-use crate::protocol::errors::{Error, Result};
+use dht_data::commands::replicaof::in_config_set;
+use dht_data::commands::row::Command;
+use dht_data::commands::server_command::Query;
+use dht_data::commands::table::id_of;
+use dht_data::config::Config;
+use dht_data::config::parameters::{self, ConfigChange};
+use dht_data::config::stored_settings::{VALUE_MAX, Values, stored_name};
+use dht_data::protocol::archive;
+use dht_data::protocol::errors::{Error, Result};
 
 const STORE_SETTINGS: usize = id_of("store-settings");
 

@@ -9,12 +9,12 @@ use crate::clients::relay::{Forwarded, Purpose, Settings, ShardPipe, WatchState}
 use crate::clients::session::Session;
 use crate::cluster::shard_protocol::{Control, Decline};
 use crate::message::DhtContext;
-use crate::protocol::errors::Result;
-use crate::protocol::reply::ReplyFormat;
-use crate::protocol::reply_counter::Farewell;
-use crate::sharding::ShardId;
 use core::mem::take;
 use core::time::Duration;
+use dht_data::protocol::errors::Result;
+use dht_data::protocol::reply::ReplyFormat;
+use dht_data::protocol::reply_counter::Farewell;
+use dht_data::sharding::ShardId;
 use machine::blob::BLOB_MIN;
 use machine::{Input, Instant};
 use std::collections::BTreeMap;

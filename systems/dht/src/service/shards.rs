@@ -5,9 +5,9 @@ use super::queries::NOT_REPLICATED;
 use crate::clients::session::Session;
 use crate::execution::outbox::Shipment;
 use crate::message::DhtContext;
-use crate::protocol::errors::Result;
 use crate::replication::shards::ShardEvent;
 use crate::shard_map::topology::Topology;
+use dht_data::protocol::errors::Result;
 use std::sync::Arc;
 
 impl DhtCore {

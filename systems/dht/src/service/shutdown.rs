@@ -2,11 +2,11 @@
 //! closed.
 
 use super::DhtCore;
-use crate::config::Durability;
 use crate::log::SEQUENCER;
 use crate::log::snapshots::LAST_SNAPSHOT_LOST;
 use crate::message::{DhtContext, Message, ToSequencer};
 use crate::timer::Timer;
+use dht_data::config::Durability;
 use machine::Instant;
 
 /// The stages of a core's shutdown, in the order in which they occur. `saves` is false after SHUTDOWN NOSAVE.

@@ -3,12 +3,12 @@
 use super::DhtCore;
 use super::shutdown::Shutdown;
 use crate::clients::session::Session;
-use crate::commands::server_command::SnapshotRequest;
 use crate::log::SEQUENCER;
 use crate::message::{DhtContext, Message, RequestOutcome, ToSequencer};
-use crate::protocol::errors::{Result, StorageError};
-use crate::protocol::reply::ReplyTo;
 use crate::stats::info::SnapshotInfo;
+use dht_data::commands::server_command::SnapshotRequest;
+use dht_data::protocol::errors::{Result, StorageError};
+use dht_data::protocol::reply::ReplyTo;
 use machine::id::Key;
 use machine::{Instant, Slab};
 

@@ -3,11 +3,11 @@
 use super::DhtCore;
 use crate::clients::session::Session;
 use crate::clients::tracking::{Mode, Redirect, Tracking};
-use crate::commands::tracking::{NO_SUCH_CLIENT, TrackingCommand, TrackingOptions};
 use crate::execution::outbox::TrackingMessage;
 use crate::message::DhtContext;
-use crate::protocol::errors::{Error, Result};
-use crate::protocol::reply::{Reply, ReplyTo};
+use dht_data::commands::tracking::{NO_SUCH_CLIENT, TrackingCommand, TrackingOptions};
+use dht_data::protocol::errors::{Error, Result};
+use dht_data::protocol::reply::{Reply, ReplyTo};
 use machine::{ConnId, CoreId};
 use std::collections::BTreeSet;
 

@@ -6,15 +6,15 @@
 use super::DhtCore;
 use crate::clients::relay::WatchState;
 use crate::clients::session::{Deferred, Multi, Session};
-use crate::commands::request::{Decoded, Request, RequestTracking};
-use crate::commands::row::{DENYOOM, Handler, NO_MULTI, WRITE};
-use crate::commands::server_command::ServerCommand;
-use crate::commands::table::{COMMANDS, id_of};
 use crate::execution::transaction::{Transaction, WatchedKeys};
 use crate::message::DhtContext;
-use crate::protocol::buffer::Buffer;
-use crate::protocol::errors::{Error, Result};
-use crate::protocol::reply::{ReplyFormat, ReplyTo};
+use dht_data::commands::request::{Decoded, Request, RequestTracking};
+use dht_data::commands::row::{DENYOOM, Handler, NO_MULTI, WRITE};
+use dht_data::commands::server_command::ServerCommand;
+use dht_data::commands::table::{COMMANDS, id_of};
+use dht_data::protocol::buffer::Buffer;
+use dht_data::protocol::errors::{Error, Result};
+use dht_data::protocol::reply::{ReplyFormat, ReplyTo};
 use machine::{ConnId, Ticket};
 use state::Slot;
 

@@ -8,8 +8,8 @@ use crate::arrangement::Arrangement;
 use crate::clients::Port;
 use crate::clients::pipe::Origin;
 use crate::clients::session::Session;
-use crate::commands::row::PUBSUB;
 use crate::message::{DhtContext, Stamp};
+use dht_data::commands::row::PUBSUB;
 use machine::{ConnId, CoreId, Parcel};
 
 #[derive(Debug, Default)]

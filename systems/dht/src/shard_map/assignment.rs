@@ -3,8 +3,8 @@
 //! Each shard has a quota, which is the number of slots that it should own. Slots are taken only from shards that are above their quota.
 //! Each such slot goes to the first shard on the hash ring that is below its quota.
 
-use crate::sharding::ShardId;
 use core::cmp::Reverse;
+use dht_data::sharding::ShardId;
 use machine::{CoreId, NodeId};
 use state::{Ring, Slot};
 use std::collections::{BTreeMap, BinaryHeap};

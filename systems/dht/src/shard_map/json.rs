@@ -5,7 +5,7 @@ use super::operation::{Move, Operation};
 use super::plan::Plan;
 use super::topology::{ShardState, Topology};
 use super::{Shard, ShardMap, ShardMember, Usage};
-use crate::protocol::archive;
+use dht_data::protocol::archive;
 use serde_json::{Value, json};
 
 impl Topology {

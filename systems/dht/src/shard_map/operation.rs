@@ -2,9 +2,9 @@
 //! *coordinator*, drives the operation. All state is in the shard map, so a new leader of that shard can continue the operation.
 
 use super::{Shard, ShardMap, Usage};
-use crate::sharding::ShardId;
-use crate::sharding::request::Goal;
-use crate::sharding::slot_ranges::SlotRanges;
+use dht_data::sharding::ShardId;
+use dht_data::sharding::request::Goal;
+use dht_data::sharding::slot_ranges::SlotRanges;
 use rkyv::{Archive, Deserialize, Serialize};
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]

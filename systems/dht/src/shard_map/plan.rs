@@ -3,7 +3,7 @@
 use super::assignment::{self, Counts};
 use super::operation::Move;
 use super::{Shard, ShardMap, Usage};
-use crate::sharding::request::Goal;
+use dht_data::sharding::request::Goal;
 use std::collections::BTreeMap;
 
 /// The transfer rate in bytes per second that an operation uses unless the operator sets a rate.

@@ -1,7 +1,7 @@
 //! The shard map together with the leaders of the shards, as every core sees them.
 
 use super::{Shard, ShardMap, ShardMember};
-use crate::sharding::ShardId;
+use dht_data::sharding::ShardId;
 use rkyv::{Archive, Deserialize, Serialize};
 use state::Slot;
 use std::collections::BTreeMap;

@@ -4,9 +4,9 @@
 //! from a connection or from another core, and its duration is divided equally among those requests. The total is exact, but a command's
 //! average is blurred when it shares events with other commands.
 
-use crate::commands::table::COMMANDS;
 use crate::stats::histogram::Histogram;
 use core::time::Duration;
+use dht_data::commands::table::COMMANDS;
 
 /// Time by command.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl CommandTimes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::table::id_of;
+    use dht_data::commands::table::id_of;
 
     #[test]
     fn time_is_shared_by_the_commands_of_an_event() {

@@ -1,12 +1,12 @@
 //! The counters of one core, which are sent to the core that executes INFO.
 
-use crate::commands::table::COMMANDS;
-use crate::keyspace::store::Store;
 use crate::membership::view::View;
 use crate::stats::arrangement::ArrangementStats;
 use crate::stats::histogram::Histogram;
 use crate::stats::recent_traffic::RecentTraffic;
 use crate::stats::replicaof::ReplicaOfStatus;
+use dht_data::commands::table::COMMANDS;
+use dht_data::keyspace::store::Store;
 use machine::CoreId;
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -47,7 +47,7 @@ pub struct CoreStats {
     pub accepted: u64,
     /// Connections that were rejected because of `maxclients`.
     pub rejected: u64,
-    /// Failed logins and forbidden requests, indexed by [`Reason`](crate::acl::denial::Reason).
+    /// Failed logins and forbidden requests, indexed by [`Reason`](dht_data::acl::denial::Reason).
     pub denied: [u64; 4],
     /// Logins that were refused because of `max-failed-logins`.
     pub limited_logins: u64,

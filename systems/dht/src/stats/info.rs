@@ -1,12 +1,5 @@
 //! Formats the replies to INFO and MEMORY STATS.
 
-use crate::acl::denial::Reason;
-use crate::commands::row::INTERNAL;
-use crate::commands::server_command::InfoSections;
-use crate::commands::table::COMMANDS;
-use crate::config::eviction_policy::PolicyChoice;
-use crate::config::{Durability, Limits, REDIS_VERSION};
-use crate::keyspace::store::StoreId;
 use crate::node_config::Host;
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::stats::histogram::Histogram;
@@ -14,6 +7,13 @@ use crate::stats::recent_traffic::{self, Traffic};
 use crate::stats::replication::info_lines;
 use crate::stats::runtime_stats::{CoreRuntimeStats, RuntimeStats};
 use core::fmt::Write as _;
+use dht_data::acl::denial::Reason;
+use dht_data::commands::row::INTERNAL;
+use dht_data::commands::server_command::InfoSections;
+use dht_data::commands::table::COMMANDS;
+use dht_data::config::eviction_policy::PolicyChoice;
+use dht_data::config::{Durability, Limits, REDIS_VERSION};
+use dht_data::keyspace::store::StoreId;
 use machine::Instant;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,24 +58,6 @@ pub(crate) struct SnapshotInfo {
     pub(crate) finished: u64,
     pub(crate) last_took_ms: u64,
     pub(crate) has_last_failed: bool,
-}
-
-impl InfoSections {
-    /// Whether a section was requested. `is_default` is true for sections that INFO shows when it has no arguments.
-    pub(crate) fn has(&self, section: &str, is_default: bool) -> bool {
-        match self {
-            Self::Default => is_default,
-            Self::All => true,
-            Self::Named(names) => {
-                names.iter().any(|name| name == section || (is_default && name == "default"))
-            }
-        }
-    }
-
-    /// Whether any requested section needs the runtime's counters.
-    pub(crate) fn need_runtime(&self) -> bool {
-        ["memory", "stats", "cpu", "cores"].iter().any(|section| self.has(section, true))
-    }
 }
 
 /// Returns the text of INFO, with a blank line between sections.

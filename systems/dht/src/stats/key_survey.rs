@@ -3,9 +3,9 @@
 //! Keeping these figures up to date would slow down every write. So they are collected only while the page asks for them. A *survey* scans
 //! the keys in bounded steps, and takes a random sample of the key accesses during that scan.
 
-use crate::keyspace::stores::Stores;
-use crate::values::{Type, ValueRef};
 use core::cmp::Reverse;
+use dht_data::keyspace::stores::Stores;
+use dht_data::values::{Type, ValueRef};
 use machine::{Rng, WallTime};
 use rkyv::{Archive, Deserialize, Serialize};
 use state::{Entry, Slot};

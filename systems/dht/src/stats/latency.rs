@@ -1,8 +1,8 @@
 //! The LATENCY command. It records the events that took at least `latency-monitor-threshold`, with one sample per kind of event and per
 //! second. The replies have Redis's formats.
 
-use crate::commands::server_command::LatencyQuery;
 use core::fmt::Write as _;
+use dht_data::commands::server_command::LatencyQuery;
 use machine::WallTime;
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::resp::Writer;

@@ -1,9 +1,9 @@
 //! The metrics of this service in `/metrics`.
 
-use crate::acl::denial::Reason;
-use crate::commands::table;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::replication;
+use dht_data::acl::denial::Reason;
+use dht_data::commands::table;
 use machine::Metrics;
 
 /// Writes this core's metrics. Their names must not change, because dashboards use them.

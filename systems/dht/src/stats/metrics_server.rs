@@ -4,8 +4,8 @@
 use crate::stats::arrangement;
 use crate::stats::key_survey::KeyReport;
 use crate::stats::runtime_stats::RuntimeStats;
-use crate::values::Type;
 use core::fmt::Write as _;
+use dht_data::values::Type;
 use machine::metrics::Value;
 use machine::{Metrics, Now};
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! Formats the state of REPLICAOF for ROLE, INFO and `/metrics`.
 
-use crate::keyspace::upstream::{Contents, Upstream};
+use dht_data::keyspace::upstream::{Contents, Upstream};
 use machine::Metrics;
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::resp::Writer;

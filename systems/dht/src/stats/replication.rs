@@ -1,9 +1,9 @@
 //! Formats the state of replication for ROLE, INFO, CONFIG GET and `/metrics`. Where Redis reports a replication offset, this server
 //! reports a log index.
 
-use crate::config::replica_of::Primary;
 use crate::membership::discovery::{priority, run_id};
 use crate::membership::view::{MemberView, Standing, View};
+use dht_data::config::replica_of::Primary;
 use machine::Metrics;
 use wire::resp::Writer;
 

@@ -2,7 +2,7 @@
 //! probably the slowest: a command on all keys, or else the longest request. The first bytes of that request are copied while the event
 //! runs, and parsed only if they are needed.
 
-use crate::config::renamed_commands::RenamedCommands;
+use dht_data::config::renamed_commands::RenamedCommands;
 use machine::{ConnId, CoreId};
 
 /// The maximum number of arguments shown, and of bytes per argument, as in Redis.

@@ -1,6 +1,6 @@
 use super::super::Cluster;
 use super::*;
-use crate::config::nodes::Node;
+use dht_data::config::nodes::Node;
 use machine::{CoreId, NodeId};
 use state::Slot;
 

@@ -2,8 +2,8 @@
 //! has committed it.
 
 use super::protocol::Part;
-use crate::keyspace::effect::{Effect, Scope};
-use crate::sharding::slot_ranges::SlotRanges;
+use dht_data::keyspace::effect::{Effect, Scope};
+use dht_data::sharding::slot_ranges::SlotRanges;
 use std::collections::VecDeque;
 
 /// Effects are grouped into chunks. A new chunk begins once the current chunk has at least this many bytes. The target applies a chunk in
@@ -148,7 +148,7 @@ pub(super) fn is_importable(mut effects: &[u8], slots: &SlotRanges) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::values::list::End;
+    use dht_data::values::list::End;
     use state::Slot;
 
     /// Encodes `effects` for two keys, `stays` and `moves`, and adds them to a backlog that covers only the slot of `moves`. Returns the

@@ -2,14 +2,14 @@
 
 use super::shipment::{Instruction, MigrationShipment, Report};
 use crate::execution::Engine;
-use crate::keyspace::apply::apply_on_follower;
-use crate::keyspace::common::Source;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
-use crate::sharding::slot_ranges::SlotRanges;
 use crate::timer::Timer;
 use core::mem::take;
 use core::time::Duration;
+use dht_data::keyspace::apply::apply_on_follower;
+use dht_data::keyspace::common::Source;
+use dht_data::sharding::slot_ranges::SlotRanges;
 use machine::CoreId;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

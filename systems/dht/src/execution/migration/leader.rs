@@ -5,7 +5,7 @@ use super::reconciliation::reconcile;
 use super::source::Source;
 use super::step::{Outgoing, Step};
 use super::target::Target;
-use crate::sharding::ShardId;
+use dht_data::sharding::ShardId;
 use std::collections::{BTreeSet, VecDeque};
 
 /// A step handles no further messages once it has logged this many bytes.

@@ -5,8 +5,8 @@
 //! A delayed message therefore cannot affect a later attempt. Once the data has been sent, the source *releases* the slots (stops serving
 //! them), and the target *activates* them (starts serving them).
 
-use crate::keyspace::ownership::SlotRelease;
-use crate::sharding::slot_ranges::SlotRanges;
+use dht_data::keyspace::ownership::SlotRelease;
+use dht_data::sharding::slot_ranges::SlotRanges;
 use rkyv::{Archive, Deserialize, Serialize};
 
 #[derive(Archive, Serialize, Deserialize, Debug)]

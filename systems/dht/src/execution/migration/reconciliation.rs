@@ -5,7 +5,7 @@
 //! directly (see [`source`](super::source)).
 
 use super::step::Step;
-use crate::sharding::slot_ranges::SlotRanges;
+use dht_data::sharding::slot_ranges::SlotRanges;
 
 /// Returns false if the step must be repeated with all stores.
 pub(super) fn reconcile(step: &mut Step<'_>) -> bool {

@@ -1,8 +1,8 @@
 //! The messages that the cores of a leader exchange during a slot move.
 
 use crate::execution::transaction::Collected;
-use crate::keyspace::store::StoreId;
-use crate::sharding::slot_ranges::SlotRanges;
+use dht_data::keyspace::store::StoreId;
+use dht_data::sharding::slot_ranges::SlotRanges;
 use std::sync::Arc;
 
 #[derive(Debug)]

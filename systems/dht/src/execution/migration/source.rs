@@ -12,13 +12,13 @@ use super::protocol::{Offer, Refusal, ToSource, ToTarget};
 use super::shipment::{Instruction, Report};
 use super::step::Step;
 use super::transfer::Transfer;
-use crate::keyspace::ownership::Sent;
-use crate::keyspace::stores::Stores;
 use crate::shard_map::operation::{Move, MoveProgress};
-use crate::sharding::ShardId;
-use crate::sharding::slot_ranges::SlotRanges;
 use core::mem::{replace, take};
 use core::time::Duration;
+use dht_data::keyspace::ownership::Sent;
+use dht_data::keyspace::stores::Stores;
+use dht_data::sharding::ShardId;
+use dht_data::sharding::slot_ranges::SlotRanges;
 use machine::Instant;
 
 /// A batch holds as much data as the rate limit allows in this period, up to `BATCH_BYTES_MAX` bytes and `BATCH_SLOTS_MAX` slots. It always

@@ -4,13 +4,13 @@
 use super::protocol::Message;
 use super::shipment::Instruction;
 use crate::execution::Engine;
-use crate::keyspace::apply::apply_on_follower;
-use crate::keyspace::ownership::Ownership;
-use crate::keyspace::store::Store;
-use crate::keyspace::stores::Stores;
 use crate::message::LogState;
 use crate::shard_map::ShardMap;
-use crate::sharding::ShardId;
+use dht_data::keyspace::apply::apply_on_follower;
+use dht_data::keyspace::ownership::Ownership;
+use dht_data::keyspace::store::Store;
+use dht_data::keyspace::stores::Stores;
+use dht_data::sharding::ShardId;
 use machine::Instant;
 
 /// A message that is sent once a batch of core 0's journal is committed.

@@ -8,12 +8,12 @@
 use super::backlog::is_importable;
 use super::protocol::{Offer, Part, Refusal, ToSource, ToTarget};
 use super::step::Step;
-use crate::keyspace::effect::Effect;
-use crate::keyspace::ownership::{Import, SlotRelease};
-use crate::sharding::ShardId;
-use crate::sharding::slot_ranges::SlotRanges;
 use core::mem::take;
 use core::time::Duration;
+use dht_data::keyspace::effect::Effect;
+use dht_data::keyspace::ownership::{Import, SlotRelease};
+use dht_data::sharding::ShardId;
+use dht_data::sharding::slot_ranges::SlotRanges;
 use machine::Instant;
 
 /// After a FLUSHALL or FLUSHDB, the target waits this long before it prepares an import. A client flushes a cluster one shard after

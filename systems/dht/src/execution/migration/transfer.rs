@@ -9,12 +9,12 @@ use super::pace::Pace;
 use super::protocol::{Offer, ToTarget};
 use super::shipment::{Instruction, Report};
 use super::step::Step;
-use crate::keyspace::ownership::SlotRelease;
-use crate::keyspace::store::StoreId;
-use crate::sharding::ShardId;
-use crate::sharding::slot_ranges::SlotRanges;
 use core::mem::take;
 use core::time::Duration;
+use dht_data::keyspace::ownership::SlotRelease;
+use dht_data::keyspace::store::StoreId;
+use dht_data::sharding::ShardId;
+use dht_data::sharding::slot_ranges::SlotRanges;
 use machine::Instant;
 use std::collections::VecDeque;
 

@@ -1,9 +1,9 @@
 //! Converts a value into the requests that rebuild it, as a rewrite of Redis's append-only file does.
 
 use super::stream_requests::StreamRequests;
-use crate::values::ValueRef;
-use crate::values::element::Element;
-use crate::values::stream::{Id, Stream, Word};
+use dht_data::values::ValueRef;
+use dht_data::values::element::Element;
+use dht_data::values::stream::{Id, Stream, Word};
 use machine::WallTime;
 use std::borrow::Cow;
 

@@ -5,13 +5,13 @@
 //! export finishes that handover in memory.
 
 use super::Restored;
-use crate::keyspace::apply::apply_on_follower;
-use crate::keyspace::effect::Effect;
-use crate::keyspace::ownership::{Ownership, SlotRelease};
 use crate::log::replicated::Placement;
 use crate::shard_map::ShardMap;
-use crate::sharding::ShardId;
-use crate::sharding::slot_ranges::SlotRanges;
+use dht_data::keyspace::apply::apply_on_follower;
+use dht_data::keyspace::effect::Effect;
+use dht_data::keyspace::ownership::{Ownership, SlotRelease};
+use dht_data::sharding::ShardId;
+use dht_data::sharding::slot_ranges::SlotRanges;
 
 impl Restored {
     pub(super) fn served_slots(&self) -> SlotRanges {

@@ -1,10 +1,10 @@
 //! The keys that an import has loaded. They can be converted into requests for a server, or into a snapshot for a data directory.
 
-use crate::keyspace::effect::{self, Effect};
 use crate::log::export;
 use crate::log::record::{self, RecordWriter};
-use crate::rdb::write::dump;
-use crate::values::ValueRef;
+use dht_data::keyspace::effect::{self, Effect};
+use dht_data::rdb::write::dump;
+use dht_data::values::ValueRef;
 use machine::WallTime;
 use scripting::Library;
 use state::table::ENTRY_OVERHEAD;

@@ -1,7 +1,7 @@
 //! Translates commands that appear in the logs of Redis 8 and Valkey 9 but that dht does not implement. Also classifies the errors that
 //! occur during a replay.
 
-use crate::protocol::errors::Error;
+use dht_data::protocol::errors::Error;
 
 /// The length of the longest command name that is translated.
 const NAME_MAX: usize = "RESTORE-ASKING".len();

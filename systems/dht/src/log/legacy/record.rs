@@ -4,7 +4,7 @@
 //! A transaction is a command that changes keys of several cores. Each of those cores logs its part, with the transaction's ID and the
 //! number of parts; [recovery](crate::log::legacy::recovery) decides whether all parts are present.
 
-use crate::config::DATABASES;
+use dht_data::config::DATABASES;
 use machine::{CoreId, WallTime};
 use state::Slot;
 

@@ -7,9 +7,9 @@
 //! could use the key before all parts of the transaction were durable. With `batch` durability, the last change wins. Several incomplete
 //! transactions may also have changed one key under `batch`, and they are undone in reverse order.
 
-use crate::config::DATABASES;
-use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases, visit_slot};
 use crate::log::legacy::record::{KeyChange, LogEntry, LogReader, SNAPSHOT_HEAD, TransactionId};
+use dht_data::config::DATABASES;
+use dht_data::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases, visit_slot};
 use machine::{CoreId, Recovered as Stored, WallTime};
 use state::{Expiry, Slot, Table};
 use std::collections::BTreeMap;

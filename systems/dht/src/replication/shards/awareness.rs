@@ -5,7 +5,7 @@
 
 use crate::membership::member_list::Member;
 use crate::replication::Replica;
-use crate::sharding::ShardId;
+use dht_data::sharding::ShardId;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

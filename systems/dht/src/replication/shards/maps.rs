@@ -14,7 +14,7 @@ use crate::replication::joining::TO_JOIN_AGAIN;
 use crate::replication::protocol::Status;
 use crate::shard_map::topology::ShardState;
 use crate::shard_map::{DEFAULT_NAME, Shard, ShardMap, Usage};
-use crate::sharding::ShardId;
+use dht_data::sharding::ShardId;
 use machine::ConnId;
 use std::sync::Arc;
 

@@ -6,9 +6,9 @@ use crate::message::DhtContext;
 use crate::replication::Replica;
 use crate::shard_map::plan::{DEFAULT_RATE, Plan};
 use crate::shard_map::{ShardMap, Usage};
-use crate::sharding::ShardId;
-use crate::sharding::request::Start;
-use crate::sharding::slot_ranges::SlotRanges;
+use dht_data::sharding::ShardId;
+use dht_data::sharding::request::Start;
+use dht_data::sharding::slot_ranges::SlotRanges;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A plan that is waiting for counts.

@@ -5,9 +5,9 @@ use crate::log::replicated::Placement;
 use crate::shard_map::operation::MoveProgress;
 use crate::shard_map::topology::ShardState;
 use crate::shard_map::{ShardMap, ShardMember};
-use crate::sharding::ShardId;
-use crate::sharding::slot_ranges::SlotRanges;
 use core::ops::RangeInclusive;
+use dht_data::sharding::ShardId;
+use dht_data::sharding::slot_ranges::SlotRanges;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use crate::message::{DhtContext, Message, QueryResult};
 use crate::replication::Replica;
 use crate::shard_map::ShardMap;
 use crate::shard_map::plan::Plan;
-use crate::sharding::request::{Goal, ShardRequest, Start};
+use dht_data::sharding::request::{Goal, ShardRequest, Start};
 use machine::CoreId;
 use serde_json::{Value, json};
 use std::collections::VecDeque;

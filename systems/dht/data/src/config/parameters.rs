@@ -1,0 +1,365 @@
+//! Parameters of CONFIG GET and CONFIG SET.
+//!
+//! CONFIG GET reports the values in effect. CONFIG SET changes the limits in [`ConfigChange`]. Most other parameters cannot change. Setting
+//! one of those to its current value still succeeds, unless it is listed in `IMMUTABLE`, because applications often set a parameter at
+//! start-up as a precaution.
+
+use crate::config::encoding_parameters::{self, EncodingParameters, Syntax};
+use crate::config::eviction_policy::{PolicyChoice, SAMPLES};
+use crate::config::keyspace_events::KeyspaceEvents;
+use crate::config::memory_amount::MemoryShare;
+use crate::config::output_limits::OutputLimits;
+use crate::config::settings::Settings;
+use crate::config::tls::TlsSetup;
+use crate::config::{Config, Durability, Limits};
+use crate::protocol::errors::{Error, Result};
+use core::time::Duration;
+use rkyv::{Archive, Deserialize, Serialize};
+use wire::parse_bytes;
+
+/// A limit that CONFIG SET changes on every core.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub enum ConfigChange {
+    ClientsMax(u32),
+    MemoryMax(u64),
+    Policy(PolicyChoice),
+    Output(OutputLimits),
+    ClientsMemory(MemoryShare),
+    IdleMaxS(u32),
+    SlowUs(i64),
+    SlowMax(u32),
+    LatencyMs(u64),
+    ScriptBusyMs(u64),
+    ScriptTimeMaxMs(u64),
+    ScriptMemoryMax(u64),
+    KeyspaceEvents(KeyspaceEvents),
+    TrackedKeysMax(u64),
+    GrantsAllChannels(bool),
+    AclLogMax(u32),
+    FailedLoginsMax(u32),
+    PrimaryUser(String),
+    PrimaryPassword(Vec<u8>),
+    PrimaryTls(bool),
+    Encoding { index: u8, value: i64 },
+}
+
+impl ConfigChange {
+    /// Whether the change applies to only one node even in a replicated shard.
+    pub fn stays_with_node(&self) -> bool {
+        matches!(self, Self::PrimaryUser(_) | Self::PrimaryPassword(_) | Self::PrimaryTls(_))
+    }
+
+    pub fn has_same_parameter(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Encoding { index, .. }, Self::Encoding { index: other, .. }) => index == other,
+            _ => core::mem::discriminant(self) == core::mem::discriminant(other),
+        }
+    }
+
+    pub(crate) fn apply(
+        self,
+        limits: &mut Limits,
+        settings: &mut Settings,
+        encoding: &mut EncodingParameters,
+    ) {
+        match self {
+            Self::ClientsMax(value) => limits.clients_max = value,
+            Self::MemoryMax(value) => limits.memory_max = value,
+            Self::Policy(value) => {
+                limits.policy = value.base;
+                settings.weighs_accesses = value.weighs_accesses;
+            }
+            Self::Output(value) => limits.output = value,
+            Self::ClientsMemory(value) => limits.clients_memory = value,
+            Self::IdleMaxS(value) => limits.idle_max_s = value,
+            Self::SlowUs(value) => limits.slow_us = value,
+            Self::SlowMax(value) => limits.slow_max = value,
+            Self::LatencyMs(value) => limits.latency_ms = value,
+            Self::ScriptBusyMs(value) => settings.script_busy_after = Duration::from_millis(value),
+            Self::ScriptTimeMaxMs(value) => settings.script_time_max = Duration::from_millis(value),
+            Self::ScriptMemoryMax(value) => settings.script_memory_max = value as usize,
+            Self::KeyspaceEvents(value) => settings.keyspace_events = value,
+            Self::TrackedKeysMax(value) => settings.tracked_keys_max = value as usize,
+            Self::GrantsAllChannels(value) => settings.grants_all_channels = value,
+            Self::AclLogMax(value) => settings.acl_log_max = value,
+            Self::FailedLoginsMax(value) => settings.failed_logins_max = value,
+            Self::PrimaryUser(value) => settings.replica_of.user = value,
+            Self::PrimaryPassword(value) => settings.replica_of.password = value,
+            Self::PrimaryTls(value) => settings.replica_of.uses_tls = value,
+            Self::Encoding { index, value } => encoding.set(index, value),
+        }
+    }
+}
+
+/// Parameters of Redis whose values are fixed in this server.
+const FIXED: &[(&str, &str)] = &[
+    ("activedefrag", "no"),
+    ("cluster-require-full-coverage", "no"),
+    ("min-replicas-to-write", "0"),
+    ("rdbcompression", "no"),
+    // Snapshots are never started on a schedule.
+    ("save", ""),
+    ("stop-writes-on-bgsave-error", "no"),
+];
+
+/// Parameters that CONFIG SET refuses with any value. Some of them are not reported by CONFIG GET either.
+const IMMUTABLE: &[&str] =
+    &["aclfile", "bind", "cluster-enabled", "databases", "dir", "port", "protected-mode", "unixsocket"];
+
+/// Returns all parameters with the values in effect. `unix_socket` is the socket's path, or empty.
+pub fn all(
+    config: &Config,
+    settings: &Settings,
+    encoding: EncodingParameters,
+    unix_socket: &str,
+    tls: &TlsSetup,
+) -> Vec<(&'static str, String)> {
+    let limits = &config.limits;
+    let yes_or_no = |is_set: bool| if is_set { "yes" } else { "no" }.to_owned();
+    let tcp = config.resp.filter(|at| at.port() != 0);
+    let with_others = |main| settings.other_addresses.iter().fold(main, |list, ip| format!("{list} {ip}"));
+    let mut all = vec![
+        (
+            "acl-pubsub-default",
+            if settings.grants_all_channels { "allchannels" } else { "resetchannels" }.into(),
+        ),
+        ("acllog-max-len", settings.acl_log_max.to_string()),
+        ("appendfsync", if config.durability == Durability::Sync { "always" } else { "everysec" }.into()),
+        ("appendonly", yes_or_no(config.durability != Durability::Memory)),
+        ("bind", tcp.map_or_else(String::new, |at| with_others(at.ip().to_string()))),
+        ("busy-reply-threshold", settings.script_busy_after.as_millis().to_string()),
+        ("client-output-buffer-limit", limits.output.to_string()),
+        ("cluster-enabled", yes_or_no(limits.cluster_enabled)),
+        ("databases", limits.databases.to_string()),
+        ("latency-monitor-threshold", limits.latency_ms.to_string()),
+        ("lua-time-limit", settings.script_busy_after.as_millis().to_string()),
+        ("masteruser", settings.replica_of.user.clone()),
+        ("max-failed-logins", settings.failed_logins_max.to_string()),
+        ("maxclients", limits.clients_max.to_string()),
+        ("maxmemory", limits.memory_max.to_string()),
+        ("maxmemory-clients", limits.clients_memory.to_string()),
+        ("maxmemory-policy", settings.policy(limits.policy).name().into()),
+        ("maxmemory-samples", SAMPLES.to_string()),
+        ("notify-keyspace-events", settings.keyspace_events.to_string()),
+        ("port", tls.plain_port(config).to_string()),
+        ("proto-max-bulk-len", limits.value_max.to_string()),
+        ("script-memory-limit", settings.script_memory_max.to_string()),
+        ("script-time-limit", settings.script_time_max.as_millis().to_string()),
+        ("slowlog-log-slower-than", limits.slow_us.to_string()),
+        ("slowlog-max-len", limits.slow_max.to_string()),
+        ("timeout", limits.idle_max_s.to_string()),
+        ("tls-port", tls.port.unwrap_or(0).to_string()),
+        ("tls-replication", yes_or_no(settings.replica_of.uses_tls)),
+        ("tracking-table-max-keys", settings.tracked_keys_max.to_string()),
+        ("unixsocket", unix_socket.to_owned()),
+    ];
+    all.extend_from_slice(&tls.parameters);
+    all.extend(encoding.all());
+    all.extend(FIXED.iter().map(|(name, value)| (*name, (*value).to_owned())));
+    all
+}
+
+/// Returns the value of `requirepass` among the arguments of CONFIG SET. That parameter changes the password of the default user, so it is
+/// not a [`ConfigChange`].
+pub fn new_password<'r>(words: &[&'r [u8]]) -> Option<&'r [u8]> {
+    words
+        .as_chunks()
+        .0
+        .iter()
+        .find_map(|[name, value]| name.eq_ignore_ascii_case(b"requirepass").then_some(*value))
+}
+
+/// Parses the arguments of `CONFIG SET name value …`. Any error rejects the whole command.
+pub fn parse_changes(words: &[&[u8]], config: &Config, tls: &TlsSetup) -> Result<Vec<ConfigChange>> {
+    let mut known = all(config, &Settings::default(), EncodingParameters::default(), "", tls);
+    // The password parameters are missing from `all`, because CONFIG GET does not report them.
+    known.extend(["requirepass", "masterauth"].map(|name| (name, String::new())));
+    let mut seen: Vec<&str> = Vec::new();
+    for word in words.iter().step_by(2) {
+        // An error about a parameter's name quotes the name as the client wrote it. An error about a value quotes the name in lower case.
+        let shown = String::from_utf8_lossy(&word[..word.len().min(NAME_MAX)]);
+        if IMMUTABLE.iter().any(|name| shown.eq_ignore_ascii_case(name)) {
+            return Err(failed(&shown, "can't set immutable config"));
+        }
+        let Some((known, _)) = known.iter().find(|(known, _)| shown.eq_ignore_ascii_case(known)) else {
+            let text = format!("ERR Unknown option or number of arguments for CONFIG SET - '{shown}'");
+            return Err(text.into());
+        };
+        if seen.contains(known) {
+            return Err(failed(&shown, "duplicate parameter"));
+        }
+        seen.push(known);
+    }
+    let mut changes = Vec::new();
+    for (name, value) in seen.into_iter().zip(words.iter().skip(1).step_by(2)) {
+        let current = known.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value.as_str());
+        changes.extend(parse_one(name, value, current, &config.limits)?);
+    }
+    Ok(changes)
+}
+
+/// The maximum length of a core's SLOWLOG. An entry usually takes a few hundred bytes, and at most a few thousand.
+const SLOW_MAX: u32 = 65_536;
+
+/// The maximum length of `masteruser` and `masterauth`, in bytes. Redis rejects longer arguments from a client that has not logged in.
+const CREDENTIAL_MAX: usize = 16 * 1024;
+
+/// Parameter names are truncated to this many bytes.
+const NAME_MAX: usize = 128;
+
+/// Parses the new value of one parameter. Returns `None` if the parameter cannot change but `value` is already in effect.
+pub(super) fn parse_one(
+    name: &str,
+    value: &[u8],
+    current: &str,
+    limits: &Limits,
+) -> Result<Option<ConfigChange>> {
+    let text = String::from_utf8_lossy(value);
+    let not_memory = || failed(name, "argument must be a memory value");
+    if let Some((index, syntax)) = encoding_parameters::find(name) {
+        let value = match syntax {
+            Syntax::Integer(range) => number(name, value, *range.start(), *range.end())?,
+            Syntax::Memory => {
+                parse_bytes(&text).and_then(|bytes| bytes.try_into().ok()).ok_or_else(not_memory)?
+            }
+        };
+        return Ok(Some(ConfigChange::Encoding { index, value }));
+    }
+    Ok(Some(match name {
+        "requirepass" => return Ok(None),
+        "masteruser" | "masterauth" if value.len() > CREDENTIAL_MAX => {
+            return Err(failed(name, "argument is too long"));
+        }
+        "masteruser" => ConfigChange::PrimaryUser(text.into_owned()),
+        "masterauth" => ConfigChange::PrimaryPassword(value.to_vec()),
+        "tls-replication" => match &*text.to_ascii_lowercase() {
+            word @ ("yes" | "no") => ConfigChange::PrimaryTls(word == "yes"),
+            _ => return Err(failed(name, "argument must be 'yes' or 'no'")),
+        },
+        "acl-pubsub-default" => match &*text.to_ascii_lowercase() {
+            "allchannels" => ConfigChange::GrantsAllChannels(true),
+            "resetchannels" => ConfigChange::GrantsAllChannels(false),
+            _ => {
+                return Err(failed(
+                    name,
+                    "argument(s) must be one of the following: allchannels, resetchannels",
+                ));
+            }
+        },
+        "acllog-max-len" => ConfigChange::AclLogMax(number(name, value, 0, Settings::ACL_LOG_MAX)?),
+        "max-failed-logins" => ConfigChange::FailedLoginsMax(number(name, value, 0, u32::MAX)?),
+        "maxclients" => ConfigChange::ClientsMax(number(name, value, 1, u32::MAX)?),
+        "timeout" => ConfigChange::IdleMaxS(number(name, value, 0, i32::MAX as u32)?),
+        "slowlog-log-slower-than" => ConfigChange::SlowUs(number(name, value, -1, i64::MAX)?),
+        "slowlog-max-len" => ConfigChange::SlowMax(number(name, value, 0, SLOW_MAX)?),
+        "latency-monitor-threshold" => ConfigChange::LatencyMs(number(name, value, 0, i64::MAX as u64)?),
+        "busy-reply-threshold" | "lua-time-limit" => {
+            ConfigChange::ScriptBusyMs(number(name, value, 0, i64::MAX as u64)?)
+        }
+        "script-time-limit" => {
+            ConfigChange::ScriptTimeMaxMs(number(name, value, 1, Settings::SCRIPT_TIME_MS_MAX)?)
+        }
+        "script-memory-limit" => {
+            let bytes = parse_bytes(&text).ok_or_else(not_memory)?;
+            let min = Settings::SCRIPT_MEMORY_MIN as u64;
+            if !(min..=i64::MAX as u64).contains(&bytes) {
+                return Err(out_of_range(name, min, i64::MAX as u64));
+            }
+            ConfigChange::ScriptMemoryMax(bytes)
+        }
+        "tracking-table-max-keys" => ConfigChange::TrackedKeysMax(number(name, value, 0, i64::MAX as u64)?),
+        "notify-keyspace-events" => {
+            ConfigChange::KeyspaceEvents(text.parse().map_err(|why| failed(name, why))?)
+        }
+        "maxmemory" => ConfigChange::MemoryMax(parse_bytes(&text).ok_or_else(not_memory)?),
+        "maxmemory-clients" => {
+            let not_share = || failed(name, "argument must be a memory or percent value");
+            ConfigChange::ClientsMemory(MemoryShare::parse(&text).ok_or_else(not_share)?)
+        }
+        "client-output-buffer-limit" => {
+            ConfigChange::Output(limits.output.changed(&text).map_err(|why| failed(name, why))?)
+        }
+        "maxmemory-policy" => ConfigChange::Policy(PolicyChoice::named(&text).ok_or_else(unknown_policy)?),
+        "proto-max-bulk-len" if parse_bytes(&text) == Some(limits.value_max as u64) => return Ok(None),
+        _ if current.as_bytes().eq_ignore_ascii_case(value) => return Ok(None),
+        "maxmemory-samples" if wire::resp::integer(value).is_none() => {
+            return Err(failed(name, "argument couldn't be parsed into an integer"));
+        }
+        _ => return Err(failed(name, "can't set immutable config")),
+    }))
+}
+
+/// The text is that of Redis, so it does not list `allkeys-lrfu`.
+fn unknown_policy() -> Error {
+    failed(
+        "maxmemory-policy",
+        "argument(s) must be one of the following: volatile-lru, volatile-lfu, volatile-random, volatile-ttl, \
+         allkeys-lru, allkeys-lfu, allkeys-random, noeviction",
+    )
+}
+
+fn number<N>(name: &str, value: &[u8], min: N, max: N) -> Result<N>
+where
+    N: TryFrom<i64> + PartialOrd + core::fmt::Display + Copy,
+{
+    let Some(number) = wire::resp::integer(value) else {
+        return Err(failed(name, "argument couldn't be parsed into an integer"));
+    };
+    match N::try_from(number) {
+        Ok(number) if (min..=max).contains(&number) => Ok(number),
+        _ => Err(out_of_range(name, min, max)),
+    }
+}
+
+fn out_of_range<N: core::fmt::Display>(name: &str, min: N, max: N) -> Error {
+    failed(name, &format!("argument must be between {min} and {max} inclusive"))
+}
+
+pub fn failed(name: &str, why: &str) -> Error {
+    format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn several_parameters_are_set_or_none_is() {
+        #[track_caller]
+        fn check(line: &str, expected: core::result::Result<Vec<ConfigChange>, &str>) {
+            let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            let found = parse_changes(&words, &Config::default(), &TlsSetup::default())
+                .map_err(|error| error.text().to_owned());
+            assert_eq!(found, expected.map_err(str::to_owned), "{line}");
+        }
+        #[track_caller]
+        fn check_failure(line: &str, name: &str, why: &str) {
+            let text = format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}");
+            check(line, Err(&text));
+        }
+        let both = vec![
+            ConfigChange::MemoryMax(1 << 20),
+            ConfigChange::Policy(PolicyChoice::named("allkeys-lru").unwrap()),
+        ];
+        check("maxmemory 1mb MAXMEMORY-policy AllKeys-LRU", Ok(both));
+        let output = OutputLimits::default().changed("normal 1mb 0 0").expect("the limits are valid");
+        check(
+            "client-output-buffer-limit normal\t1mb\t0\t0 maxmemory-clients 5%",
+            Ok(vec![ConfigChange::Output(output), ConfigChange::ClientsMemory(MemoryShare::Percent(5))]),
+        );
+        let unknown = "ERR Unknown option or number of arguments for CONFIG SET - 'nosuch'";
+        check("timeout 0 nosuch 1", Err(unknown));
+        check("maxclients 7", Ok(vec![ConfigChange::ClientsMax(7)]));
+        check("save  appendonly NO", Ok(Vec::new()));
+        check_failure("maxclients 0", "maxclients", "argument must be between 1 and 4294967295 inclusive");
+        check_failure("databases 16", "databases", "can't set immutable config");
+        check_failure("save 1", "save", "can't set immutable config");
+        check_failure("timeout 0 timeout 1", "timeout", "duplicate parameter");
+        check_failure(
+            "maxmemory-clients x",
+            "maxmemory-clients",
+            "argument must be a memory or percent value",
+        );
+        check_failure("timeout -1", "timeout", "argument must be between 0 and 2147483647 inclusive");
+    }
+}

@@ -1,0 +1,129 @@
+//! A [snapshot](super::snapshot) output for exports, which a client reads as an RDB file.
+//!
+//! Small keys are encoded when they are copied, and wait in a backlog until the client's connection can take more output. The scan that
+//! copies the keys pauses while the connection's output buffer is full. The backlog therefore grows mainly through keys that had to be
+//! copied early, because a command changed them before the scan reached them.
+
+use crate::config::DATABASES;
+use crate::keyspace::snapshot::{Output, SharedValue};
+use crate::values::ValueRef;
+use machine::{CoreId, WallTime};
+use state::table::Object;
+use state::{Entry, Slot};
+use std::collections::VecDeque;
+
+/// A chunk is closed once it has this many bytes.
+const CHUNK_BYTES: usize = 64 * 1024;
+
+/// Identifies an export on all cores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ExportId {
+    /// The core that owns the client's connection.
+    pub home: CoreId,
+    pub number: u64,
+}
+
+/// Encoded keys of one database.
+#[derive(Debug)]
+pub struct Chunk {
+    pub database: u8,
+    pub bytes: Vec<u8>,
+}
+
+/// A key that is encoded in steps. It shares the memory of the stored value.
+#[derive(Debug)]
+pub struct LargeKey {
+    pub(crate) database: u8,
+    pub(crate) name: Box<[u8]>,
+    pub(crate) expiry: Option<WallTime>,
+    value: SharedValue,
+}
+
+impl LargeKey {
+    pub(crate) fn value(&self) -> ValueRef<'_> {
+        self.value.as_ref()
+    }
+
+    pub fn into_object(self) -> Option<Box<dyn Object>> {
+        self.value.into_object()
+    }
+}
+
+/// The keys that have been copied but not yet sent to the client's core.
+#[derive(Debug)]
+pub struct Backlog {
+    pub id: ExportId,
+    encode: fn(&Entry<'_>, &mut Vec<u8>),
+    closed: VecDeque<Chunk>,
+    open: [Vec<u8>; DATABASES as usize],
+    /// The bytes in `closed` and `open`.
+    bytes: usize,
+    bytes_max: usize,
+    /// The backlog has exceeded `bytes_max` and was discarded, so the export cannot be completed.
+    pub has_overflowed: bool,
+    pub large: Vec<LargeKey>,
+}
+
+impl Backlog {
+    pub fn new(id: ExportId, encode: fn(&Entry<'_>, &mut Vec<u8>), bytes_max: usize) -> Self {
+        let (closed, open, large) = Default::default();
+        Self { id, encode, closed, open, bytes: 0, bytes_max, has_overflowed: false, large }
+    }
+
+    /// Removes and returns chunks of about `bytes_max` bytes in total, or all chunks if the backlog is smaller.
+    pub fn take(&mut self, bytes_max: usize) -> Vec<Chunk> {
+        (0..DATABASES).for_each(|database| self.close(database));
+        let rest = self.bytes.saturating_sub(bytes_max);
+        let mut chunks = Vec::new();
+        while self.bytes > rest
+            && let Some(chunk) = self.closed.pop_front()
+        {
+            self.bytes -= chunk.bytes.len();
+            chunks.push(chunk);
+        }
+        chunks
+    }
+
+    fn close(&mut self, database: u8) {
+        let mut bytes = core::mem::take(&mut self.open[usize::from(database)]);
+        if !bytes.is_empty() {
+            bytes.shrink_to_fit();
+            self.closed.push_back(Chunk { database, bytes });
+        }
+    }
+}
+
+impl Output for Backlog {
+    fn add(&mut self, database: u8, _: Slot, entry: &Entry<'_>) {
+        if self.has_overflowed {
+            return;
+        }
+        if let Some(value) = SharedValue::of(entry) {
+            return self.large.push(LargeKey {
+                database,
+                name: entry.key.into(),
+                expiry: entry.expiry,
+                value,
+            });
+        }
+        let open = &mut self.open[usize::from(database)];
+        let before = open.len();
+        (self.encode)(entry, open);
+        self.bytes += open.len() - before;
+        if open.len() >= CHUNK_BYTES {
+            self.close(database);
+        }
+        if self.bytes > self.bytes_max {
+            self.has_overflowed = true;
+            self.take(usize::MAX);
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn into_objects(self) -> impl Iterator<Item = Box<dyn Object>> {
+        self.large.into_iter().filter_map(LargeKey::into_object)
+    }
+}

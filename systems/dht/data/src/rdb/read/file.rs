@@ -1,0 +1,147 @@
+//! Reads an RDB file, one record at a time. The caller supplies the bytes, so only the current record must be in memory.
+
+use super::collections;
+use super::input::{Dialect, Input, ReadError, Result, ensure, invalid};
+use super::value::Decoded;
+use crate::rdb::format::crc64;
+use crate::rdb::format::opcode::*;
+use std::borrow::Cow;
+
+/// The first version whose files end with a checksum.
+const CHECKSUM_VERSION: u32 = 5;
+
+/// A part of an RDB file.
+#[derive(Debug)]
+pub enum RdbRecord<'a> {
+    /// The following keys belong to this database.
+    Select(u64),
+    /// A key with its value.
+    Key(RdbKey<'a>),
+    /// The code of a library of functions.
+    Library(Cow<'a, [u8]>),
+    /// Data that a module stores beside the keys.
+    ModuleData,
+    /// A part that the caller can ignore, such as the header.
+    Nothing,
+    /// The end of the file. The file's checksum has been verified, if it has one.
+    End,
+}
+
+/// A key of an RDB file, whose value has been checked.
+#[derive(Debug)]
+pub struct RdbKey<'a> {
+    /// The name of the key.
+    pub name: Cow<'a, [u8]>,
+    pub value: Decoded<'a>,
+    /// The expiry in Unix milliseconds. It may be in the past.
+    pub expiry_ms: Option<i64>,
+}
+
+impl RdbKey<'_> {
+    pub fn into_owned(self) -> RdbKey<'static> {
+        RdbKey {
+            name: self.name.into_owned().into(),
+            value: self.value.into_owned(),
+            expiry_ms: self.expiry_ms,
+        }
+    }
+}
+
+/// The state of reading an RDB file.
+#[derive(Debug, Default)]
+pub struct RdbReader {
+    /// The version, once the header has been read.
+    version: Option<u32>,
+    /// The expiry of the next key.
+    expiry_ms: Option<i64>,
+    /// The checksum of the records so far.
+    checksum: u64,
+    /// When a primary sends a snapshot to a replica, a stream of commands follows. This is the database in which that stream begins.
+    pub stream_database: u64,
+}
+
+impl RdbReader {
+    /// Whether a file that begins with these bytes is an RDB file.
+    #[must_use]
+    pub fn has_magic(start: &[u8]) -> bool {
+        start.starts_with(b"REDIS") || start.starts_with(b"VALKEY")
+    }
+
+    /// Returns the record at the start of `bytes`, and its length.
+    ///
+    /// # Errors
+    /// Returns `ReadError::Truncated` if `bytes` ends within the record. The call can then be repeated with more bytes. Returns
+    /// `ReadError::Invalid` if the record is damaged or not understood.
+    pub fn next<'a>(&mut self, bytes: &'a [u8]) -> core::result::Result<(RdbRecord<'a>, usize), ReadError> {
+        let mut input = Input::new(bytes);
+        let record = match self.version {
+            Some(version) => self.read_record(&mut input, version)?,
+            None => {
+                self.version = Some(read_header(&mut input)?);
+                RdbRecord::Nothing
+            }
+        };
+        let length = bytes.len() - input.bytes.len();
+        self.checksum = crc64(self.checksum, &bytes[..length]);
+        Ok((record, length))
+    }
+
+    fn read_record<'a>(&mut self, input: &mut Input<'a>, version: u32) -> Result<RdbRecord<'a>> {
+        let dialect = Dialect::of(version)?;
+        match input.byte()? {
+            KEY_METADATA_OR_SLOT_IMPORT if dialect == Dialect::Valkey => {
+                return invalid(
+                    "it was saved during a slot migration; finish or cancel that, and save again",
+                );
+            }
+            KEY_METADATA_OR_SLOT_IMPORT => return input.skip_key_metadata().map(|()| RdbRecord::ModuleData),
+            MODULE_AUX => {
+                input.skip_lengths(3)?;
+                return input.skip_module_data().map(|()| RdbRecord::ModuleData);
+            }
+            SLOT_INFO => input.skip_lengths(3)?,
+            IDLE_TIME => input.skip_lengths(1)?,
+            FREQUENCY => _ = input.byte()?,
+            AUX => {
+                if let (b"repl-stream-db", value) = (&*input.string()?, input.string()?) {
+                    self.stream_database = wire::resp::integer(&value).unwrap_or(0).max(0) as u64;
+                }
+            }
+            TABLE_SIZES => input.skip_lengths(2)?,
+            EXPIRY_MS => self.expiry_ms = Some(input.time()?),
+            EXPIRY_SECONDS => self.expiry_ms = Some(i64::from(u32::from_le_bytes(input.array()?)) * 1000),
+            FUNCTION => return input.string().map(RdbRecord::Library),
+            SELECT => return input.length().map(RdbRecord::Select),
+            END => {
+                // A server with `rdbchecksum no` writes 0.
+                let stored = if version < CHECKSUM_VERSION { 0 } else { u64::from_le_bytes(input.array()?) };
+                ensure(
+                    [0, crc64(self.checksum, &[END])].contains(&stored),
+                    "the data does not match its checksum",
+                )?;
+                return Ok(RdbRecord::End);
+            }
+            value_type => {
+                let read_value = collections::reader(value_type, dialect)?;
+                let key = RdbKey {
+                    name: input.string()?,
+                    value: read_value(input)?,
+                    expiry_ms: self.expiry_ms.take(),
+                };
+                // Old servers could store an empty collection, which does not count as a key.
+                if !key.value.is_empty_collection() {
+                    return Ok(RdbRecord::Key(key));
+                }
+            }
+        }
+        Ok(RdbRecord::Nothing)
+    }
+}
+
+/// Returns the version from a header such as `REDIS0011` or `VALKEY080`.
+fn read_header(input: &mut Input<'_>) -> Result<u32> {
+    let header: [u8; 9] = input.array()?;
+    let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"));
+    let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+    version.map_or_else(|| invalid("its RDB header has no version"), Ok)
+}

@@ -1,0 +1,52 @@
+//! Writes the framing of an RDB file: the header, the opcodes that select a database, and the checksum.
+
+use crate::config::REDIS_VERSION;
+use crate::rdb::format::{crc64, opcode};
+use crate::rdb::write::encoder::write_at_once;
+use machine::WallTime;
+
+/// The RDB version of Redis 7.0, which is the first to store all of a stream's counters, such as `entries_added`. Valkey reads this version
+/// too.
+pub(super) const STREAM_VERSION: u16 = 10;
+/// The RDB version of Redis 7.4, which is the first to have fields that expire. Valkey has another format for them.
+pub(super) const FIELD_EXPIRY_VERSION: u16 = 12;
+
+/// The state of a file that is being written.
+#[derive(Debug, Default)]
+pub struct FileWriter {
+    database: Option<u8>,
+    checksum: u64,
+}
+
+impl FileWriter {
+    /// Returns the first bytes of the file, which end with the [encoded](super::encode_libraries) `libraries`.
+    pub fn begin(&mut self, has_field_expiries: bool, libraries: &[u8], now: WallTime) -> Vec<u8> {
+        let version = if has_field_expiries { FIELD_EXPIRY_VERSION } else { STREAM_VERSION };
+        let mut header = format!("REDIS{version:04}").into_bytes();
+        write_at_once(&mut header, async |encoder| {
+            for (name, value) in [("redis-ver", REDIS_VERSION), ("ctime", &(now.millis() / 1000).to_string())]
+            {
+                encoder.raw(&[opcode::AUX]);
+                encoder.string(name.as_bytes()).await;
+                encoder.string(value.as_bytes()).await;
+            }
+        });
+        header.extend_from_slice(libraries);
+        self.checksum = crc64(0, &header);
+        header
+    }
+
+    /// Adds encoded keys, or a part of one key, to the checksum. Returns the bytes that must precede `keys` in the file: a SELECT record if
+    /// the database changes, and otherwise nothing.
+    pub fn add(&mut self, database: u8, keys: &[u8]) -> Vec<u8> {
+        let is_selected = self.database.replace(database) == Some(database);
+        let select = if is_selected { Vec::new() } else { vec![opcode::SELECT, database] };
+        self.checksum = crc64(crc64(self.checksum, &select), keys);
+        select
+    }
+
+    /// Returns the last bytes of the file.
+    pub fn end(&self) -> Vec<u8> {
+        [&[opcode::END][..], &crc64(self.checksum, &[opcode::END]).to_le_bytes()].concat()
+    }
+}

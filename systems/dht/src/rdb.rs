@@ -1,7 +1,0 @@
-//! The RDB format, which Redis uses for its snapshots and for the payloads of DUMP.
-
-pub(crate) mod format;
-pub(crate) mod read;
-pub(crate) mod write;
-
-pub use format::crc64;
