@@ -3,6 +3,7 @@
 use super::migration::leader::Migration;
 use super::raft_state::Replicated;
 use crate::log::sequencer::Sequencer;
+use crate::membership::view::View;
 use crate::replication::Replica;
 
 #[derive(Debug, Default)]
@@ -38,6 +39,17 @@ impl Role {
             Self::ReplicatedWorker(state) | Self::Replica { state, .. } => Some(state),
             Self::Worker | Self::Sequencer(_) => None,
         }
+    }
+
+    /// Returns this node's view of the cluster, or `None` without replication. The log indexes in the view are not kept up to date.
+    pub(crate) fn optional_view(&self) -> Option<&View> {
+        self.replicated().map(|state| &state.view)
+    }
+
+    /// # Panics
+    /// Panics if the node is not replicated.
+    pub(crate) fn view(&self) -> &View {
+        self.optional_view().expect("only a replicated node has a view")
     }
 
     #[inline]

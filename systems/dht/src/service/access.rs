@@ -54,7 +54,7 @@ impl DhtCore {
     /// # Panics
     /// Panics if the node is not replicated.
     pub(super) fn view(&self) -> &View {
-        &self.engine.role.replicated().expect("only a replicated node has a view").view
+        self.engine.role.view()
     }
 
     pub(super) fn election_timeout(&self) -> Duration {

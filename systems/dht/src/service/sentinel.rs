@@ -18,7 +18,7 @@ const ANONYMOUS_TOPIC_BYTES_MAX: usize = 64;
 impl DhtCore {
     /// Returns this node's view of the cluster, or `None` without replication. The log indexes in the view are not kept up to date.
     pub(super) fn optional_view(&self) -> Option<&View> {
-        self.engine.role.replicated().map(|state| &state.view)
+        self.engine.role.optional_view()
     }
 
     pub(super) fn execute_sentinel_command(
