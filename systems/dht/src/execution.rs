@@ -37,7 +37,7 @@ pub(crate) mod raft_state;
 mod rearrangement;
 mod replicated;
 pub(crate) mod replies;
-mod role;
+pub(crate) mod role;
 mod route;
 mod script_control;
 mod script_host;
