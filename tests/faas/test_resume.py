@@ -15,6 +15,7 @@ import pytest
 from redis import Redis as RedisClient
 from ringwise import Client
 from support.ports import free_ports
+from support.process_tree import descendants
 from support.processes import freeze
 from support.programs import FAAS
 from support.redis_server import Redis
@@ -191,3 +192,36 @@ def test_task_waits_for_a_worker_with_its_label(stores):
             command = [FAAS, "worker", "1", *words]
             refused = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False)
             assert refused.returncode == 2 and error in refused.stderr, refused
+
+
+def print_and_exit(port):
+    import os
+    import socket
+
+    with socket.create_connection(("127.0.0.1", port)) as gate:
+        gate.recv(1)
+    print("last words")
+    os._exit(3)
+
+
+def test_a_worker_that_learns_late_of_a_slots_exit_keeps_its_output():
+    with Rig() as rig:
+        faas = rig.service("memory")
+        worker = rig.worker(dispatch(faas)).process
+        future = rig.enter_context(Client(faas.base)).submit(by_value(print_and_exit), rig.port)
+        gate = rig.started()
+        before = descendants(worker.pid)
+        # An unread answer of the zygote makes the worker read from the zygote before it sees the slot's socket close.
+        for pid in before:
+            os.kill(pid, signal.SIGSTOP)
+        time.sleep(0.6)  # The worker asks for output every 0.2 s.
+        freeze(worker)
+        for pid in before:
+            os.kill(pid, signal.SIGCONT)
+        time.sleep(0.2)
+        gate.sendall(b"x")
+        until(lambda: len(descendants(worker.pid)) < len(before), "the slot to end")
+        time.sleep(0.2)  # The worker should find the exit and the output in one read.
+        worker.send_signal(signal.SIGCONT)
+        assert "exit status 3" in str(future.exception(WAIT_SECONDS_MAX))
+        assert future.output == "last words\n"

@@ -19,14 +19,15 @@ impl SlotPool {
         }
         let events = self.zygote.on_output(conn, input.bytes(), self.config.log_line);
         input.consume(input.bytes().len());
-        for read in core::mem::take(&mut self.zygote.reads) {
-            self.on_output_read(&read, cx);
-        }
         for (launch, number) in core::mem::take(&mut self.zygote.recalls) {
             self.on_recalled(launch, number, cx);
         }
         for event in events {
             self.on_zygote_event(event, cx.now());
+        }
+        // The events come first, because the last output of a slot is accepted only once the slot is known to have ended.
+        for read in core::mem::take(&mut self.zygote.reads) {
+            self.on_output_read(&read, cx);
         }
     }
 
