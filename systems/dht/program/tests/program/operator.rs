@@ -2,7 +2,7 @@
 
 use crate::PROGRAM;
 use cli_testing::{Program, TIMEOUT, run, timer_of};
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, Read as _, Write as _};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,11 @@ fn start(options: &[&str]) -> Program {
 fn merged_streams_show_ready_once_and_log_lines_have_timestamps() {
     let both = ["-c", "exec \"$0\" serve --port 0 2>&1", PROGRAM];
     let mut server = Program::start(Command::new("sh").args(both));
+    // The notice of a fallback to epoll precedes the READY line.
+    if !server.ready.starts_with("READY") {
+        assert!(server.ready.contains("epoll"), "{}", server.ready);
+        server.out.read_line(&mut server.ready).expect("the text is UTF-8");
+    }
     server.terminate();
     let mut rest = String::new();
     server.out.read_to_string(&mut rest).expect("the text is UTF-8");
