@@ -49,6 +49,7 @@ use state::table::Object;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tracking::Tracking;
+use wire::resp::Writer;
 
 /// While a client waits in a blocking command, its connection is still read, so that a disconnect is noticed at once. The connection is
 /// paused once this many bytes of further requests have accumulated.
@@ -262,6 +263,16 @@ impl Clients {
         let result = Reply::write(&mut self.writer.buffer, session.format(), write);
         self.writer.keep_order(session, start);
         result
+    }
+
+    /// Writes a RESP reply. Always returns `Ok`, so that a command can return the result directly.
+    pub(crate) fn reply_resp(
+        &mut self,
+        session: &mut Session,
+        write: impl FnOnce(&mut Writer<'_>),
+    ) -> Result {
+        self.reply(session, |reply| write(&mut reply.resp()));
+        Ok(())
     }
 
     /// Appends already encoded bytes after all earlier replies.

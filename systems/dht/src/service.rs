@@ -1,29 +1,31 @@
 //! The service of one core. This file receives the events and routes them.
+//!
+//! [`DhtCore`] owns the subsystems, reads and dispatches requests, and puts the steps in order that involve several subsystems. No
+//! subsystem knows `DhtCore`. Each keeps its state private, takes the [`Clients`], the [`Engine`] and the [`Node`] as arguments where it
+//! needs them, and returns an outcome if its caller has more to do. A module whose only state is in the session has plain functions.
 
-mod access;
 mod acknowledgements;
 mod acl_commands;
+mod answers;
 mod blocking;
 mod broadcasts;
 mod cluster_commands;
+mod config_commands;
 mod connections;
 mod deliveries;
-mod dial_queue;
 mod dispatch;
-mod encrypted_pipes;
 mod events;
 mod exports;
 mod following;
 mod framed;
 mod health;
 mod inspection;
-mod invalidations;
 mod key_transfers;
+mod listeners;
+mod node;
 mod pause;
 mod permissions;
-mod pipes;
-mod placement;
-mod preamble;
+mod prefetch;
 mod pubsub;
 mod queries;
 mod reading;
@@ -33,64 +35,56 @@ mod sentinel;
 mod sentinel_port;
 mod server_commands;
 mod settings;
-mod shard_pipes;
-mod shard_requests;
-mod shards;
 mod shutdown;
-mod slot_changes;
 mod snapshots;
 mod spreading;
 mod startup;
+mod submission;
 mod tracking;
 mod transactions;
 mod transfers;
 
 use crate::broadcast::Broadcaster;
 use crate::clients::Clients;
+use crate::clients::session::Session;
 use crate::cluster::node_connections::NodeConnections;
 use crate::execution::Engine;
 use crate::execution::checks::CHECK_WORK;
 use crate::execution::outbox::Shipments;
-use crate::failed_logins::LoginSource;
 use crate::log::SEQUENCER;
-use crate::membership::discovery::Announcer;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, QueryResult, unarchive};
 use crate::node_config::FullConfig;
-use crate::node_config::Host;
-use crate::node_config::replication::Replication;
 use crate::stats::metrics;
 use crate::stats::metrics_server::MetricsServer;
 use crate::stats::runtime_stats::RuntimeStats;
 use crate::timer::Timer;
-use access::Access;
 use acl_commands::ACL_FILE_WORK;
-use connections::Listeners;
+use blocking::Polls;
+use broadcasts::Broadcasts;
 use core::marker::PhantomData;
-use dht_data::acl::log::AclLog;
-use dht_data::config::access_control::AccessControl;
-use dht_data::config::encoding_parameters::EncodingParameters;
-use dht_data::config::settings::Settings;
-use dht_data::config::tls::TlsSetup;
 use dht_data::config::{Config, Durability};
 use dht_data::keyspace::export::ExportId;
-use dht_data::keyspace::waiters::Waiter;
-use encrypted_pipes::OpeningPipes;
 use exports::Exports;
-use invalidations::InvalidationDelivery;
 use key_transfers::KeyTransfers;
+use listeners::Listeners;
 use machine::{
     Address, Archived, ConnId, Context, CoreId, DisconnectReason, EventTiming, Input, Instant, ListenerId,
-    Listening, Metrics, Opened, Parcel, Peer, Recovered, Service, ShardInfo, Slab, StorageEvent, Ticket,
-    TimerId,
+    Listening, Metrics, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
-use queries::PendingQuery;
+use node::Node;
+use permissions::{PermissionState, Permissions};
+use prefetch::prefetch_single_requests;
+use queries::Queries;
+use routing::encrypted_pipes::OpeningPipes;
+use routing::placement::Placement;
+use routing::{Gateway, GatewayState};
 use scripts::ScriptBatch;
+use sentinel::Sentinel;
 use settings::NodeSettings;
 use shutdown::Shutdown;
-use slot_changes::SlotChanges;
 use snapshots::SnapshotRequests;
 use spreading::Spreading;
-use std::sync::Arc;
+use tracking::{TrackerState, Trackers};
 use transfers::Transfers;
 
 /// One core's share of the hash table and of its clients.
@@ -104,50 +98,34 @@ pub struct DhtService<C> {
     config_type: PhantomData<fn(C)>,
 }
 
-/// A [`Dht`] whose configuration also has [`Settings`]. A plain `Dht` starts with the default settings.
+/// A [`Dht`] whose configuration also has [`Settings`](crate::Settings). A plain `Dht` starts with the default settings.
 pub type DhtWithSettings = DhtService<FullConfig>;
 
 /// The state of a [`Dht`]. It has no type parameter, so that its methods are compiled only once for all types of configuration.
 #[derive(Debug)]
 struct DhtCore {
-    shard: ShardInfo,
-    config: Config,
-    settings: Settings,
-    node_settings: NodeSettings,
-    replication: Option<Replication>,
-    access: Access,
-    slot_changes: SlotChanges,
-    opening_pipes: OpeningPipes,
-    acl: AccessControl,
-    acl_log: AclLog,
-    failed_logins: web::FailedLogins<LoginSource>,
-    tls: TlsSetup,
-    /// The announcers produce Sentinel events such as `+switch-master`. Plain clients and TLS clients are given different addresses, so
-    /// each group has its own announcer.
-    announcer: Announcer,
-    tls_announcer: Announcer,
-    started_at: Instant,
-    listeners: Listeners,
-    /// The path of the Unix socket that the runtime has added to the RESP listener; empty for none.
-    unix_socket: Box<str>,
-    encoding: EncodingParameters,
+    node: Node,
     clients: Clients,
     engine: Engine,
+    node_settings: NodeSettings,
+    listeners: Listeners,
+    permissions: PermissionState,
+    routing: GatewayState,
+    opening_pipes: OpeningPipes,
+    sentinel: Sentinel,
     nodes: NodeConnections,
-    queries: Slab<PendingQuery>,
+    queries: Queries,
     scripts: ScriptBatch,
+    polls: Polls,
+    key_transfers: KeyTransfers,
     broadcaster: Broadcaster,
-    invalidations: InvalidationDelivery,
+    trackers: TrackerState,
     snapshots: SnapshotRequests,
     exports: Exports,
     metrics_server: MetricsServer,
     shutdown: Shutdown,
     spreading: Spreading,
     transfers: Transfers,
-    key_transfers: KeyTransfers,
-    /// The blocked commands of this core's clients that are retried at intervals.
-    polled_waiters: Vec<Arc<Waiter>>,
-    host: Arc<Host>,
     checks_invariants: bool,
 }
 
@@ -161,18 +139,15 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     const PACED_RECOVERY: bool = true;
 
     fn start(config: &C, cx: &mut impl Context<Message = Message>) -> Self {
-        let config: FullConfig = config.clone().into();
-        let mut core = DhtCore::new(&config.base, cx.shard(), cx.seed());
-        core.configure(config, cx.seed());
-        Self { core, config_type: PhantomData }
+        Self { core: DhtCore::new(config.clone().into(), cx.shard(), cx.seed()), config_type: PhantomData }
     }
 
     fn appends_records(&self) -> bool {
-        self.core.shard.core == SEQUENCER
+        self.core.node.shard.core == SEQUENCER
     }
 
     fn acknowledges_early(&self) -> bool {
-        self.core.config.has_data && self.core.config.durability != Durability::Sync
+        self.core.node.config.has_data && self.core.node.config.durability != Durability::Sync
     }
 
     fn on_recover(&mut self, stored: Recovered<'_>) {
@@ -185,7 +160,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
 
     fn on_listen(&mut self, _: ListenerId, event: Listening, cx: &mut impl Context<Message = Message>) {
         self.core.on_event(cx, |core, cx| match event {
-            Listening::Bound(Address::Unix(path)) => core.unix_socket = path,
+            Listening::Bound(Address::Unix(path)) => core.node.unix_socket = path,
             Listening::Bound(Address::Ip(_) | Address::Name(..)) => {}
             Listening::Failed(why) => cx.fail(&why),
         });
@@ -201,7 +176,9 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     }
 
     fn on_transfer(&mut self, conn: Option<ConnId>, state: Parcel, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| core.on_transfer(conn, state, cx));
+        self.core.on_event(cx, |core, cx| {
+            core.transfers.on_transfer(conn, state, &mut core.clients, &core.engine.role, &core.node, cx)
+        });
     }
 
     #[inline]
@@ -211,7 +188,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
 
     #[inline]
     fn prefetch(&self, coming: &[&[u8]]) {
-        self.core.prefetch_single_requests(coming);
+        prefetch_single_requests(coming, &self.core.engine);
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
@@ -250,7 +227,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
 
     fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Context<Message = Message>) {
         self.core.on_event(cx, |core, cx| match ticket {
-            ACL_FILE_WORK => core.on_acl_file_work_done(result, cx),
+            ACL_FILE_WORK => acl_commands::on_file_work_done(result, &mut core.clients, &mut core.engine, cx),
             CHECK_WORK => core.engine.on_check_work_done(result),
             _ => core.engine.on_long_script_done(result, cx),
         });
@@ -263,12 +240,8 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context<Message = Message>) {
         self.core.on_event(cx, |core, cx| {
             if !core.metrics_server.on_metrics(ticket, cores, cx) {
-                core.on_query_result(
-                    ticket.0,
-                    QueryResult::Runtime(Box::new(RuntimeStats::read(cores))),
-                    None,
-                    cx,
-                );
+                let result = QueryResult::Runtime(Box::new(RuntimeStats::read(cores)));
+                core.on_query_result(ticket.0, result, None, cx);
             }
         });
     }
@@ -294,10 +267,8 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     fn on_reload(&mut self, config: &C, cx: &mut impl Context<Message = Message>) {
         let config: FullConfig = config.clone().into();
         self.core.on_event(cx, |core, cx| {
-            core.node_settings.configured.settings = config.settings;
-            core.node_settings.configured.limits = config.base.limits;
-            core.node_settings.changes.clear();
-            core.apply_limits(cx);
+            core.node_settings.reload(config);
+            core.node_settings.apply(&mut core.clients, &mut core.engine, &mut core.node, cx);
         });
     }
 
@@ -310,46 +281,75 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
         metrics::write(&core.engine.stats.since_start(core.core_stats()), into);
         core.engine.role.replica().into_iter().for_each(|replica| replica.write_metrics(into));
         core.engine.replicaof_status().iter().for_each(|status| status.write_metrics(into));
-        core.write_shard_metrics(into);
+        if let Some(topology) = core.engine.topology().filter(|_| core.engine.role.replica().is_some()) {
+            crate::stats::shards::write_metrics(topology, into);
+            core.broadcaster.write_metrics(topology, into);
+        }
         core.metrics_server.metrics(into);
     }
 }
 
 impl DhtCore {
+    #[inline]
+    fn gateway(&mut self) -> Gateway<'_> {
+        let Self { routing: state, clients, engine, node, .. } = self;
+        Gateway { state, clients, engine, node }
+    }
+
+    #[inline]
+    fn permissions(&mut self) -> Permissions<'_> {
+        let Self { permissions: state, clients, engine, node, .. } = self;
+        Permissions { state, clients, outbox: &mut engine.outbox, stats: &mut engine.stats, node }
+    }
+
+    #[inline]
+    fn trackers(&mut self) -> Trackers<'_> {
+        let Self { trackers: state, clients, engine, node, .. } = self;
+        Trackers { state, clients, engine, shard: node.shard }
+    }
+
+    fn broadcasts(&mut self) -> Broadcasts<'_> {
+        Broadcasts { broadcaster: &mut self.broadcaster, engine: &mut self.engine }
+    }
+
+    #[inline]
+    fn placement(&self) -> Placement<'_> {
+        Placement::new(&self.engine)
+    }
+
     fn on_timer(&mut self, timer: Timer, cx: &mut impl DhtContext) {
+        let Self { clients, engine, .. } = self;
         match timer {
-            Timer::Maintenance => self.engine.on_maintenance_timer(),
-            Timer::Survey => self.engine.on_survey_timer(cx),
+            Timer::Maintenance => engine.on_maintenance_timer(),
+            Timer::Survey => engine.on_survey_timer(cx),
             Timer::Nodes => self.nodes.on_timer(cx).into_iter().for_each(|lost| self.on_node_lost(lost, cx)),
             Timer::IdleClients => {
-                self.engine.stats.counters.idle_closed += self.clients.close_idle(cx) as u64;
-                self.engine.stats.counters.overfull_closed += self.clients.close_stuck(cx) as u64;
+                engine.stats.counters.idle_closed += clients.close_idle(cx) as u64;
+                engine.stats.counters.overfull_closed += clients.close_stuck(cx) as u64;
             }
-            Timer::NextTurn => self.clients.begin_turn(cx),
-            Timer::Log => self.engine.role.sequencer().on_log_timer(cx),
-            Timer::Resume => self.engine.on_resume_timer(),
-            Timer::SnapshotStep => self.engine.on_snapshot_timer(),
-            Timer::SnapshotCredit => self.engine.on_snapshot_credit_timer(cx),
-            Timer::LastSnapshot => self.on_shutdown_deadline(cx),
-            Timer::ExportStep => self.engine.on_export_timer(cx),
-            Timer::ExportCheck => self.check_exports(cx),
+            Timer::NextTurn => clients.begin_turn(cx),
+            Timer::Log => engine.role.sequencer().on_log_timer(cx),
+            Timer::Resume => engine.on_resume_timer(),
+            Timer::SnapshotStep => engine.on_snapshot_timer(),
+            Timer::SnapshotCredit => engine.on_snapshot_credit_timer(cx),
+            Timer::LastSnapshot => self.shutdown.on_deadline(cx),
+            Timer::ExportStep => engine.on_export_timer(cx),
+            Timer::ExportCheck => self.exports.on_timer(clients, cx),
             Timer::PrimaryLink | Timer::PrimaryBatch => {}
             Timer::Pause => self.set_pause(None, cx),
             Timer::KeyTransfers => self.end_due_key_transfers(cx),
-            Timer::Polls => self.poll_waiters(cx),
-            Timer::Waits => self.clients.on_wait_timer(cx),
-            Timer::LongScript => self.engine.on_long_script_timer(cx),
-            Timer::CheckStep => self.engine.on_check_timer(),
-            Timer::JobReview => self.engine.on_job_review_timer(),
+            Timer::Polls => self.polls.on_timer(engine, cx),
+            Timer::Waits => clients.on_wait_timer(cx),
+            Timer::LongScript => engine.on_long_script_timer(cx),
+            Timer::CheckStep => engine.on_check_timer(),
+            Timer::JobReview => engine.on_job_review_timer(),
             // The work of these timers is done at the end of the turn.
             Timer::Migration | Timer::SlotDrain | Timer::LoadWindow => {}
-            Timer::Replica => {
-                self.engine.role.replica_mut().into_iter().for_each(|replica| replica.on_timer(cx))
-            }
+            Timer::Replica => engine.role.replica_mut().into_iter().for_each(|replica| replica.on_timer(cx)),
             Timer::Broadcast => self.broadcaster.has_work = true,
-            Timer::Access => self.retry_waiting(cx),
+            Timer::Access => self.gateway().retry_waiting(cx),
             Timer::OpeningPipes => self.opening_pipes.evict(cx),
-            Timer::OutdatedPipes => self.end_outdated_links(cx),
+            Timer::OutdatedPipes => self.gateway().pipes().end_outdated_links(cx),
         }
     }
 
@@ -376,47 +376,45 @@ impl DhtCore {
     }
 
     fn on_sequencer_message(&mut self, message: FromSequencer, cx: &mut impl DhtContext) {
+        let Self { clients, engine, node, .. } = self;
         match message {
             FromSequencer::Durable(batch) => {
-                self.engine.on_durable(batch);
-                self.clients.on_durable(batch, cx);
+                engine.on_durable(batch);
+                clients.on_durable(batch, cx);
             }
             FromSequencer::State(state) => {
-                self.engine.on_log_state(state);
-                if self.replication.is_some() && matches!(state, LogState::Refusing(_)) {
-                    self.close_undecided_clients(cx);
+                engine.on_log_state(state);
+                if node.replication.is_some() && matches!(state, LogState::Refusing(_)) {
+                    // It is unknown whether the writes of these clients will be committed.
+                    clients.close_matching(Session::awaits_replies, cx);
                 }
-                self.clients.set_log_congested(state == LogState::Congested, cx);
+                clients.set_log_congested(state == LogState::Congested, cx);
             }
             FromSequencer::SnapshotRequested { waiter, outcome } => {
-                self.on_snapshot_requested(waiter, outcome, cx)
+                self.snapshots.on_requested(waiter, outcome, clients, cx)
             }
-            FromSequencer::BeginSnapshot { number, is_urgent } => {
-                self.engine.begin_snapshot(number, is_urgent)
-            }
-            FromSequencer::SnapshotCredit(number) => self.engine.on_snapshot_credit(number),
+            FromSequencer::BeginSnapshot { number, is_urgent } => engine.begin_snapshot(number, is_urgent),
+            FromSequencer::SnapshotCredit(number) => engine.on_snapshot_credit(number),
             FromSequencer::SnapshotEnded { number, error, took_ms } => {
-                self.engine.on_snapshot_ended(number, error.is_none(), cx);
-                self.on_snapshot_ended(error, took_ms, cx);
+                engine.on_snapshot_ended(number, error.is_none(), cx);
+                self.snapshots.on_ended(error, took_ms, clients, &node.config, cx);
             }
             FromSequencer::SnapshotBegan => {
-                self.snapshots.began_at.get_or_insert(cx.now());
-                self.engine.on_snapshot_began();
+                self.snapshots.on_began(cx.now());
+                engine.on_snapshot_began();
             }
-            FromSequencer::BeginCheck(cutoff) => {
-                self.engine.submit_check(machine::WallTime::from_micros(cutoff))
-            }
+            FromSequencer::BeginCheck(cutoff) => engine.submit_check(machine::WallTime::from_micros(cutoff)),
             FromSequencer::View(view) => {
-                self.announce_view(&view, cx);
-                self.on_view(*view, cx);
+                self.sentinel.announce_view(&view, clients, engine, node, cx);
+                self.gateway().on_view(*view, cx);
+                self.adopt_topology(cx);
             }
-            FromSequencer::Progress(progress) => self.on_progress(&progress, cx),
-            FromSequencer::Lease { until } => self
-                .engine
-                .role
-                .replicated_mut()
-                .into_iter()
-                .for_each(|state| state.on_lease(Instant::from_nanos(until), cx.now())),
+            FromSequencer::Progress(progress) => acknowledgements::on_progress(&progress, clients, cx),
+            FromSequencer::Lease { until } => {
+                if let Some(state) = engine.role.replicated_mut() {
+                    state.on_lease(Instant::from_nanos(until), cx.now());
+                }
+            }
             FromSequencer::Stopped => self.shutdown = Shutdown::Stopped,
         }
     }

@@ -5,15 +5,16 @@
 //! durability, the client's writes are durable by then. With `batch` durability, their effects have been sent to the log, so it is enough
 //! to wait until this core's next batch is durable.
 
-use super::DhtCore;
+use crate::clients::Clients;
 use crate::clients::session::{Awaited, Session};
+use crate::execution::Engine;
 use crate::log::SEQUENCER;
 use crate::message::{DhtContext, Message, Progress, ToReplica};
 use core::time::Duration;
 use dht_data::commands::row::Command;
 use dht_data::commands::server_command::Acknowledgements;
 use dht_data::commands::table::id_of;
-use dht_data::config::Durability;
+use dht_data::config::{Config, Durability};
 use dht_data::protocol::errors::Result;
 
 const WAIT: usize = id_of("wait");
@@ -27,66 +28,56 @@ pub(super) fn postpone_wait(session: &mut Session, next: &Command, is_replicated
     must_wait
 }
 
-impl DhtCore {
-    pub(super) fn await_acknowledgements(
-        &mut self,
-        session: &mut Session,
-        wanted: Acknowledgements,
-        cx: &mut impl DhtContext,
-    ) -> Result {
-        let durability = self.config.durability;
-        if wanted.timeout_ms > i64::MAX as u64 - cx.wall_time().millis() {
-            return Err("ERR timeout is out of range".into());
-        }
-        if wanted.local == Some(true) && durability == Durability::Memory {
-            return Err("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.".into());
-        }
-        let timeout = (wanted.timeout_ms > 0).then(|| Duration::from_millis(wanted.timeout_ms));
-        if let Some(view) = self.optional_view() {
-            if !view.is_leader() {
-                return Err("ERR WAIT cannot be used with replica instances.".into());
-            }
-            // The client's writes are committed, so a majority has them. Inside EXEC, the command must not wait for further followers.
-            let followers = view.majority() as u64 - 1;
-            if session.is_in_transaction {
-                return self.reply_resp(session, |writer| wanted.write_reply(true, followers, writer));
-            }
-            self.clients.begin_timed_wait(
-                session,
-                Awaited::Followers { wanted, index: None, count: followers },
-                timeout,
-                cx,
-            );
-            self.request_progress(None, cx);
-            return Ok(());
-        }
-        let is_durable = durability == Durability::Sync;
-        // Inside EXEC, the command must not wait.
-        if wanted.is_satisfied(is_durable, 0) || session.is_in_transaction {
-            self.clients.reply(session, |reply| wanted.write_reply(is_durable, 0, &mut reply.resp()));
-            return Ok(());
-        }
-        let batch = (wanted.local.is_some() && durability == Durability::Batch)
-            .then(|| self.engine.request_durability());
-        self.clients.begin_timed_wait(
-            session,
-            Awaited::Acknowledgements { wanted, is_durable, batch },
-            timeout,
-            cx,
-        );
-        Ok(())
+pub(super) fn wait(
+    session: &mut Session,
+    wanted: Acknowledgements,
+    clients: &mut Clients,
+    engine: &mut Engine,
+    config: &Config,
+    cx: &mut impl DhtContext,
+) -> Result {
+    let durability = config.durability;
+    if wanted.timeout_ms > i64::MAX as u64 - cx.wall_time().millis() {
+        return Err("ERR timeout is out of range".into());
     }
+    if wanted.local == Some(true) && durability == Durability::Memory {
+        return Err("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.".into());
+    }
+    let timeout = (wanted.timeout_ms > 0).then(|| Duration::from_millis(wanted.timeout_ms));
+    if let Some(view) = engine.role.optional_view() {
+        if !view.is_leader() {
+            return Err("ERR WAIT cannot be used with replica instances.".into());
+        }
+        // The client's writes are committed, so a majority has them. Inside EXEC, the command must not wait for further followers.
+        let followers = view.majority() as u64 - 1;
+        if session.is_in_transaction {
+            return clients.reply_resp(session, |writer| wanted.write_reply(true, followers, writer));
+        }
+        let awaited = Awaited::Followers { wanted, index: None, count: followers };
+        clients.begin_timed_wait(session, awaited, timeout, cx);
+        request_progress(None, cx);
+        return Ok(());
+    }
+    let is_durable = durability == Durability::Sync;
+    // Inside EXEC, the command must not wait.
+    if wanted.is_satisfied(is_durable, 0) || session.is_in_transaction {
+        clients.reply(session, |reply| wanted.write_reply(is_durable, 0, &mut reply.resp()));
+        return Ok(());
+    }
+    let batch =
+        (wanted.local.is_some() && durability == Durability::Batch).then(|| engine.request_durability());
+    let awaited = Awaited::Acknowledgements { wanted, is_durable, batch };
+    clients.begin_timed_wait(session, awaited, timeout, cx);
+    Ok(())
+}
 
-    pub(super) fn on_progress(&mut self, progress: &Progress, cx: &mut impl DhtContext) {
-        if self.clients.on_progress(progress, cx) {
-            self.request_progress(Some(progress.sum()), cx);
-        }
+pub(super) fn on_progress(progress: &Progress, clients: &mut Clients, cx: &mut impl DhtContext) {
+    if clients.on_progress(progress, cx) {
+        request_progress(Some(progress.sum()), cx);
     }
+}
 
-    fn request_progress(&self, known: Option<u64>, cx: &mut impl DhtContext) {
-        cx.send_to_core(
-            SEQUENCER,
-            Message::ToReplica(ToReplica::RequestProgress { core: self.shard.core.0, known }),
-        );
-    }
+fn request_progress(known: Option<u64>, cx: &mut impl DhtContext) {
+    let request = ToReplica::RequestProgress { core: cx.core().0, known };
+    cx.send_to_core(SEQUENCER, Message::ToReplica(request));
 }

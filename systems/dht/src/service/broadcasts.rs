@@ -1,10 +1,10 @@
 //! Connects the [broadcaster](crate::broadcast) of core 0 with the links to other shards and with the other cores. The broadcaster sends
-//! published messages, scripts, functions and ACL users to the other shards. This module also decides which requests must wait until this
-//! shard has received the cluster's ACL users.
+//! published messages, scripts, functions and ACL users to the other shards.
 
-use super::DhtCore;
+use super::submission::NO_CLIENT;
 use crate::broadcast::jobs::Work;
-use crate::broadcast::publications;
+use crate::broadcast::{Broadcaster, publications};
+use crate::execution::Engine;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::Transaction;
 use crate::message::DhtContext;
@@ -12,22 +12,22 @@ use crate::replication::shards::ShardEvent;
 use crate::replication::shards::protocol::Channel;
 use crate::timer::Timer;
 use dht_data::commands::request::Request;
-use dht_data::commands::row::Command;
-use dht_data::commands::table::{self, COMMANDS, id_of};
+use dht_data::commands::table::{COMMANDS, id_of};
 use dht_data::keyspace::events::Outbound;
-use dht_data::protocol::reply::{ReplyFormat, ReplyTo};
-use machine::{ConnId, CoreId, Instant, Ticket};
+use machine::CoreId;
 
 const SHARE: usize = id_of("share-defs");
 const INSTALL: usize = id_of("install-defs");
 
-const NO_CLIENT: ReplyTo =
-    ReplyTo { conn: ConnId::from_bits(u64::MAX), ticket: Ticket(0), format: ReplyFormat::Silent };
+pub(super) struct Broadcasts<'a> {
+    pub(super) broadcaster: &'a mut Broadcaster,
+    pub(super) engine: &'a mut Engine,
+}
 
-impl DhtCore {
-    pub(super) fn inform_broadcaster(&mut self, event: &ShardEvent, cx: &mut impl DhtContext) {
+impl Broadcasts<'_> {
+    pub(super) fn on_shard_event(&mut self, event: &ShardEvent, cx: &mut impl DhtContext) {
         let Some(replica) = self.engine.role.replica_mut() else { return };
-        let broadcaster = &mut self.broadcaster;
+        let broadcaster = &mut *self.broadcaster;
         match event {
             ShardEvent::Topology(topology) => broadcaster.on_topology(topology),
             ShardEvent::Up(shard) => broadcaster.on_link_up(*shard),
@@ -56,44 +56,27 @@ impl DhtCore {
         self.broadcaster.on_event(from, event, replica, cx);
     }
 
-    /// Must be called at the end of every turn.
-    #[inline]
-    pub(super) fn flush_broadcasts(&mut self, cx: &mut impl DhtContext) {
-        while self.broadcaster.has_work {
-            self.submit_definitions_job(cx.now());
-            let deadline =
-                self.broadcaster.flush(self.engine.role.replica_mut().expect("only core 0 broadcasts"), cx);
-            cx.set_timer_at(Timer::Broadcast.id(), deadline);
-            for (core, count) in self.broadcaster.take_delivered(cx.now()) {
-                self.engine.outbox.ship(core, Shipment::Delivered(count));
-            }
-            self.deliver_own_shipments(cx);
+    /// Must be called at the end of every turn, until the broadcaster has no more work.
+    pub(super) fn flush(&mut self, cx: &mut impl DhtContext) {
+        self.submit_definitions_job(cx);
+        let deadline =
+            self.broadcaster.flush(self.engine.role.replica_mut().expect("only core 0 broadcasts"), cx);
+        cx.set_timer_at(Timer::Broadcast.id(), deadline);
+        for (core, count) in self.broadcaster.take_delivered(cx.now()) {
+            self.engine.outbox.ship(core, Shipment::Delivered(count));
         }
     }
 
-    fn submit_definitions_job(&mut self, now: Instant) {
-        let Some(job) = self.broadcaster.jobs.next_due(now) else { return };
+    fn submit_definitions_job(&mut self, cx: &impl DhtContext) {
+        let Some(job) = self.broadcaster.jobs.next_due(cx.now()) else { return };
         let id = job.id.to_string();
-        let shard = job.shard.0.to_string();
+        let target = job.shard.0.to_string();
         let (command, argument) = match &job.work {
-            Work::Share => (SHARE, shard.as_bytes()),
+            Work::Share => (SHARE, target.as_bytes()),
             Work::Install { update, .. } => (INSTALL, &update[..]),
         };
         let words = [b"", id.as_bytes(), argument];
         let request = Request::internal(&COMMANDS[command], &words, NO_CLIENT);
-        self.engine.submit(Transaction::for_command(&request, self.shard.core, self.engine.router(None)));
-    }
-
-    /// Whether a request must wait until this node has the users of the cluster, which may be stricter than the configured ones. A few
-    /// commands are exempt, so that an operator can inspect and recover a node that cannot get the users.
-    pub(super) fn needs_missing_users(&self, command: Option<&'static Command>, words: &[&[u8]]) -> bool {
-        let is_exempt = |command: &Command| {
-            matches!(
-                command.name,
-                "ping" | "quit" | "replication|status" | "replication|recover" | "sharding|status"
-            )
-        };
-        self.engine.role.replicated().is_some_and(|state| state.lacks_users())
-            && !command.is_some_and(|command| table::resolve(command, words).is_ok_and(is_exempt))
+        self.engine.submit(Transaction::for_command(&request, cx.core(), self.engine.router(None)));
     }
 }

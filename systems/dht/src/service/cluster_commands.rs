@@ -1,43 +1,49 @@
-//! Answers the subcommands of CLUSTER that describe the nodes.
+//! Answers the subcommands of CLUSTER that describe the nodes, and SHARDING STATUS.
 
-use super::DhtCore;
+use super::node::Node;
+use super::queries::NOT_REPLICATED;
+use super::routing::placement::Placement;
+use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::cluster::topology::Client;
+use crate::execution::Engine;
 use crate::message::DhtContext;
 use dht_data::commands::server_command::ClusterQuery;
 use dht_data::config::Announce;
 use dht_data::protocol::errors::{Error, Result, shown};
 use machine::Piece;
 
-impl DhtCore {
-    pub(super) fn describe_cluster(
-        &mut self,
-        session: &mut Session,
-        query: ClusterQuery<'_>,
-        cx: &mut impl DhtContext,
-    ) -> Result {
-        let server_name = cx.tls_session(session.conn).and_then(|tls| tls.server_name);
-        let client = Client { server_name: server_name.as_deref(), ..session.as_cluster_client(&self.tls) };
-        if self.replication.is_none() {
-            let text = self.engine.cluster.reply(query, &self.config, client, session.version());
-            self.clients.reply(session, |reply| reply.raw(Piece::Blob(text)));
-            return Ok(());
-        }
-        let routes = self
-            .engine
-            .cluster
-            .routes
-            .as_ref()
-            .ok_or("CLUSTERDOWN this node has not joined a cluster yet")?;
-        let listing = routes.listing(client, |slot| self.owner(slot));
-        let lists_slots = matches!(query, ClusterQuery::Slots | ClusterQuery::Shards | ClusterQuery::Nodes);
-        if lists_slots && self.config.announce == Announce::Node && session.routing.entry_node.is_none() {
-            session.routing.is_cluster_client = true;
-            session.pipe.iter_mut().for_each(|pipe| pipe.has_new_settings = true);
-        }
-        session.routing.follows_cluster_nodes = query == ClusterQuery::Nodes;
-        self.reply_resp(session, |writer| listing.write(query, writer))
+pub(super) fn describe(
+    session: &mut Session,
+    query: ClusterQuery<'_>,
+    clients: &mut Clients,
+    engine: &mut Engine,
+    node: &Node,
+    cx: &mut impl DhtContext,
+) -> Result {
+    let server_name = cx.tls_session(session.conn).and_then(|tls| tls.server_name);
+    let client = Client { server_name: server_name.as_deref(), ..session.as_cluster_client(&node.tls) };
+    if node.replication.is_none() {
+        let text = engine.cluster.reply(query, &node.config, client, session.version());
+        clients.reply(session, |reply| reply.raw(Piece::Blob(text)));
+        return Ok(());
     }
+    let routes =
+        engine.cluster.routes.as_ref().ok_or("CLUSTERDOWN this node has not joined a cluster yet")?;
+    let listing = routes.listing(client, |slot| Placement::new(engine).owner(slot));
+    let lists_slots = matches!(query, ClusterQuery::Slots | ClusterQuery::Shards | ClusterQuery::Nodes);
+    if lists_slots && node.config.announce == Announce::Node && session.routing.entry_node.is_none() {
+        session.routing.is_cluster_client = true;
+        session.pipe.iter_mut().for_each(|pipe| pipe.has_new_settings = true);
+    }
+    session.routing.follows_cluster_nodes = query == ClusterQuery::Nodes;
+    clients.reply_resp(session, |writer| listing.write(query, writer))
+}
+
+pub(super) fn shard_status(engine: &Engine, node: &Node) -> Result<String> {
+    node.replication.as_ref().ok_or(NOT_REPLICATED)?;
+    let topology = engine.topology().ok_or("CLUSTERDOWN this node is still joining the cluster")?;
+    Ok(topology.status_json().to_string())
 }
 
 /// If the request is an administration command of Redis Cluster, such as CLUSTER MEET, returns an error that explains how to do the same

@@ -1,51 +1,20 @@
-//! Opens the listeners. Finds the component that owns a connection, and passes it the connection's events.
+//! Finds the component that owns a connection, and passes it the connection's events.
 
-use super::DhtCore;
-use super::encrypted_pipes::UPGRADE;
-use crate::arrangement::Spread;
+use super::listeners::Listener;
+use super::queries::Asker;
+use super::routing::encrypted_pipes::UPGRADE;
+use super::{DhtCore, health};
 use crate::clients::Port;
-use crate::log::SEQUENCER;
 use crate::message::DhtContext;
 use crate::stats::metrics_server::PageRoute;
 use dht_data::commands::server_command::Query;
-use dht_data::keyspace::store::StoreId;
 use machine::{Address, ConnId, DisconnectReason, Input, ListenerId};
 use std::net::SocketAddr;
-use web::HttpEvent;
-
-/// The listeners of this core, each with its port and its configured address.
-#[derive(Debug, Default)]
-pub(super) struct Listeners {
-    clients: Vec<(ListenerId, Port, SocketAddr)>,
-    metrics: Option<ListenerId>,
-    links: Option<ListenerId>,
-}
+use web::{HttpEvent, Response};
+use wire::cluster_auth::PROOF;
+use wire::link_tls::LinkTls;
 
 impl DhtCore {
-    pub(super) fn listen(&mut self, cx: &mut impl DhtContext) {
-        let replication = self.replication.as_ref();
-        let ports = [
-            (Port::Resp, self.config.resp),
-            (Port::FramedText, self.config.frame),
-            (
-                Port::Core(StoreId(self.shard.core.0)),
-                self.config.core_ports.get(self.shard.core.index()).copied(),
-            ),
-            (Port::ClusterClient, replication.and_then(|config| config.cluster_client_port)),
-            (Port::Sentinel, self.sentinel_port()),
-        ];
-        for (port, at) in ports {
-            let Some(at) = at else { continue };
-            let is_fixed = self.spreading.mode == Spread::Always || port.store().is_some();
-            let listener = if is_fixed { cx.listen(at) } else { cx.listen_through_first_core(at) };
-            self.listeners.clients.push((listener, port, at));
-        }
-        self.listeners.metrics = self.config.metrics.map(|at| cx.listen(at));
-        self.listeners.links = replication
-            .filter(|_| self.shard.core == SEQUENCER)
-            .map(|config| cx.listen_for_nodes(config.links));
-    }
-
     pub(super) fn on_accepted(
         &mut self,
         conn: ConnId,
@@ -53,15 +22,16 @@ impl DhtCore {
         from: Address,
         cx: &mut impl DhtContext,
     ) {
-        if let Some(&(_, port, at)) = self.listeners.clients.iter().find(|(id, ..)| *id == listener) {
-            self.open_session(conn, from, port, Some(at), cx);
-        } else if Some(listener) == self.listeners.metrics {
-            self.metrics_server.on_open_from(conn, &from, cx);
-        } else if Some(listener) == self.listeners.links {
-            self.engine.role.replica_mut().expect("core 0 has the replica").accept(conn, from, cx);
-        } else {
-            assert_eq!(listener, ListenerId::MOVED, "only pipes are moved before they have a session");
-            self.encrypt_pipe(conn, from, cx);
+        match self.listeners.get(listener) {
+            Some(Listener::Clients(port, at)) => self.open_session(conn, from, port, Some(at), cx),
+            Some(Listener::Metrics) => self.metrics_server.on_open_from(conn, &from, cx),
+            Some(Listener::Links) => {
+                self.engine.role.replica_mut().expect("core 0 has the replica").accept(conn, from, cx);
+            }
+            None => {
+                assert_eq!(listener, ListenerId::MOVED, "only pipes are moved before they have a session");
+                self.opening_pipes.encrypt(conn, from, cx);
+            }
         }
     }
 
@@ -76,7 +46,7 @@ impl DhtCore {
             self.clients.is_forwarding_blocked = self.nodes.is_full();
             self.clients.resume_all(cx);
         }
-        self.resume_export(conn, cx);
+        self.exports.resume(conn, &self.clients, cx);
         self.engine.role.replica_mut().into_iter().for_each(|replica| replica.on_writable(conn));
     }
 
@@ -104,25 +74,31 @@ impl DhtCore {
 
     pub(super) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
         let Some(session) = self.clients.take(conn) else { return self.on_other_bytes(conn, input, cx) };
-        let Some(mut session) = self.place_session(session, cx) else { return };
+        let is_placed = session.placed_in == Some(self.engine.cluster.arrangement());
+        let staying = if is_placed {
+            Some(session)
+        } else {
+            self.transfers.try_transfer(session, self.shutdown, &mut self.clients, &self.engine, cx)
+        };
+        let Some(mut session) = staying else { return };
         let before = input.bytes().len();
         self.clients.begin_reading(&mut session, before, cx);
         self.refresh_settings(cx);
-        self.check_access(&mut session, cx.now());
+        self.gateway().check_access(&mut session, cx.now());
         let is_framed = session.is_framed();
         self.engine.stats.slow_request.begin(conn, input.bytes(), is_framed);
         if is_framed {
             self.read_framed_text(&mut session, input, cx);
         } else {
             self.read_resp(&mut session, input, cx);
-            self.submit_scripts_before(&mut session, None);
+            self.scripts.submit_before(&mut session, None, &mut self.engine);
         }
         let unread = input.bytes().len();
         self.engine.stats.counters.bytes_in += (before - unread) as u64;
         self.clients.end_reading(session, before, unread, cx);
     }
 
-    pub(super) fn open_session(
+    fn open_session(
         &mut self,
         conn: ConnId,
         from: Address,
@@ -132,7 +108,8 @@ impl DhtCore {
     ) {
         // A wildcard listener has several addresses, so use the one that the client connected to.
         let at = cx.local_address(conn).or(at);
-        if self.clients.on_open(conn, from, port, at, self.initial_placement(port), cx) {
+        let placed_in = self.transfers.initial_placement(port, &self.engine);
+        if self.clients.on_open(conn, from, port, at, placed_in, cx) {
             self.engine.stats.counters.accepted += 1;
         } else {
             self.engine.stats.counters.rejected += 1;
@@ -142,24 +119,29 @@ impl DhtCore {
     /// Handles the end of a connection to another node.
     fn on_other_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         if let Some(session) = self.clients.take_by_link(conn) {
-            return self.on_link_closed(session, conn, cx);
+            return self.gateway().on_link_closed(session, conn, cx);
         }
         if self.key_transfers.owns(conn) {
-            return self.close_key_transfer(conn, cx);
+            self.key_transfers.close(conn, cx);
+            return self.end_due_key_transfers(cx);
         }
-        if self.opening_pipes.sources.remove(&conn).is_some() {
+        if self.opening_pipes.remove(conn).is_some() {
             return cx.abort(conn);
         }
         match self.engine.role.replica_mut().filter(|replica| replica.owns(conn)) {
             Some(replica) => replica.close_link(conn, cx),
-            None => self.on_node_closed(conn, cx),
+            None => {
+                if let Some(lost) = self.nodes.on_close(conn, cx) {
+                    self.on_node_lost(lost, cx);
+                }
+            }
         }
     }
 
     /// Handles the bytes of a connection that is not a client's.
     fn on_other_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
         if let Some(session) = self.clients.take_by_link(conn) {
-            return self.on_link_bytes(session, conn, input, cx);
+            return self.gateway().on_link_bytes(session, conn, input, cx);
         }
         if let Some(replica) = self.engine.role.replica_mut().filter(|replica| replica.owns(conn)) {
             if input.bytes() == UPGRADE
@@ -171,13 +153,16 @@ impl DhtCore {
             return replica.on_bytes(conn, input, cx);
         }
         if self.key_transfers.owns(conn) {
-            return self.on_key_transfer_bytes(conn, input, cx);
+            if self.key_transfers.on_bytes(conn, input, cx) {
+                self.end_due_key_transfers(cx);
+            }
+            return;
         }
         if let Some(receiver) = self.engine.receiver_of(conn) {
             receiver.on_bytes(input.bytes(), cx);
             return input.consume(input.bytes().len());
         }
-        if self.opening_pipes.sources.contains_key(&conn) {
+        if self.opening_pipes.owns(conn) {
             if self.admit_pipe(conn, input, cx) && !input.bytes().is_empty() {
                 self.on_bytes(conn, input, cx);
             }
@@ -185,12 +170,51 @@ impl DhtCore {
         }
         while let Some(HttpEvent::Request(request)) = self.metrics_server.on_bytes(conn, input, cx) {
             match request.to {
-                PageRoute::Keys => self.query_for_page(Query::KeySurvey, request.id, cx),
-                PageRoute::Replication => self.query_for_page(Query::ClusterStatus, request.id, cx),
-                PageRoute::Shards => self.respond_shards(request.id, cx),
-                PageRoute::Health(probe) => self.respond_health(request.id, probe, cx),
+                PageRoute::Keys => {
+                    self.queries.ask(Asker::StatusPage(request.id), Query::KeySurvey, &self.node, cx)
+                }
+                PageRoute::Replication => {
+                    self.queries.ask(Asker::StatusPage(request.id), Query::ClusterStatus, &self.node, cx)
+                }
+                PageRoute::Shards => {
+                    // A node without a shard map responds with `null`.
+                    let json = self.engine.topology().map(|topology| topology.status_json());
+                    self.metrics_server.respond_json(request.id, 200, &json.unwrap_or_default(), cx);
+                }
+                PageRoute::Health(probe) => {
+                    let (status, text) = health::probe(probe, self.shutdown, &self.engine);
+                    self.metrics_server.respond(request.id, Response::text(status, &text), cx);
+                }
             }
         }
-        self.read_node_replies(conn, input, cx);
+        self.on_node_bytes(conn, input, cx);
+    }
+
+    /// Passes a pipe from the link port to the core that will serve it.
+    fn assign_pipe(&mut self, conn: ConnId, from: Address, cx: &mut impl DhtContext) {
+        if self.node.replication.as_ref().is_none_or(|config| config.link_tls == LinkTls::Off) {
+            return cx.abort(conn);
+        }
+        let core = self.transfers.choose_core(Port::Resp, None, &self.engine);
+        if core == self.node.shard.core || !cx.move_connection(conn, &from, core) {
+            self.opening_pipes.encrypt(conn, from, cx);
+        }
+    }
+
+    /// Reads the token from a new incoming pipe. Returns whether the pipe has become a session.
+    fn admit_pipe(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) -> bool {
+        let Some([token @ .., is_client_tls]) = input.bytes().get(..=PROOF) else { return false };
+        let Some(from) = self.opening_pipes.remove(conn) else { return false };
+        input.consume(PROOF + 1);
+        if !self.gateway().accepts_any_token(token) || !self.shutdown.is_running() {
+            cx.abort(conn);
+            return false;
+        }
+        self.open_session(conn, from, Port::Resp, self.node.config.resp, cx);
+        let Some(mut session) = self.clients.take(conn) else { return false };
+        session.is_encrypted_pipe = true;
+        session.info.is_tls = *is_client_tls == 1;
+        self.clients.release(session, cx);
+        true
     }
 }

@@ -1,7 +1,7 @@
 //! Delivers replies to the clients of this core. The replies come from other cores or from transactions, or were held until the log was
 //! durable.
 
-use super::DhtCore;
+use super::{DhtCore, blocking};
 use crate::clients::session::Session;
 use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Entry, Kind};
@@ -13,30 +13,36 @@ use machine::CoreId;
 impl DhtCore {
     pub(super) fn on_shipment(&mut self, from: CoreId, shipment: Shipment, cx: &mut impl DhtContext) {
         match shipment {
-            Shipment::Export(id, part) => return self.on_export_part(id, part, cx),
+            Shipment::Export(id, part) => {
+                return self.exports.on_part(id, part, &mut self.clients, cx);
+            }
             Shipment::Blocked(conn, waiter) => {
                 self.begin_errand(conn, &waiter, cx);
                 self.clients.on_blocked_late(conn, waiter, cx);
-                return self.check_blocked_permission(conn, cx);
+                return self.permissions().check_blocked(conn, cx);
             }
-            Shipment::WaitEnded(waiter) => return self.remove_waiter(&waiter),
+            Shipment::WaitEnded(waiter) => return blocking::remove_waiter(&waiter, &mut self.engine),
             Shipment::ClientLoad(load) => return self.clients.counts.update(from, load),
             Shipment::QueuedBytes(bytes) => return self.engine.on_queued_bytes(from, bytes),
             Shipment::Topology(topology) => return self.on_topology(topology, cx),
-            Shipment::Displaced(conn, waiter) => return self.on_displaced(conn, &waiter, cx),
-            Shipment::Acl(event) => return self.on_acl_event(*event, cx),
+            Shipment::Displaced(conn, waiter) => {
+                return self.gateway().relays().on_displaced(conn, &waiter, cx);
+            }
+            Shipment::Acl(event) => return self.permissions().on_event(*event, cx),
             Shipment::Event(event) => {
                 if let Event::Outbound(outbound) = &*event {
-                    return self.on_outbound_event(from, outbound, cx);
+                    return self.broadcasts().on_outbound_event(from, outbound, cx);
                 }
                 self.engine.stats.counters.overfull_closed += self.clients.deliver_event(&event, cx) as u64;
                 return;
             }
-            Shipment::Tracking(message) => return self.on_tracking_message(from, *message, cx),
+            Shipment::Tracking(message) => return self.trackers().on_message(from, *message, cx),
             Shipment::Discard(copy) => return self.clients.add_unused_copy(copy),
-            Shipment::LoadRequest => return self.report_load(cx),
-            Shipment::Load(load) => return self.on_load(from, load, cx),
-            Shipment::Rearrangement(message) => self.on_rearrangement_message(message, cx),
+            Shipment::LoadRequest => return self.spreading.report_load(&mut self.engine, cx),
+            Shipment::Load(load) => {
+                return self.spreading.on_load(from, load, self.shutdown, &mut self.engine, cx);
+            }
+            Shipment::Rearrangement(message) => self.spreading.on_message(message, &mut self.engine, cx),
             other => {
                 if let Some(replies) = self.engine.on_shipment(from, other, cx) {
                     self.deliver(&replies, cx);
@@ -54,9 +60,9 @@ impl DhtCore {
             self.engine.outbox.flush(cx);
         }
         if let Some(load) = self.clients.take_changed_load() {
-            self.shard
-                .other_cores()
-                .for_each(|core| self.engine.outbox.ship(core, Shipment::ClientLoad(load)));
+            for core in self.node.shard.other_cores() {
+                self.engine.outbox.ship(core, Shipment::ClientLoad(load));
+            }
             self.engine.outbox.flush(cx);
         }
     }
@@ -69,7 +75,7 @@ impl DhtCore {
         loop {
             self.engine.send_invalidations();
             while let Some(shipment) = self.engine.outbox.take_own() {
-                self.on_shipment(self.shard.core, shipment, cx);
+                self.on_shipment(self.node.shard.core, shipment, cx);
             }
             if !(self.engine.send_invalidations() | self.engine.send_events()) {
                 return;
@@ -90,10 +96,10 @@ impl DhtCore {
             while let Some(entry) = entries.next_if(|entry| entry.header.to.conn == conn) {
                 self.deliver_entry(&mut session, replies, entry, cx);
             }
-            self.write_postponed_invalidations(&mut session);
+            self.trackers().write_postponed(&mut session);
             self.clients.release(session, cx);
         }
-        self.route_invalidations(cx);
+        self.trackers().route_invalidations(cx);
     }
 
     #[inline]

@@ -1,24 +1,25 @@
 //! Checks a request, and routes it to whatever executes it.
 
-use super::DhtCore;
 use super::acknowledgements::postpone_wait;
 use super::cluster_commands::explain_administration;
-use super::pubsub::check_subscriber;
+use super::pubsub::{self, check_subscriber};
+use super::submission::{hold_reply, submit};
+use super::{DhtCore, blocking, pause, sentinel, sentinel_port, transactions};
 use crate::clients::Port;
 use crate::clients::session::Session;
-use crate::execution::transaction::{Order, Transaction};
+use crate::execution::transaction::Transaction;
 use crate::message::DhtContext;
 use dht_data::commands::needs::PIPE_COMMAND;
 use dht_data::commands::request::Request;
 use dht_data::commands::row::{ALLOW_BUSY, Command, Handler, NO_AUTH, NOSCRIPT, PUBSUB, REPLICATED, WRITE};
 use dht_data::commands::table;
-use dht_data::protocol::buffer::Mark;
+use dht_data::keyspace::waiters::{Errand, Waiter};
 use dht_data::protocol::errors::{Error, NOAUTH, Result};
-use dht_data::protocol::reply::ReplyFormat;
-use machine::{Blob, CoreId};
+use machine::{Blob, ConnId, CoreId};
 use smallvec::{SmallVec, smallvec};
 use state::Slot;
 use state::table::EntryLocation;
+use std::sync::Arc;
 
 /// A request as it was read.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +28,7 @@ pub(super) struct Parsed<'r> {
     pub(super) command: Option<&'static Command>,
     pub(super) words: &'r [&'r [u8]],
     pub(super) blob: Option<&'r Blob>,
-    /// The result of [`DhtCore::locate_key`].
+    /// For a command on one key, the key's slot and, if this core owns the key, its location in the hash table.
     pub(super) key: (Slot, Option<EntryLocation>),
 }
 
@@ -58,18 +59,23 @@ impl DhtCore {
         command: Option<&'static Command>,
         words: &[&[u8]],
     ) -> bool {
+        // A client cannot wait for its scripts and for the end of the pause at the same time. If it has a batch of scripts pending, submit
+        // the batch, and delay this request until those scripts have finished.
         if self.clients.pause.is_some()
             && session.port != Port::Sentinel
-            && self.postpone_in_pause(session, command, words)
+            && let Some(is_write) =
+                command.and_then(|command| pause::is_write(session, command, words, &self.engine))
+            && (self.scripts.submit_before(session, None, &mut self.engine)
+                || self.clients.wait_if_paused(session, is_write))
         {
             return true;
         }
-        self.submit_scripts_before(session, command)
+        self.scripts.submit_before(session, command, &mut self.engine)
             || command.is_some_and(|command| {
                 !command.has_one_key
-                    && (self.postpone_for_messages(session, command)
-                        || self.postpone_for_shards(session, command, words)
-                        || postpone_wait(session, command, self.replication.is_some()))
+                    && (pubsub::postpone(session, command, &self.engine)
+                        || self.placement().postpone(session, command, words)
+                        || postpone_wait(session, command, self.node.replication.is_some()))
             })
     }
 
@@ -84,17 +90,17 @@ impl DhtCore {
             _ => {
                 session.begin_request();
                 if let Err(error) = self.check_and_route(session, parsed, cx) {
-                    self.refuse_unqueued(session, error);
+                    transactions::refuse_unqueued(session, error, &mut self.clients, &mut self.engine);
                 }
                 session.end_request();
                 if self.engine.cluster.routes.is_some() {
-                    self.end_placement(session);
+                    self.placement().end_request(session);
                 }
                 if session.has_caching
                     && session.multi.is_none()
                     && parsed.command.is_none_or(|command| command.name != "client")
                 {
-                    session.set_caching(self.shard.core, false);
+                    session.set_caching(self.node.shard.core, false);
                 }
             }
         }
@@ -116,15 +122,15 @@ impl DhtCore {
 
     #[inline]
     fn check_key_length(&self, key: &[u8]) -> Result {
-        let key_max = self.config.limits.key_max;
+        let key_max = self.node.config.limits.key_max;
         if key.len() <= key_max { Ok(()) } else { Err(Error::key_too_long(key_max)) }
     }
 
     #[inline]
     fn check_slots(&self, session: &Session, slots: &[Slot]) -> Result {
-        self.engine
-            .cluster
-            .check_slots(slots, session.port.store().is_some(), || session.info.is_tls.then_some(&self.tls))
+        self.engine.cluster.check_slots(slots, session.port.store().is_some(), || {
+            session.info.is_tls.then_some(&self.node.tls)
+        })
     }
 
     #[inline(never)]
@@ -139,10 +145,10 @@ impl DhtCore {
             return self.execute_at_sentinel_port(session, command, parsed, cx);
         }
         let Some(command) =
-            parsed.command.filter(|command| !command.has(REPLICATED) || self.replication.is_some())
+            parsed.command.filter(|command| !command.has(REPLICATED) || self.node.replication.is_some())
         else {
-            if words[0] == PIPE_COMMAND && self.replication.is_some() && session.port != Port::Sentinel {
-                return self.accept_preamble(session, &words[1..]);
+            if words[0] == PIPE_COMMAND && self.node.replication.is_some() && session.port != Port::Sentinel {
+                return self.gateway().accept_preamble(session, &words[1..]);
             }
             // A web page can make a browser send an HTTP request to any port. Such a request must not read or change any data, so the
             // connection is closed.
@@ -153,16 +159,16 @@ impl DhtCore {
         };
         self.engine.stats.command_read(command);
         let command = table::resolve(command, words).map_err(|error| {
-            self.replication.as_ref().and_then(|_| explain_administration(words)).unwrap_or(error)
+            self.node.replication.as_ref().and_then(|_| explain_administration(words)).unwrap_or(error)
         })?;
         if session.must_authenticate()
             && !command.has(NO_AUTH)
-            && !self.is_open_to_sentinel_clients(session, command, words)
+            && !sentinel::is_open(session, command, words, &self.node)
         {
             return Err(NOAUTH.into());
         }
         command.keys_of(words).try_for_each(|key| self.check_key_length(key))?;
-        self.check_permission(session, command, words, cx)?;
+        self.permissions().check(session, command, words, cx)?;
         let slots: SmallVec<[Slot; 16]> = if command.has_one_key {
             smallvec![parsed.key.0]
         } else {
@@ -187,15 +193,26 @@ impl DhtCore {
         if matches!(command.handler, Handler::Blocking(_)) && self.engine.has_job_queues() {
             session.info.is_pinned = true;
         }
-        if self.is_routed(session) || self.continues_cluster_scan(session, command, words) {
-            let Some(command) = self.route_to_shard(session, &request, cx)? else { return Ok(()) };
+        if self.placement().applies_to(session, command, words) {
+            let Some(command) = self.gateway().relays().route_to_shard(session, &request, cx)? else {
+                return Ok(());
+            };
             request.command = command;
         }
-        if self.enqueue(session, &request, &slots)? {
+        if session.multi.is_some()
+            && transactions::enqueue(
+                session,
+                &request,
+                &slots,
+                &mut self.clients,
+                &mut self.engine,
+                &self.node,
+            )?
+        {
             return Ok(());
         }
         if self.engine.is_monitored() {
-            self.show_to_monitors(session, &request);
+            pubsub::monitor(session, &request, &mut self.engine, &self.node.config.limits);
         }
         match command.handler {
             Handler::Keys(_) if command.has(PUBSUB) && !self.engine.has_lent_stores() => {
@@ -205,9 +222,15 @@ impl DhtCore {
                 self.engine.report_subscribers_of(None);
             }
             Handler::Server(_) | Handler::Container => self.execute_server_request(session, &request, cx),
-            Handler::Script(name) => self.start_script(session, request, name, &slots),
+            Handler::Script(name) => {
+                self.scripts.start(session, request, name, &slots, &mut self.clients, &mut self.engine)
+            }
             Handler::Blocking(_) if command.may_block(words) => {
-                self.start_blocking(session, request, &slots, cx)
+                let Self { clients, engine, .. } = self;
+                if let Some(waiter) = blocking::start(session, request, &slots, clients, engine) {
+                    self.begin_errand(session.conn, &waiter, cx);
+                    self.clients.on_blocked(session, waiter, cx);
+                }
             }
             Handler::Keys(_) if slots.len() == 1 && command.keys[0].begins_with_key() => {
                 self.execute_on_key(session, request, None)
@@ -218,16 +241,23 @@ impl DhtCore {
             Handler::Keys(_) | Handler::Blocking(_) | Handler::Stores(..) => {
                 // This command may change a script, a function or a user. The client's next request may run on another shard, so it must
                 // wait until the change is complete.
-                session.is_at_barrier |= command.has(NOSCRIPT) && self.is_routed(session);
+                session.is_at_barrier |= command.has(NOSCRIPT) && self.placement().is_routed(session);
                 let reply_to = session.reserve_reply();
                 let router = self.engine.router(session.port.store());
-                self.submit(
-                    session,
-                    Transaction::for_command(&Request { reply_to, ..request }, self.shard.core, router),
-                );
+                let transaction =
+                    Transaction::for_command(&Request { reply_to, ..request }, self.node.shard.core, router);
+                submit(session, transaction, &mut self.engine);
             }
         }
         Ok(())
+    }
+
+    pub(super) fn begin_errand(&mut self, client: ConnId, waiter: &Arc<Waiter>, cx: &mut impl DhtContext) {
+        match waiter.condition.errand {
+            None => {}
+            Some(Errand::Transfer(_)) => self.key_transfers.begin(client, waiter.clone(), cx),
+            Some(Errand::Poll) => self.polls.add(waiter.clone(), cx),
+        }
     }
 
     /// Executes a request that has a single key, in `words[1]`. The key must belong to this node.
@@ -251,43 +281,39 @@ impl DhtCore {
         let buffer = &mut self.clients.writer.buffer;
         let start = buffer.end();
         if self.engine.execute(&request, location, buffer) {
-            self.hold_reply(session, request.reply_to.format, request.command.has(WRITE), start);
+            let is_write = request.command.has(WRITE);
+            hold_reply(session, request.reply_to.format, is_write, start, buffer, &mut self.engine);
         } else {
             self.clients.writer.keep_order(session, start);
         }
     }
 
-    /// Sends the reply that was just written, which begins at `start`, after the client's earlier replies. With `must_wait`, the reply is
-    /// held until the log is durable.
-    pub(super) fn end_reply(&mut self, session: &mut Session, must_wait: bool, is_write: bool, start: Mark) {
-        if must_wait {
-            self.hold_reply(session, session.format(), is_write, start);
-        } else {
-            self.clients.writer.keep_order(session, start);
+    /// Checks and executes a request on the Sentinel port. `command` is the command whose name is the request's first word.
+    fn execute_at_sentinel_port(
+        &mut self,
+        session: &mut Session,
+        command: &'static Command,
+        parsed: Parsed<'_>,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        let words = parsed.words;
+        let command = sentinel_port::resolve(command, words, &mut self.engine)?;
+        // ROLE and INFO are open to everyone, because clients send them before they use a Sentinel.
+        let describes_port = matches!(command.name, "role" | "info");
+        if !(describes_port || command.has(NO_AUTH) || sentinel::is_open(session, command, words, &self.node))
+        {
+            if session.must_authenticate() {
+                return Err(NOAUTH.into());
+            }
+            self.permissions().check(session, command, words, cx)?;
         }
-    }
-
-    /// Holds back the reply that was just written, which begins at `start`, until the log is durable.
-    fn hold_reply(&mut self, session: &mut Session, format: ReplyFormat, is_write: bool, start: Mark) {
-        let buffer = &mut self.clients.writer.buffer;
-        session.forwarding.expect_bytes(buffer.end().bytes - start.bytes);
-        self.engine.hold(session.reserve_reply_as(format), is_write, buffer, start);
-    }
-
-    pub(super) fn submit(&mut self, session: &mut Session, mut transaction: Box<Transaction>) {
-        session.is_in_transaction = self.engine.mark_blocks_client(&mut transaction);
-        transaction.is_from_cluster_client |= session.routing.is_cluster_client;
-        transaction.order = Order::Optimistic { began_at: session.last_request_at };
-        if let Some(user) = session.restricted_user() {
-            transaction.user = Some(user.clone());
+        check_subscriber(session, command)?;
+        let request = parsed.request(command, session);
+        if describes_port {
+            let Self { clients, engine, node, .. } = self;
+            return sentinel_port::describe(session, &request, cx.now(), clients, &engine.role, node);
         }
-        self.engine.shorten_route(&mut transaction);
-        self.engine.submit(transaction);
-    }
-
-    /// Replies with an error to a request that was not executed.
-    pub(super) fn refuse(&mut self, session: &mut Session, error: Error) {
-        self.engine.stats.refused(session.last_command, &error);
-        let _ = self.clients.try_reply(session, |_| Err(error));
+        self.execute_server_request(session, &request, cx);
+        Ok(())
     }
 }

@@ -1,7 +1,24 @@
-//! The work that surrounds every event, and the phases that end a turn.
+//! The work that surrounds every event, the phases that end a turn, and the events that concern several subsystems.
 
-use super::DhtCore;
+use super::queries::Asker;
+use super::shutdown::Shutdown;
+use super::{DhtCore, blocking, key_transfers, pubsub, transactions};
+use crate::clients::session::Session;
+use crate::execution::outbox::Shipment;
+use crate::log::SEQUENCER;
 use crate::message::DhtContext;
+use crate::replication::shards::ShardEvent;
+use crate::shard_map::topology::Topology;
+use crate::timer::Timer;
+use dht_data::commands::server_command::Pause;
+use dht_data::config::Durability;
+use dht_data::protocol::errors::Error;
+use machine::Instant;
+use std::sync::Arc;
+
+const UNBLOCKED: Error = Error::new(
+    "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)",
+);
 
 impl DhtCore {
     /// Handles one event. Every event that has a context enters here, so no handler has to advance the time that commands see, or to
@@ -35,9 +52,9 @@ impl DhtCore {
         self.continue_following(cx);
         self.engine.limit_tracked_keys();
         self.deliver_own_shipments(cx);
-        self.push_postponed_invalidations(cx);
+        self.trackers().push_postponed(cx);
         self.engine.continue_migration(cx);
-        self.continue_spreading(cx);
+        self.spreading.end_turn(self.shutdown, &mut self.engine, cx);
         self.deliver_own_shipments(cx);
     }
 
@@ -45,9 +62,18 @@ impl DhtCore {
     /// can close clients and end waits.
     #[inline]
     fn clean_up_after_clients(&mut self, cx: &mut impl DhtContext) {
-        self.end_abandoned_tracking();
-        self.end_abandoned_watches(cx);
-        self.remove_ended_waiters(cx);
+        self.trackers().end_abandoned();
+        while let Some((conn, watched)) = self.clients.take_abandoned_watches() {
+            transactions::end_watches_of(conn, watched, &mut self.engine);
+            self.deliver_own_shipments(cx);
+        }
+        // During a change of the arrangement, the owners may change before they get the notice.
+        while !self.engine.is_rearranging()
+            && let Some(waiter) = self.clients.take_ended_wait()
+        {
+            blocking::announce_ended_wait(&waiter, &mut self.engine);
+            self.deliver_own_shipments(cx);
+        }
         while !self.engine.has_lent_stores()
             && let Some(copy) = self.clients.take_unused_copy()
         {
@@ -59,8 +85,11 @@ impl DhtCore {
     /// execute after this phase, because its effects would wait for a turn that might never come.
     #[inline]
     fn send_output(&mut self, cx: &mut impl DhtContext) {
-        self.flush_broadcasts(cx);
-        self.announce_topics();
+        while self.broadcaster.has_work {
+            self.broadcasts().flush(cx);
+            self.deliver_own_shipments(cx);
+        }
+        pubsub::announce_topics(&mut self.clients, &mut self.engine);
         self.engine.end_turn(cx);
     }
 
@@ -70,7 +99,7 @@ impl DhtCore {
     fn adopt_changes(&mut self, cx: &mut impl DhtContext) {
         self.refresh_users(cx);
         self.refresh_settings(cx);
-        self.end_access_turn(cx);
+        self.gateway().end_turn(cx);
     }
 
     /// Reports the number of clients and the progress of a shutdown. This comes last, because every other phase can close clients, and
@@ -78,6 +107,120 @@ impl DhtCore {
     #[inline]
     fn report_progress(&mut self, cx: &mut impl DhtContext) {
         self.publish_client_load(cx);
-        self.continue_shutdown(cx);
+        self.shutdown.advance(&self.metrics_server, &self.clients, &self.engine, cx);
+    }
+
+    #[inline]
+    fn handle_shard_events(&mut self, cx: &mut impl DhtContext) {
+        while let Some(event) = self.engine.role.replica_mut().and_then(|replica| replica.next_shard_event())
+        {
+            self.broadcasts().on_shard_event(&event, cx);
+            self.on_shard_event(event, cx);
+        }
+    }
+
+    fn on_shard_event(&mut self, event: ShardEvent, cx: &mut impl DhtContext) {
+        self.engine.on_shard_event_for_migration(&event, cx);
+        match event {
+            ShardEvent::Topology(topology) => {
+                for core in self.node.shard.other_cores() {
+                    self.engine.outbox.ship(core, Shipment::Topology(topology.clone()));
+                }
+                self.on_topology(topology, cx);
+            }
+            ShardEvent::Count { number, query } => {
+                self.queries.ask(Asker::Coordinator(number), query, &self.node, cx)
+            }
+            ShardEvent::MapStored
+            | ShardEvent::Up(_)
+            | ShardEvent::Down(_)
+            | ShardEvent::Writable
+            | ShardEvent::Message { .. } => {}
+        }
+    }
+
+    pub(super) fn on_topology(&mut self, topology: Arc<Topology>, cx: &mut impl DhtContext) {
+        self.engine.set_topology(topology);
+        self.adopt_topology(cx);
+    }
+
+    /// Must be called after the topology or the view has changed.
+    pub(super) fn adopt_topology(&mut self, cx: &mut impl DhtContext) {
+        let Some(topology) = self.engine.topology().cloned() else { return };
+        if !self.node.config.limits.cluster_enabled {
+            if !topology.has_several_shards() {
+                return;
+            }
+            self.node.config.limits.cluster_enabled = true;
+            self.node_settings.apply(&mut self.clients, &mut self.engine, &mut self.node, cx);
+        }
+        self.gateway().update_routes(topology, cx);
+    }
+
+    pub(super) fn end_due_key_transfers(&mut self, cx: &mut impl DhtContext) {
+        let Some(due) = self.key_transfers.take_due(&self.clients, &self.engine, cx) else { return };
+        for (link, transfer) in due {
+            cx.abort(link);
+            if !key_transfers::end(&transfer, &mut self.clients, &mut self.engine, cx) {
+                self.deliver_own_shipments(cx);
+            }
+        }
+        self.key_transfers.schedule(cx);
+    }
+
+    pub(super) fn begin_shutdown(&mut self, by: Instant, cx: &mut impl DhtContext) {
+        let Shutdown::Running { saves } = self.shutdown else { return };
+        self.shutdown = Shutdown::Draining { saves };
+        if self.node.shard.core == SEQUENCER
+            && self.node.config.has_data
+            && self.node.config.durability == Durability::Memory
+        {
+            cx.set_timer(Timer::LastSnapshot.id(), by.since(cx.now()) * 9 / 10);
+            if saves {
+                self.spreading.spread_for_last_snapshot(&mut self.engine);
+            }
+        }
+        self.metrics_server.drain(cx);
+        self.exports.abort_all(&mut self.clients, cx);
+        self.engine.end_long_scripts();
+        self.clients.shut_down(cx);
+    }
+
+    /// Applies changed user definitions to the sessions. It must not be called while a session is taken out of `Clients`.
+    #[inline]
+    pub(super) fn refresh_users(&mut self, cx: &mut impl DhtContext) {
+        if !Arc::ptr_eq(&self.engine.common.users, &self.clients.users) {
+            let were_outdated = core::mem::take(&mut self.engine.were_users_outdated);
+            for conn in self.clients.set_users(self.engine.common.users.clone(), were_outdated, cx) {
+                self.permissions().check_blocked(conn, cx);
+            }
+        }
+    }
+
+    /// Applies the stored settings if they have changed.
+    #[inline]
+    pub(super) fn refresh_settings(&mut self, cx: &mut impl DhtContext) {
+        if self.engine.setting_sources.has_changed {
+            self.node_settings.apply(&mut self.clients, &mut self.engine, &mut self.node, cx);
+        }
+    }
+
+    #[inline]
+    fn continue_following(&mut self, cx: &mut impl DhtContext) {
+        self.engine.run_receiver(&self.node.config, self.node.tls.port, self.shutdown.is_running(), cx);
+        if self.engine.take_must_unblock_clients() {
+            for conn in self.clients.find(Session::is_waiting) {
+                self.clients.interrupt_wait(conn, Some(UNBLOCKED), cx);
+            }
+        }
+    }
+
+    /// Begins a pause on this core. If `pause` is `None`, ends the current pause instead.
+    pub(super) fn set_pause(&mut self, pause: Option<Pause>, cx: &mut impl DhtContext) {
+        match pause {
+            Some(pause) => self.clients.begin_pause(pause, cx),
+            None => self.clients.end_pause(cx),
+        }
+        self.engine.suspend_removals(self.clients.pause.is_some());
     }
 }

@@ -33,7 +33,7 @@ impl DhtCore {
         cx: &mut impl DhtContext,
     ) {
         while self.clients.may_read(session, input, cx) {
-            let limits = &self.config.limits;
+            let limits = &self.node.config.limits;
             let text_max = if session.must_authenticate() {
                 UNAUTHENTICATED_MAX
             } else {
@@ -48,7 +48,9 @@ impl DhtCore {
                     }
                     return;
                 }
-                Outcome::Fault(_) if self.access.needs_routing && self.divert_fault(session, cx) => Ok(()),
+                Outcome::Fault(_) if self.routing.is_needed() && self.gateway().divert_fault(session, cx) => {
+                    Ok(())
+                }
                 Outcome::Fault(error) => {
                     session.is_closing = true;
                     Err(if session.must_authenticate() { NOAUTH.into() } else { error.to_string().into() })
@@ -79,12 +81,12 @@ impl DhtCore {
                 session.is_at_barrier = true;
                 return Ok(());
             }
-            _ if self.access.needs_routing && self.divert(session, None, &[], input, used, cx) => {
+            _ if self.routing.is_needed() && self.gateway().divert(session, None, &[], input, used, cx) => {
                 return Ok(());
             }
-            _ if self.access.needs_routing
+            _ if self.routing.is_needed()
                 && text.starts_with(AUTH)
-                && self.await_acknowledged_changes(session, cx) =>
+                && self.gateway().await_recent_changes(session, cx) =>
             {
                 return Ok(());
             }
@@ -95,7 +97,8 @@ impl DhtCore {
         };
         let words = [COMMANDS[command].name.as_bytes(), key, value.unwrap_or_default()];
         let words = &words[..2 + usize::from(value.is_some())];
-        if self.access.needs_routing && self.divert(session, Some(&COMMANDS[command]), words, input, used, cx)
+        if self.routing.is_needed()
+            && self.gateway().divert(session, Some(&COMMANDS[command]), words, input, used, cx)
         {
             return Ok(());
         }
@@ -104,7 +107,7 @@ impl DhtCore {
         }
         let value_length = value.map_or(0, <[u8]>::len);
         let blob = consume(input, used, Some(used - value_length..used));
-        let limits = &self.config.limits;
+        let limits = &self.node.config.limits;
         for (name, length, length_max) in
             [("key", key.len(), limits.key_max), ("value", value_length, limits.value_max)]
         {
@@ -120,14 +123,17 @@ impl DhtCore {
         }
         self.engine.stats.command_read(command);
         session.last_command = Some(command);
-        self.check_permission(session, command, words, cx)
+        self.permissions()
+            .check(session, command, words, cx)
             .inspect_err(|error| self.engine.stats.refused(Some(command), error))?;
         let slot = state::Slot::of(key);
         let (node, _) = self.engine.cluster.owner(slot);
-        if node == self.shard.node {
+        if node == self.node.shard.node {
             let parsed = Parsed { command: Some(command), words, blob: blob.as_ref(), key: (slot, None) };
             let request = parsed.request(command, session);
-            if !self.is_routed(session) || self.route_to_shard(session, &request, cx)?.is_some() {
+            if !self.placement().is_routed(session)
+                || self.gateway().relays().route_to_shard(session, &request, cx)?.is_some()
+            {
                 self.execute_on_key(session, request, None);
             }
         } else if session.is_node {
@@ -178,35 +184,20 @@ impl DhtCore {
     /// Authenticates a session with a line in the format of `--auth-file`.
     fn authenticate_line(&mut self, session: &mut Session, line: &[u8], cx: &mut impl DhtContext) -> Result {
         let (user, secret) = split_line(line).ok_or(WRONGPASS)?;
-        self.authenticate(
-            session,
-            Credentials { user: Some(user.as_bytes()), secret: secret.as_bytes() },
-            "AUTH",
-            cx,
-        )?;
+        let credentials = Credentials { user: Some(user.as_bytes()), secret: secret.as_bytes() };
+        self.permissions().authenticate(session, credentials, "AUTH", cx)?;
         // A pipe that carries framed text can name its user to the leader only when it opens, so the new user needs a new pipe.
         self.clients.remove_pipe(session, cx);
         Ok(())
     }
 
     /// Passes another node's frames on to the clients that wait for them.
-    pub(super) fn read_node_replies(
-        &mut self,
-        conn: ConnId,
-        input: &mut Input<'_>,
-        cx: &mut impl DhtContext,
-    ) {
+    pub(super) fn on_node_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
         while let Some(next) = self.nodes.next_reply(conn, input, cx) {
             match next {
                 Ok((to, text)) => self.clients.reply_late(to, |reply| relay(text, reply), cx),
                 Err(lost) => self.on_node_lost(lost, cx),
             }
-        }
-    }
-
-    pub(super) fn on_node_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
-        if let Some(lost) = self.nodes.on_close(conn, cx) {
-            self.on_node_lost(lost, cx);
         }
     }
 

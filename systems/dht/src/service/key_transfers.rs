@@ -1,6 +1,8 @@
 //! Sends the keys of a blocked MIGRATE (`commands/migrate.rs`) to the other server, and ends the client's wait.
 
-use super::DhtCore;
+use super::submission::submit;
+use crate::clients::Clients;
+use crate::execution::Engine;
 use crate::execution::transaction::Transaction;
 use crate::message::DhtContext;
 use crate::timer::Timer;
@@ -26,10 +28,10 @@ const IO_ERROR: &str = "IOERR error or timeout reading to target instance";
 
 /// The transfers of this core's clients, by their connections to the other servers.
 #[derive(Debug, Default)]
-pub(super) struct KeyTransfers(BTreeMap<ConnId, Progress>);
+pub(super) struct KeyTransfers(BTreeMap<ConnId, RunningTransfer>);
 
 #[derive(Debug)]
-struct Progress {
+pub(super) struct RunningTransfer {
     client: ConnId,
     waiter: Arc<Waiter>,
     /// The transfer ends at this time at the latest.
@@ -43,9 +45,57 @@ impl KeyTransfers {
     pub(super) fn owns(&self, link: ConnId) -> bool {
         self.0.contains_key(&link)
     }
+
+    pub(super) fn begin(&mut self, client: ConnId, waiter: Arc<Waiter>, cx: &mut impl DhtContext) {
+        let mut progress =
+            RunningTransfer { client, waiter, deadline: cx.now(), replies: Vec::new(), error: None };
+        progress.extend_deadline(cx.now());
+        let KeyTransfer { target, requests, .. } = progress.transfer();
+        let link = cx.dial(Dial { to: target.clone(), from: None, tls: None, by: progress.deadline });
+        cx.write_blob(link, requests.clone());
+        self.0.insert(link, progress);
+        self.schedule(cx);
+    }
+
+    /// Returns whether the transfer has become due to end.
+    pub(super) fn on_bytes(&mut self, link: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) -> bool {
+        let progress = self.0.get_mut(&link).expect("the caller has found the transfer");
+        if progress.read_replies(input) && !progress.is_complete() {
+            progress.extend_deadline(cx.now());
+            return false;
+        }
+        self.close(link, cx);
+        true
+    }
+
+    /// Closes the connection of a transfer, which makes the transfer due to end.
+    pub(super) fn close(&mut self, link: ConnId, cx: &mut impl DhtContext) {
+        self.0.entry(link).and_modify(|progress| progress.deadline = cx.now());
+        cx.abort(link);
+    }
+
+    /// Removes the transfers that are due to end. The caller must [`end`] each, and then call [`schedule`](Self::schedule). Returns `None`
+    /// if no transfer may end now.
+    pub(super) fn take_due(
+        &mut self,
+        clients: &Clients,
+        engine: &Engine,
+        cx: &mut impl DhtContext,
+    ) -> Option<Vec<(ConnId, RunningTransfer)>> {
+        if !self.0.is_empty() && (engine.is_rearranging() || clients.pause.is_some()) {
+            cx.set_timer(Timer::KeyTransfers.id(), RETRY_INTERVAL);
+            return None;
+        }
+        Some(self.0.extract_if(.., |_, progress| progress.deadline <= cx.now()).collect())
+    }
+
+    pub(super) fn schedule(&self, cx: &mut impl DhtContext) {
+        let deadline = self.0.values().map(|progress| progress.deadline).min();
+        cx.set_timer_at(Timer::KeyTransfers.id(), deadline);
+    }
 }
 
-impl Progress {
+impl RunningTransfer {
     fn transfer(&self) -> &KeyTransfer {
         self.waiter.condition.transfer().expect("the waiter has a transfer")
     }
@@ -94,101 +144,44 @@ impl Progress {
     }
 }
 
-impl DhtCore {
-    pub(super) fn begin_key_transfer(
-        &mut self,
-        client: ConnId,
-        waiter: Arc<Waiter>,
-        cx: &mut impl DhtContext,
-    ) {
-        let mut progress = Progress { client, waiter, deadline: cx.now(), replies: Vec::new(), error: None };
-        progress.extend_deadline(cx.now());
-        let KeyTransfer { target, requests, .. } = progress.transfer();
-        let link = cx.dial(Dial { to: target.clone(), from: None, tls: None, by: progress.deadline });
-        cx.write_blob(link, requests.clone());
-        self.key_transfers.0.insert(link, progress);
-        self.schedule_key_transfers(cx);
-    }
-
-    pub(super) fn on_key_transfer_bytes(
-        &mut self,
-        link: ConnId,
-        input: &mut Input<'_>,
-        cx: &mut impl DhtContext,
-    ) {
-        let progress = self.key_transfers.0.get_mut(&link).expect("the caller has found the transfer");
-        if progress.read_replies(input) && !progress.is_complete() {
-            return progress.extend_deadline(cx.now());
-        }
-        self.close_key_transfer(link, cx);
-    }
-
-    pub(super) fn close_key_transfer(&mut self, link: ConnId, cx: &mut impl DhtContext) {
-        self.key_transfers.0.entry(link).and_modify(|progress| progress.deadline = cx.now());
-        cx.abort(link);
-        self.end_due_key_transfers(cx);
-    }
-
-    pub(super) fn end_due_key_transfers(&mut self, cx: &mut impl DhtContext) {
-        if !self.key_transfers.0.is_empty() && (self.engine.is_rearranging() || self.clients.pause.is_some())
-        {
-            return cx.set_timer(Timer::KeyTransfers.id(), RETRY_INTERVAL);
-        }
-        let due: Vec<_> =
-            self.key_transfers.0.extract_if(.., |_, progress| progress.deadline <= cx.now()).collect();
-        for (link, progress) in due {
-            cx.abort(link);
-            self.end_key_transfer(&progress, cx);
-        }
-        self.schedule_key_transfers(cx);
-    }
-
-    fn schedule_key_transfers(&self, cx: &mut impl DhtContext) {
-        cx.set_timer_at(
-            Timer::KeyTransfers.id(),
-            self.key_transfers.0.values().map(|progress| progress.deadline).min(),
-        );
-    }
-
-    /// If the wait has ended already, for example because the client has gone, the keys stay on both servers.
-    fn end_key_transfer(&mut self, progress: &Progress, cx: &mut impl DhtContext) {
-        let command = &COMMANDS[MIGRATE_END];
-        let watcher = (progress.transfer().watcher.unwrap_or(0) as i64).to_string();
-        let outcomes = progress.outcomes();
-        let session = if progress.waiter.token.take() { self.clients.take(progress.client) } else { None };
-        let Some(mut session) = session else {
-            request::for_each(&progress.waiter.request, |request| {
-                let reply_to = ReplyTo { format: ReplyFormat::Silent, ..request.reply_to };
-                for (key, _) in &outcomes {
-                    let words = &[b"", watcher.as_bytes(), b"", key, b""];
-                    self.engine.forward(&Request {
-                        command,
-                        words,
-                        slot: Slot::of(key),
-                        reply_to,
-                        ..*request
-                    });
-                }
-            });
-            return self.deliver_own_shipments(cx);
-        };
-        self.clients.end_wait(&mut session, false, cx);
-        let error = progress.error.as_deref().unwrap_or(if progress.is_complete() { "" } else { IO_ERROR });
-        let pairs = outcomes.iter().flat_map(|(key, expiry)| [*key, expiry.as_bytes()]);
-        let words: Vec<&[u8]> =
-            [b"", watcher.as_bytes(), error.as_bytes()].into_iter().chain(pairs).collect();
+/// Returns false if the wait has ended already, for example because the client has gone. The keys then stay on both servers.
+pub(super) fn end(
+    progress: &RunningTransfer,
+    clients: &mut Clients,
+    engine: &mut Engine,
+    cx: &mut impl DhtContext,
+) -> bool {
+    let command = &COMMANDS[MIGRATE_END];
+    let watcher = (progress.transfer().watcher.unwrap_or(0) as i64).to_string();
+    let outcomes = progress.outcomes();
+    let session = if progress.waiter.token.take() { clients.take(progress.client) } else { None };
+    let Some(mut session) = session else {
         request::for_each(&progress.waiter.request, |request| {
-            let reply_to = session.reserve_reply_as(request.reply_to.format);
-            let Some((first_key, _)) = outcomes.first() else {
-                return self.clients.complete_reply(&mut session, reply_to, |reply| {
-                    reply.ok();
-                    if error.is_empty() { Ok(()) } else { Err(error.to_owned().into()) }
-                });
-            };
-            let request = Request { command, words: &words, slot: Slot::of(first_key), reply_to, ..*request };
-            let router = self.engine.router(session.port.store());
-            self.submit(&mut session, Transaction::for_command(&request, self.shard.core, router));
+            let reply_to = ReplyTo { format: ReplyFormat::Silent, ..request.reply_to };
+            for (key, _) in &outcomes {
+                let words = &[b"", watcher.as_bytes(), b"", key, b""];
+                let slot = Slot::of(key);
+                engine.forward(&Request { command, words, slot, reply_to, ..*request });
+            }
         });
-        self.clients.release(session, cx);
-    }
+        return false;
+    };
+    clients.end_wait(&mut session, false, cx);
+    let error = progress.error.as_deref().unwrap_or(if progress.is_complete() { "" } else { IO_ERROR });
+    let pairs = outcomes.iter().flat_map(|(key, expiry)| [*key, expiry.as_bytes()]);
+    let words: Vec<&[u8]> = [b"", watcher.as_bytes(), error.as_bytes()].into_iter().chain(pairs).collect();
+    request::for_each(&progress.waiter.request, |request| {
+        let reply_to = session.reserve_reply_as(request.reply_to.format);
+        let Some((first_key, _)) = outcomes.first() else {
+            return clients.complete_reply(&mut session, reply_to, |reply| {
+                reply.ok();
+                if error.is_empty() { Ok(()) } else { Err(error.to_owned().into()) }
+            });
+        };
+        let request = Request { command, words: &words, slot: Slot::of(first_key), reply_to, ..*request };
+        let router = engine.router(session.port.store());
+        submit(&mut session, Transaction::for_command(&request, cx.core(), router), engine);
+    });
+    clients.release(session, cx);
+    true
 }

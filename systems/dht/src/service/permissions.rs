@@ -3,20 +3,21 @@
 //! A request is checked on the client's core when it is read. EXEC checks queued commands again, and blocked commands are checked again
 //! when the rules of their user change. The commands of a script are checked where the script runs.
 
-use super::DhtCore;
+use super::node::Node;
+use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::outbox::AclEvent;
+use crate::execution::outbox::{AclEvent, Outbox, Shipment};
 use crate::failed_logins::LoginSource;
 use crate::message::DhtContext;
+use crate::stats::Stats;
 use dht_data::acl::denial::{Denial, Reason};
-use dht_data::acl::log::AclLogEntry;
+use dht_data::acl::log::{AclLog, AclLogEntry};
 use dht_data::acl::user::{DEFAULT, PasswordHash};
 use dht_data::commands::row::Command;
 use dht_data::commands::server_command::Credentials;
 use dht_data::commands::{permissions, request};
 use dht_data::protocol::errors::{Error, Result, WRONGPASS};
 use machine::{ConnId, CoreId};
-use std::sync::Arc;
 
 /// The core that keeps the ACL LOG.
 const LOG_CORE: CoreId = CoreId(0);
@@ -24,7 +25,29 @@ const LOG_CORE: CoreId = CoreId(0);
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
     configuration is correct?";
 
-impl DhtCore {
+#[derive(Debug, Default)]
+pub(super) struct PermissionState {
+    /// This is empty on all cores but `LOG_CORE`.
+    log: AclLog,
+    failed_logins: web::FailedLogins<LoginSource>,
+}
+
+impl PermissionState {
+    pub(super) fn log(&mut self) -> &mut AclLog {
+        &mut self.log
+    }
+}
+
+/// The state of access control, together with the clients that it checks and the places where it reports denials.
+pub(super) struct Permissions<'a> {
+    pub(super) state: &'a mut PermissionState,
+    pub(super) clients: &'a mut Clients,
+    pub(super) outbox: &'a mut Outbox,
+    pub(super) stats: &'a mut Stats,
+    pub(super) node: &'a Node,
+}
+
+impl Permissions<'_> {
     /// Logs a session in. After a failure, the session keeps its user. `command` is the command name that the ACL LOG shows for a failure.
     pub(super) fn authenticate(
         &mut self,
@@ -39,8 +62,10 @@ impl DhtCore {
         }
         let name = credentials.user.unwrap_or(DEFAULT.as_bytes());
         let source = LoginSource::new(&session.info.address, name);
-        if let Some(left) = self.failed_logins.lockout(source, self.settings.failed_logins_max, cx.now()) {
-            self.engine.stats.counters.limited_logins += 1;
+        if let Some(left) =
+            self.state.failed_logins.lockout(source, self.node.settings.failed_logins_max, cx.now())
+        {
+            self.stats.counters.limited_logins += 1;
             let seconds = left.as_millis().div_ceil(1000);
             return Err(format!(
                 "ERR too many failed logins as this user from this address: try again in {seconds} s"
@@ -56,17 +81,15 @@ impl DhtCore {
             session.is_closing |= was_anonymous && session.has_forbidden_subscription();
             return Ok(());
         }
-        self.failed_logins.record(source, cx.now());
-        self.shard
-            .other_cores()
-            .for_each(|core| self.engine.send_acl_event(core, AclEvent::FailedLogin(source)));
+        self.state.failed_logins.record(source, cx.now());
+        self.node.shard.other_cores().for_each(|core| self.send(core, AclEvent::FailedLogin(source)));
         self.deny(session, Denial::new(Reason::Auth, command.as_bytes(), name), cx);
         Err(WRONGPASS.into())
     }
 
     /// Fails if the session's user is not allowed to send this request. `command` is the request's resolved row in the command table.
     #[inline]
-    pub(super) fn check_permission(
+    pub(super) fn check(
         &mut self,
         session: &Session,
         command: &Command,
@@ -81,14 +104,14 @@ impl DhtCore {
     }
 
     /// Checks the commands of a transaction again, because the rules may have changed since they were queued.
-    pub(super) fn check_queued_permissions(&mut self, session: &Session, cx: &impl DhtContext) -> Result {
+    pub(super) fn check_queued(&mut self, session: &Session, cx: &impl DhtContext) -> Result {
         let mut result = Ok(());
         if let Some(multi) =
             session.multi.as_ref().filter(|multi| session.restricted_user().is_some() && !multi.has_failed)
         {
             request::for_each(&multi.queued.requests, |queued| {
                 if result.is_ok() {
-                    result = self.check_permission(session, queued.command, queued.words, cx);
+                    result = self.check(session, queued.command, queued.words, cx);
                 }
             });
         }
@@ -96,7 +119,7 @@ impl DhtCore {
     }
 
     /// Fails a client's blocked command if the client's user is no longer allowed to run it.
-    pub(super) fn check_blocked_permission(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+    pub(super) fn check_blocked(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         let Some(session) = self.clients.get(conn) else { return };
         let (Some(user), Some(waiter)) = (session.restricted_user(), session.waiter()) else { return };
         let mut result = Ok(());
@@ -104,33 +127,22 @@ impl DhtCore {
             result = permissions::check(user, blocked.command, blocked.words)
         });
         let Err(denial) = result else { return };
-        let client = session.describe(cx.now(), self.shard.core.0);
+        let client = session.describe(cx.now(), self.node.shard.core.0);
         let command = session.last_command;
         let error = denial.error("NOPERM");
         if self.clients.interrupt_wait(conn, Some(error.clone()), cx) {
-            self.engine.stats.refused(command, &error);
+            self.stats.refused(command, &error);
             self.record_denial(denial, "toplevel", &client, cx);
         }
     }
 
-    /// Applies changed user definitions to the sessions. It must not be called while a session is taken out of `Clients`.
-    #[inline]
-    pub(super) fn refresh_users(&mut self, cx: &mut impl DhtContext) {
-        if !Arc::ptr_eq(&self.engine.common.users, &self.clients.users) {
-            let were_outdated = core::mem::take(&mut self.engine.were_users_outdated);
-            for conn in self.clients.set_users(self.engine.common.users.clone(), were_outdated, cx) {
-                self.check_blocked_permission(conn, cx);
-            }
-        }
-    }
-
-    pub(super) fn on_acl_event(&mut self, event: AclEvent, cx: &impl DhtContext) {
+    pub(super) fn on_event(&mut self, event: AclEvent, cx: &impl DhtContext) {
         match event {
-            AclEvent::FailedLogin(source) => self.failed_logins.record(source, cx.now()),
-            AclEvent::Log(entry) => self.acl_log.add(entry, self.settings.acl_log_max as usize),
+            AclEvent::FailedLogin(source) => self.state.failed_logins.record(source, cx.now()),
+            AclEvent::Log(entry) => self.state.log.add(entry, self.node.settings.acl_log_max as usize),
             AclEvent::DeniedInScript(conn, denial) => {
                 let client =
-                    self.clients.get(conn).map(|session| session.describe(cx.now(), self.shard.core.0));
+                    self.clients.get(conn).map(|session| session.describe(cx.now(), self.node.shard.core.0));
                 self.record_denial(denial, "lua", &client.unwrap_or_default(), cx);
             }
         }
@@ -141,17 +153,21 @@ impl DhtCore {
     fn deny(&mut self, session: &Session, denial: Denial, cx: &impl DhtContext) -> Error {
         let error = denial.error("NOPERM");
         let context = if session.multi.is_some() { "multi" } else { "toplevel" };
-        self.record_denial(denial, context, &session.describe(cx.now(), self.shard.core.0), cx);
+        self.record_denial(denial, context, &session.describe(cx.now(), self.node.shard.core.0), cx);
         error
     }
 
+    fn send(&mut self, to: CoreId, event: AclEvent) {
+        self.outbox.ship(to, Shipment::Acl(Box::new(event)));
+    }
+
     fn record_denial(&mut self, denial: Denial, context: &str, client: &str, cx: &impl DhtContext) {
-        self.engine.stats.counters.denied[denial.reason as usize] += 1;
-        let event = AclEvent::Log(AclLogEntry::new(denial, context, client, cx.wall_time().millis()));
-        if self.shard.core == LOG_CORE {
-            self.on_acl_event(event, cx);
+        self.stats.counters.denied[denial.reason as usize] += 1;
+        let entry = AclLogEntry::new(denial, context, client, cx.wall_time().millis());
+        if self.node.shard.core == LOG_CORE {
+            self.state.log.add(entry, self.node.settings.acl_log_max as usize);
         } else {
-            self.engine.send_acl_event(LOG_CORE, event);
+            self.send(LOG_CORE, AclEvent::Log(entry));
         }
     }
 }

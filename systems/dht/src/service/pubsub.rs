@@ -1,89 +1,92 @@
 //! Publish/subscribe and MONITOR on the client's core: the order of a publisher's messages, and the commands that a subscriber may use.
 
-use super::DhtCore;
+use crate::clients::Clients;
 use crate::clients::session::Session;
+use crate::execution::Engine;
 use dht_data::commands::request::{self, Request};
 use dht_data::commands::row::{Command, Handler, MAY_REPLICATE, NOSCRIPT, PUBSUB, READONLY, WRITE};
+use dht_data::config::Limits;
 use dht_data::keyspace::directory::TopicKind;
 use dht_data::protocol::errors::Result;
 
-impl DhtCore {
-    /// Returns true, and blocks the session, if its next request could overtake an earlier message or write.
-    ///
-    /// A message is sent by the core that executes its command, and a pipeline runs on several cores at once. A request that publishes
-    /// therefore waits for the replies to all earlier ones. It is not known in advance whether a script publishes, but a script that runs
-    /// on another core blocks its client's later requests anyway. So a script has to wait only if this core is holding back messages until
-    /// the log is durable, or if other shards have yet to acknowledge messages from this core.
-    #[inline(never)]
-    pub(super) fn postpone_for_messages(&self, session: &mut Session, command: &Command) -> bool {
-        let (flags, may_run_script) = match &session.multi {
-            Some(multi) if command.name == "exec" => (multi.queued.flags, true),
-            Some(_) => return false,
-            None => (command.flags, matches!(command.handler, Handler::Script(_))),
-        };
-        let deliveries = &self.engine.deliveries;
-        // Consecutive PUBLISH requests need not wait for each other. The previous one has already waited for all other requests, and its
-        // message leaves this core first.
-        let follows_publish = deliveries.accepts_pipelining()
-            && command.has(PUBSUB)
-            && command.has(MAY_REPLICATE)
-            && session.last_command.is_some_and(|last| last.id == command.id);
-        let could_overtake = (flags & PUBSUB != 0 && !follows_publish)
-            || (may_run_script && (self.engine.holds_events() || !deliveries.is_idle()));
-        // A client may receive its own messages. Those messages must be delivered before the client's next request changes its
-        // subscriptions or gets a reply.
-        let may_receive = session.is_subscribed() || flags & (PUBSUB | NOSCRIPT) == PUBSUB | NOSCRIPT;
-        let must_wait =
-            (could_overtake && session.is_pipelining()) || (may_receive && self.engine.has_ready_events());
-        session.is_at_barrier |= must_wait;
-        must_wait
-    }
+/// Returns true, and blocks the session, if its next request could overtake an earlier message or write.
+///
+/// A message is sent by the core that executes its command, and a pipeline runs on several cores at once. A request that publishes
+/// therefore waits for the replies to all earlier ones. It is not known in advance whether a script publishes, but a script that runs
+/// on another core blocks its client's later requests anyway. So a script has to wait only if this core is holding back messages until
+/// the log is durable, or if other shards have yet to acknowledge messages from this core.
+#[inline(never)]
+pub(super) fn postpone(session: &mut Session, command: &Command, engine: &Engine) -> bool {
+    let (flags, may_run_script) = match &session.multi {
+        Some(multi) if command.name == "exec" => (multi.queued.flags, true),
+        Some(_) => return false,
+        None => (command.flags, matches!(command.handler, Handler::Script(_))),
+    };
+    let deliveries = &engine.deliveries;
+    // Consecutive PUBLISH requests need not wait for each other. The previous one has already waited for all other requests, and its
+    // message leaves this core first.
+    let follows_publish = deliveries.accepts_pipelining()
+        && command.has(PUBSUB)
+        && command.has(MAY_REPLICATE)
+        && session.last_command.is_some_and(|last| last.id == command.id);
+    let could_overtake = (flags & PUBSUB != 0 && !follows_publish)
+        || (may_run_script && (engine.holds_events() || !deliveries.is_idle()));
+    // A client may receive its own messages. Those messages must be delivered before the client's next request changes its
+    // subscriptions or gets a reply.
+    let may_receive = session.is_subscribed() || flags & (PUBSUB | NOSCRIPT) == PUBSUB | NOSCRIPT;
+    let must_wait = (could_overtake && session.is_pipelining()) || (may_receive && engine.has_ready_events());
+    session.is_at_barrier |= must_wait;
+    must_wait
+}
 
-    /// Reports the changes of this core's subscriptions to all cores, each of which keeps a copy of the subscriber counts.
-    #[inline]
-    pub(super) fn announce_topics(&mut self) {
-        while let Some(change) = self.clients.take_topic_change() {
-            self.engine.announce_topic(change);
-        }
+/// Reports the changes of this core's subscriptions to all cores, each of which keeps a copy of the subscriber counts.
+#[inline]
+pub(super) fn announce_topics(clients: &mut Clients, engine: &mut Engine) {
+    while let Some(change) = clients.take_topic_change() {
+        engine.announce_topic(change);
     }
+}
 
-    pub(super) fn subscribe(&mut self, session: &mut Session, kind: TopicKind, names: &[&[u8]]) -> Result {
-        if kind == TopicKind::ShardChannel && session.is_in_transaction {
-            return Err("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client".into());
-        }
-        self.clients.subscribe(session, kind, names)
+pub(super) fn subscribe(
+    session: &mut Session,
+    kind: TopicKind,
+    names: &[&[u8]],
+    clients: &mut Clients,
+) -> Result {
+    if kind == TopicKind::ShardChannel && session.is_in_transaction {
+        return Err("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client".into());
     }
+    clients.subscribe(session, kind, names)
+}
 
-    /// Executes MONITOR. As in Redis, a repeated MONITOR gets no reply.
-    pub(super) fn begin_monitoring(&mut self, session: &mut Session) -> Result {
-        if session.is_in_transaction {
-            return Err("ERR MONITOR isn't allowed for DENY BLOCKING client".into());
-        }
-        if self.clients.add_subscription(session, TopicKind::Monitor, b"") {
-            self.clients.reply(session, |reply| reply.ok());
-        }
-        Ok(())
+/// Executes MONITOR. As in Redis, a repeated MONITOR gets no reply.
+pub(super) fn begin_monitoring(session: &mut Session, clients: &mut Clients) -> Result {
+    if session.is_in_transaction {
+        return Err("ERR MONITOR isn't allowed for DENY BLOCKING client".into());
     }
+    if clients.add_subscription(session, TopicKind::Monitor, b"") {
+        clients.reply(session, |reply| reply.ok());
+    }
+    Ok(())
+}
 
-    /// Shows a request to the monitors. The requests that a client has queued are shown before its EXEC.
-    #[cold]
-    pub(super) fn show_to_monitors(&mut self, session: &Session, request: &Request<'_>) {
-        let source = session.info.address.to_string();
-        let exec = session.multi.as_ref().filter(|multi| request.command.name == "exec" && !multi.has_failed);
-        if let Some(multi) = exec {
-            request::for_each(&multi.queued.requests, |queued| self.show_request(queued, &source));
-        }
-        let database = exec.map_or(request.database, |multi| multi.database);
-        self.show_request(&Request { database, ..*request }, &source);
+/// Shows a request to the monitors. The requests that a client has queued are shown before its EXEC.
+#[cold]
+pub(super) fn monitor(session: &Session, request: &Request<'_>, engine: &mut Engine, limits: &Limits) {
+    let source = session.info.address.to_string();
+    let exec = session.multi.as_ref().filter(|multi| request.command.name == "exec" && !multi.has_failed);
+    if let Some(multi) = exec {
+        request::for_each(&multi.queued.requests, |queued| show_request(queued, &source, engine, limits));
     }
+    let database = exec.map_or(request.database, |multi| multi.database);
+    show_request(&Request { database, ..*request }, &source, engine, limits);
+}
 
-    /// As in Redis, the line of a SELECT shows the new database.
-    fn show_request(&mut self, request: &Request<'_>, source: &str) {
-        let selected = (request.command.name == "select")
-            .then(|| request.args(&self.config.limits, None).database(1).ok());
-        let database = selected.flatten().unwrap_or(request.database);
-        self.engine.monitor(&Request { database, ..*request }, source);
-    }
+/// As in Redis, the line of a SELECT shows the new database.
+fn show_request(request: &Request<'_>, source: &str, engine: &mut Engine, limits: &Limits) {
+    let selected = (request.command.name == "select").then(|| request.args(limits, None).database(1).ok());
+    let database = selected.flatten().unwrap_or(request.database);
+    engine.monitor(&Request { database, ..*request }, source);
 }
 
 /// Fails if a subscriber or a monitor must not use a command.

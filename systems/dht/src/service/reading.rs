@@ -6,8 +6,10 @@
 
 use super::DhtCore;
 use super::dispatch::Parsed;
+use super::prefetch::{PREFETCH_MIN, REQUEST_WORDS, locate};
 use crate::clients::session::Session;
 use crate::message::DhtContext;
+use core::ops::Range;
 use dht_data::commands::row::{Command, ON_FIELD};
 use dht_data::keyspace::field_prefetch::prefetch_fields;
 use machine::blob::BLOB_MIN;
@@ -18,11 +20,8 @@ use state::{Slot, Table};
 use wire::Outcome;
 use wire::resp::{self, split_short};
 
-/// The minimum number of keys for which prefetching is worthwhile.
-const PREFETCH_MIN: usize = 4;
-/// The maximum number of words in a batch, and in a request that is prefetched alone.
+/// The maximum number of words in a batch.
 const BATCH_WORDS: usize = 4 * PREFETCH_MAX;
-const REQUEST_WORDS: usize = 8;
 
 /// A request of a batch.
 struct ReadAhead {
@@ -42,7 +41,7 @@ impl DhtCore {
         cx: &mut impl DhtContext,
     ) {
         while self.clients.may_read(session, input, cx) {
-            if !self.access.needs_routing && self.read_batch(session, input, cx) {
+            if !self.routing.is_needed() && self.read_batch(session, input, cx) {
                 continue;
             }
             let Some(reader) = session.resp_reader() else { return };
@@ -58,7 +57,8 @@ impl DhtCore {
                     }
                     return;
                 }
-                Outcome::Fault(_) if self.access.needs_routing && self.divert_fault(session, cx) => {}
+                Outcome::Fault(_) if self.routing.is_needed() && self.gateway().divert_fault(session, cx) => {
+                }
                 Outcome::Fault(error) => {
                     let mut text = Vec::new();
                     error.write(&mut text);
@@ -79,9 +79,9 @@ impl DhtCore {
     ) {
         let words: SmallVec<[&[u8]; REQUEST_WORDS]> = request.arguments(0).collect();
         let command = words.first().and_then(|name| self.engine.names.find(name));
-        if self.access.needs_routing
+        if self.routing.is_needed()
             && !words.is_empty()
-            && self.divert(session, command, &words, input, used, cx)
+            && self.gateway().divert(session, command, &words, input, used, cx)
         {
             return;
         }
@@ -91,7 +91,8 @@ impl DhtCore {
         self.engine.stats.slow_request.weigh(used, &input.bytes()[..used]);
         let blob = consume(input, used, request.blob());
         if !words.is_empty() {
-            let key = self.locate_key(command, &words);
+            let (slot, located) = locate(command, &words, 0, &self.engine);
+            let key = (slot, located.map(|(_, location)| location));
             self.dispatch(session, Parsed { command, words: &words, blob: blob.as_ref(), key }, cx);
         }
     }
@@ -112,7 +113,7 @@ impl DhtCore {
         {
             let request = &words[word_count..][..count];
             let command = self.engine.names.find(request[0]);
-            let (slot, located) = self.locate(command, request, session.database);
+            let (slot, located) = locate(command, request, session.database, &self.engine);
             let key = (slot, located.map(|(_, location)| location));
             if let Some(located) = located {
                 keys.push(located);
@@ -147,76 +148,17 @@ impl DhtCore {
             }
             let used = request.bytes as usize;
             self.engine.stats.slow_request.weigh(used, &input.bytes()[..used]);
-            self.dispatch(
-                session,
-                Parsed { command: request.command, words: own_words, blob: None, key: request.key },
-                cx,
-            );
+            let parsed = Parsed { command: request.command, words: own_words, blob: None, key: request.key };
+            self.dispatch(session, parsed, cx);
             input.consume(used);
         }
         !batch.is_empty()
-    }
-
-    /// For a command on one key, returns the key's slot and, if this core owns the key, its location in the hash table.
-    #[inline]
-    pub(super) fn locate_key(
-        &self,
-        command: Option<&Command>,
-        words: &[&[u8]],
-    ) -> (Slot, Option<EntryLocation>) {
-        let (slot, located) = self.locate(command, words, 0);
-        (slot, located.map(|(_, location)| location))
-    }
-
-    /// Like [`locate_key`](Self::locate_key), but also returns the table of the key in `database`.
-    #[inline]
-    fn locate(
-        &self,
-        command: Option<&Command>,
-        words: &[&[u8]],
-        database: u8,
-    ) -> (Slot, Option<(&Table, EntryLocation)>) {
-        let (Some(Command { has_one_key: true, .. }), Some(key)) = (command, words.get(1)) else {
-            return Default::default();
-        };
-        let slot = Slot::of(key);
-        if !self.engine.cluster.is_own(slot) {
-            self.engine.cluster.prefetch_owner(slot);
-            return (slot, None);
-        }
-        (slot, self.engine.stores.locate(database, slot, key))
-    }
-
-    /// Prefetches the keys of several connections that have each sent one request. The keys of a pipeline are prefetched when its batch is
-    /// read instead.
-    pub(super) fn prefetch_single_requests(&self, coming: &[&[u8]]) {
-        if coming.len() < PREFETCH_MIN || self.engine.stores.is_empty() {
-            return;
-        }
-        let mut keys: SmallVec<[(&Table, EntryLocation); PREFETCH_MAX]> = SmallVec::new();
-        let mut warming = Warming::default();
-        let mut words = [&[][..]; REQUEST_WORDS];
-        for bytes in coming.iter().take(PREFETCH_MAX) {
-            // This assumes database 0. For a client that has selected another database, the prefetch is useless but harmless.
-            if let Some((count, used)) = split_short(bytes, &resp::Limits::default(), &mut words)
-                && used == bytes.len()
-                && let (_, Some(key)) = self.locate(self.engine.names.find(words[0]), &words[..count], 0)
-            {
-                keys.push(key);
-                warming.advance(&keys);
-            }
-        }
-        warming.finish(&keys);
     }
 }
 
 /// Consumes a request of `used` bytes. `last` is the byte range of its last word. If that word is long, the word is returned as a blob. The
 /// blob is usually the receive buffer itself.
-pub(super) fn consume(
-    input: &mut Input<'_>,
-    used: usize,
-    last: Option<core::ops::Range<usize>>,
-) -> Option<Blob> {
+pub(super) fn consume(input: &mut Input<'_>, used: usize, last: Option<Range<usize>>) -> Option<Blob> {
     let Some(last) = last.filter(|last| last.len() >= BLOB_MIN) else {
         input.consume(used);
         return None;

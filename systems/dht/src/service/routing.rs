@@ -1,344 +1,128 @@
-//! Decides where a request goes when this core does not hold the leader's lease: it is executed here, forwarded through the client's
-//! [pipe](super::pipes), left in the input to be [retried later](super::access), or refused.
+//! Gets each request of a replicated node to the node that must execute it.
 //!
-//! A client's requests are in progress either here or on the leader, but never in both places, so its replies keep their order.
+//! A [`Gateway`] makes the [`decisions`], and reacts to the [`changes`] of leaders and links. It is built on [`placement`], which chooses
+//! the shard, on [`access`], which lets clients wait, and on [`pipes`] to this shard's leader and [`shard_pipes`] to any shard.
 
-use super::DhtCore;
-use super::placement::Place;
-use crate::clients::Port;
-use crate::clients::pipe::{Origin, Phase};
-use crate::clients::relay::{Target, WatchState};
+mod accepting;
+mod access;
+mod changes;
+mod decisions;
+mod dial_queue;
+pub(super) mod encrypted_pipes;
+mod pipes;
+pub(super) mod placement;
+mod preamble;
+mod shard_pipes;
+mod shard_requests;
+mod slot_changes;
+
+use super::node::Node;
+use crate::clients::Clients;
 use crate::clients::session::Session;
+use crate::execution::Engine;
+use crate::execution::role::Role;
 use crate::message::DhtContext;
-use dht_data::commands::needs::{Change, Need, Preferences, classify, is_login};
-use dht_data::commands::row::Command;
-use dht_data::commands::table;
+use access::Access;
 use dht_data::protocol::errors::Error;
-use machine::{ConnId, Input};
+use machine::Instant;
+use placement::Placement;
+use slot_changes::SlotChanges;
 
-const JOINING: Error =
-    Error::new("CLUSTERDOWN this node is still joining the cluster, and has not executed the command");
-const NO_MAJORITY: Error = Error::new(
-    "CLUSTERDOWN this node cannot reach a majority of the cluster, and has not executed the command",
-);
-const TOO_STALE: Error = Error::new(
-    "CLUSTERDOWN this node's data may be too stale for a READONLY client, and it has not executed the command",
-);
-const NO_PIPE: Error =
-    Error::new("CLUSTERDOWN this node cannot connect to the leader, and has not executed the command");
-const LISTENS_TO_EVENTS: Error = Error::new(
-    "ERR this connection has subscribed to Sentinel's events on a follower: use another connection for this command",
-);
-const WRONG_NODE: Error = Error::new(
-    "ERR this command concerns one node, but the connection has state on the leader: use another connection for it",
-);
-const WATCHES_ELSEWHERE: Error =
-    Error::new("ERR with several shards, this command is not allowed between WATCH and EXEC");
-pub(super) const SLOT_IS_MOVING: Error =
+const SLOT_IS_MOVING: Error =
     Error::new("TRYAGAIN the slot is moving between shards, and this node has not executed the command");
-const SHARD_IS_IN_DOUBT: Error = Error::new(
-    "TRYAGAIN this shard was recovered and waits for other shards to confirm its slots, so it has not executed the command",
-);
 
-#[derive(Debug)]
-enum Route {
-    Here,
-    Forward(ConnId),
-    /// The session has been blocked, and the request is routed again later.
-    Postponed,
-    Refuse(Error),
+#[derive(Debug, Default)]
+pub(super) struct GatewayState {
+    needs_routing: bool,
+    access: Access,
+    slot_changes: SlotChanges,
 }
 
-impl DhtCore {
-    /// Routes the request in the first `length` bytes of the input. Returns false if the caller must execute it.
-    pub(super) fn divert(
-        &mut self,
-        session: &mut Session,
-        command: Option<&'static Command>,
-        words: &[&[u8]],
-        input: &mut Input<'_>,
-        length: usize,
-        cx: &mut impl DhtContext,
-    ) -> bool {
-        if session.routing.entry_node.is_some() && !self.view().is_leader() {
-            session.dismiss_pipe();
-            return true;
-        }
-        let resolved = command
-            .filter(|_| !session.must_authenticate())
-            .and_then(|command| table::resolve(command, words).ok());
-        let (need, change) = match resolved {
-            Some(command) if self.configures_shard(command, words) => (Need::Lease, Change::None),
-            Some(command) => classify(command, words, self.preferences(session)),
-            None => (Need::Nothing, Change::None),
-        };
-        let route = match resolved.filter(|_| self.is_routed(session)) {
-            // The Sentinel port forwards only SENTINEL FAILOVER, and needs the cluster's users only for a login.
-            _ if session.port == Port::Sentinel
-                && !command.is_some_and(|command| is_login(command, words)) =>
-            {
-                let is_failover = resolved.is_some_and(|command| command.name == "sentinel|failover");
-                self.route(session, if is_failover { need } else { Need::NoPipe }, Change::None, cx)
-            }
-            _ if self.needs_missing_users(command, words) => self.await_cluster_users(session, command, cx),
-            Some(command) => self.route_among_shards(session, command, words, (need, change), cx),
-            None => self.route(session, need, change, cx),
-        };
-        match route {
-            Route::Here => {
-                let must_be_current = command.is_some_and(|command| is_login(command, words))
-                    || resolved.is_some_and(|command| command.name == "config|get");
-                return must_be_current && self.await_acknowledged_changes(session, cx);
-            }
-            Route::Forward(link) => {
-                (session.last_command, session.unserved_since) = (command, None);
-                self.forward(session, link, change, input, length, cx);
-            }
-            Route::Postponed => {}
-            // If MULTI were refused, the commands after it would run individually. So MULTI is executed on this node, which then refuses
-            // the commands of the transaction.
-            Route::Refuse(_) if change == Change::Multi => {
-                self.clients.remove_pipe(session, cx);
-                return false;
-            }
-            Route::Refuse(error) => {
-                input.consume(length);
-                session.last_command = command;
-                session.begin_request();
-                self.refuse_unqueued(session, error);
-                session.end_request();
-            }
-        }
-        true
+impl GatewayState {
+    /// Whether the requests of the current event must be routed one by one. This is the case if this core has no lease, if the client has a
+    /// pipe to the leader, or if the node has not received the cluster's ACL users yet.
+    #[inline]
+    pub(super) fn is_needed(&self) -> bool {
+        self.needs_routing
+    }
+}
+
+/// The state of the routing, together with the clients that it routes and the engine that knows the leader and the slots.
+pub(super) struct Gateway<'a> {
+    pub(super) state: &'a mut GatewayState,
+    pub(super) clients: &'a mut Clients,
+    pub(super) engine: &'a mut Engine,
+    pub(super) node: &'a Node,
+}
+
+impl Gateway<'_> {
+    #[inline]
+    fn placement(&self) -> Placement<'_> {
+        Placement::new(self.engine)
     }
 
-    /// Like [`divert`](Self::divert), for malformed input. The protocol error must be sent after the replies to all forwarded requests.
-    pub(super) fn divert_fault(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> bool {
-        !matches!(self.route(session, Need::NoPipe, Change::None, cx), Route::Here)
+    pub(super) fn pipes(&mut self) -> Pipes<'_> {
+        let Self { state, clients, engine, node } = self;
+        Pipes { access: &mut state.access, clients, role: &engine.role, node }
     }
 
-    pub(super) fn preferences(&self, session: &Session) -> Preferences {
-        Preferences {
-            accepts_stale_reads: session.accepts_stale_reads && !self.view().lacks_data,
-            is_sentinel_client: session.is_sentinel_client,
+    pub(super) fn relays(&mut self) -> Relays<'_> {
+        Relays { access: &mut self.state.access, clients: self.clients, engine: self.engine, node: self.node }
+    }
+
+    /// Must be called before the requests of an event are read.
+    #[inline]
+    pub(super) fn check_access(&mut self, session: &mut Session, now: Instant) {
+        if let Some(state) = self.engine.role.replicated_mut() {
+            self.state.needs_routing = !state.may_lead(now) || session.pipe.is_some() || state.lacks_users();
+            self.check_routes(session);
+            session.unserved_since.take_if(|_| !self.state.needs_routing);
         }
     }
 
-    /// Like [`route`](Self::route), for a session whose requests are [assigned to shards](super::placement) when they are dispatched.
-    ///
-    /// For such a session, a follower queues the commands between MULTI and EXEC locally, and uses the pipe to its own leader only for
-    /// requests without keys. However, once the leader holds state for the client, such as a subscription, all requests use that pipe, and
-    /// the leader decides which shard executes them.
-    fn route_among_shards(
-        &mut self,
-        session: &mut Session,
-        command: &Command,
-        words: &[&[u8]],
-        (need, change): (Need, Change),
-        cx: &mut impl DhtContext,
-    ) -> Route {
-        if need == Need::NoPipe || session.pipe.as_ref().is_some_and(|pipe| pipe.has_state()) {
-            return self.route(session, need, change, cx);
-        }
-        if self.view().is_leader() {
-            if !self.awaits_slot(session, command, words) {
-                return self.route(session, need, change, cx);
-            }
-            // A slot that is moving to this shard becomes available only when the source shard releases it, so do not wait if the source is
-            // down.
-            if let Some(source) = self.engine.source_of_arriving_slots()
-                && let Err(error) = self.check_shard(source, cx.now())
-            {
-                return self.refuse_after_pipe(session, error, cx);
-            }
-            // A recovered shard needs answers from other shards, so do not wait if one of them is down.
-            if self.engine.is_in_doubt()
-                && self
-                    .routes()
-                    .topology
-                    .states
-                    .keys()
-                    .any(|shard| self.check_shard(*shard, cx.now()).is_err())
-            {
-                return self.refuse_after_pipe(session, SHARD_IS_IN_DOUBT, cx);
-            }
-            let waited = session.unserved_since.map(|since| cx.now().since(since)).unwrap_or_default();
-            let waits = waited < self.forwarding_patience() && self.await_access(session, cx);
-            let error = if self.engine.is_in_doubt() { SHARD_IS_IN_DOUBT } else { SLOT_IS_MOVING };
-            return if waits { Route::Postponed } else { self.refuse_after_pipe(session, error, cx) };
-        }
-        // While this shard still owns all slots, a client that is not a cluster client is routed as if there were no other shards.
-        let has_transaction = session.multi.is_some() || session.routing.watch != WatchState::None;
-        if self.routes().is_sole_owner() && !session.routing.is_cluster_client && !has_transaction {
-            return self.route(session, need, change, cx);
-        }
-        let is_in_multi = session.multi.is_some() || change == Change::Multi;
-        match self.place(session, command, words) {
-            Ok(Place::Here) if !is_in_multi && change != Change::Unwatch => {
-                if session.routing.watch != WatchState::None
-                    && matches!(change, Change::Tracking | Change::Uncountable)
-                {
-                    return self.refuse_after_pipe(session, WATCHES_ELSEWHERE, cx);
-                }
-                self.route(session, need, change, cx)
-            }
-            // During an election, there is no address to which the client could be redirected.
-            Ok(Place::Elsewhere(Target::Slot(slot)))
-                if session.routing.is_cluster_client
-                    && self.owner(slot) == self.routes().own
-                    && self.routes().leader(self.routes().own).is_none()
-                    && self.await_access(session, cx) =>
-            {
-                Route::Postponed
-            }
-            _ => self.route(session, Need::Nothing, Change::None, cx),
-        }
+    /// Whether this node is the leader, and this core has applied the log entries of all earlier leaders.
+    fn has_leader_data(&self) -> bool {
+        self.engine.role.replicated().is_some_and(|state| state.term() != 0)
     }
 
-    /// Refuses a request once the session's pipe has delivered all earlier replies.
-    fn refuse_after_pipe(&mut self, session: &mut Session, error: Error, cx: &mut impl DhtContext) -> Route {
-        self.route_by_pipe(session, Need::Nothing, Change::None, cx).unwrap_or(Route::Refuse(error))
+    /// On a follower, blocks a session that wants to log in or to read the settings, until this node has applied all acknowledged changes
+    /// to the ACL users and the settings. Returns false if the request may proceed. Operators need these requests when there is no leader,
+    /// so the session waits for at most one election timeout.
+    pub(super) fn await_recent_changes(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> bool {
+        let since = session.unserved_since.take().unwrap_or(cx.now());
+        let view = self.engine.role.view();
+        let must_wait = view.leader.is_some()
+            && !self.has_leader_data()
+            && !view.lacks_data
+            && cx.now().since(since) < self.node.election_timeout()
+            && self.engine.role.replicated_mut().is_some_and(|state| !state.has_writes_until(since));
+        if must_wait {
+            session.unserved_since = Some(since);
+            session.awaits_access = true;
+            self.state.access.retry_later(session, cx);
+        }
+        must_wait
     }
+}
 
-    fn route(
-        &mut self,
-        session: &mut Session,
-        need: Need,
-        change: Change,
-        cx: &mut impl DhtContext,
-    ) -> Route {
-        let is_leader = self.view().is_leader();
-        if session.pipe.as_ref().is_some_and(|pipe| pipe.is_unused() && (is_leader || !self.is_current(pipe)))
-        {
-            self.clients.remove_pipe(session, cx);
-        }
-        if let Some(route) = self.route_by_pipe(session, need, change, cx) {
-            return route;
-        }
-        let state = self.engine.role.replicated_mut().expect("only a replicated node routes requests");
-        let may_execute = match need {
-            Need::Nothing | Need::AnyNode | Need::Events | Need::NoPipe => return Route::Here,
-            Need::RecentData => state.may_lead(cx.now()) || state.may_read_stale(cx.now()),
-            Need::Leader => is_leader,
-            Need::Lease => state.may_lead(cx.now()),
-        };
-        if may_execute {
-            session.unserved_since = None;
-            return Route::Here;
-        }
-        if !is_leader && session.multi.is_some() {
-            return Route::Refuse(self.obstacle(need));
-        }
-        if !is_leader && need != Need::RecentData {
-            // A Sentinel event from this node could be written into the middle of a reply that is being relayed from the leader.
-            if session.is_subscribed() {
-                return Route::Refuse(LISTENS_TO_EVENTS);
-            }
-            self.open_pipe(session, cx);
-        }
-        self.wait_or_refuse(session, need, cx)
-    }
+/// Forwards requests to the leader of this node's shard. Each session owns its pipe.
+pub(super) struct Pipes<'a> {
+    access: &'a mut Access,
+    clients: &'a mut Clients,
+    role: &'a Role,
+    node: &'a Node,
+}
 
-    /// Returns a route if the request must use the session's existing pipe, or must wait for that pipe. Otherwise returns `None`.
-    fn route_by_pipe(
-        &mut self,
-        session: &mut Session,
-        need: Need,
-        change: Change,
-        cx: &mut impl DhtContext,
-    ) -> Option<Route> {
-        let has_local_requests = session.is_pipelining();
-        let pipe = session.pipe.as_mut()?;
-        let is_for_leader = match need {
-            Need::NoPipe => false,
-            Need::Nothing => pipe.takes_all_requests(),
-            Need::Events | Need::RecentData => pipe.has_state(),
-            Need::AnyNode => !pipe.is_unused(),
-            Need::Leader | Need::Lease => true,
-        };
-        if is_for_leader {
-            if has_local_requests {
-                session.is_at_barrier = true;
-                return Some(Route::Postponed);
-            }
-            if let Some(link) = self.ready_link(pipe, cx) {
-                return Some(Route::Forward(link));
-            }
-            if pipe.phase() == Some(Phase::Opening) && pipe.is_unused() {
-                return Some(self.wait_or_refuse(session, need, cx));
-            }
-        } else if !pipe.is_busy() {
-            pipe.has_new_settings |= change == Change::Setting;
-            if matches!(need, Need::NoPipe | Need::Events) {
-                self.clients.remove_pipe(session, cx);
-            }
-            return None;
-        } else if pipe.is_opaque() {
-            self.request_end(pipe, cx);
-        }
-        // The next event on the pipe's connection wakes the session.
-        session.awaits_access = true;
-        Some(Route::Postponed)
-    }
+/// Forwards requests to the leaders of shards. Each session owns its relay.
+pub(super) struct Relays<'a> {
+    access: &'a mut Access,
+    clients: &'a mut Clients,
+    engine: &'a Engine,
+    node: &'a Node,
+}
 
-    fn await_cluster_users(
-        &mut self,
-        session: &mut Session,
-        command: Option<&Command>,
-        cx: &mut impl DhtContext,
-    ) -> Route {
-        match command.map(|command| command.name) {
-            _ if self.await_access(session, cx) => Route::Postponed,
-            // Allow the login. It is checked again when the cluster's users arrive. Until then, the client can use only the commands that
-            // `needs_missing_users` exempts.
-            Some("auth" | "hello") => Route::Here,
-            _ => Route::Refuse(JOINING),
-        }
-    }
-
-    fn wait_or_refuse(&mut self, session: &mut Session, need: Need, cx: &mut impl DhtContext) -> Route {
-        if self.await_access(session, cx) {
-            return Route::Postponed;
-        }
-        // Remove a pipe that the leader has not accepted in time, so that the next request opens a new pipe. A recent pipe is kept, because
-        // it may still open.
-        if let Some(pipe) = &session.pipe
-            && pipe.phase() == Some(Phase::Opening)
-            && pipe.is_unused()
-            && cx.now().since(pipe.unlinked_at) >= self.patience()
-        {
-            self.clients.remove_pipe(session, cx);
-        }
-        Route::Refuse(self.obstacle(need))
-    }
-
-    /// Explains why a request cannot be served.
-    fn obstacle(&self, need: Need) -> Error {
-        let view = self.view();
-        match view.leader {
-            Some(_) if view.is_leader() => NO_MAJORITY,
-            Some(leader) if need != Need::RecentData && view.member(leader).is_some() => NO_PIPE,
-            _ if view.lacks_data => JOINING,
-            _ if need == Need::RecentData => TOO_STALE,
-            _ => NO_MAJORITY,
-        }
-    }
-
-    /// Handles the server commands that change how a replicated node routes a client's requests, and refuses those that must not arrive
-    /// through a pipe. Returns whether the reply has been written.
-    pub(super) fn execute_routing_command(&mut self, session: &mut Session, command: &Command) -> bool {
-        session.is_sentinel_client |= command.name.starts_with("sentinel");
-        match command.name {
-            "readonly" | "readwrite" => {
-                session.accepts_stale_reads = command.name == "readonly";
-                self.clients.reply(session, |reply| reply.ok());
-            }
-            // The command has arrived through a pipe, but the client intends it for the follower that it is connected to.
-            "shutdown" | "sync" | "replication|recover" if session.origin != Origin::Direct => {
-                self.refuse(session, WRONG_NODE)
-            }
-            _ => return false,
-        }
-        true
+impl<'a> Relays<'a> {
+    fn placement(&self) -> Placement<'a> {
+        Placement::new(self.engine)
     }
 }

@@ -4,8 +4,10 @@
 //! because the script may use any key. Consecutive scripts share one transaction, so that pipelining them is still faster than sending them
 //! one by one.
 
-use super::DhtCore;
+use super::submission::{end_reply, submit};
+use crate::clients::Clients;
 use crate::clients::session::Session;
+use crate::execution::Engine;
 use crate::execution::transaction::{Retry, Transaction};
 use dht_data::commands::request::Request;
 use dht_data::commands::row::{Command, Handler, ProgramName, READONLY};
@@ -24,26 +26,29 @@ pub(super) struct ScriptBatch {
     retry: Option<Retry>,
 }
 
-impl DhtCore {
-    pub(super) fn start_script(
+impl ScriptBatch {
+    pub(super) fn start(
         &mut self,
         session: &mut Session,
         request: Request<'_>,
         name: ProgramName,
         slots: &[Slot],
+        clients: &mut Clients,
+        engine: &mut Engine,
     ) {
-        let batch = &mut self.scripts;
-        if batch.count == 0 && self.engine.can_execute_script(&request, slots) {
+        let batch = self;
+        if batch.count == 0 && engine.can_execute_script(&request, slots) {
             // The entry of the first key is loaded into the CPU cache while the interpreter starts.
             let first = slots
                 .first()
-                .and_then(|slot| self.engine.stores.locate(request.database, *slot, request.words[3]));
+                .and_then(|slot| engine.stores.locate(request.database, *slot, request.words[3]));
             first.into_iter().for_each(|(table, location)| table.prefetch(&[location]));
-            let start = self.clients.writer.buffer.end();
+            let start = clients.writer.buffer.end();
             let user = session.restricted_user().map(|user| &**user);
-            match self.engine.execute_script(&request, name, user, &mut self.clients.writer.buffer) {
+            match engine.execute_script(&request, name, user, &mut clients.writer.buffer) {
                 Ok(must_wait) => {
-                    return self.end_reply(session, must_wait, !request.command.has(READONLY), start);
+                    let is_write = !request.command.has(READONLY);
+                    return end_reply(session, must_wait, is_write, start, clients, engine);
                 }
                 Err(retry) => batch.retry = Some(retry),
             }
@@ -55,22 +60,25 @@ impl DhtCore {
 
     /// Submits the collected scripts unless the next request can join them. Returns whether that request must wait.
     #[inline]
-    pub(super) fn submit_scripts_before(&mut self, session: &mut Session, next: Option<&Command>) -> bool {
-        let can_join = || {
-            self.scripts.count < BATCH_MAX
-                && next.is_some_and(|next| matches!(next.handler, Handler::Script(_)))
-        };
-        let is_complete = self.scripts.count > 0 && !can_join();
+    pub(super) fn submit_before(
+        &mut self,
+        session: &mut Session,
+        next: Option<&Command>,
+        engine: &mut Engine,
+    ) -> bool {
+        let can_join =
+            || self.count < BATCH_MAX && next.is_some_and(|next| matches!(next.handler, Handler::Script(_)));
+        let is_complete = self.count > 0 && !can_join();
         if is_complete {
-            self.submit_scripts(session);
+            self.submit(session, engine);
         }
         is_complete
     }
 
     #[inline(never)]
-    fn submit_scripts(&mut self, session: &mut Session) {
-        let ScriptBatch { requests, is_pipelined, retry, .. } = core::mem::take(&mut self.scripts);
-        let router = self.engine.router(session.port.store());
-        self.submit(session, Transaction::for_scripts(requests, is_pipelined, retry, router));
+    fn submit(&mut self, session: &mut Session, engine: &mut Engine) {
+        let ScriptBatch { requests, is_pipelined, retry, .. } = core::mem::take(self);
+        let router = engine.router(session.port.store());
+        submit(session, Transaction::for_scripts(requests, is_pipelined, retry, router), engine);
     }
 }

@@ -1,19 +1,21 @@
 //! Executes connection commands and server commands.
 
-use super::DhtCore;
+use super::queries::Asker;
+use super::submission::refuse;
+use super::{
+    DhtCore, acknowledgements, acl_commands, cluster_commands, following, pubsub, sentinel, transactions,
+};
 use crate::clients::Port;
 use crate::clients::session::Session;
 use crate::membership::view::View;
 use crate::message::DhtContext;
-use crate::stats::replication;
-use dht_data::commands::args::Args;
-use dht_data::commands::request::Request;
+use dht_data::commands::request::{Decoded, Request};
 use dht_data::commands::row::Handler;
 use dht_data::commands::server_command::{ClientCommand, Hello, Pause, Query, ReplyMode, ServerCommand};
 use dht_data::commands::stateless::write_stateless;
-use dht_data::config::{REDIS_VERSION, parameters};
+use dht_data::commands::tracking::TrackingCommand;
+use dht_data::config::REDIS_VERSION;
 use dht_data::protocol::errors::{Result, shown};
-use dht_data::protocol::glob_pattern;
 use dht_data::protocol::reply::write_field;
 use wire::resp::{Version, Writer};
 
@@ -28,17 +30,18 @@ impl DhtCore {
             unreachable!("a container has been resolved")
         };
         session.info.note_command(request.command);
-        if self.replication.is_some() && self.execute_routing_command(session, request.command) {
+        if self.node.replication.is_some() && self.gateway().execute_routing_command(session, request.command)
+        {
             return;
         }
-        let limits = self.config.limits;
+        let limits = self.node.config.limits;
         if let Err(error) =
             parse(request.args(&limits, None)).and_then(|command| self.carry_out(session, command, cx))
         {
             self.engine.stats.failed(request.command, &error);
             let _ = self.clients.try_reply(session, |_| Err(error));
         }
-        self.announce_topics();
+        pubsub::announce_topics(&mut self.clients, &mut self.engine);
     }
 
     /// Executes a command and writes its reply. On an error, the caller writes the reply.
@@ -48,17 +51,20 @@ impl DhtCore {
         command: ServerCommand<'_>,
         cx: &mut impl DhtContext,
     ) -> Result {
+        let Self { clients, engine, node, .. } = self;
         match command {
             ServerCommand::Ok => {}
             ServerCommand::NoReply => return Ok(()),
             ServerCommand::ConfigureSync(options) => session.sync_options.update(options),
             ServerCommand::Select(database) => session.database = database,
-            ServerCommand::Auth(credentials) => self.authenticate(session, credentials, "AUTH", cx)?,
+            ServerCommand::Auth(credentials) => {
+                self.permissions().authenticate(session, credentials, "AUTH", cx)?
+            }
             ServerCommand::Quit => session.is_closing = true,
-            ServerCommand::Multi => self.multi(session)?,
-            ServerCommand::Discard => self.discard(session)?,
-            ServerCommand::Watch(keys) => self.watch(session, keys)?,
-            ServerCommand::Unwatch => self.unwatch(session),
+            ServerCommand::Multi => transactions::multi(session, engine)?,
+            ServerCommand::Discard => transactions::discard(session, clients, engine)?,
+            ServerCommand::Watch(keys) => transactions::watch(session, keys, engine)?,
+            ServerCommand::Unwatch => transactions::unwatch(session, engine),
             ServerCommand::Client(ClientCommand::SetName(name)) => session.info.name = name.into(),
             ServerCommand::Client(ClientCommand::SetLibrary(name)) => session.info.library = name.into(),
             ServerCommand::Client(ClientCommand::SetLibraryVersion(version)) => {
@@ -71,14 +77,14 @@ impl DhtCore {
                     return Ok(());
                 }
             }
-            ServerCommand::Subscribe(kind, names) => return self.subscribe(session, kind, names),
+            ServerCommand::Subscribe(kind, names) => return pubsub::subscribe(session, kind, names, clients),
             ServerCommand::Unsubscribe(kind, names) => {
-                self.clients.unsubscribe(session, kind, names);
+                clients.unsubscribe(session, kind, names);
                 return Ok(());
             }
-            ServerCommand::Monitor => return self.begin_monitoring(session),
+            ServerCommand::Monitor => return pubsub::begin_monitoring(session, clients),
             ServerCommand::Ping(word) if session.is_in_subscriber_mode() => {
-                return self.reply_resp(session, |writer| {
+                return clients.reply_resp(session, |writer| {
                     writer.array(2);
                     writer.bulk(b"pong");
                     writer.bulk(word.unwrap_or_default());
@@ -87,27 +93,40 @@ impl DhtCore {
             ServerCommand::Exec => return self.exec(session, cx),
             ServerCommand::Hello(hello) => return self.hello(session, hello, cx),
             ServerCommand::Query(query) => return self.query_every_core(session, query, cx),
-            ServerCommand::ChangeShards(request) => return self.change_shards(session, request, cx),
-            ServerCommand::ShardStatus => return self.reply_shard_status(session),
+            ServerCommand::ChangeShards(request) => {
+                return self.queries.change_shards(session, request, engine, node, cx);
+            }
+            ServerCommand::ShardStatus => {
+                let json = cluster_commands::shard_status(engine, node)?;
+                return clients.reply_resp(session, |writer| writer.bulk(json.as_bytes()));
+            }
             ServerCommand::Pause { timeout_ms, is_all } => {
                 let until_ns = cx.now().nanos().saturating_add(timeout_ms.saturating_mul(1_000_000));
                 return self.query_every_core(session, Query::Pause(Some(Pause { until_ns, is_all })), cx);
             }
-            ServerCommand::Wait(wanted) => return self.await_acknowledgements(session, wanted, cx),
-            ServerCommand::Snapshot(request) => return self.request_snapshot(session, request, cx),
-            ServerCommand::Sync => return self.sync(session, cx),
-            ServerCommand::Shutdown { saves } => return self.request_shutdown(session, saves, cx),
+            ServerCommand::Wait(wanted) => {
+                return acknowledgements::wait(session, wanted, clients, engine, &node.config, cx);
+            }
+            ServerCommand::Snapshot(request) => {
+                return self.snapshots.request(session, request, &node.config, cx);
+            }
+            ServerCommand::Sync => return self.exports.sync(session, self.shutdown, engine, cx),
+            ServerCommand::Shutdown { saves } => {
+                return self.shutdown.request(session, saves, &mut self.snapshots, clients, &node.config, cx);
+            }
             ServerCommand::ConfigGet(args) => return self.config_get(session, args),
             ServerCommand::ConfigSet(args) => return self.config_set(session, &args.words[1..], cx),
             ServerCommand::Reset => {
-                self.end_multi(session);
-                self.clients.end_subscriptions(session);
-                self.end_tracking(session);
+                transactions::end_multi(session, clients, engine);
+                clients.end_subscriptions(session);
+                self.trackers().end(session);
                 session.reset();
                 session.log_out(&self.clients.users);
-                return self.reply_resp(session, |writer| writer.simple("RESET"));
+                return self.clients.reply_resp(session, |writer| writer.simple("RESET"));
             }
-            ServerCommand::Cluster(query) => return self.describe_cluster(session, query, cx),
+            ServerCommand::Cluster(query) => {
+                return cluster_commands::describe(session, query, clients, engine, node, cx);
+            }
             ServerCommand::Describe(_)
             | ServerCommand::Ping(_)
             | ServerCommand::Echo(_)
@@ -115,64 +134,73 @@ impl DhtCore {
             | ServerCommand::Help(_)
             | ServerCommand::Lolwut
             | ServerCommand::Time => {
-                let _ = self.clients.try_reply(session, |reply| {
-                    write_stateless(&command, &self.engine.names, cx.wall_time(), reply)
+                let _ = clients.try_reply(session, |reply| {
+                    write_stateless(&command, &engine.names, cx.wall_time(), reply)
                 });
                 return Ok(());
             }
-            ServerCommand::KillScript { is_function } => self.engine.kill_script(is_function)?,
-            ServerCommand::Tracking(command) => return self.execute_tracking_command(session, command, cx),
+            ServerCommand::KillScript { is_function } => engine.kill_script(is_function)?,
+            ServerCommand::Tracking(command) => return self.track(session, command, cx),
             ServerCommand::FunctionStats => {
-                let _ = self
-                    .clients
-                    .try_reply(session, |reply| self.engine.write_function_stats(&mut reply.resp()));
+                let _ = clients.try_reply(session, |reply| engine.write_function_stats(&mut reply.resp()));
                 return Ok(());
             }
-            ServerCommand::ChangeRole(change) => return self.change_role(session, change),
-            ServerCommand::Sentinel(command) => return self.execute_sentinel_command(session, command, cx),
-            ServerCommand::Failover { to } => return self.fail_over(session, to, cx),
-            ServerCommand::LastSave => {
-                let second = self.snapshots.info.last_second as i64;
-                return self.reply_resp(session, |writer| writer.integer(second));
+            ServerCommand::ChangeRole(change) => return following::change_role(session, change, engine),
+            ServerCommand::Sentinel(command) => {
+                let query = sentinel::execute(session, command, clients, &engine.role, node)?;
+                return query.map_or(Ok(()), |query| self.query_every_core(session, query, cx));
             }
-            ServerCommand::Acl(command) => return self.execute_acl_command(session, command, cx),
+            ServerCommand::Failover { to } => {
+                let query = sentinel::failover_query(to, &engine.role)?;
+                return self.query_every_core(session, query, cx);
+            }
+            ServerCommand::LastSave => {
+                let second = self.snapshots.info(cx.now()).last_second as i64;
+                return clients.reply_resp(session, |writer| writer.integer(second));
+            }
+            ServerCommand::Acl(command) => {
+                return acl_commands::execute(session, command, clients, engine, node, cx);
+            }
             ServerCommand::Client(ClientCommand::Id) => {
                 let id = session.info.id as i64;
-                return self.reply_resp(session, |writer| writer.integer(id));
+                return clients.reply_resp(session, |writer| writer.integer(id));
             }
             ServerCommand::Client(ClientCommand::Info) => {
-                let line = session.describe(cx.now(), self.shard.core.0);
-                return self.reply_resp(session, |writer| writer.verbatim(*b"txt", line.as_bytes()));
+                let line = session.describe(cx.now(), node.shard.core.0);
+                return clients.reply_resp(session, |writer| writer.verbatim(*b"txt", line.as_bytes()));
             }
             ServerCommand::Client(ClientCommand::GetName) => {
                 let name = session.info.name.clone();
-                return self.reply_resp(session, |writer| {
+                return clients.reply_resp(session, |writer| {
                     if name.is_empty() { writer.null() } else { writer.bulk(&name) }
                 });
             }
         }
-        self.reply_resp(session, |writer| writer.ok())
+        self.clients.reply_resp(session, |writer| writer.ok())
     }
 
-    /// Writes a RESP reply. Always returns `Ok`, so that a command can return the result directly.
-    pub(super) fn reply_resp(
-        &mut self,
-        session: &mut Session,
-        write: impl FnOnce(&mut Writer<'_>),
-    ) -> Result {
-        self.clients.reply(session, |reply| write(&mut reply.resp()));
-        Ok(())
+    fn track(&mut self, session: &mut Session, command: TrackingCommand, cx: &mut impl DhtContext) -> Result {
+        let target = if let TrackingCommand::Configure(options) = &command { options.redirect } else { None };
+        match (command, target) {
+            (TrackingCommand::Configure(options), Some(id)) => {
+                session.is_at_barrier = true;
+                let asker = Asker::Tracker(session.reserve_reply(), options);
+                self.queries.ask(asker, Query::FindClient(id), &self.node, cx);
+                Ok(())
+            }
+            (command, _) => self.trackers().execute(session, command),
+        }
     }
 
     fn hello(&mut self, session: &mut Session, hello: Hello<'_>, cx: &impl DhtContext) -> Result {
         if let Some(credentials) = hello.credentials {
-            self.authenticate(session, credentials, "HELLO", cx)?;
+            self.permissions().authenticate(session, credentials, "HELLO", cx)?;
         }
         if let Some(word) = hello.unknown {
             return Err(format!("ERR Syntax error in HELLO option '{}'", shown(word)).into());
         }
         // A replicated node allows HELLO before authentication, because Sentinel clients select RESP3 without a password.
-        if session.must_authenticate() && self.replication.is_none() {
+        if session.must_authenticate() && self.node.replication.is_none() {
             return Err(HELLO_NOAUTH.into());
         }
         if let Some(name) = hello.name {
@@ -194,7 +222,8 @@ impl DhtCore {
         } else {
             "standalone"
         };
-        let is_master = self.optional_view().is_none_or(View::is_leader) && !self.engine.follows_primary();
+        let is_master =
+            self.engine.role.optional_view().is_none_or(View::is_leader) && !self.engine.follows_primary();
         let role = if is_master { "master" } else { "replica" };
         let write = |writer: &mut Writer<'_>| {
             writer.map(if is_sentinel { 6 } else { 7 });
@@ -211,35 +240,48 @@ impl DhtCore {
             writer.bulk(b"modules");
             writer.array(0);
         };
-        self.reply_resp(session, write)
+        self.clients.reply_resp(session, write)
     }
 
-    fn config_get(&mut self, session: &mut Session, args: Args<'_>) -> Result {
-        // An exact name is echoed in the client's spelling. A name that matches a pattern is shown in lower case.
-        let shown_as = |name: &'static str| {
-            args.from(1).find_map(|pattern| {
-                let is_same = pattern.eq_ignore_ascii_case(name.as_bytes());
-                let matches = glob_pattern::matches(&pattern.to_ascii_lowercase(), name.as_bytes());
-                matches.then_some(if is_same { pattern } else { name.as_bytes() })
-            })
-        };
-        let view = self.optional_view().map(|view| view.for_client(session.info.is_tls));
-        let acl_file = self.acl.file.as_ref().map(|file| file.path.display().to_string());
-        let wanted: Vec<(&[u8], String)> =
-            parameters::all(&self.config, &self.settings, self.encoding, &self.unix_socket, &self.tls)
-                .into_iter()
-                .chain([("aclfile", acl_file.unwrap_or_default())])
-                .chain(replication::replicaof_parameter(view.as_deref(), self.engine.primary()))
-                .chain(view.iter().flat_map(|view| replication::parameters(view)))
-                .filter_map(|(name, value)| shown_as(name).map(|name| (name, value)))
-                .collect();
-        self.reply_resp(session, |writer| {
-            writer.map(wanted.len());
-            for (name, value) in &wanted {
-                writer.bulk(name);
-                writer.bulk(value.as_bytes());
+    fn exec(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> Result {
+        let allowed = self.permissions().check_queued(session, cx);
+        if let Err(error) = allowed.and_then(|()| following::check_queued_role_change(session, &self.engine))
+        {
+            transactions::end_multi(session, &mut self.clients, &mut self.engine);
+            return Err(error.aborts_exec());
+        }
+        let multi = transactions::take_multi(session, &mut self.clients, &mut self.engine)
+            .ok_or("ERR EXEC without MULTI")?;
+        if multi.has_failed {
+            transactions::unwatch(session, &mut self.engine);
+            return Err(multi
+                .forwarded_abort
+                .unwrap_or_else(|| "EXECABORT Transaction discarded because of previous errors.".into()));
+        }
+        if self.placement().is_routed(session) {
+            let is_handled = self.gateway().relays().route_transaction(session, &multi.queued.requests, cx);
+            if is_handled != Ok(false) {
+                transactions::unwatch(session, &mut self.engine);
+                return is_handled.map(drop);
             }
-        })
+        }
+        transactions::execute(session, *multi, &mut self.clients, &mut self.engine);
+        Ok(())
+    }
+
+    /// Executes the next connection or server command that the client's EXEC has deferred.
+    pub(super) fn execute_next_deferred(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
+        let Some(mut deferred) = session.deferred.take() else { return };
+        let mut words = Vec::new();
+        if let Some(decoded) = Decoded::next(&deferred.requests, &mut deferred.position, &mut words) {
+            let request = decoded.request(&words);
+            // The user's permissions may have changed since EXEC was read.
+            match self.permissions().check(session, request.command, request.words, cx) {
+                Ok(()) => self.execute_server_request(session, &request, cx),
+                Err(error) => refuse(session, error, &mut self.clients, &mut self.engine),
+            }
+        }
+        session.deferred = Some(deferred);
     }
 }
 

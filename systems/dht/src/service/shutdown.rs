@@ -1,13 +1,17 @@
 //! Shutdown. Requests that were read are answered, every change is written to the log or to a final snapshot, and then the connections are
 //! closed.
 
-use super::DhtCore;
+use super::snapshots::SnapshotRequests;
+use crate::clients::Clients;
+use crate::clients::session::Session;
+use crate::execution::Engine;
 use crate::log::SEQUENCER;
 use crate::log::snapshots::LAST_SNAPSHOT_LOST;
 use crate::message::{DhtContext, Message, ToSequencer};
-use crate::timer::Timer;
-use dht_data::config::Durability;
-use machine::Instant;
+use crate::stats::metrics_server::MetricsServer;
+use dht_data::commands::server_command::SnapshotRequest;
+use dht_data::config::Config;
+use dht_data::protocol::errors::Result;
 
 /// The stages of a core's shutdown, in the order in which they occur. `saves` is false after SHUTDOWN NOSAVE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,49 +34,58 @@ impl Shutdown {
     pub(super) fn is_running(self) -> bool {
         matches!(self, Self::Running { .. })
     }
-}
-
-impl DhtCore {
-    pub(super) fn begin_shutdown(&mut self, by: Instant, cx: &mut impl DhtContext) {
-        let Shutdown::Running { saves } = self.shutdown else { return };
-        self.shutdown = Shutdown::Draining { saves };
-        if self.shard.core == SEQUENCER
-            && self.config.has_data
-            && self.config.durability == Durability::Memory
-        {
-            cx.set_timer(Timer::LastSnapshot.id(), by.since(cx.now()) * 9 / 10);
-            if saves {
-                self.spread_for_last_snapshot();
-            }
-        }
-        self.metrics_server.drain(cx);
-        self.abort_exports(cx);
-        self.engine.end_long_scripts();
-        self.clients.shut_down(cx);
-    }
 
     /// Advances the shutdown if its current stage is complete. It must be called at the end of a turn, after the turn's effects have been
     /// sent.
     #[inline]
-    pub(super) fn continue_shutdown(&mut self, cx: &mut impl DhtContext) {
-        match self.shutdown {
+    pub(super) fn advance(
+        &mut self,
+        metrics_server: &MetricsServer,
+        clients: &Clients,
+        engine: &Engine,
+        cx: &mut impl DhtContext,
+    ) {
+        match *self {
             Shutdown::Draining { saves }
-                if !self.clients.have_requests() && !self.engine.is_applying_primary_batch() =>
+                if !clients.have_requests() && !engine.is_applying_primary_batch() =>
             {
-                self.shutdown = Shutdown::Drained;
+                *self = Shutdown::Drained;
                 cx.send_to_core(SEQUENCER, Message::ToSequencer(ToSequencer::Drained { saves }));
             }
-            Shutdown::Stopped if self.clients.is_empty() && self.metrics_server.is_empty() => {
-                self.shutdown = Shutdown::Complete;
+            Shutdown::Stopped if clients.is_empty() && metrics_server.is_empty() => {
+                *self = Shutdown::Complete;
                 cx.shutdown_complete();
             }
             _ => {}
         }
     }
 
-    pub(super) fn on_shutdown_deadline(&mut self, cx: &mut impl DhtContext) {
-        if !matches!(self.shutdown, Shutdown::Stopped | Shutdown::Complete) {
+    pub(super) fn on_deadline(&self, cx: &mut impl DhtContext) {
+        if !matches!(*self, Shutdown::Stopped | Shutdown::Complete) {
             cx.fail(LAST_SNAPSHOT_LOST);
         }
+    }
+
+    /// Executes SHUTDOWN. The client gets no reply, because its connection ends with the process.
+    pub(super) fn request(
+        &mut self,
+        session: &mut Session,
+        saves: Option<bool>,
+        snapshots: &mut SnapshotRequests,
+        clients: &mut Clients,
+        config: &Config,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        let terminate = config.terminate.ok_or("ERR SHUTDOWN is disabled on this server")?;
+        if saves == Some(true) {
+            return snapshots.request(session, SnapshotRequest::Shutdown, config, cx);
+        }
+        if let Shutdown::Running { saves: saves_at_stop } = self {
+            *saves_at_stop = saves.is_none();
+        }
+        let by = session.reserve_reply();
+        clients.shutdown_requested(session, by);
+        terminate();
+        Ok(())
     }
 }

@@ -1,23 +1,23 @@
-//! SAVE, BGSAVE and SHUTDOWN on the client's core. The [sequencer](crate::log::snapshots) takes the snapshots.
+//! SAVE, BGSAVE and SHUTDOWN SAVE on the client's core. The [sequencer](crate::log::snapshots) takes the snapshots.
 
-use super::DhtCore;
-use super::shutdown::Shutdown;
+use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::log::SEQUENCER;
 use crate::message::{DhtContext, Message, RequestOutcome, ToSequencer};
 use crate::stats::info::SnapshotInfo;
 use dht_data::commands::server_command::SnapshotRequest;
+use dht_data::config::Config;
 use dht_data::protocol::errors::{Result, StorageError};
 use dht_data::protocol::reply::ReplyTo;
 use machine::id::Key;
-use machine::{Instant, Slab};
+use machine::{Instant, Slab, WallTime};
 
 /// The clients that wait for a snapshot, and the snapshot values that INFO shows.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotRequests {
     waiters: Slab<Waiter>,
-    pub(super) began_at: Option<Instant>,
-    pub(super) info: SnapshotInfo,
+    began_at: Option<Instant>,
+    info: SnapshotInfo,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -28,66 +28,49 @@ struct Waiter {
     outcome: Option<RequestOutcome>,
 }
 
-impl DhtCore {
-    pub(super) fn request_snapshot(
+impl SnapshotRequests {
+    /// The start of the server counts as the last save.
+    pub(super) fn on_ready(&mut self, now: WallTime) {
+        self.info.last_second = now.millis() / 1000;
+    }
+
+    pub(super) fn on_began(&mut self, now: Instant) {
+        self.began_at.get_or_insert(now);
+    }
+
+    pub(super) fn info(&self, now: Instant) -> SnapshotInfo {
+        SnapshotInfo { running_seconds: self.began_at.map(|at| now.since(at).as_secs()), ..self.info }
+    }
+
+    pub(super) fn request(
         &mut self,
         session: &mut Session,
         request: SnapshotRequest,
+        config: &Config,
         cx: &mut impl DhtContext,
     ) -> Result {
-        if !self.config.has_data {
-            self.snapshots.info.has_last_failed = true;
+        if !config.has_data {
+            self.info.has_last_failed = true;
             cx.send_to_core(SEQUENCER, Message::ToSequencer(ToSequencer::NoDataDirectory));
             return Err(StorageError::NoDataDirectory.into());
         }
         session.is_at_barrier = true;
-        let waiter = self.snapshots.waiters.insert(Waiter {
-            reply_to: session.reserve_reply(),
-            request,
-            outcome: None,
-        });
-        self.ask_sequencer(waiter, request, cx);
+        let reply_to = session.reserve_reply();
+        let waiter = self.waiters.insert(Waiter { reply_to, request, outcome: None });
+        ask_sequencer(waiter, request, cx);
         Ok(())
     }
 
-    fn ask_sequencer(&mut self, waiter: Key, request: SnapshotRequest, cx: &mut impl DhtContext) {
-        let message = ToSequencer::RequestSnapshot {
-            waiter: waiter.to_bits(),
-            is_urgent: matches!(request, SnapshotRequest::Save | SnapshotRequest::Shutdown),
-            is_scheduled: request == SnapshotRequest::BgSave { is_scheduled: true },
-        };
-        cx.send_to_core(SEQUENCER, Message::ToSequencer(message));
-    }
-
-    /// Executes SHUTDOWN. The client gets no reply, because its connection ends with the process.
-    pub(super) fn request_shutdown(
-        &mut self,
-        session: &mut Session,
-        saves: Option<bool>,
-        cx: &mut impl DhtContext,
-    ) -> Result {
-        let terminate = self.config.terminate.ok_or("ERR SHUTDOWN is disabled on this server")?;
-        if saves == Some(true) {
-            return self.request_snapshot(session, SnapshotRequest::Shutdown, cx);
-        }
-        if let Shutdown::Running { saves: saves_at_stop } = &mut self.shutdown {
-            *saves_at_stop = saves.is_none();
-        }
-        let by = session.reserve_reply();
-        self.clients.shutdown_requested(session, by);
-        terminate();
-        Ok(())
-    }
-
-    pub(super) fn on_snapshot_requested(
+    pub(super) fn on_requested(
         &mut self,
         waiter: u64,
         outcome: RequestOutcome,
+        clients: &mut Clients,
         cx: &mut impl DhtContext,
     ) {
         use SnapshotRequest::{BgRewriteAof, BgSave, Save, Shutdown};
         let key = Key::from_bits(waiter);
-        let Some(waiter) = self.snapshots.waiters.get_mut(key) else { return };
+        let Some(waiter) = self.waiters.get_mut(key) else { return };
         waiter.outcome = Some(outcome);
         let status = match (waiter.request, outcome) {
             (Save, RequestOutcome::Started) | (Shutdown, _) => return,
@@ -96,16 +79,18 @@ impl DhtCore {
             (_, RequestOutcome::Scheduled) => Ok("Background saving scheduled"),
             (_, RequestOutcome::Busy) => Err(StorageError::SnapshotInProgress),
         };
-        self.answer_waiter(key, status, cx);
+        self.answer_waiter(key, status, clients, cx);
     }
 
-    pub(super) fn on_snapshot_ended(
+    pub(super) fn on_ended(
         &mut self,
         error: Option<StorageError>,
         took_ms: u64,
+        clients: &mut Clients,
+        config: &Config,
         cx: &mut impl DhtContext,
     ) {
-        let SnapshotRequests { began_at, info, .. } = &mut self.snapshots;
+        let SnapshotRequests { began_at, info, .. } = self;
         *began_at = None;
         info.has_last_failed = error.is_some();
         info.last_took_ms = took_ms;
@@ -113,22 +98,22 @@ impl DhtCore {
             info.finished += 1;
             info.last_second = cx.wall_time().millis() / 1000;
         }
-        for key in self.snapshots.waiters.keys() {
-            let Some(waiter) = self.snapshots.waiters.get_mut(key) else { continue };
+        for key in self.waiters.keys() {
+            let Some(waiter) = self.waiters.get_mut(key) else { continue };
             let Waiter { reply_to, request, .. } = *waiter;
             match (waiter.outcome.take(), request, error) {
                 (None, ..) => {}
                 (Some(RequestOutcome::Started), SnapshotRequest::Shutdown, None) => {
-                    self.snapshots.waiters.remove(key);
-                    self.clients.shutdown_requested_late(reply_to, cx);
-                    self.config.terminate.inspect(|terminate| terminate());
+                    self.waiters.remove(key);
+                    clients.shutdown_requested_late(reply_to, cx);
+                    config.terminate.inspect(|terminate| terminate());
                 }
                 (Some(RequestOutcome::Started), ..) => {
-                    self.answer_waiter(key, error.map_or(Ok("OK"), Err), cx)
+                    self.answer_waiter(key, error.map_or(Ok("OK"), Err), clients, cx)
                 }
                 // This is a SHUTDOWN SAVE that arrived during another snapshot. That snapshot has ended, so ask again.
                 (Some(RequestOutcome::Busy | RequestOutcome::Scheduled), ..) => {
-                    self.ask_sequencer(key, request, cx)
+                    ask_sequencer(key, request, cx)
                 }
             }
         }
@@ -138,13 +123,19 @@ impl DhtCore {
         &mut self,
         key: Key,
         status: core::result::Result<&str, StorageError>,
+        clients: &mut Clients,
         cx: &mut impl DhtContext,
     ) {
-        let Some(waiter) = self.snapshots.waiters.remove(key) else { return };
-        self.clients.reply_late(
-            waiter.reply_to,
-            |reply| Ok(status.map(|text| reply.resp().simple(text))?),
-            cx,
-        );
+        let Some(waiter) = self.waiters.remove(key) else { return };
+        clients.reply_late(waiter.reply_to, |reply| Ok(status.map(|text| reply.resp().simple(text))?), cx);
     }
+}
+
+fn ask_sequencer(waiter: Key, request: SnapshotRequest, cx: &mut impl DhtContext) {
+    let message = ToSequencer::RequestSnapshot {
+        waiter: waiter.to_bits(),
+        is_urgent: matches!(request, SnapshotRequest::Save | SnapshotRequest::Shutdown),
+        is_scheduled: request == SnapshotRequest::BgSave { is_scheduled: true },
+    };
+    cx.send_to_core(SEQUENCER, Message::ToSequencer(message));
 }

@@ -3,10 +3,11 @@
 //! A gathered node reads its load at the end of a turn, so it sets no timer and sends no message. A spread node has a timer, because it
 //! must gather even if no request arrives.
 
-use super::DhtCore;
+use super::shutdown::Shutdown;
 use crate::arrangement::load::{CoreLoad, Load, Meter};
 use crate::arrangement::planner::{Planner, WINDOW};
 use crate::arrangement::{Arrangement, Reason, Spread};
+use crate::execution::Engine;
 use crate::execution::outbox::{RearrangementMessage, Shipment};
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
@@ -15,9 +16,10 @@ use crate::timer::Timer;
 use core::time::Duration;
 use machine::{CoreId, Instant, Rng, Seed, ShardInfo};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Spreading {
-    pub(super) mode: Spread,
+    shard: ShardInfo,
+    mode: Spread,
     meter: Meter,
     policy: Policy,
     /// The reason for the change that was requested last, and for the last change that the node has made.
@@ -25,10 +27,9 @@ pub(super) struct Spreading {
     changed_for: Reason,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 enum Policy {
     /// The arrangement never changes, or another core changes it.
-    #[default]
     None,
     Planned(Box<Planner>, Measurement),
     /// The next change happens at `due`, if the node has done more `work` than at the previous change.
@@ -64,7 +65,133 @@ impl Spreading {
                 work: 0,
             },
         };
-        Self { mode, policy, ..Self::default() }
+        let reason = Reason::default();
+        Self { shard, mode, meter: Meter::default(), policy, requested_for: reason, changed_for: reason }
+    }
+
+    pub(super) fn mode(&self) -> Spread {
+        self.mode
+    }
+
+    /// Gathers the stores, which all cores have loaded in parallel.
+    pub(super) fn begin(&mut self, engine: &mut Engine, cx: &mut impl DhtContext) {
+        if self.mode != Spread::Always {
+            let gathered = Arrangement::gathered(self.shard.cores);
+            cx.set_accepting_cores(gathered.client_cores());
+            if self.shard.core == SEQUENCER {
+                self.rearrange(gathered, Reason::Start, engine);
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn end_turn(&mut self, shutdown: Shutdown, engine: &mut Engine, cx: &mut impl DhtContext) {
+        let is_due = match &self.policy {
+            Policy::None => false,
+            Policy::Planned(_, measurement) => {
+                measurement.missing == 0 && cx.now() >= self.meter.read_at() + WINDOW
+            }
+            Policy::Random { due, .. } => cx.now() >= *due,
+        };
+        if is_due && may_rearrange(shutdown, engine) {
+            self.review_arrangement(engine, cx);
+        }
+    }
+
+    /// The last snapshot has a deadline, so all cores should copy it.
+    pub(super) fn spread_for_last_snapshot(&self, engine: &mut Engine) {
+        let spread = Arrangement::spread(self.shard.cores);
+        if !engine.is_rearranging() && engine.cluster.arrangement() != spread {
+            engine.rearrange(spread);
+        }
+    }
+
+    #[inline(never)]
+    fn review_arrangement(&mut self, engine: &mut Engine, cx: &mut impl DhtContext) {
+        let current = engine.cluster.arrangement();
+        match &mut self.policy {
+            Policy::None => {}
+            Policy::Planned(_, measurement) => {
+                measurement.cores = vec![CoreLoad::default(); current.active_cores.into()];
+                measurement.missing = current.active_cores;
+                current.active().for_each(|core| engine.outbox.ship(core, Shipment::LoadRequest));
+            }
+            Policy::Random { random, interval_max, due, work } => {
+                let done = engine.stats.nanos_by_command().iter().sum::<u64>() + engine.changes();
+                if core::mem::replace(work, done) != done {
+                    *due = cx.now() + interval_max.mul_f64(random.below(1001) as f64 / 1000.0);
+                    let to = random_arrangement(current.cores, random);
+                    self.rearrange(to, Reason::Random, engine);
+                }
+            }
+        }
+    }
+
+    pub(super) fn report_load(&mut self, engine: &mut Engine, cx: &mut impl DhtContext) {
+        let stats = &engine.stats;
+        let load = self.meter.read(cx.now(), cx.busy_time(), stats.work, stats.nanos_by_command());
+        engine.outbox.ship(SEQUENCER, Shipment::Load(load));
+    }
+
+    pub(super) fn on_load(
+        &mut self,
+        from: CoreId,
+        load: CoreLoad,
+        shutdown: Shutdown,
+        engine: &mut Engine,
+        cx: &mut impl DhtContext,
+    ) {
+        let may_rearrange = may_rearrange(shutdown, engine);
+        let Policy::Planned(planner, measurement) = &mut self.policy else {
+            unreachable!("only the planner asks for loads")
+        };
+        measurement.cores[from.index()] = load;
+        measurement.missing -= 1;
+        if measurement.missing > 0 || !may_rearrange {
+            return;
+        }
+        match planner.decide(cx.now(), engine.cluster.arrangement(), measurement.finish(cx)) {
+            Some((to, reason)) => self.rearrange(to, reason, engine),
+            None => self.schedule_review(engine, cx),
+        }
+    }
+
+    fn rearrange(&mut self, to: Arrangement, reason: Reason, engine: &mut Engine) {
+        self.requested_for = reason;
+        engine.rearrange(to);
+    }
+
+    pub(super) fn on_message(
+        &mut self,
+        message: RearrangementMessage,
+        engine: &mut Engine,
+        cx: &mut impl DhtContext,
+    ) {
+        let before = engine.cluster.epoch();
+        engine.on_rearrangement_message(message, cx);
+        // The epoch stays the same if a core has refused the change.
+        if engine.cluster.epoch() != before {
+            self.changed_for = self.requested_for;
+        }
+        if !engine.is_rearranging() {
+            self.schedule_review(engine, cx);
+        }
+    }
+
+    fn schedule_review(&self, engine: &Engine, cx: &mut impl DhtContext) {
+        if matches!(self.policy, Policy::Planned(..)) && !engine.cluster.arrangement().is_gathered() {
+            cx.set_timer_at(Timer::LoadWindow.id(), self.meter.read_at() + WINDOW);
+        }
+    }
+
+    /// Returns the state of the arrangement on core 0, and `None` on all other cores.
+    pub(super) fn stats(&self, engine: &Engine) -> Option<ArrangementStats> {
+        (self.shard.core == SEQUENCER).then(|| ArrangementStats {
+            arrangement: engine.cluster.arrangement(),
+            // The first change is the gathering at start-up.
+            changes: engine.cluster.epoch().saturating_sub(1).into(),
+            reason: self.changed_for,
+        })
     }
 }
 
@@ -79,125 +206,8 @@ impl Measurement {
     }
 }
 
-impl DhtCore {
-    /// Gathers the stores, which all cores have loaded in parallel.
-    pub(super) fn begin_spreading(&mut self, cx: &mut impl DhtContext) {
-        if self.spreading.mode != Spread::Always {
-            let gathered = Arrangement::gathered(self.shard.cores);
-            cx.set_accepting_cores(gathered.client_cores());
-            if self.shard.core == SEQUENCER {
-                self.rearrange(gathered, Reason::Start);
-            }
-        }
-    }
-
-    #[inline]
-    pub(super) fn continue_spreading(&mut self, cx: &mut impl DhtContext) {
-        let is_due = match &self.spreading.policy {
-            Policy::None => false,
-            Policy::Planned(_, measurement) => {
-                measurement.missing == 0 && cx.now() >= self.spreading.meter.read_at() + WINDOW
-            }
-            Policy::Random { due, .. } => cx.now() >= *due,
-        };
-        if is_due && self.may_rearrange() {
-            self.review_arrangement(cx);
-        }
-    }
-
-    /// The last snapshot has a deadline, so all cores should copy it.
-    pub(super) fn spread_for_last_snapshot(&mut self) {
-        let spread = Arrangement::spread(self.shard.cores);
-        if !self.engine.is_rearranging() && self.engine.cluster.arrangement() != spread {
-            self.engine.rearrange(spread);
-        }
-    }
-
-    fn may_rearrange(&self) -> bool {
-        self.shutdown.is_running() && !self.engine.is_rearranging()
-    }
-
-    #[inline(never)]
-    fn review_arrangement(&mut self, cx: &mut impl DhtContext) {
-        let current = self.engine.cluster.arrangement();
-        match &mut self.spreading.policy {
-            Policy::None => {}
-            Policy::Planned(_, measurement) => {
-                measurement.cores = vec![CoreLoad::default(); current.active_cores.into()];
-                measurement.missing = current.active_cores;
-                current.active().for_each(|core| self.engine.outbox.ship(core, Shipment::LoadRequest));
-            }
-            Policy::Random { random, interval_max, due, work } => {
-                let done = self.engine.stats.nanos_by_command().iter().sum::<u64>() + self.engine.changes();
-                if core::mem::replace(work, done) != done {
-                    *due = cx.now() + interval_max.mul_f64(random.below(1001) as f64 / 1000.0);
-                    let to = random_arrangement(current.cores, random);
-                    self.rearrange(to, Reason::Random);
-                }
-            }
-        }
-    }
-
-    pub(super) fn report_load(&mut self, cx: &mut impl DhtContext) {
-        let stats = &self.engine.stats;
-        let load = self.spreading.meter.read(cx.now(), cx.busy_time(), stats.work, stats.nanos_by_command());
-        self.engine.outbox.ship(SEQUENCER, Shipment::Load(load));
-    }
-
-    pub(super) fn on_load(&mut self, from: CoreId, load: CoreLoad, cx: &mut impl DhtContext) {
-        let may_rearrange = self.may_rearrange();
-        let Policy::Planned(planner, measurement) = &mut self.spreading.policy else {
-            unreachable!("only the planner asks for loads")
-        };
-        measurement.cores[from.index()] = load;
-        measurement.missing -= 1;
-        if measurement.missing > 0 || !may_rearrange {
-            return;
-        }
-        match planner.decide(cx.now(), self.engine.cluster.arrangement(), measurement.finish(cx)) {
-            Some((to, reason)) => self.rearrange(to, reason),
-            None => self.schedule_review(cx),
-        }
-    }
-
-    fn rearrange(&mut self, to: Arrangement, reason: Reason) {
-        self.spreading.requested_for = reason;
-        self.engine.rearrange(to);
-    }
-
-    pub(super) fn on_rearrangement_message(
-        &mut self,
-        message: RearrangementMessage,
-        cx: &mut impl DhtContext,
-    ) {
-        let before = self.engine.cluster.epoch();
-        self.engine.on_rearrangement_message(message, cx);
-        // The epoch stays the same if a core has refused the change.
-        if self.engine.cluster.epoch() != before {
-            self.spreading.changed_for = self.spreading.requested_for;
-        }
-        if !self.engine.is_rearranging() {
-            self.schedule_review(cx);
-        }
-    }
-
-    fn schedule_review(&self, cx: &mut impl DhtContext) {
-        if matches!(self.spreading.policy, Policy::Planned(..))
-            && !self.engine.cluster.arrangement().is_gathered()
-        {
-            cx.set_timer_at(Timer::LoadWindow.id(), self.spreading.meter.read_at() + WINDOW);
-        }
-    }
-
-    /// Returns the state of the arrangement on core 0, and `None` on all other cores.
-    pub(super) fn arrangement_stats(&self) -> Option<ArrangementStats> {
-        (self.shard.core == SEQUENCER).then(|| ArrangementStats {
-            arrangement: self.engine.cluster.arrangement(),
-            // The first change is the gathering at start-up.
-            changes: self.engine.cluster.epoch().saturating_sub(1).into(),
-            reason: self.spreading.changed_for,
-        })
-    }
+fn may_rearrange(shutdown: Shutdown, engine: &Engine) -> bool {
+    shutdown.is_running() && !engine.is_rearranging()
 }
 
 /// Returns the gathered and the fully spread arrangement in a third of the calls each.

@@ -1,32 +1,44 @@
 //! CLIENT TRACKING and its related commands, on the client's core.
 
-use super::DhtCore;
+mod invalidations;
+
+use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::clients::tracking::{Mode, Redirect, Tracking};
-use crate::execution::outbox::TrackingMessage;
+use crate::execution::Engine;
+use crate::execution::outbox::{InvalidKeys, TrackingMessage};
 use crate::message::DhtContext;
 use dht_data::commands::tracking::{NO_SUCH_CLIENT, TrackingCommand, TrackingOptions};
+use dht_data::keyspace::invalidations::Prefixes;
 use dht_data::protocol::errors::{Error, Result};
 use dht_data::protocol::reply::{Reply, ReplyTo};
-use machine::{ConnId, CoreId};
-use std::collections::BTreeSet;
+use invalidations::Push;
+use machine::{ConnId, CoreId, ShardInfo};
+use std::collections::{BTreeMap, BTreeSet};
 
-impl DhtCore {
-    pub(super) fn execute_tracking_command(
-        &mut self,
-        session: &mut Session,
-        command: TrackingCommand,
-        cx: &mut impl DhtContext,
-    ) -> Result {
+/// The state that the tracking clients of this core share.
+#[derive(Debug, Default)]
+pub(super) struct TrackerState {
+    /// The clients of this core that have registered each broadcast prefix.
+    prefixes: Prefixes<ConnId>,
+    postponed: BTreeMap<ConnId, Vec<Push>>,
+    /// The invalidations for clients whose running EXEC may still turn tracking on.
+    unrouted: Vec<(ConnId, InvalidKeys)>,
+}
+
+/// Connects the tracking clients with the engine, which reports the changes of keys.
+pub(super) struct Trackers<'a> {
+    pub(super) state: &'a mut TrackerState,
+    pub(super) clients: &'a mut Clients,
+    pub(super) engine: &'a mut Engine,
+    pub(super) shard: ShardInfo,
+}
+
+impl Trackers<'_> {
+    /// Executes a command without REDIRECT. With that option, the target must be found first (see [`Self::on_client_found`]).
+    pub(super) fn execute(&mut self, session: &mut Session, command: TrackingCommand) -> Result {
         match command {
-            TrackingCommand::Configure(options) => match options.redirect {
-                None => self.configure_tracking(session, *options, None)?,
-                Some(id) => {
-                    session.is_at_barrier = true;
-                    self.find_redirect_target(id, session.reserve_reply(), options, cx);
-                    return Ok(());
-                }
-            },
+            TrackingCommand::Configure(options) => self.configure(session, *options, None)?,
             TrackingCommand::Caching(answer) => {
                 check_caching(session.tracking.as_ref().map(|tracking| tracking.mode), answer)?;
                 // CLIENT CACHING applies to the commands that follow it. Inside EXEC, it is carried out only after the transaction's data
@@ -36,7 +48,7 @@ impl DhtCore {
             }
             TrackingCommand::GetRedirect => {
                 let id = Tracking::redirect_id(session.tracking.as_deref());
-                return self.reply_resp(session, |writer| writer.integer(id));
+                return self.clients.reply_resp(session, |writer| writer.integer(id));
             }
             TrackingCommand::Info => {
                 let (tracking, has_caching) = (session.tracking.take(), session.has_caching);
@@ -47,7 +59,7 @@ impl DhtCore {
                 return Ok(());
             }
         }
-        self.reply_resp(session, |writer| writer.ok())
+        self.clients.reply_resp(session, |writer| writer.ok())
     }
 
     /// Returns the connection of the client with this ID, and keeps that client on this core.
@@ -71,7 +83,7 @@ impl DhtCore {
         let Some(mut session) = self.clients.take(reply_to.conn) else { return };
         let redirect = options.redirect.zip(target).map(|(id, (core, conn))| Redirect { id, core, conn });
         let result = if redirect.is_some() {
-            self.configure_tracking(&mut session, options, redirect)
+            self.configure(&mut session, options, redirect)
         } else {
             Err(NO_SUCH_CLIENT)
         };
@@ -80,14 +92,14 @@ impl DhtCore {
         self.clients.reply_late(reply_to, |reply: &mut Reply<'_>| result.map(|()| reply.ok()), cx);
     }
 
-    fn configure_tracking(
+    fn configure(
         &mut self,
         session: &mut Session,
         options: TrackingOptions,
         redirect: Option<Redirect>,
     ) -> Result {
         if !options.is_on.ok_or(Error::SYNTAX)? {
-            self.end_tracking(session);
+            self.end(session);
             return Ok(());
         }
         let tracking = Tracking::enable(session.tracking.as_deref(), options, redirect)?;
@@ -97,7 +109,7 @@ impl DhtCore {
         Ok(())
     }
 
-    pub(super) fn end_tracking(&mut self, session: &mut Session) {
+    pub(super) fn end(&mut self, session: &mut Session) {
         if let Some(tracking) = session.tracking.take() {
             self.register_prefixes(session.reply_to().conn, &tracking.prefixes, false);
         }
@@ -106,7 +118,7 @@ impl DhtCore {
 
     /// Removes the broadcast prefixes of clients that have disconnected.
     #[inline]
-    pub(super) fn end_abandoned_tracking(&mut self) {
+    pub(super) fn end_abandoned(&mut self) {
         while let Some((conn, tracking)) = self.clients.take_abandoned_tracking() {
             self.register_prefixes(conn, &tracking.prefixes, false);
         }
@@ -116,13 +128,11 @@ impl DhtCore {
     /// between cores is causal. A core thus learns of the prefixes before it executes any write sent after the reply to CLIENT TRACKING.
     fn register_prefixes(&mut self, conn: ConnId, prefixes: &BTreeSet<Box<[u8]>>, is_registered: bool) {
         for prefix in prefixes {
-            if self.invalidations.prefixes.set(prefix, conn, is_registered) {
+            if self.state.prefixes.set(prefix, conn, is_registered) {
                 self.engine.set_broadcast_prefix(prefix, self.shard.core, is_registered);
                 for core in self.shard.other_cores() {
-                    self.engine.send_tracking(
-                        core,
-                        TrackingMessage::Prefix { prefix: prefix.clone(), is_registered },
-                    );
+                    let message = TrackingMessage::Prefix { prefix: prefix.clone(), is_registered };
+                    self.engine.send_tracking(core, message);
                 }
             }
         }

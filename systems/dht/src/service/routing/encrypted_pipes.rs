@@ -6,18 +6,14 @@
 //! The follower then sends a token, which proves that it knows the cluster key. The next byte is 1 if the follower's client uses TLS. The
 //! connection becomes a session that begins with the [preamble](super::preamble).
 
-use super::DhtCore;
-use crate::clients::Port;
 use crate::message::DhtContext;
 use crate::timer::Timer;
 use core::time::Duration;
 use machine::{Address, ConnId, Input, Instant, TlsRole};
 use std::collections::BTreeMap;
-use wire::cluster_auth::PROOF;
-use wire::link_tls::LinkTls;
 
 /// No hello, TLS record or text protocol begins with this byte.
-pub(super) const UPGRADE: &[u8] = &[0xF5];
+pub(crate) const UPGRADE: &[u8] = &[0xF5];
 /// Each core keeps at most this many pipes that have not sent their token yet. Beyond the limit, the oldest pipe is closed, so that
 /// connections that never finish cannot lock out the followers.
 const OPENING_MAX: usize = 1024;
@@ -26,15 +22,24 @@ const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The incoming pipes that have not sent their token yet.
 #[derive(Debug, Default)]
-pub(super) struct OpeningPipes {
+pub(crate) struct OpeningPipes {
     /// The source address and the deadline of each pipe.
-    pub(super) sources: BTreeMap<ConnId, (Address, Instant)>,
+    sources: BTreeMap<ConnId, (Address, Instant)>,
 }
 
 impl OpeningPipes {
+    pub(crate) fn owns(&self, conn: ConnId) -> bool {
+        self.sources.contains_key(&conn)
+    }
+
+    /// Forgets a pipe, and returns its source address.
+    pub(crate) fn remove(&mut self, conn: ConnId) -> Option<Address> {
+        self.sources.remove(&conn).map(|(from, _)| from)
+    }
+
     /// Closes the pipes that have missed their deadline, and the oldest pipes in excess of `OPENING_MAX`. Then sets the timer for the next
     /// deadline.
-    pub(super) fn evict(&mut self, cx: &mut impl DhtContext) {
+    pub(crate) fn evict(&mut self, cx: &mut impl DhtContext) {
         while let Some((deadline, conn)) = self.sources.iter().map(|(conn, (_, at))| (*at, *conn)).min() {
             if cx.now() < deadline && self.sources.len() <= OPENING_MAX {
                 return cx.set_timer_at(Timer::OpeningPipes.id(), deadline);
@@ -43,46 +48,11 @@ impl OpeningPipes {
             cx.abort(conn);
         }
     }
-}
 
-impl DhtCore {
-    /// Passes a pipe from the link port to the core that will serve it.
-    pub(super) fn assign_pipe(&mut self, conn: ConnId, from: Address, cx: &mut impl DhtContext) {
-        if self.replication.as_ref().is_none_or(|config| config.link_tls == LinkTls::Off) {
-            return cx.abort(conn);
-        }
-        let core = self.choose_core(Port::Resp, None);
-        if core == self.shard.core || !cx.move_connection(conn, &from, core) {
-            self.encrypt_pipe(conn, from, cx);
-        }
-    }
-
-    pub(super) fn encrypt_pipe(&mut self, conn: ConnId, from: Address, cx: &mut impl DhtContext) {
-        self.opening_pipes.sources.insert(conn, (from, cx.now() + OPENING_TIMEOUT));
+    pub(crate) fn encrypt(&mut self, conn: ConnId, from: Address, cx: &mut impl DhtContext) {
+        self.sources.insert(conn, (from, cx.now() + OPENING_TIMEOUT));
         cx.write(conn, UPGRADE);
         cx.start_link_tls(conn, TlsRole::Server, &mut Input::lent(&[], cx.now(), None));
-        self.opening_pipes.evict(cx);
-    }
-
-    /// Reads the token from a new incoming pipe. Returns whether the pipe has become a session.
-    pub(super) fn admit_pipe(
-        &mut self,
-        conn: ConnId,
-        input: &mut Input<'_>,
-        cx: &mut impl DhtContext,
-    ) -> bool {
-        let Some([token @ .., is_client_tls]) = input.bytes().get(..=PROOF) else { return false };
-        let Some((from, _)) = self.opening_pipes.sources.remove(&conn) else { return false };
-        input.consume(PROOF + 1);
-        if !(self.accepts_token(token) || self.accepts_shard_token(token)) || !self.shutdown.is_running() {
-            cx.abort(conn);
-            return false;
-        }
-        self.open_session(conn, from, Port::Resp, self.config.resp, cx);
-        let Some(mut session) = self.clients.take(conn) else { return false };
-        session.is_encrypted_pipe = true;
-        session.info.is_tls = *is_client_tls == 1;
-        self.clients.release(session, cx);
-        true
+        self.evict(cx);
     }
 }

@@ -1,16 +1,15 @@
 //! Runs a client's [relay](crate::clients::relay): it opens pipes to the leaders of shards, passes replies on, and repeats the requests
 //! that were not executed.
 
-use super::DhtCore;
-use super::pipes::{Handshake, continue_handshake};
-use super::preamble::Token;
+use super::Relays;
+use super::pipes::{Handshake, dial_pipe, read_handshake};
+use super::preamble::{Token, shard_token};
 use crate::clients::pipe::Phase;
 use crate::clients::relay::{Forwarded, Purpose, Settings, ShardPipe, WatchState};
 use crate::clients::session::Session;
 use crate::cluster::shard_protocol::{Control, Decline};
 use crate::message::DhtContext;
 use core::mem::take;
-use core::time::Duration;
 use dht_data::protocol::errors::Result;
 use dht_data::protocol::reply::ReplyFormat;
 use dht_data::protocol::reply_counter::Farewell;
@@ -19,20 +18,17 @@ use machine::blob::BLOB_MIN;
 use machine::{Input, Instant};
 use std::collections::BTreeMap;
 
-/// A forwarded request is retried for longer than a request normally waits for a leader, because moving slots may involve several
-/// elections. This is the ratio of the two time limits.
-const PATIENCE_FACTOR: u32 = 4;
-
-impl DhtCore {
-    pub(super) fn forwarding_patience(&self) -> Duration {
-        self.patience() * PATIENCE_FACTOR
-    }
-
+impl Relays<'_> {
     /// Fails if a shard has been without a leader for longer than two elections take.
     pub(super) fn check_shard(&self, shard: ShardId, now: Instant) -> Result {
-        let routes = self.routes();
-        let is_down = routes.leaderless_since(shard).is_some_and(|since| now.since(since) >= self.patience());
-        if is_down && !self.is_starting(now) { Err(routes.unavailable(shard)) } else { Ok(()) }
+        let routes = self.placement().routes();
+        let is_down =
+            routes.leaderless_since(shard).is_some_and(|since| now.since(since) >= self.node.patience());
+        if is_down && !self.node.is_starting(now) { Err(routes.unavailable(shard)) } else { Ok(()) }
+    }
+
+    pub(super) fn is_any_shard_down(&self, now: Instant) -> bool {
+        self.placement().routes().topology.states.keys().any(|shard| self.check_shard(*shard, now).is_err())
     }
 
     /// Adds a request to the session's pipe to a shard. If no pipe can take the request now, it is put in the relay's `returned` list, to
@@ -44,9 +40,10 @@ impl DhtCore {
         request: Forwarded,
         cx: &mut impl DhtContext,
     ) {
-        let is_overdue = cx.now().since(request.since) >= self.forwarding_patience();
+        let is_overdue = cx.now().since(request.since) >= self.node.forwarding_patience();
         if is_overdue || self.check_shard(shard, cx.now()).is_err() {
-            return self.finish_forwarded(session, &request, Err(self.routes().unavailable(shard)), cx);
+            let error = self.placement().routes().unavailable(shard);
+            return self.finish_forwarded(session, &request, Err(error), cx);
         }
         let relay = session.relay();
         if let Purpose::WatchedExec(link) = request.purpose
@@ -65,9 +62,9 @@ impl DhtCore {
             self.clients.close_shard_pipe(session, shard, false, cx);
         }
         if !session.relay().pipes.contains_key(&shard) {
-            self.open_shard_pipe(session, shard, &request, cx);
+            self.open(session, shard, &request, cx);
         }
-        let routes = self.routes();
+        let routes = self.placement().routes();
         let is_usable =
             |pipe: &&mut ShardPipe| pipe.link.phase != Phase::HalfClosed && routes.may_lead(shard, pipe.node);
         let Some(pipe) = session.relay().pipes.get_mut(&shard).filter(is_usable) else {
@@ -80,42 +77,32 @@ impl DhtCore {
             pipe.doubted_since.get_or_insert(cx.now());
         }
         if pipe.link.phase == Phase::Open {
-            self.write_to_shard(session, shard, request, cx);
+            self.write_to(session, shard, request, cx);
         } else {
             pipe.requests.push_back(request);
         }
     }
 
-    fn open_shard_pipe(
-        &mut self,
-        session: &mut Session,
-        shard: ShardId,
-        first: &Forwarded,
-        cx: &mut impl DhtContext,
-    ) {
-        let Some(node) = self.routes().candidate(shard, first.attempts) else { return };
-        let token = self.shard_token(shard);
+    fn open(&mut self, session: &mut Session, shard: ShardId, first: &Forwarded, cx: &mut impl DhtContext) {
+        let Some(leader) = self.placement().routes().candidate(shard, first.attempts) else { return };
+        let token = shard_token(shard, self.engine, self.node);
         let preamble = self.shard_preamble(&token, session, first.settings());
-        let link = self.dial_pipe(&node.endpoint, node.is_plain, &token, &preamble, session, cx);
-        let pipe = ShardPipe::new(link, node.disk, first.settings(), cx.now());
+        let role = &self.engine.role;
+        let link =
+            dial_pipe(&leader.endpoint, leader.is_plain, &token, &preamble, session, role, self.node, cx);
+        let pipe = ShardPipe::new(link, leader.disk, first.settings(), cx.now());
         self.clients.add_shard_pipe(session, shard, pipe);
     }
 
     fn shard_preamble(&self, token: &Token, session: &Session, settings: Settings) -> Vec<u8> {
-        token.shard_preamble(self.routes().own_disk, session, settings)
+        token.shard_preamble(self.placement().routes().own_disk, session, settings)
     }
 
-    fn write_to_shard(
-        &self,
-        session: &mut Session,
-        shard: ShardId,
-        request: Forwarded,
-        cx: &mut impl DhtContext,
-    ) {
+    fn write_to(&self, session: &mut Session, shard: ShardId, request: Forwarded, cx: &mut impl DhtContext) {
         let settings = request.settings();
         let mut prefix = Vec::new();
         if pipe_of(session, shard).settings.replace(settings) != Some(settings) {
-            prefix = self.shard_preamble(&self.shard_token(shard), session, settings);
+            prefix = self.shard_preamble(&shard_token(shard, self.engine, self.node), session, settings);
         }
         let pipe = pipe_of(session, shard);
         if take(&mut pipe.must_resume) {
@@ -144,12 +131,12 @@ impl DhtCore {
         let pipe = pipe_of(&mut session, shard);
         pipe.active_at = cx.now();
         if pipe.link.phase == Phase::Opening {
-            match continue_handshake(&mut pipe.link, input, cx) {
+            match read_handshake(&mut pipe.link, input, cx) {
                 Handshake::Incomplete => return self.clients.release(session, cx),
                 Handshake::Refused => return self.end_shard_pipe(session, shard, None, cx),
                 Handshake::Accepted => {
                     for request in take(&mut pipe.requests) {
-                        self.write_to_shard(&mut session, shard, request, cx);
+                        self.write_to(&mut session, shard, request, cx);
                     }
                 }
             }
@@ -238,7 +225,7 @@ impl DhtCore {
             |pipe: &&ShardPipe| pipe.link.phase == Phase::Opening || pipe.doubted_since.is_some();
         let doubtful = || relay.pipes.values().filter(is_doubtful).find_map(|pipe| pipe.requests.front());
         if let Some(request) = relay.returned.first().or_else(doubtful) {
-            self.schedule_retry(session.conn, request.since, cx);
+            self.access.schedule_retry(session.conn, request.since, cx);
         }
     }
 
@@ -258,9 +245,10 @@ impl DhtCore {
             // All requests on one slot must take the same pipe.
             let mut shards = BTreeMap::new();
             for request in requests {
-                let hint = request.hint.filter(|shard| self.routes().has_shard(*shard));
-                let shard =
-                    *shards.entry(request.target).or_insert(hint.unwrap_or(self.shard_of(request.target)));
+                let hint = request.hint.filter(|shard| self.placement().routes().has_shard(*shard));
+                let shard = *shards
+                    .entry(request.target)
+                    .or_insert(hint.unwrap_or(self.placement().shard_of(request.target)));
                 self.send_to_shard(session, shard, request, cx);
             }
         }
@@ -270,18 +258,18 @@ impl DhtCore {
     /// Whether a pipe must be given up. If its node may have lost the leadership, the pipe is kept for a while, so that the node has time
     /// to deliver its last replies.
     fn is_lost(&self, shard: ShardId, pipe: &mut ShardPipe, now: Instant) -> bool {
-        let routes = self.routes();
+        let routes = self.placement().routes();
         let is_opening = pipe.link.phase == Phase::Opening;
         if routes.is_leader(shard, pipe.node) {
             pipe.doubted_since = None;
-            return is_opening && now.since(pipe.active_at) >= self.forwarding_patience();
+            return is_opening && now.since(pipe.active_at) >= self.node.forwarding_patience();
         }
         let silence = now.since(pipe.active_at.max(*pipe.doubted_since.get_or_insert(now)));
         let is_idle = pipe.requests.is_empty();
         if routes.may_lead(shard, pipe.node) {
-            !is_idle && silence >= self.patience()
+            !is_idle && silence >= self.node.patience()
         } else {
-            is_idle || is_opening || silence >= self.election_timeout()
+            is_idle || is_opening || silence >= self.node.election_timeout()
         }
     }
 }

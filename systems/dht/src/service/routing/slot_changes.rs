@@ -1,22 +1,21 @@
 //! Keeps a core's `Routes`, its record of the shards and their leaders, up to date. Also handles the requests, blocked commands and
 //! subscriptions whose slots move to another shard.
 
-use super::DhtCore;
 use super::placement::slots_of;
+use super::{Gateway, Relays};
 use crate::clients::relay::Target;
 use crate::clients::session::Session;
-use crate::cluster::gathering::{Combination, digest};
+use crate::cluster::gathering::digest;
 use crate::cluster::routes::Routes;
 use crate::execution::ownership::SlotState;
 use crate::message::DhtContext;
+use crate::shard_map::topology::Topology;
 use core::time::Duration;
-use dht_data::commands::needs::is_for_coordinator;
 use dht_data::commands::request::{self, Request};
-use dht_data::commands::row::{Command, Handler, WRITE};
 use dht_data::keyspace::waiters::Waiter;
-use dht_data::sharding::ShardId;
 use machine::ConnId;
 use state::Slot;
+use std::sync::Arc;
 use wire::resp::{integer, write_request};
 
 #[derive(Debug, Default)]
@@ -29,22 +28,14 @@ pub(super) struct SlotChanges {
     digest: Option<(u64, i64)>,
 }
 
-impl DhtCore {
-    /// Must be called after the topology or the view has changed.
-    pub(super) fn update_routes(&mut self, cx: &mut impl DhtContext) {
-        let Some(topology) = self.engine.topology().cloned() else { return };
-        if !self.config.limits.cluster_enabled {
-            if !topology.has_several_shards() {
-                return;
-            }
-            self.config.limits.cluster_enabled = true;
-            self.apply_limits(cx);
-        }
+impl Gateway<'_> {
+    pub(crate) fn update_routes(&mut self, topology: Arc<Topology>, cx: &mut impl DhtContext) {
         let old = self.engine.cluster.routes.take();
-        let own_disk = self.view().member(self.view().node).map_or(0, |member| member.disk);
+        let view = self.engine.role.view();
+        let own_disk = view.member(view.node).map_or(0, |member| member.disk);
         let new =
             &*self.engine.cluster.routes.insert(Routes::new(topology, own_disk, old.as_ref(), cx.now()));
-        self.slot_changes.updates += 1;
+        self.state.slot_changes.updates += 1;
         if !new.is_sole_owner() && old.as_ref().is_none_or(Routes::is_sole_owner) {
             // Other shards may own keys from here on. A client that uses CLIENT TRACKING would miss the invalidations of those keys, unless
             // it is a cluster client. Disconnect the client, so that it clears its cache.
@@ -62,7 +53,7 @@ impl DhtCore {
             cx,
         );
         for conn in self.clients.find(|session| session.routing.relay.is_some()) {
-            self.schedule_retry(conn, cx.now(), cx);
+            self.state.access.schedule_retry(conn, cx.now(), cx);
         }
     }
 
@@ -71,67 +62,35 @@ impl DhtCore {
     #[inline]
     pub(super) fn check_routes(&mut self, session: &mut Session) {
         if self.engine.cluster.routes.is_some() {
-            let version = self.slot_changes.updates + self.engine.ownership_version();
+            let version = self.state.slot_changes.updates + self.engine.ownership_version();
             let has_changed = core::mem::replace(&mut session.routing.version, version) != version;
             session.is_at_barrier |= has_changed && session.routing.has_forwarded_requests();
-            self.access.needs_routing |= self.engine.has_changing_slots();
-            self.update_needs_placement(session);
+            self.state.needs_routing |= self.engine.has_changing_slots();
+            self.placement().update_needs_placement(session);
         }
-    }
-
-    pub(super) fn update_needs_placement(&self, session: &mut Session) {
-        let routing = &session.routing;
-        session.routing.needs_placement = self.is_routed(session)
-            && (!self.view().is_leader() || routing.follows_cluster_nodes || !routing.declined.is_empty());
-    }
-
-    /// Returns the shard that should receive the requests on a slot. While the slot is moving to or from this node's shard, the result is
-    /// this node's shard, whose leader delays the requests until the slot has moved.
-    pub(super) fn owner(&self, slot: Slot) -> ShardId {
-        match self.engine.slot_state(slot) {
-            SlotState::Served | SlotState::Changing => self.routes().own,
-            SlotState::Elsewhere => self.engine.shard_of(slot).unwrap_or(self.routes().topology.owner(slot)),
-        }
-    }
-
-    /// Whether a request must wait on the leader because it needs a slot that is moving to or from this shard, or data that are in
-    /// doubt after a recovery.
-    pub(super) fn awaits_slot(&self, session: &Session, command: &Command, words: &[&[u8]]) -> bool {
-        let must_wait = |command: &Command, words: &[&[u8]]| {
-            slots_of(session, command, words)
-                .chain(self.implied_slot(session, command, words))
-                .any(|slot| self.engine.slot_state(slot) == SlotState::Changing)
-                || (Combination::of(command) == Some(Combination::Flush) && self.engine.has_arriving_slots())
-                || (self.engine.is_in_doubt() && may_write_without_key(command, words))
-        };
-        let mut result = must_wait(command, words);
-        if let Some(multi) = session.multi.as_ref().filter(|_| command.name == "exec") {
-            request::for_each(&multi.queued.requests, |queued| {
-                result |= must_wait(queued.command, queued.words)
-            });
-        }
-        result
     }
 
     pub(super) fn served_digest(&mut self) -> i64 {
         let version = self.engine.ownership_version();
-        self.slot_changes.digest.take_if(|(known, _)| *known != version);
+        self.state.slot_changes.digest.take_if(|(known, _)| *known != version);
         let compute = || (version, digest(Slot::all().filter(|slot| self.engine.serves(*slot))));
-        self.slot_changes.digest.get_or_insert_with(compute).1
+        self.state.slot_changes.digest.get_or_insert_with(compute).1
     }
 
     /// Unsubscribes cluster clients from the shard channels whose slots have moved to another shard.
     #[inline]
     pub(super) fn end_moved_subscriptions(&mut self, cx: &mut impl DhtContext) {
         let version = self.engine.ownership_version();
-        if core::mem::replace(&mut self.slot_changes.checked_version, version) != version {
+        if core::mem::replace(&mut self.state.slot_changes.checked_version, version) != version {
             let has_left = |name: &[u8]| self.engine.slot_state(Slot::of(name)) == SlotState::Elsewhere;
             self.clients.end_shard_subscriptions(has_left, cx);
         }
     }
+}
 
+impl Relays<'_> {
     /// Continues a blocked command at the new owner of its slot, with the rest of its timeout.
-    pub(super) fn on_displaced(&mut self, conn: ConnId, waiter: &Waiter, cx: &mut impl DhtContext) {
+    pub(crate) fn on_displaced(&mut self, conn: ConnId, waiter: &Waiter, cx: &mut impl DhtContext) {
         let Some(mut session) = self.clients.take(conn) else { return };
         let remaining = session.wait_deadline().map(|deadline| deadline.since(cx.now()));
         self.clients.end_wait(&mut session, false, cx);
@@ -142,9 +101,8 @@ impl DhtCore {
             let target = Target::Slot(Slot::of(words[waiter.condition.keys.start]));
             let reply_to = session.reserve_reply_as(request.reply_to.format);
             let slots = slots_of(&session, request.command, &words);
-            let checked = self
-                .common_slot(&session, slots)
-                .and_then(|_| self.check_redirect(&session, target, cx.now()));
+            let slot = self.placement().common_slot(&session, slots);
+            let checked = slot.and_then(|_| self.check_redirect(&session, target, cx.now()));
             if checked.is_err() {
                 self.clients.complete_reply(&mut session, reply_to, |_| checked);
             } else if session.routing.entry_node.is_some() {
@@ -157,13 +115,6 @@ impl DhtCore {
         });
         self.clients.release(session, cx);
     }
-}
-
-/// Whether a request can change users, functions, or keys that it does not name.
-fn may_write_without_key(command: &Command, words: &[&[u8]]) -> bool {
-    matches!(command.handler, Handler::Script(_))
-        || (command.has(WRITE) && command.keys_of(words).next().is_none())
-        || (is_for_coordinator(command, words) && !command.name.starts_with("sharding"))
 }
 
 /// Returns the index of a blocking command's timeout argument, and `timeout` formatted as a replacement for that argument.

@@ -4,27 +4,18 @@
 //! outstanding replies have a reserved place in the client's output, which keeps that order. The reply to a blocking command, or to an EXEC
 //! with server commands, has no reserved place. While a client waits for such a reply, its invalidations are postponed.
 
-use super::DhtCore;
+use super::Trackers;
 use crate::clients::session::Session;
 use crate::clients::tracking::{Mode, Tracking};
 use crate::execution::outbox::{InvalidKeys, TrackingMessage};
 use crate::message::DhtContext;
-use dht_data::keyspace::invalidations::{Invalidation, Prefixes, Tracker};
+use dht_data::keyspace::invalidations::{Invalidation, Tracker};
 use machine::{ConnId, CoreId, Piece};
 use std::collections::BTreeMap;
 use wire::resp::{Version, Writer};
 
-#[derive(Debug, Default)]
-pub(super) struct InvalidationDelivery {
-    /// The clients of this core that have registered each broadcast prefix.
-    pub(super) prefixes: Prefixes<ConnId>,
-    postponed: BTreeMap<ConnId, Vec<Push>>,
-    /// The invalidations for clients whose running EXEC may still turn tracking on.
-    unrouted: Vec<(ConnId, InvalidKeys)>,
-}
-
 #[derive(Debug)]
-enum Push {
+pub(super) enum Push {
     Own(InvalidKeys),
     /// An invalidation that another client has redirected to the recipient.
     Redirected(InvalidKeys),
@@ -32,20 +23,15 @@ enum Push {
     BrokenRedirect(u64),
 }
 
-impl DhtCore {
-    pub(super) fn on_tracking_message(
-        &mut self,
-        from: CoreId,
-        message: TrackingMessage,
-        cx: &mut impl DhtContext,
-    ) {
+impl Trackers<'_> {
+    pub(crate) fn on_message(&mut self, from: CoreId, message: TrackingMessage, cx: &mut impl DhtContext) {
         match message {
             TrackingMessage::Invalidate(invalidations) => self.on_invalidations(invalidations, cx),
             TrackingMessage::Prefix { prefix, is_registered } => {
                 self.engine.set_broadcast_prefix(&prefix, from, is_registered)
             }
             TrackingMessage::Redirected { source, target, keys } => match self.clients.get(target) {
-                Some(_) => self.push_tracking(target, Push::Redirected(keys), cx),
+                Some(_) => self.push(target, Push::Redirected(keys), cx),
                 None => self.engine.send_tracking(from, TrackingMessage::RedirectFailed { source, target }),
             },
             TrackingMessage::RedirectFailed { source, target } => {
@@ -58,7 +44,7 @@ impl DhtCore {
                     Some(Push::BrokenRedirect(redirect.id))
                 });
                 self.clients.release(session, cx);
-                broken.into_iter().for_each(|push| self.push_tracking(source, push, cx));
+                broken.into_iter().for_each(|push| self.push(source, push, cx));
             }
         }
     }
@@ -86,18 +72,14 @@ impl DhtCore {
                 }
             }
         }
-        self.broadcast_invalidations(&changed, cx);
+        self.broadcast(&changed, cx);
     }
 
     /// Groups the changed keys by registered prefix, and sends one message per prefix to each client that has registered it.
-    fn broadcast_invalidations(
-        &mut self,
-        changed: &BTreeMap<Box<[u8]>, Option<Tracker>>,
-        cx: &mut impl DhtContext,
-    ) {
+    fn broadcast(&mut self, changed: &BTreeMap<Box<[u8]>, Option<Tracker>>, cx: &mut impl DhtContext) {
         let mut groups: BTreeMap<(&[u8], ConnId), Vec<&[u8]>> = BTreeMap::new();
         for (key, writer) in changed {
-            for (prefix, conns) in self.invalidations.prefixes.matching(key) {
+            for (prefix, conns) in self.state.prefixes.matching(key) {
                 for &conn in conns
                     .iter()
                     .filter(|conn| *writer != Some(Tracker { home: self.shard.core, conn: **conn }))
@@ -120,9 +102,9 @@ impl DhtCore {
             Some(Some(to)) => self
                 .engine
                 .send_tracking(to.core, TrackingMessage::Redirected { source: conn, target: to.conn, keys }),
-            Some(None) => self.push_tracking(conn, Push::Own(keys), cx),
+            Some(None) => self.push(conn, Push::Own(keys), cx),
             None if self.clients.get(conn).is_some_and(|session| session.deferred.is_some()) => {
-                self.invalidations.unrouted.push((conn, keys))
+                self.state.unrouted.push((conn, keys))
             }
             None => {}
         }
@@ -130,16 +112,16 @@ impl DhtCore {
 
     /// Tries again to deliver the invalidations that arrived during an EXEC.
     #[inline]
-    pub(super) fn route_invalidations(&mut self, cx: &mut impl DhtContext) {
-        for (conn, keys) in core::mem::take(&mut self.invalidations.unrouted) {
+    pub(crate) fn route_invalidations(&mut self, cx: &mut impl DhtContext) {
+        for (conn, keys) in core::mem::take(&mut self.state.unrouted) {
             self.invalidate(conn, keys, cx);
         }
     }
 
-    fn push_tracking(&mut self, conn: ConnId, push: Push, cx: &mut impl DhtContext) {
+    fn push(&mut self, conn: ConnId, push: Push, cx: &mut impl DhtContext) {
         let Some(session) = self.clients.get(conn).filter(|session| !session.is_closing) else { return };
         if session.awaits_unreserved_reply() {
-            return self.invalidations.postponed.entry(conn).or_default().push(push);
+            return self.state.postponed.entry(conn).or_default().push(push);
         }
         let message = push.encode(session);
         if !message.is_empty() && !self.clients.push_to(conn, Piece::Bytes(&message), cx) {
@@ -149,9 +131,9 @@ impl DhtCore {
 
     /// Writes the postponed invalidations of a client directly after the reply for which they have waited.
     #[inline]
-    pub(super) fn write_postponed_invalidations(&mut self, session: &mut Session) {
-        if !self.invalidations.postponed.is_empty() && !session.awaits_unreserved_reply() {
-            for push in self.invalidations.postponed.remove(&session.reply_to().conn).unwrap_or_default() {
+    pub(crate) fn write_postponed(&mut self, session: &mut Session) {
+        if !self.state.postponed.is_empty() && !session.awaits_unreserved_reply() {
+            for push in self.state.postponed.remove(&session.reply_to().conn).unwrap_or_default() {
                 let message = push.encode(session);
                 self.clients.reply_raw(session, Piece::Bytes(&message));
             }
@@ -160,16 +142,16 @@ impl DhtCore {
 
     /// Writes the postponed invalidations of the clients whose blocking commands have ended without a result, for example by a timeout.
     #[inline]
-    pub(super) fn push_postponed_invalidations(&mut self, cx: &mut impl DhtContext) {
-        if self.invalidations.postponed.is_empty() {
+    pub(crate) fn push_postponed(&mut self, cx: &mut impl DhtContext) {
+        if self.state.postponed.is_empty() {
             return;
         }
         let is_due = |conn: &ConnId, _: &mut _| {
             self.clients.get(*conn).is_none_or(|session| !session.awaits_unreserved_reply())
         };
-        let due: Vec<_> = self.invalidations.postponed.extract_if(.., is_due).collect();
+        let due: Vec<_> = self.state.postponed.extract_if(.., is_due).collect();
         for (conn, pushes) in due {
-            pushes.into_iter().for_each(|push| self.push_tracking(conn, push, cx));
+            pushes.into_iter().for_each(|push| self.push(conn, push, cx));
         }
     }
 }
@@ -177,11 +159,8 @@ impl DhtCore {
 impl Push {
     fn encode(&self, session: &Session) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.write(
-            session.version(),
-            session.is_subscriber(),
-            &mut Writer::new(&mut bytes, session.version()),
-        );
+        let version = session.version();
+        self.write(version, session.is_subscriber(), &mut Writer::new(&mut bytes, version));
         bytes
     }
 

@@ -1,16 +1,16 @@
 //! Prepares the requests that [another node executes](super::placement), and turns their results into replies. A request that was already
 //! forwarded to this node is not forwarded again. It is *declined*: the reply names the shard that the sender should try.
 
-use super::DhtCore;
-use super::placement::check_forwardable;
-use super::routing::SLOT_IS_MOVING;
+use super::placement::{Place, check_forwardable};
+use super::{Relays, SLOT_IS_MOVING};
 use crate::clients::relay::{Forwarded, Purpose, Target, WatchState};
 use crate::clients::session::Session;
 use crate::cluster::gathering::{Combination, Gathering, take_reply};
 use crate::cluster::shard_protocol::{Control, Decline};
 use crate::message::DhtContext;
 use dht_data::commands::request::{self, Request};
-use dht_data::commands::row::{BLOCKING, READONLY};
+use dht_data::commands::row::{BLOCKING, Command, READONLY};
+use dht_data::commands::table::{COMMANDS, id_of};
 use dht_data::protocol::buffer::Buffer;
 use dht_data::protocol::errors::Result;
 use dht_data::protocol::reply::{Reply, ReplyFormat, ReplyTo};
@@ -19,22 +19,24 @@ use machine::{Instant, Piece};
 use state::Slot;
 use wire::resp::{self, write_request};
 
+const SCAN_SLOTS: usize = id_of("scan-slots");
+
 /// Forwarded requests are kept until they are answered. When one client's kept requests add up to this many bytes, reading from that client
 /// stops until all its requests have been answered.
 const KEPT_BYTES_MAX: usize = 512 * 1024;
 
-impl DhtCore {
+impl Relays<'_> {
     /// Fails with MOVED if the client must send its request to the target itself.
     pub(super) fn check_redirect(&self, session: &Session, target: Target, now: Instant) -> Result {
         let (Target::Slot(slot), true) = (target, session.routing.is_cluster_client) else { return Ok(()) };
-        let routes = self.routes();
-        let mut owner = self.owner(slot);
-        if owner == routes.own && self.view().is_leader() {
+        let routes = self.placement().routes();
+        let mut owner = self.placement().owner(slot);
+        if owner == routes.own && self.engine.role.view().is_leader() {
             // The core that owns the slot has already handed it over to another shard, but this core has not been notified yet.
             owner = routes.topology.map.current_move().ok_or(SLOT_IS_MOVING)?.target;
         }
         self.check_shard(owner, now)?;
-        Err(routes.moved(slot, owner, session.as_cluster_client(&self.tls)))
+        Err(routes.moved(slot, owner, session.as_cluster_client(&self.node.tls)))
     }
 
     /// Forwards or declines a request whose reply has been reserved.
@@ -67,19 +69,17 @@ impl DhtCore {
         self.forward_to_shard(session, forwarded, cx);
     }
 
-    /// Handles the EXEC of a [routed](Self::is_routed) session. Returns false if this node must execute the transaction.
-    pub(super) fn route_transaction(
+    /// Handles the EXEC of a [routed](super::Placement::is_routed) session. Returns false if this node must execute the transaction.
+    pub(crate) fn route_transaction(
         &mut self,
         session: &mut Session,
         requests: &Buffer,
         cx: &mut impl DhtContext,
     ) -> Result<bool> {
-        let target = self.place_transaction(session, requests)?;
+        let target = self.placement().place_transaction(session, requests)?;
+        let is_elsewhere = |key| target.is_some() || !self.placement().executes(session, Slot::of(key));
         let has_lost_watch = session.routing.watch == WatchState::Broken
-            || session
-                .watched
-                .iter()
-                .any(|(_, key)| target.is_some() || !self.executes(session, Slot::of(key)));
+            || session.watched.iter().any(|(_, key)| is_elsewhere(key));
         target.map_or(Ok(()), |target| self.check_redirect(session, target, cx.now()))?;
         if has_lost_watch {
             self.clients.reply(session, |reply| reply.resp().null_array());
@@ -136,17 +136,9 @@ impl DhtCore {
         if let Target::Slot(slot) = target {
             session.routing.declined.insert(slot);
         }
-        let decline = Decline { owner: self.shard_of(target), continuation };
+        let decline = Decline { owner: self.placement().shard_of(target), continuation };
         self.clients.continue_reply(session, to.ticket, &decline.encode());
         self.clients.complete_reply(session, to, |_| Ok(()));
-    }
-
-    pub(super) fn shard_of(&self, target: Target) -> ShardId {
-        match target {
-            Target::Slot(slot) => self.owner(slot),
-            Target::Shard(shard) => shard,
-            Target::Coordinator => self.routes().coordinator,
-        }
     }
 
     fn forward_to_shard(&mut self, session: &mut Session, request: Forwarded, cx: &mut impl DhtContext) {
@@ -155,13 +147,13 @@ impl DhtCore {
         if request.attempts > 0 || !session.relay().returned.is_empty() {
             session.return_request(request);
         } else {
-            self.send_to_shard(session, self.shard_of(request.target), request, cx);
+            self.send_to_shard(session, self.placement().shard_of(request.target), request, cx);
         }
         self.schedule_relay(session, cx);
     }
 
     /// Sends a command to several shards.
-    pub(super) fn gather(
+    fn gather(
         &mut self,
         session: &mut Session,
         combination: Combination,
@@ -178,14 +170,14 @@ impl DhtCore {
     }
 
     fn shards_for(&self, session: &mut Session, combination: Combination) -> Vec<ShardId> {
-        let routes = self.routes();
+        let routes = self.placement().routes();
         if combination != Combination::Minimum {
             return routes.possible_owners().collect();
         }
         let written = &mut session.relay().written;
         written.retain(|shard| routes.has_shard(*shard));
         // `written` records only forwarded writes. A leader also executes writes itself, so it always includes its own shard.
-        let includes_own = written.is_empty() || self.view().is_leader();
+        let includes_own = written.is_empty() || self.engine.role.view().is_leader();
         let own = (includes_own && !written.contains(&routes.own)).then_some(routes.own);
         written.iter().copied().chain(own).collect()
     }
@@ -242,9 +234,9 @@ impl DhtCore {
     ) {
         let relay = session.relay();
         let gathering = relay.gathering.as_mut().expect("a part belongs to a gathering");
-        gathering.add(result, self.config.limits.reply_max);
+        gathering.add(result, self.node.config.limits.reply_max);
         let Some(gathering) = relay.gathering.take_if(|gathering| gathering.missing == 0) else { return };
-        let has_time = cx.now().since(gathering.began_at) < self.forwarding_patience() / 2;
+        let has_time = cx.now().since(gathering.began_at) < self.node.forwarding_patience() / 2;
         if gathering.is_inexact() && !gathering.has_failed() && has_time {
             self.send_parts(session, to, gathering, cx);
         } else if gathering.has_flushed && (gathering.has_failed() || gathering.is_inexact()) {
@@ -253,6 +245,30 @@ impl DhtCore {
         } else {
             self.clients.complete_reply(session, to, |reply| gathering.write(reply));
         }
+    }
+
+    /// Routes a request of a [routed](super::Placement::is_routed) session. If the request belongs on this node, returns the command that the caller
+    /// must execute or queue. Otherwise the request is redirected, forwarded or declined.
+    pub(crate) fn route_to_shard(
+        &mut self,
+        session: &mut Session,
+        request: &Request<'_>,
+        cx: &mut impl DhtContext,
+    ) -> Result<Option<&'static Command>> {
+        let Request { command, words, .. } = *request;
+        match self.placement().place(session, command, words)? {
+            Place::Here if self.placement().scans_slots(session, command, words) => {
+                return Ok(Some(&COMMANDS[SCAN_SLOTS]));
+            }
+            Place::Here => return Ok(Some(command)),
+            Place::Elsewhere(target) => {
+                self.check_redirect(session, target, cx.now())?;
+                let request = Request { reply_to: session.reserve_reply(), ..*request };
+                self.send_request(session, &request, target, cx);
+            }
+            Place::SeveralShards(combination) => self.gather(session, combination, words, cx)?,
+        }
+        Ok(None)
     }
 }
 

@@ -4,23 +4,21 @@
 //! [forwarded](super::shard_requests). If the request was itself forwarded by another node, this node *declines* it instead: it replies
 //! with the owning shard, and the sender tries again there. A request is thus never passed along a chain of nodes.
 
-use super::DhtCore;
 use crate::clients::relay::{Target, WatchState};
 use crate::clients::session::Session;
 use crate::cluster::gathering::Combination;
 use crate::cluster::routes::Routes;
-use crate::message::DhtContext;
+use crate::execution::Engine;
+use crate::execution::ownership::SlotState;
 use dht_data::commands::needs::{Change, Need, Preferences, classify, is_for_coordinator};
 use dht_data::commands::request::{self, Request};
-use dht_data::commands::row::{Command, Handler};
+use dht_data::commands::row::{Command, Handler, WRITE};
 use dht_data::commands::scan::parse_cursor;
-use dht_data::commands::table::{COMMANDS, id_of};
 use dht_data::keyspace::slot_scan::SlotCursor;
 use dht_data::protocol::buffer::Buffer;
 use dht_data::protocol::errors::{Error, Result};
+use dht_data::sharding::ShardId;
 use state::Slot;
-
-const SCAN_SLOTS: usize = id_of("scan-slots");
 
 const NO_TRACKING: Error = Error::new(
     "ERR with several shards, CLIENT TRACKING needs a cluster client: connect to the ports that CLUSTER SLOTS lists",
@@ -34,16 +32,27 @@ pub(super) enum Place {
     SeveralShards(Combination),
 }
 
-impl DhtCore {
+/// A read-only view of the routes, and of the slots that this shard serves.
+#[derive(Clone, Copy)]
+pub(crate) struct Placement<'a> {
+    engine: &'a Engine,
+}
+
+impl<'a> Placement<'a> {
+    #[inline]
+    pub(crate) fn new(engine: &'a Engine) -> Self {
+        Self { engine }
+    }
+
     /// # Panics
     /// Panics if the node does not present itself as part of a sharded cluster.
-    pub(super) fn routes(&self) -> &Routes {
+    pub(super) fn routes(&self) -> &'a Routes {
         self.engine.cluster.routes.as_ref().expect("only a node with routes places requests")
     }
 
     /// Whether the requests of a session may belong to another node.
     #[inline]
-    pub(super) fn is_routed(&self, session: &Session) -> bool {
+    pub(crate) fn is_routed(&self, session: &Session) -> bool {
         let routing = &session.routing;
         self.engine.cluster.routes.as_ref().is_some_and(|routes| {
             routes.has_several_shards()
@@ -63,12 +72,7 @@ impl DhtCore {
     ///
     /// A request that was forwarded to another shard may have to be sent again. Until its reply has arrived, the client therefore must not
     /// change its user, block in a later command, or run a command on all keys.
-    pub(super) fn postpone_for_shards(
-        &self,
-        session: &mut Session,
-        command: &Command,
-        words: &[&[u8]],
-    ) -> bool {
+    pub(crate) fn postpone(&self, session: &mut Session, command: &Command, words: &[&[u8]]) -> bool {
         let needs_order = || match command.handler {
             Handler::Blocking(_) => !session.routing.is_cluster_client && command.may_block(words),
             Handler::Stores(..) | Handler::Container => true,
@@ -81,32 +85,8 @@ impl DhtCore {
         must_wait
     }
 
-    /// Routes a request of a [routed](Self::is_routed) session. If the request belongs on this node, returns the command that the caller
-    /// must execute or queue. Otherwise the request is redirected, forwarded or declined.
-    pub(super) fn route_to_shard(
-        &mut self,
-        session: &mut Session,
-        request: &Request<'_>,
-        cx: &mut impl DhtContext,
-    ) -> Result<Option<&'static Command>> {
-        let Request { command, words, .. } = *request;
-        match self.place(session, command, words)? {
-            Place::Here if self.scans_slots(session, command, words) => {
-                return Ok(Some(&COMMANDS[SCAN_SLOTS]));
-            }
-            Place::Here => return Ok(Some(command)),
-            Place::Elsewhere(target) => {
-                self.check_redirect(session, target, cx.now())?;
-                let request = Request { reply_to: session.reserve_reply(), ..*request };
-                self.send_request(session, &request, target, cx);
-            }
-            Place::SeveralShards(combination) => self.gather(session, combination, words, cx)?,
-        }
-        Ok(None)
-    }
-
     /// Must be called after every request that did not take the fast path of `dispatch`.
-    pub(super) fn end_placement(&self, session: &mut Session) {
+    pub(crate) fn end_request(&self, session: &mut Session) {
         let command = session.last_command;
         session.routing.follows_cluster_nodes &= command.is_some_and(|command| command.name == "cluster");
         // When another node sends a command to several shards, it follows the command with a request for a digest of the slots that each
@@ -162,7 +142,7 @@ impl DhtCore {
         let has_remote_watch = matches!(session.routing.watch, WatchState::Remote { .. });
         Ok(match slot {
             Some(slot) => (has_remote_watch || !self.executes(session, slot)).then_some(Target::Slot(slot)),
-            None => (!self.view().is_leader()).then_some(Target::Shard(self.routes().own)),
+            None => (!self.engine.role.view().is_leader()).then_some(Target::Shard(self.routes().own)),
         })
     }
 
@@ -183,7 +163,7 @@ impl DhtCore {
     }
 
     /// For a request without keys, returns the slot by which the request is routed, if there is one.
-    pub(super) fn implied_slot(&self, session: &Session, command: &Command, words: &[&[u8]]) -> Option<Slot> {
+    fn implied_slot(&self, session: &Session, command: &Command, words: &[&[u8]]) -> Option<Slot> {
         match command.name {
             _ if self.scans_slots(session, command, words) => {
                 Some(SlotCursor::from(parse_cursor(words[1]).ok()?).slot)
@@ -202,19 +182,15 @@ impl DhtCore {
         (self.spans_shards(session) && !self.routes().is_split).then(Slot::default)
     }
 
-    /// Whether a request continues a SCAN that began before the other shards were removed.
+    /// Whether a request must be placed: its session is routed, or it continues a SCAN that began before the other shards were removed.
     #[inline]
-    pub(super) fn continues_cluster_scan(
-        &self,
-        session: &Session,
-        command: &Command,
-        words: &[&[u8]],
-    ) -> bool {
-        self.engine.cluster.routes.is_some() && self.scans_slots(session, command, words)
+    pub(crate) fn applies_to(&self, session: &Session, command: &Command, words: &[&[u8]]) -> bool {
+        self.engine.cluster.routes.is_some()
+            && (self.is_routed(session) || self.scans_slots(session, command, words))
     }
 
     /// Whether a request is a SCAN of the whole cluster.
-    fn scans_slots(&self, session: &Session, command: &Command, words: &[&[u8]]) -> bool {
+    pub(super) fn scans_slots(&self, session: &Session, command: &Command, words: &[&[u8]]) -> bool {
         command.name == "scan"
             && session.multi.is_none()
             && !session.routing.is_cluster_client
@@ -225,7 +201,9 @@ impl DhtCore {
 
     /// Whether this node, as the leader of its shard, executes the session's requests on a slot.
     pub(super) fn executes(&self, session: &Session, slot: Slot) -> bool {
-        self.view().is_leader() && self.engine.serves(slot) && !session.routing.declined.contains(&slot)
+        self.engine.role.view().is_leader()
+            && self.engine.serves(slot)
+            && !session.routing.declined.contains(&slot)
     }
 
     /// Whether a follower answers a request from its own data.
@@ -235,6 +213,57 @@ impl DhtCore {
             && session.routing.watch == WatchState::None
             && self.engine.serves(slot)
             && classify(command, words, self.preferences(session)).0 == Need::RecentData
+    }
+
+    /// Returns the shard that should receive the requests on a slot. While the slot is moving to or from this node's shard, the result is
+    /// this node's shard, whose leader delays the requests until the slot has moved.
+    pub(crate) fn owner(&self, slot: Slot) -> ShardId {
+        match self.engine.slot_state(slot) {
+            SlotState::Served | SlotState::Changing => self.routes().own,
+            SlotState::Elsewhere => self.engine.shard_of(slot).unwrap_or(self.routes().topology.owner(slot)),
+        }
+    }
+
+    pub(super) fn shard_of(&self, target: Target) -> ShardId {
+        match target {
+            Target::Slot(slot) => self.owner(slot),
+            Target::Shard(shard) => shard,
+            Target::Coordinator => self.routes().coordinator,
+        }
+    }
+
+    /// Whether a request must wait on the leader because it needs a slot that is moving to or from this shard, or data that are in
+    /// doubt after a recovery.
+    pub(super) fn awaits_slot(&self, session: &Session, command: &Command, words: &[&[u8]]) -> bool {
+        let must_wait = |command: &Command, words: &[&[u8]]| {
+            slots_of(session, command, words)
+                .chain(self.implied_slot(session, command, words))
+                .any(|slot| self.engine.slot_state(slot) == SlotState::Changing)
+                || (Combination::of(command) == Some(Combination::Flush) && self.engine.has_arriving_slots())
+                || (self.engine.is_in_doubt() && may_write_without_key(command, words))
+        };
+        let mut result = must_wait(command, words);
+        if let Some(multi) = session.multi.as_ref().filter(|_| command.name == "exec") {
+            request::for_each(&multi.queued.requests, |queued| {
+                result |= must_wait(queued.command, queued.words)
+            });
+        }
+        result
+    }
+
+    pub(super) fn update_needs_placement(&self, session: &mut Session) {
+        let routing = &session.routing;
+        session.routing.needs_placement = self.is_routed(session)
+            && (!self.engine.role.view().is_leader()
+                || routing.follows_cluster_nodes
+                || !routing.declined.is_empty());
+    }
+
+    pub(super) fn preferences(&self, session: &Session) -> Preferences {
+        Preferences {
+            accepts_stale_reads: session.accepts_stale_reads && !self.engine.role.view().lacks_data,
+            is_sentinel_client: session.is_sentinel_client,
+        }
     }
 }
 
@@ -272,4 +301,11 @@ pub(super) fn check_forwardable(request: &Request<'_>) -> Result {
 
 fn not_in_transaction(command: &Command) -> Error {
     format!("ERR with several shards, '{}' is not allowed inside a transaction", command.name).into()
+}
+
+/// Whether a request can change users, functions, or keys that it does not name.
+fn may_write_without_key(command: &Command, words: &[&[u8]]) -> bool {
+    matches!(command.handler, Handler::Script(_))
+        || (command.has(WRITE) && command.keys_of(words).next().is_none())
+        || (is_for_coordinator(command, words) && !command.name.starts_with("sharding"))
 }

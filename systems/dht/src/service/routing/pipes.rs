@@ -5,13 +5,15 @@
 //! is sent before the leader has accepted the [preamble](super::preamble), which describes the client. A link that fails to open can
 //! therefore always be tried again.
 
-use super::DhtCore;
+use super::Pipes;
 use super::encrypted_pipes::UPGRADE;
 use super::preamble::{ACCEPTED, Token};
 use crate::clients::pipe::{Link, Phase, Pipe};
 use crate::clients::session::Session;
+use crate::execution::role::Role;
 use crate::membership::member_list::Endpoint;
 use crate::message::DhtContext;
+use crate::service::node::Node;
 use dht_data::commands::needs::Change;
 use dht_data::protocol::reply_counter::{Farewell, ReplyCounter};
 use machine::blob::BLOB_MIN;
@@ -24,11 +26,7 @@ pub(super) enum Handshake {
 }
 
 /// Reads the leader's part of the handshake from a link that is opening.
-pub(super) fn continue_handshake(
-    link: &mut Link,
-    input: &mut Input<'_>,
-    cx: &mut impl DhtContext,
-) -> Handshake {
+pub(super) fn read_handshake(link: &mut Link, input: &mut Input<'_>, cx: &mut impl DhtContext) -> Handshake {
     if !input.bytes().is_empty()
         && let Some(opening) = link.after_upgrade.take()
     {
@@ -47,49 +45,31 @@ pub(super) fn continue_handshake(
     Handshake::Accepted
 }
 
-impl DhtCore {
+impl Pipes<'_> {
     /// Dials the leader. Does nothing if no leader is known, the session already has a link, or the session must wait in the dial queue. A
     /// node that has become the leader may dial itself in order to resend requests.
-    pub(super) fn open_pipe(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
-        let term = self.view().term;
+    pub(super) fn open(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
+        let term = self.role.view().term;
         let has_link = session.pipe.as_ref().is_some_and(|pipe| pipe.link.is_some());
-        if has_link || !self.access.dial_queue.admit(session.reply_to().conn, term, cx) {
+        if has_link || !self.access.dial_queue().admit(session.reply_to().conn, term, cx) {
             return;
         }
-        let view = self.view();
+        let view = self.role.view();
         let Some(leader) = view.leader.and_then(|leader| view.member(leader)) else { return };
         let pipe = session.pipe.get_or_insert_with(|| Box::new(Pipe::new(cx.now())));
         pipe.has_new_settings = false;
-        let token = &self.access.token;
+        let token = self.access.token();
         let preamble = token.preamble(view.node, session);
-        let mut link = self.dial_pipe(&leader.endpoint, leader.is_plain, token, &preamble, session, cx);
+        let mut link =
+            dial_pipe(&leader.endpoint, leader.is_plain, token, &preamble, session, self.role, self.node, cx);
         link.counter = ReplyCounter::new(session.is_framed());
-        self.access.dial_queue.on_dial(link.conn, term);
+        self.access.dial_queue().on_dial(link.conn, term);
         self.clients.link(session, link);
-    }
-
-    /// Dials a leader, and begins the handshake of a link that carries RESP.
-    pub(super) fn dial_pipe(
-        &self,
-        leader: &Endpoint,
-        is_plain: bool,
-        token: &Token,
-        preamble: &[u8],
-        session: &Session,
-        cx: &mut impl DhtContext,
-    ) -> Link {
-        let to = if is_plain { leader.client_address() } else { leader.link_address() };
-        let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + self.patience() });
-        cx.write(conn, if is_plain { preamble } else { UPGRADE });
-        let after_upgrade =
-            (!is_plain).then(|| [token.bytes(), &[u8::from(session.info.is_tls)], preamble].concat());
-        let counter = ReplyCounter::default();
-        Link { conn, term: self.view().term, phase: Phase::Opening, after_upgrade, counter, is_paused: false }
     }
 
     /// Whether a pipe leads to the node that is now known as the leader.
     pub(super) fn is_current(&self, pipe: &Pipe) -> bool {
-        let view = self.view();
+        let view = self.role.view();
         view.leader.is_some() && pipe.link.as_ref().is_some_and(|link| link.term == view.term)
     }
 
@@ -114,7 +94,7 @@ impl DhtCore {
         let request = &input.bytes()[..length];
         pipe.on_request(request, change);
         if core::mem::take(&mut pipe.has_new_settings) {
-            cx.write(link, &self.access.token.preamble(self.view().node, session));
+            cx.write(link, &self.access.token().preamble(self.role.view().node, session));
         }
         if length >= BLOB_MIN {
             cx.write_blob(link, input.take(length));
@@ -130,49 +110,11 @@ impl DhtCore {
         let is_current = self.is_current(pipe);
         if let Some(link) = pipe.link.as_mut().filter(|link| is_current && link.phase == Phase::Open) {
             link.phase = Phase::Ending;
-            cx.write(link.conn, &self.access.token.end_request());
+            cx.write(link.conn, &self.access.token().end_request());
         }
     }
 
-    /// Handles the bytes that the leader has sent for a session.
-    pub(super) fn on_link_bytes(
-        &mut self,
-        mut session: Box<Session>,
-        conn: ConnId,
-        input: &mut Input<'_>,
-        cx: &mut impl DhtContext,
-    ) {
-        if let Some(shard) = session.routing.shard_of_link(conn) {
-            return self.on_shard_bytes(session, shard, input, cx);
-        }
-        let pipe = session.pipe.as_mut().expect("a link belongs to a pipe");
-        let link = pipe.link.as_mut().expect("the session was found by its link");
-        let was_opening = link.phase == Phase::Opening;
-        if was_opening {
-            match continue_handshake(link, input, cx) {
-                Handshake::Incomplete => return self.clients.release(session, cx),
-                Handshake::Refused => return self.end_link(session, None, cx),
-                Handshake::Accepted => {}
-            }
-            if pipe.is_busy() {
-                cx.write_blob(conn, pipe.unanswered_requests().into());
-            }
-            if let Some(next) = self.access.dial_queue.on_accepted(conn, cx.now()) {
-                self.retry_client(next, cx);
-            }
-        }
-        let farewell = self.relay(&mut session, input);
-        session.last_request_at = cx.now();
-        if farewell.is_some() {
-            self.end_link(session, farewell, cx);
-        } else if was_opening || session.pipe.as_ref().is_some_and(|pipe| !pipe.is_busy()) {
-            self.clients.retry_request(session, cx);
-        } else {
-            self.clients.release(session, cx);
-        }
-    }
-
-    fn relay(&mut self, session: &mut Session, input: &mut Input<'_>) -> Option<Farewell> {
+    pub(super) fn relay(&mut self, session: &mut Session, input: &mut Input<'_>) -> Option<Farewell> {
         let pipe = session.pipe.as_mut()?;
         let scanned = pipe.link.as_mut()?.counter.scan(input.bytes());
         if !pipe.on_replies(scanned.replies) {
@@ -181,13 +123,6 @@ impl DhtCore {
         self.clients.reply_raw(session, Piece::Bytes(&input.bytes()[..scanned.used]));
         input.consume(scanned.used);
         scanned.farewell
-    }
-
-    pub(super) fn on_link_closed(&mut self, session: Box<Session>, conn: ConnId, cx: &mut impl DhtContext) {
-        match session.routing.shard_of_link(conn) {
-            Some(shard) => self.end_shard_pipe(session, shard, None, cx),
-            None => self.end_link(session, None, cx),
-        }
     }
 
     /// Cleans up the link of a session, whether this node or the leader is ending it, and decides whether the client can stay connected.
@@ -230,19 +165,21 @@ impl DhtCore {
     /// leader accepts the pipe in time.
     pub(super) fn repeat_requests(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
         let Some(pipe) = &session.pipe else { return };
-        if !self.may_wait_for_pipe(pipe.unlinked_at, cx.now()) || (session.has_left() && pipe.may_block()) {
+        if !self.access.may_wait_for_pipe(pipe.unlinked_at, cx.now(), self.node)
+            || (session.has_left() && pipe.may_block())
+        {
             session.is_closing = true;
             return self.clients.remove_pipe(session, cx);
         }
         if !self.is_current(pipe) {
             self.clients.unlink(session, cx);
         }
-        self.open_pipe(session, cx);
-        self.retry_later(session, cx);
+        self.open(session, cx);
+        self.access.retry_later(session, cx);
     }
 
     /// Ends the open links to former leaders, after they have had time to deliver their last replies.
-    pub(super) fn end_outdated_links(&mut self, cx: &mut impl DhtContext) {
+    pub(crate) fn end_outdated_links(&mut self, cx: &mut impl DhtContext) {
         let is_outdated = |pipe: &Pipe| pipe.link.is_some() && !self.is_current(pipe);
         for conn in self.clients.find(|session| session.pipe.as_deref().is_some_and(is_outdated)) {
             if let Some(session) = self.clients.take(conn) {
@@ -250,4 +187,24 @@ impl DhtCore {
             }
         }
     }
+}
+
+/// Dials a leader, and begins the handshake of a link that carries RESP.
+pub(super) fn dial_pipe(
+    leader: &Endpoint,
+    is_plain: bool,
+    token: &Token,
+    preamble: &[u8],
+    session: &Session,
+    role: &Role,
+    node: &Node,
+    cx: &mut impl DhtContext,
+) -> Link {
+    let to = if is_plain { leader.client_address() } else { leader.link_address() };
+    let conn = cx.dial(Dial { to, from: None, tls: None, by: cx.now() + node.patience() });
+    cx.write(conn, if is_plain { preamble } else { UPGRADE });
+    let after_upgrade =
+        (!is_plain).then(|| [token.bytes(), &[u8::from(session.info.is_tls)], preamble].concat());
+    let counter = ReplyCounter::default();
+    Link { conn, term: role.view().term, phase: Phase::Opening, after_upgrade, counter, is_paused: false }
 }

@@ -1,0 +1,116 @@
+//! CONFIG GET, and the choice of the subsystem that executes a CONFIG SET.
+
+use super::node::Node;
+use super::submission::submit_shard_change;
+use super::{DhtCore, following, settings};
+use crate::clients::pipe::Origin;
+use crate::clients::session::Session;
+use crate::message::DhtContext;
+use crate::stats::replication;
+use dht_data::acl::user::{DEFAULT, PasswordHash, hexadecimal};
+use dht_data::commands::args::Args;
+use dht_data::commands::replicaof::in_config_set;
+use dht_data::commands::server_command::{Query, ReplyMode};
+use dht_data::commands::table::{COMMANDS, id_of};
+use dht_data::config::parameters::{self, ConfigChange};
+use dht_data::protocol::errors::Result;
+use dht_data::protocol::glob_pattern;
+
+const SET_USER: usize = id_of("acl|setuser");
+const REPLICAOF: usize = id_of("replicaof");
+
+impl DhtCore {
+    /// `words` are the names and values.
+    pub(super) fn config_set(
+        &mut self,
+        session: &mut Session,
+        words: &[&[u8]],
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        if let Some(change) = in_config_set(words) {
+            let change = change?;
+            // `CONFIG SET replicaof` also needs the permission for REPLICAOF.
+            self.permissions().check(session, &COMMANDS[REPLICAOF], &[b"replicaof", b"", b""], cx)?;
+            return following::change_role(session, change, &mut self.engine);
+        }
+        let changes = parameters::parse_changes(words, &self.node.config, &self.node.tls)?;
+        if let Some(password) = parameters::new_password(words) {
+            return self.set_default_password(session, password, changes, cx);
+        }
+        if self.node.replication.is_some() && !changes.iter().all(ConfigChange::stays_with_node) {
+            let Some(old) = settings::member_with_support(Some(false), &self.engine) else {
+                return settings::store(session, words, changes, &mut self.engine, &mut self.node);
+            };
+            // The client expects a change of the follower that has forwarded the command.
+            if session.origin != Origin::Direct {
+                return Err(format!(
+                    "ERR the node at {} must be upgraded before CONFIG SET can be forwarded",
+                    old.endpoint
+                )
+                .into());
+            }
+            self.node.warn(&format!(
+                "CONFIG SET has changed only this node, because the node at {} runs a version without stored settings: repeat the \
+                 command after the upgrade",
+                old.endpoint
+            ));
+        }
+        self.query_every_core(session, Query::Configure(changes), cx)
+    }
+
+    /// Executes a CONFIG SET that includes `requirepass`. An empty password lets clients use the default user without a password.
+    fn set_default_password(
+        &mut self,
+        session: &mut Session,
+        password: &[u8],
+        other_changes: Vec<ConfigChange>,
+        cx: &mut impl DhtContext,
+    ) -> Result {
+        if !other_changes.is_empty() {
+            if self.node.replication.is_some() {
+                return Err(
+                    "ERR requirepass applies to all nodes, so it must be set by a CONFIG SET of its own"
+                        .into(),
+                );
+            }
+            let mode = core::mem::replace(&mut session.reply_mode, ReplyMode::Off);
+            let result = self.query_every_core(session, Query::Configure(other_changes), cx);
+            session.reply_mode = mode;
+            result?;
+        }
+        let hash = format!("#{}", hexadecimal(&PasswordHash::of(password).0));
+        let rule = if password.is_empty() { "nopass" } else { &hash };
+        let reply_to = session.reserve_reply();
+        let words = ["acl", "setuser", DEFAULT, "resetpass", rule].map(str::as_bytes);
+        submit_shard_change(session, SET_USER, &words, reply_to, &mut self.engine, self.node.shard);
+        Ok(())
+    }
+
+    pub(super) fn config_get(&mut self, session: &mut Session, args: Args<'_>) -> Result {
+        // An exact name is echoed in the client's spelling. A name that matches a pattern is shown in lower case.
+        let shown_as = |name: &'static str| {
+            args.from(1).find_map(|pattern| {
+                let is_same = pattern.eq_ignore_ascii_case(name.as_bytes());
+                let matches = glob_pattern::matches(&pattern.to_ascii_lowercase(), name.as_bytes());
+                matches.then_some(if is_same { pattern } else { name.as_bytes() })
+            })
+        };
+        let view = self.engine.role.optional_view().map(|view| view.for_client(session.info.is_tls));
+        let Node { config, settings, encoding, unix_socket, tls, acl, .. } = &self.node;
+        let acl_file = acl.file.as_ref().map(|file| file.path.display().to_string());
+        let wanted: Vec<(&[u8], String)> = parameters::all(config, settings, *encoding, unix_socket, tls)
+            .into_iter()
+            .chain([("aclfile", acl_file.unwrap_or_default())])
+            .chain(replication::replicaof_parameter(view.as_deref(), self.engine.primary()))
+            .chain(view.iter().flat_map(|view| replication::parameters(view)))
+            .filter_map(|(name, value)| shown_as(name).map(|name| (name, value)))
+            .collect();
+        self.clients.reply_resp(session, |writer| {
+            writer.map(wanted.len());
+            for (name, value) in &wanted {
+                writer.bulk(name);
+                writer.bulk(value.as_bytes());
+            }
+        })
+    }
+}

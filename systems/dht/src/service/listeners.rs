@@ -1,0 +1,51 @@
+//! Opens the listeners of a core, and remembers the purpose of each.
+
+use super::node::Node;
+use crate::arrangement::Spread;
+use crate::clients::Port;
+use crate::log::SEQUENCER;
+use crate::message::DhtContext;
+use dht_data::keyspace::store::StoreId;
+use machine::ListenerId;
+use std::net::SocketAddr;
+
+#[derive(Debug, Default)]
+pub(super) struct Listeners(Vec<(ListenerId, Listener)>);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Listener {
+    /// A port for clients, with its configured address.
+    Clients(Port, SocketAddr),
+    Metrics,
+    Links,
+}
+
+impl Listeners {
+    pub(super) fn get(&self, listener: ListenerId) -> Option<Listener> {
+        self.0.iter().find(|(id, _)| *id == listener).map(|(_, purpose)| *purpose)
+    }
+
+    pub(super) fn open(&mut self, spread: Spread, node: &Node, cx: &mut impl DhtContext) {
+        let replication = node.replication.as_ref();
+        let ports = [
+            (Port::Resp, node.config.resp),
+            (Port::FramedText, node.config.frame),
+            (
+                Port::Core(StoreId(node.shard.core.0)),
+                node.config.core_ports.get(node.shard.core.index()).copied(),
+            ),
+            (Port::ClusterClient, replication.and_then(|config| config.cluster_client_port)),
+            (Port::Sentinel, node.sentinel_port()),
+        ];
+        for (port, at) in ports {
+            let Some(at) = at else { continue };
+            let is_fixed = spread == Spread::Always || port.store().is_some();
+            let listener = if is_fixed { cx.listen(at) } else { cx.listen_through_first_core(at) };
+            self.0.push((listener, Listener::Clients(port, at)));
+        }
+        self.0.extend(node.config.metrics.map(|at| (cx.listen(at), Listener::Metrics)));
+        if let Some(config) = replication.filter(|_| node.shard.core == SEQUENCER) {
+            self.0.push((cx.listen_for_nodes(config.links), Listener::Links));
+        }
+    }
+}
