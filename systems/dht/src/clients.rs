@@ -3,8 +3,10 @@
 
 pub(crate) mod client_info;
 mod client_limits;
+pub(crate) mod exec;
 mod follower_waits;
 mod forwarding;
+mod input;
 mod logins;
 mod mobility;
 mod pace;
@@ -41,7 +43,6 @@ use dht_data::protocol::buffer::{Buffer, Mark};
 use dht_data::protocol::errors::Result;
 use dht_data::protocol::reply::{Reply, ReplyTo};
 use machine::{Address, ConnId, Context, Input, Instant, Piece, ShardInfo};
-use pipe::Origin;
 use reply_order::ReplyWriter;
 use session::Session;
 use sessions::Sessions;
@@ -221,7 +222,7 @@ impl Clients {
         }
         let has_to_wait = self.is_blocked(session) || session.pace.has_read_enough(input.bytes().len());
         if has_to_wait && session.may_wait_long() && input.bytes().len() < INPUT_DURING_WAIT_MAX {
-            session.has_unread = true;
+            session.input.has_unread = true;
         } else if has_to_wait {
             session.pause(cx);
         }
@@ -240,7 +241,7 @@ impl Clients {
     fn is_held_up(&self, session: &Session) -> bool {
         self.is_log_congested
             || (self.is_order_strict && session.is_pipelining())
-            || (self.is_forwarding_blocked && session.is_framed() && !session.is_node)
+            || (self.is_forwarding_blocked && session.is_framed() && !session.peer.is_static_node)
     }
 
     /// Replies to the request that was just read.
@@ -364,7 +365,7 @@ impl Clients {
 
     /// Resumes all paused clients that are no longer blocked.
     pub(crate) fn resume_all(&mut self, cx: &mut impl Context) {
-        for conn in self.sessions.conns(|session| session.is_paused) {
+        for conn in self.sessions.conns(|session| session.input.is_paused) {
             self.resume(conn, cx);
         }
     }
@@ -380,7 +381,7 @@ impl Clients {
     /// Records that the peer has shut down its write side. Returns whether the connection is a client's.
     pub(crate) fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) -> bool {
         let Some(mut session) = self.sessions.take(conn) else { return false };
-        session.is_read_closed = true;
+        session.input.is_read_closed = true;
         self.cancel_wait(&mut session);
         self.release(session, cx);
         true
@@ -390,14 +391,14 @@ impl Clients {
     pub(crate) fn on_reset(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         let Some(mut session) = self.sessions.take(conn) else { return };
         // Another node resets a connection only to give up its requests.
-        let is_node = session.is_node || session.origin != Origin::Direct;
+        let is_node = session.peer.is_node();
         let has_only_replies =
             session.is_closing && session.pipe.is_none() && session.routing.relay.is_none();
         if is_node || has_only_replies {
             cx.abort(conn);
             return self.sessions.remove(session);
         }
-        session.is_reset = true;
+        session.input.is_reset = true;
         self.cancel_wait(&mut session);
         self.release(session, cx);
     }
@@ -413,7 +414,7 @@ impl Clients {
     /// closed instead. A paused connection is resumed if the client is no longer blocked.
     pub(crate) fn release(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         self.writer.end_event(&mut session, cx);
-        session.is_at_barrier &= session.is_pipelining();
+        session.held.at_barrier &= session.is_pipelining();
         if session.is_finished(self.is_shutting_down) {
             self.send_farewell(&session, cx);
             cx.close(session.conn);
@@ -426,7 +427,7 @@ impl Clients {
         if session.pipe.is_some() {
             self.regulate_pipe(&mut session, cx);
         }
-        if session.is_paused && session.can_resume(&self.limits) && !self.is_held_up(&session) {
+        if session.input.is_paused && session.can_resume(&self.limits) && !self.is_held_up(&session) {
             self.try_resume(&mut session, cx);
         }
         if !session.waiting.is_empty() {
@@ -449,9 +450,9 @@ impl Clients {
         self.sessions.queued_bytes
     }
 
-    /// Records that a session's [`queued_bytes`](Session::queued_bytes) have changed from `before`.
+    /// Records that a session's [`queued_bytes`](exec::ExecState::queued_bytes) have changed from `before`.
     pub(crate) fn recount_queue(&mut self, session: &Session, before: usize) {
-        self.sessions.queued_bytes = self.sessions.queued_bytes + session.queued_bytes() - before;
+        self.sessions.queued_bytes = self.sessions.queued_bytes + session.exec.queued_bytes() - before;
     }
 
     /// Sets the timer for closing idle clients, if there is a limit.
@@ -479,8 +480,7 @@ impl Clients {
         let idle = self.sessions.conns(|session| {
             let is_idle = !session.awaits_replies() && session.waiting.is_empty();
             is_idle
-                && !session.is_node
-                && session.origin == Origin::Direct
+                && !session.peer.is_node()
                 && !session.is_subscribed()
                 && now.since(session.last_request_at) > idle_max
         });
@@ -523,7 +523,7 @@ impl Clients {
         self.sessions
             .iter()
             .filter(|session| !session.routing.may_block() && !session.awaits_only_relay())
-            .any(|session| session.is_pipelining() || (session.is_in_transaction && !session.is_waiting()))
+            .any(|session| session.is_pipelining() || (session.held.by_transaction && !session.is_waiting()))
     }
 
     /// The address and the name of a client.
@@ -559,7 +559,7 @@ impl Clients {
         for conn in self.sessions.conns(|_| true) {
             if let Some(mut session) = self.sessions.take(conn) {
                 self.cancel_wait(&mut session);
-                session.begin_shutdown();
+                session.input.begin_shutdown();
                 self.release(session, cx);
             }
         }
@@ -576,7 +576,7 @@ impl Clients {
         stats.blocked_with_timeout = self.sessions.deadlines.len() as u64;
         stats.subscribers = self.sessions.iter().filter(|session| session.is_subscriber()).count() as u64;
         stats.tracking_clients =
-            self.sessions.iter().filter(|session| session.tracking.is_some()).count() as u64;
+            self.sessions.iter().filter(|session| session.tracking.is_on()).count() as u64;
         stats.client_bytes = self.sessions.iter().map(|session| session.memory() as u64).sum();
     }
 }

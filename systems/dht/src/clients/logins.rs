@@ -92,7 +92,7 @@ impl Clients {
         session.set_user(new.unwrap_or_else(|| old.revoked().into()));
         // If the default user needs no password, clients that have yet to authenticate are logged in as that user. Pipes are excluded:
         // if the leader has rejected a pipe's login, the pipe must not continue as the default user.
-        if session.must_authenticate() && session.origin == Origin::Direct && self.users.is_open() {
+        if session.must_authenticate() && session.peer.origin == Origin::Direct && self.users.is_open() {
             session.require_authentication(false);
         }
         // An opaque pipe forwards every request, including AUTH, so only the leader knows the client's current user. If that user is

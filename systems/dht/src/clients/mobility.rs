@@ -6,12 +6,10 @@ impl Session {
     /// Whether the session could move once its outstanding replies have arrived. A connection gets a new ID when it moves, so nothing else
     /// may refer to the session, and the session must have no other connections.
     pub(crate) fn is_movable(&self) -> bool {
-        let is_reading = !(self.is_paused || self.is_closing || self.is_read_closed || self.awaits_access);
-        let has_no_transaction = !self.is_in_transaction
-            && self.multi.is_none()
-            && self.deferred.is_none()
-            && self.watched.is_empty();
-        let gets_no_pushes = self.wait.is_none() && !self.is_subscribed() && self.tracking.is_none();
+        let is_reading =
+            !(self.input.is_paused || self.is_closing || self.input.is_read_closed || self.held.for_access);
+        let has_no_transaction = !self.held.by_transaction && self.exec.is_empty();
+        let gets_no_pushes = self.wait.is_none() && !self.is_subscribed() && !self.tracking.is_on();
         let has_no_pipes =
             self.pipe.is_none() && self.routing.relay.is_none() && self.routing.declined.is_empty();
         is_reading

@@ -16,6 +16,21 @@ const KEPT_BYTES_MAX: usize = 1024 * 1024;
 /// The capacity, in bytes, that an idle pipe keeps in its buffers of unanswered requests.
 const IDLE_CAPACITY_MAX: usize = 4096;
 
+/// The kind of program at the other end of a session's connection.
+#[derive(Debug, Default)]
+pub(crate) struct Peer {
+    pub(crate) origin: Origin,
+    pub(crate) is_encrypted_pipe: bool,
+    /// The client is one of the nodes of `--nodes`. Its requests are for this node's keys and are never forwarded.
+    pub(crate) is_static_node: bool,
+}
+
+impl Peer {
+    pub(super) fn is_node(&self) -> bool {
+        self.is_static_node || self.origin != Origin::Direct
+    }
+}
+
 /// How a session has reached this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Origin {

@@ -9,7 +9,7 @@ use machine::{ConnId, Context};
 impl Session {
     /// Closes the leader's end of a pipe, so that the node at the other end routes the client's next request again.
     pub(crate) fn dismiss_pipe(&mut self) {
-        (self.origin, self.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
+        (self.peer.origin, self.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
     }
 }
 
@@ -45,10 +45,10 @@ impl Clients {
 
     /// Passes the client's back-pressure, and the end of its input, on to the leader.
     pub(super) fn regulate_pipe(&self, session: &mut Session, cx: &mut impl Context) {
-        let has_ended = session.is_read_closed || self.is_shutting_down;
+        let has_ended = session.input.is_read_closed || self.is_shutting_down;
         // Many clients read nothing until they have sent a whole pipeline. So while a request of the client is waiting to be forwarded, the
         // follower must keep reading the leader's replies, or neither side could continue.
-        let is_full = if session.awaits_access {
+        let is_full = if session.held.for_access {
             self.reply_room(session, cx) == 0
         } else {
             !session.waiting.is_empty()
@@ -58,8 +58,8 @@ impl Clients {
         // Shutting down the link's write side makes the leader cancel a blocked command. Requests that wait behind such a command are never
         // executed, so they need not be forwarded first.
         let is_last_request_sent = pipe.is_busy()
-            && if session.has_unread {
-                (has_ended || session.is_reset) && pipe.may_block()
+            && if session.input.has_unread {
+                (has_ended || session.input.is_reset) && pipe.may_block()
             } else {
                 has_ended
             };
@@ -74,7 +74,7 @@ impl Clients {
     /// Ends the pipes from the nodes whose numbers `is_dismissed` selects, and cancels their blocked commands.
     pub(crate) fn dismiss_pipes(&mut self, is_dismissed: impl Fn(u16) -> bool, cx: &mut impl Context) {
         self.dismiss_pipes_if(
-            |session| matches!(session.origin, Origin::Pipe(from) if is_dismissed(from)),
+            |session| matches!(session.peer.origin, Origin::Pipe(from) if is_dismissed(from)),
             cx,
         );
     }
@@ -95,11 +95,11 @@ impl Clients {
 
     /// If a finished session is a pipe, sends the follower the reason why the pipe ends.
     pub(super) fn send_farewell(&self, session: &Session, cx: &mut impl Context) {
-        let farewell = match session.origin {
+        let farewell = match session.peer.origin {
             Origin::Direct => return,
             Origin::EndingPipe(farewell) => farewell,
             Origin::Pipe(_) if self.is_shutting_down => Farewell::Retry,
-            Origin::Pipe(_) if session.is_read_closed => return,
+            Origin::Pipe(_) if session.input.is_read_closed => return,
             Origin::Pipe(_) => Farewell::Close,
         };
         cx.write(session.conn, &[farewell as u8]);
@@ -111,7 +111,7 @@ impl Clients {
         if self
             .sessions
             .get(conn)
-            .is_some_and(|session| session.origin != Origin::Direct && session.has_sent_all_replies())
+            .is_some_and(|session| session.peer.origin != Origin::Direct && session.has_sent_all_replies())
         {
             cx.write(conn, &[Farewell::Close as u8]);
         }
@@ -122,7 +122,7 @@ impl Clients {
     pub(crate) fn retry_request(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         // The runtime delivers unread input again only when a paused connection is resumed. So the connection is paused here, and `release`
         // resumes it.
-        if core::mem::take(&mut session.awaits_access) && session.has_unread {
+        if core::mem::take(&mut session.held.for_access) && session.input.has_unread {
             session.pause(cx);
         }
         self.release(session, cx);

@@ -40,14 +40,14 @@ impl Session {
     pub(crate) fn awaits_only_relay(&self) -> bool {
         self.routing.has_forwarded_requests()
             && self.replies.len() == 1
-            && !self.is_in_transaction
-            && self.origin == Origin::Direct
+            && !self.held.by_transaction
+            && self.peer.origin == Origin::Direct
     }
 
     /// Keeps a request that was not executed, so that it can be sent again. Reading stops until all requests have their replies.
     pub(crate) fn return_request(&mut self, mut request: Forwarded) {
         request.attempts += 1;
-        self.is_at_barrier = true;
+        self.held.at_barrier = true;
         self.relay().returned.push(request);
     }
 }
@@ -105,7 +105,7 @@ impl Clients {
 
     /// Passes the client's back-pressure, and the end of its input, on to the shards. Returns false if the client must be disconnected.
     pub(super) fn regulate_relay(&self, session: &mut Session, cx: &mut impl Context) -> bool {
-        let has_ended = session.has_left() || session.is_closing || self.is_shutting_down;
+        let has_ended = session.input.has_left() || session.is_closing || self.is_shutting_down;
         // Many clients read nothing until they have sent a whole pipeline, so replies are accepted up to the client's limits.
         let is_full = self.reply_room(session, cx) == 0;
         let is_backlogged = session.replies.buffered_bytes() >= self.limits.buffered_max;
@@ -135,7 +135,7 @@ impl Clients {
         }
         // Input that arrived during the blocking command is still unread. The runtime delivers it again only when a paused connection is
         // resumed, so pause the connection here. `release` resumes it.
-        if was_blocked && !relay.may_block && session.has_unread {
+        if was_blocked && !relay.may_block && session.input.has_unread {
             session.pause(cx);
         }
         true

@@ -91,15 +91,15 @@ impl Sessions {
 
     /// Discards a session that was taken out.
     pub(super) fn remove(&mut self, mut session: Box<Session>) {
-        self.queued_bytes -= session.queued_bytes();
+        self.queued_bytes -= session.exec.queued_bytes();
         session.wait.iter().for_each(|wait| wait.token.abandon());
         self.end_wait(&mut session, false);
         self.end_subscriptions(&mut session);
         self.unused_copies.extend(session.waiting.into_copies());
-        if !session.watched.is_empty() {
-            self.abandoned_watches.push((session.conn, session.watched));
+        if !session.exec.watched.is_empty() {
+            self.abandoned_watches.push((session.conn, session.exec.watched));
         }
-        self.abandoned_tracking.extend(session.tracking.map(|tracking| (session.conn, tracking)));
+        self.abandoned_tracking.extend(session.tracking.turn_off().map(|tracking| (session.conn, tracking)));
         let shard_pipes = session.routing.relay.into_iter().flat_map(|relay| relay.pipes.into_values());
         for link in shard_pipes.map(|pipe| pipe.link).chain(session.pipe.and_then(|pipe| pipe.link)) {
             self.link_owners.remove(&link.conn);
@@ -119,7 +119,7 @@ impl Sessions {
     /// queue.
     pub(super) fn end_wait(&mut self, session: &mut Session, is_served: bool) {
         let Some(wait) = session.wait.take() else { return };
-        session.is_in_transaction = false;
+        session.held.by_transaction = false;
         wait.token.take();
         if let Some(deadline) = wait.deadline {
             self.deadlines.remove(&(deadline, session.conn));

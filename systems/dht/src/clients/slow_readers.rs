@@ -57,7 +57,7 @@ impl Clients {
 
     fn output_limit(&self, session: &Session) -> OutputLimit {
         let limits = &self.limits.output;
-        if session.is_node {
+        if session.peer.is_static_node {
             limits.replica
         } else if session.is_subscribed() {
             limits.pubsub
@@ -72,7 +72,7 @@ impl Clients {
         if self.reply_room(session, cx) == 0 {
             self.arm_timer(cx);
         } else if !session.pace.had_turn(cx.now()) {
-            session.is_paused = false;
+            session.input.is_paused = false;
             session.pace.clear_stuck();
             cx.resume(session.conn);
         } else if !core::mem::replace(&mut session.pace.waits_for_turn, true) {
@@ -95,7 +95,7 @@ impl Clients {
     /// Returns the number of closed clients.
     pub(crate) fn close_stuck(&mut self, cx: &mut impl DhtContext) -> usize {
         let mut closed = Vec::new();
-        for conn in self.sessions.conns(|session| session.is_paused || !session.waiting.is_empty()) {
+        for conn in self.sessions.conns(|session| session.input.is_paused || !session.waiting.is_empty()) {
             let Some(mut session) = self.sessions.take(conn) else { continue };
             if self.is_stuck(&mut session, cx) {
                 closed.push(session.info.address.to_string());
@@ -123,7 +123,7 @@ impl Clients {
         if session.pace.is_over(now, session.waiting.bytes(), limit) {
             return true;
         }
-        let must_read = (session.is_paused && self.reply_room(session, cx) == 0)
+        let must_read = (session.input.is_paused && self.reply_room(session, cx) == 0)
             || (self.is_shutting_down && !session.waiting.is_empty());
         let timeout = match must_read {
             true if self.is_shutting_down => STUCK_AT_SHUTDOWN_MAX,

@@ -71,7 +71,7 @@ impl Tracking {
     }
 
     /// Returns the part of the state that travels with each request. `has_caching` is true after CLIENT CACHING.
-    pub(crate) fn for_requests(&self, home: CoreId, has_caching: bool) -> RequestTracking {
+    fn for_requests(&self, home: CoreId, has_caching: bool) -> RequestTracking {
         let tracks_reads = match self.mode {
             Mode::Reads => true,
             Mode::OptIn => has_caching,
@@ -80,22 +80,75 @@ impl Tracking {
         };
         RequestTracking { home: home.0, tracks_reads, is_no_loop: self.is_no_loop }
     }
+}
+
+/// The part of a session that concerns CLIENT TRACKING.
+#[derive(Debug, Default)]
+pub(crate) struct TrackingState {
+    /// This is `None` if tracking is off.
+    current: Option<Box<Tracking>>,
+    /// CLIENT CACHING applies to the next command or transaction.
+    has_caching: bool,
+    /// The state that accompanies each request to the executing core. It is derived from the other fields.
+    for_requests: RequestTracking,
+}
+
+impl TrackingState {
+    pub(crate) fn get(&self) -> Option<&Tracking> {
+        self.current.as_deref()
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.current.is_some()
+    }
+
+    pub(crate) fn has_caching(&self) -> bool {
+        self.has_caching
+    }
+
+    pub(crate) fn for_requests(&self) -> RequestTracking {
+        self.for_requests
+    }
+
+    pub(crate) fn turn_on(&mut self, home: CoreId, tracking: Tracking) {
+        self.current = Some(Box::new(tracking));
+        self.set_caching(home, self.has_caching);
+    }
+
+    pub(crate) fn turn_off(&mut self) -> Option<Box<Tracking>> {
+        core::mem::take(self).current
+    }
+
+    /// Begins or ends the effect of CLIENT CACHING. `home` is this core.
+    pub(crate) fn set_caching(&mut self, home: CoreId, has_caching: bool) {
+        self.has_caching = has_caching;
+        self.for_requests = self.get().map(|on| on.for_requests(home, has_caching)).unwrap_or_default();
+    }
+
+    /// If the invalidations are redirected to this connection, records that it has closed, and returns its client ID.
+    pub(crate) fn break_redirect(&mut self, core: CoreId, conn: ConnId) -> Option<u64> {
+        let tracking = self.current.as_mut()?;
+        let redirect = tracking.redirect.filter(|redirect| redirect.core == core && redirect.conn == conn)?;
+        tracking.is_redirect_broken = true;
+        Some(redirect.id)
+    }
 
     /// Returns the ID of the client that receives the invalidations, 0 without a redirection, or -1 if tracking is off.
-    pub(crate) fn redirect_id(tracking: Option<&Self>) -> i64 {
-        tracking.map_or(-1, |tracking| tracking.redirect.map_or(0, |redirect| redirect.id as i64))
+    pub(crate) fn redirect_id(&self) -> i64 {
+        self.get().map_or(-1, |tracking| tracking.redirect.map_or(0, |redirect| redirect.id as i64))
     }
 
     /// Writes the reply to CLIENT TRACKINGINFO.
-    pub(crate) fn write_info(tracking: Option<&Self>, has_caching: bool, writer: &mut Writer<'_>) {
+    pub(crate) fn write_info(&self, writer: &mut Writer<'_>) {
+        let tracking = self.get();
         let mut flags = vec![if tracking.is_some() { "on" } else { "off" }];
         if let Some(tracking) = tracking {
             let optional = [
                 ("bcast", tracking.mode == Mode::Broadcast),
                 ("optin", tracking.mode == Mode::OptIn),
-                ("caching-yes", tracking.mode == Mode::OptIn && has_caching),
+                ("caching-yes", tracking.mode == Mode::OptIn && self.has_caching),
                 ("optout", tracking.mode == Mode::OptOut),
-                ("caching-no", tracking.mode == Mode::OptOut && has_caching),
+                ("caching-no", tracking.mode == Mode::OptOut && self.has_caching),
                 ("noloop", tracking.is_no_loop),
                 ("broken_redirect", tracking.is_redirect_broken),
             ];
@@ -106,7 +159,7 @@ impl Tracking {
         writer.set(flags.len());
         flags.iter().for_each(|flag| writer.bulk(flag.as_bytes()));
         writer.bulk(b"redirect");
-        writer.integer(Self::redirect_id(tracking));
+        writer.integer(self.redirect_id());
         writer.bulk(b"prefixes");
         writer.array(tracking.map_or(0, |tracking| tracking.prefixes.len()));
         tracking.iter().flat_map(|tracking| &tracking.prefixes).for_each(|prefix| writer.bulk(prefix));

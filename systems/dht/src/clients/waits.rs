@@ -39,9 +39,9 @@ impl Clients {
     }
 
     pub(super) fn begin_wait_for(&mut self, session: &mut Session, awaited: Awaited, token: WaitToken) {
-        session.is_in_transaction = true;
+        session.held.by_transaction = true;
         session.wait = Some(Wait { awaited, token, waiter: None, deadline: None, is_cancelled: false });
-        if session.has_left() || self.is_shutting_down {
+        if session.input.has_left() || self.is_shutting_down {
             self.cancel_wait(session);
         }
     }
@@ -106,7 +106,7 @@ impl Clients {
         session.last_request_at = cx.now();
         // The runtime delivers unread input again only when a paused connection is resumed. So pause the connection if input arrived during
         // the wait.
-        if session.has_unread {
+        if session.input.has_unread {
             session.pause(cx);
         }
     }
@@ -123,7 +123,7 @@ impl Clients {
     fn close_if_cancelled(&mut self, session: &mut Session) {
         if session.wait.as_ref().is_some_and(|wait| wait.is_cancelled && wait.has_blocked()) {
             self.sessions.end_wait(session, false);
-            (session.is_closing, session.has_unread) = (true, false);
+            (session.is_closing, session.input.has_unread) = (true, false);
         }
     }
 

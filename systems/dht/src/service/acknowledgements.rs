@@ -24,7 +24,7 @@ const WAITAOF: usize = id_of("waitaof");
 pub(super) fn postpone_wait(session: &mut Session, next: &Command, is_replicated: bool) -> bool {
     let id = usize::from(next.id);
     let must_wait = (id == WAITAOF || (id == WAIT && is_replicated)) && session.is_pipelining();
-    session.is_at_barrier |= must_wait;
+    session.held.at_barrier |= must_wait;
     must_wait
 }
 
@@ -50,7 +50,7 @@ pub(super) fn wait(
         }
         // The client's writes are committed, so a majority has them. Inside EXEC, the command must not wait for further followers.
         let followers = view.majority() as u64 - 1;
-        if session.is_in_transaction {
+        if session.held.by_transaction {
             return clients.reply_resp(session, |writer| wanted.write_reply(true, followers, writer));
         }
         let awaited = Awaited::Followers { wanted, index: None, count: followers };
@@ -60,7 +60,7 @@ pub(super) fn wait(
     }
     let is_durable = durability == Durability::Sync;
     // Inside EXEC, the command must not wait.
-    if wanted.is_satisfied(is_durable, 0) || session.is_in_transaction {
+    if wanted.is_satisfied(is_durable, 0) || session.held.by_transaction {
         clients.reply(session, |reply| wanted.write_reply(is_durable, 0, &mut reply.resp()));
         return Ok(());
     }

@@ -91,7 +91,7 @@ fn use_acl_file(
 ) -> Result {
     let file = node.acl.file.clone().ok_or(NO_FILE)?;
     let reply_to = session.reserve_reply();
-    session.is_at_barrier = true;
+    session.held.at_barrier = true;
     let run = move || {
         let result: FileResult = work(&file).map_err(|why| format!("ERR {}: {why}", file.path.display()));
         Parcel::new((reply_to, result), 0)

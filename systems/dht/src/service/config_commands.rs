@@ -42,7 +42,7 @@ impl DhtCore {
                 return settings::store(session, words, changes, &mut self.engine, &mut self.node);
             };
             // The client expects a change of the follower that has forwarded the command.
-            if session.origin != Origin::Direct {
+            if session.peer.origin != Origin::Direct {
                 return Err(format!(
                     "ERR the node at {} must be upgraded before CONFIG SET can be forwarded",
                     old.endpoint

@@ -212,7 +212,7 @@ impl DhtCore {
         }
         self.open_session(conn, from, Port::Resp, self.node.config.resp, cx);
         let Some(mut session) = self.clients.take(conn) else { return false };
-        session.is_encrypted_pipe = true;
+        session.peer.is_encrypted_pipe = true;
         session.info.is_tls = *is_client_tls == 1;
         self.clients.release(session, cx);
         true

@@ -127,8 +127,8 @@ impl DhtCore {
                 self.clients.end_wait(session, true, cx);
             }
             Kind::Unblock => {
-                session.is_in_transaction = false;
-                session.deferred = None;
+                session.held.by_transaction = false;
+                session.exec.deferred = None;
                 // The time that a long script took does not count as idle time.
                 session.last_request_at = cx.now();
             }

@@ -44,7 +44,7 @@ impl<'r> Parsed<'r> {
             slot,
             reply_to: session.reply_to(),
             is_pipelined: session.is_pipelining(),
-            tracking: session.request_tracking,
+            tracking: session.tracking.for_requests(),
         }
     }
 }
@@ -96,11 +96,11 @@ impl DhtCore {
                 if self.engine.cluster.routes.is_some() {
                     self.placement().end_request(session);
                 }
-                if session.has_caching
-                    && session.multi.is_none()
+                if session.tracking.has_caching()
+                    && session.exec.multi.is_none()
                     && parsed.command.is_none_or(|command| command.name != "client")
                 {
-                    session.set_caching(self.node.shard.core, false);
+                    session.tracking.set_caching(self.node.shard.core, false);
                 }
             }
         }
@@ -199,7 +199,7 @@ impl DhtCore {
             };
             request.command = command;
         }
-        if session.multi.is_some()
+        if session.exec.multi.is_some()
             && transactions::enqueue(
                 session,
                 &request,
@@ -241,7 +241,7 @@ impl DhtCore {
             Handler::Keys(_) | Handler::Blocking(_) | Handler::Stores(..) => {
                 // This command may change a script, a function or a user. The client's next request may run on another shard, so it must
                 // wait until the change is complete.
-                session.is_at_barrier |= command.has(NOSCRIPT) && self.placement().is_routed(session);
+                session.held.at_barrier |= command.has(NOSCRIPT) && self.placement().is_routed(session);
                 let reply_to = session.reserve_reply();
                 let router = self.engine.router(session.port.store());
                 let transaction =

@@ -19,7 +19,7 @@ pub(super) fn change_role(session: &mut Session, change: RoleChange, engine: &mu
     // After a FAILOVER, the former primary expects to replicate from this node over this connection. This node will send it no writes,
     // so close the connection. Otherwise the former primary would report a working link.
     session.is_closing |= matches!(change, RoleChange::TakeOver { .. });
-    session.is_at_barrier = true;
+    session.held.at_barrier = true;
     engine.change_role(change, session.reserve_reply(), session.info.is_redis_sentinel());
     Ok(())
 }
@@ -29,7 +29,7 @@ pub(super) fn change_role(session: &mut Session, change: RoleChange, engine: &mu
 ///
 /// A Sentinel whose CLIENT SETNAME was refused has no name, so it is also recognized by the commands of its transaction.
 pub(super) fn check_queued_role_change(session: &mut Session, engine: &Engine) -> Result {
-    let Some(multi) = &session.multi else { return Ok(()) };
+    let Some(multi) = &session.exec.multi else { return Ok(()) };
     let (mut changes_role, mut rewrites, mut kills) = (false, false, false);
     request::for_each(&multi.deferred, |request| match request.command.name {
         "replicaof" | "slaveof" => changes_role = true,

@@ -78,7 +78,7 @@ impl DhtCore {
             // This frame may change the client's user, so it waits for the replies to all forwarded requests. Such a request may have to be
             // sent again, and must then still run as the original user.
             _ if session.routing.has_forwarded_requests() => {
-                session.is_at_barrier = true;
+                session.held.at_barrier = true;
                 return Ok(());
             }
             _ if self.routing.is_needed() && self.gateway().divert(session, None, &[], input, used, cx) => {
@@ -136,7 +136,7 @@ impl DhtCore {
             {
                 self.execute_on_key(session, request, None);
             }
-        } else if session.is_node {
+        } else if session.peer.is_static_node {
             return Err("this node does not have that key".into());
         } else {
             self.nodes.forward(node, text, blob, session.reserve_reply(), cx);
@@ -162,7 +162,7 @@ impl DhtCore {
                 Ok(())
             };
             let accepted = authenticated.and_then(|()| Ok(self.nodes.check_fingerprint(fingerprint)?));
-            session.is_node = accepted.is_ok();
+            session.peer.is_static_node = accepted.is_ok();
             session.is_closing = accepted.is_err();
             accepted?;
         } else if session.must_authenticate()

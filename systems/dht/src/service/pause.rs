@@ -19,7 +19,7 @@ pub(super) fn is_write(
 ) -> Option<bool> {
     let command = table::resolve(command, words).ok()?;
     let mut is_write = may_write(command, words, engine);
-    if let Some(multi) = session.multi.as_ref().filter(|_| usize::from(command.id) == EXEC) {
+    if let Some(multi) = session.exec.multi.as_ref().filter(|_| usize::from(command.id) == EXEC) {
         request::for_each(&multi.queued.requests, |queued| {
             is_write |= may_write(queued.command, queued.words, engine)
         });

@@ -106,8 +106,11 @@ impl Permissions<'_> {
     /// Checks the commands of a transaction again, because the rules may have changed since they were queued.
     pub(super) fn check_queued(&mut self, session: &Session, cx: &impl DhtContext) -> Result {
         let mut result = Ok(());
-        if let Some(multi) =
-            session.multi.as_ref().filter(|multi| session.restricted_user().is_some() && !multi.has_failed)
+        if let Some(multi) = session
+            .exec
+            .multi
+            .as_ref()
+            .filter(|multi| session.restricted_user().is_some() && !multi.has_failed)
         {
             request::for_each(&multi.queued.requests, |queued| {
                 if result.is_ok() {
@@ -152,7 +155,7 @@ impl Permissions<'_> {
     #[cold]
     fn deny(&mut self, session: &Session, denial: Denial, cx: &impl DhtContext) -> Error {
         let error = denial.error("NOPERM");
-        let context = if session.multi.is_some() { "multi" } else { "toplevel" };
+        let context = if session.exec.multi.is_some() { "multi" } else { "toplevel" };
         self.record_denial(denial, context, &session.describe(cx.now(), self.node.shard.core.0), cx);
         error
     }

@@ -17,7 +17,7 @@ use dht_data::protocol::errors::Result;
 /// the log is durable, or if other shards have yet to acknowledge messages from this core.
 #[inline(never)]
 pub(super) fn postpone(session: &mut Session, command: &Command, engine: &Engine) -> bool {
-    let (flags, may_run_script) = match &session.multi {
+    let (flags, may_run_script) = match &session.exec.multi {
         Some(multi) if command.name == "exec" => (multi.queued.flags, true),
         Some(_) => return false,
         None => (command.flags, matches!(command.handler, Handler::Script(_))),
@@ -35,7 +35,7 @@ pub(super) fn postpone(session: &mut Session, command: &Command, engine: &Engine
     // subscriptions or gets a reply.
     let may_receive = session.is_subscribed() || flags & (PUBSUB | NOSCRIPT) == PUBSUB | NOSCRIPT;
     let must_wait = (could_overtake && session.is_pipelining()) || (may_receive && engine.has_ready_events());
-    session.is_at_barrier |= must_wait;
+    session.held.at_barrier |= must_wait;
     must_wait
 }
 
@@ -53,7 +53,7 @@ pub(super) fn subscribe(
     names: &[&[u8]],
     clients: &mut Clients,
 ) -> Result {
-    if kind == TopicKind::ShardChannel && session.is_in_transaction {
+    if kind == TopicKind::ShardChannel && session.held.by_transaction {
         return Err("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client".into());
     }
     clients.subscribe(session, kind, names)
@@ -61,7 +61,7 @@ pub(super) fn subscribe(
 
 /// Executes MONITOR. As in Redis, a repeated MONITOR gets no reply.
 pub(super) fn begin_monitoring(session: &mut Session, clients: &mut Clients) -> Result {
-    if session.is_in_transaction {
+    if session.held.by_transaction {
         return Err("ERR MONITOR isn't allowed for DENY BLOCKING client".into());
     }
     if clients.add_subscription(session, TopicKind::Monitor, b"") {
@@ -74,7 +74,8 @@ pub(super) fn begin_monitoring(session: &mut Session, clients: &mut Clients) -> 
 #[cold]
 pub(super) fn monitor(session: &Session, request: &Request<'_>, engine: &mut Engine, limits: &Limits) {
     let source = session.info.address.to_string();
-    let exec = session.multi.as_ref().filter(|multi| request.command.name == "exec" && !multi.has_failed);
+    let exec =
+        session.exec.multi.as_ref().filter(|multi| request.command.name == "exec" && !multi.has_failed);
     if let Some(multi) = exec {
         request::for_each(&multi.queued.requests, |queued| show_request(queued, &source, engine, limits));
     }

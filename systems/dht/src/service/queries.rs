@@ -89,7 +89,7 @@ impl Queries {
         }
         // The requesting client's session has been taken out of `Clients` for this event, so `answer` did not include it.
         match &query {
-            Query::Info(_) => results.cores[0].tracking_clients += u64::from(session.tracking.is_some()),
+            Query::Info(_) => results.cores[0].tracking_clients += u64::from(session.tracking.is_on()),
             Query::ListClients(filter) if session.matches(filter) => {
                 results.text.push_str(&session.describe(cx.now(), cx.core().0));
             }
@@ -111,7 +111,7 @@ impl Queries {
         }
         let asker = Asker::Client(session.reserve_reply());
         let id = self.pending.insert(PendingQuery { asker, missing, results, repeats: 0 }).to_bits();
-        session.is_at_barrier |= query.changes_all_cores();
+        session.held.at_barrier |= query.changes_all_cores();
         let message = Message::Query { id, query };
         for core in cx.shard().other_cores() {
             engine.stats.counters.forwarded_to_core += 1;
@@ -141,7 +141,7 @@ impl Queries {
         let results = Results::new(Query::ClusterStatus, node.server_info(None, cx.now()));
         let asker = Asker::Client(session.reserve_reply());
         let id = self.pending.insert(PendingQuery { asker, missing: 1, results, repeats: 0 }).to_bits();
-        session.is_at_barrier = true;
+        session.held.at_barrier = true;
         cx.send_to_core(SEQUENCER, Message::ChangeShards { id, request });
         Ok(())
     }

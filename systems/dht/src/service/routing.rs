@@ -76,7 +76,7 @@ impl Gateway<'_> {
         if let Some(state) = self.engine.role.replicated_mut() {
             self.state.needs_routing = !state.may_lead(now) || session.pipe.is_some() || state.lacks_users();
             self.check_routes(session);
-            session.unserved_since.take_if(|_| !self.state.needs_routing);
+            session.held.unserved_since.take_if(|_| !self.state.needs_routing);
         }
     }
 
@@ -89,7 +89,7 @@ impl Gateway<'_> {
     /// to the ACL users and the settings. Returns false if the request may proceed. Operators need these requests when there is no leader,
     /// so the session waits for at most one election timeout.
     pub(super) fn await_recent_changes(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> bool {
-        let since = session.unserved_since.take().unwrap_or(cx.now());
+        let since = session.held.unserved_since.take().unwrap_or(cx.now());
         let view = self.engine.role.view();
         let must_wait = view.leader.is_some()
             && !self.has_leader_data()
@@ -97,8 +97,8 @@ impl Gateway<'_> {
             && cx.now().since(since) < self.node.election_timeout()
             && self.engine.role.replicated_mut().is_some_and(|state| !state.has_writes_until(since));
         if must_wait {
-            session.unserved_since = Some(since);
-            session.awaits_access = true;
+            session.held.unserved_since = Some(since);
+            session.held.for_access = true;
             self.state.access.retry_later(session, cx);
         }
         must_wait

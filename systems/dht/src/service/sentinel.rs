@@ -103,11 +103,11 @@ pub(super) fn is_open(session: &Session, command: &Command, words: &[&[u8]], nod
             | "client|maint_notifications"
             | "unsubscribe"
             | "punsubscribe" => true,
-            "ping" => session.is_sentinel_client || session.is_subscriber(),
+            "ping" => session.preferences.is_sentinel_client || session.is_subscriber(),
             "subscribe" | "psubscribe" => {
                 let is_open = |name: &&[u8]| {
                     name.len() <= ANONYMOUS_TOPIC_BYTES_MAX
-                        && is_sentinel_topic(name, session.is_sentinel_client)
+                        && is_sentinel_topic(name, session.preferences.is_sentinel_client)
                 };
                 session.topic_count() + words[1..].len() <= ANONYMOUS_TOPICS_MAX
                     && words[1..].iter().all(is_open)

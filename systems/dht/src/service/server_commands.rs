@@ -183,7 +183,7 @@ impl DhtCore {
         let target = if let TrackingCommand::Configure(options) = &command { options.redirect } else { None };
         match (command, target) {
             (TrackingCommand::Configure(options), Some(id)) => {
-                session.is_at_barrier = true;
+                session.held.at_barrier = true;
                 let asker = Asker::Tracker(session.reserve_reply(), options);
                 self.queries.ask(asker, Query::FindClient(id), &self.node, cx);
                 Ok(())
@@ -271,7 +271,7 @@ impl DhtCore {
 
     /// Executes the next connection or server command that the client's EXEC has deferred.
     pub(super) fn execute_next_deferred(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
-        let Some(mut deferred) = session.deferred.take() else { return };
+        let Some(mut deferred) = session.exec.deferred.take() else { return };
         let mut words = Vec::new();
         if let Some(decoded) = Decoded::next(&deferred.requests, &mut deferred.position, &mut words) {
             let request = decoded.request(&words);
@@ -281,7 +281,7 @@ impl DhtCore {
                 Err(error) => refuse(session, error, &mut self.clients, &mut self.engine),
             }
         }
-        session.deferred = Some(deferred);
+        session.exec.deferred = Some(deferred);
     }
 }
 

@@ -54,7 +54,7 @@ impl SnapshotRequests {
             cx.send_to_core(SEQUENCER, Message::ToSequencer(ToSequencer::NoDataDirectory));
             return Err(StorageError::NoDataDirectory.into());
         }
-        session.is_at_barrier = true;
+        session.held.at_barrier = true;
         let reply_to = session.reserve_reply();
         let waiter = self.waiters.insert(Waiter { reply_to, request, outcome: None });
         ask_sequencer(waiter, request, cx);

@@ -47,7 +47,7 @@ pub(super) fn hold_reply(
 }
 
 pub(super) fn submit(session: &mut Session, mut transaction: Box<Transaction>, engine: &mut Engine) {
-    session.is_in_transaction = engine.mark_blocks_client(&mut transaction);
+    session.held.by_transaction = engine.mark_blocks_client(&mut transaction);
     transaction.is_from_cluster_client |= session.routing.is_cluster_client;
     transaction.order = Order::Optimistic { began_at: session.last_request_at };
     if let Some(user) = session.restricted_user() {
@@ -68,8 +68,8 @@ pub(super) fn submit_shard_change(
 ) {
     let request = Request::internal(&COMMANDS[command], words, reply_to);
     // The client's next request must wait for this change. `submit` blocks the client, but if this command is part of an EXEC, the end
-    // of the EXEC unblocks it too early. `is_at_barrier` holds back the next request until all replies have arrived.
-    session.is_at_barrier = true;
+    // of the EXEC unblocks it too early. `held.at_barrier` holds back the next request until all replies have arrived.
+    session.held.at_barrier = true;
     submit(session, Transaction::for_command(&request, shard.core, engine.router(None)), engine);
 }
 

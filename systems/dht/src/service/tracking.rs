@@ -40,21 +40,19 @@ impl Trackers<'_> {
         match command {
             TrackingCommand::Configure(options) => self.configure(session, *options, None)?,
             TrackingCommand::Caching(answer) => {
-                check_caching(session.tracking.as_ref().map(|tracking| tracking.mode), answer)?;
+                check_caching(session.tracking.get().map(|tracking| tracking.mode), answer)?;
                 // CLIENT CACHING applies to the commands that follow it. Inside EXEC, it is carried out only after the transaction's data
                 // commands have run. Leave `has_caching` unset in that case, because the flag would wrongly apply to the first command
                 // after EXEC.
-                session.set_caching(self.shard.core, !session.is_in_transaction);
+                session.tracking.set_caching(self.shard.core, !session.held.by_transaction);
             }
             TrackingCommand::GetRedirect => {
-                let id = Tracking::redirect_id(session.tracking.as_deref());
+                let id = session.tracking.redirect_id();
                 return self.clients.reply_resp(session, |writer| writer.integer(id));
             }
             TrackingCommand::Info => {
-                let (tracking, has_caching) = (session.tracking.take(), session.has_caching);
-                self.clients.reply(session, |reply| {
-                    Tracking::write_info(tracking.as_deref(), has_caching, &mut reply.resp())
-                });
+                let tracking = core::mem::take(&mut session.tracking);
+                self.clients.reply(session, |reply| tracking.write_info(&mut reply.resp()));
                 session.tracking = tracking;
                 return Ok(());
             }
@@ -102,18 +100,16 @@ impl Trackers<'_> {
             self.end(session);
             return Ok(());
         }
-        let tracking = Tracking::enable(session.tracking.as_deref(), options, redirect)?;
+        let tracking = Tracking::enable(session.tracking.get(), options, redirect)?;
         self.register_prefixes(session.reply_to().conn, &tracking.prefixes, true);
-        session.tracking = Some(Box::new(tracking));
-        session.set_caching(self.shard.core, session.has_caching);
+        session.tracking.turn_on(self.shard.core, tracking);
         Ok(())
     }
 
     pub(super) fn end(&mut self, session: &mut Session) {
-        if let Some(tracking) = session.tracking.take() {
+        if let Some(tracking) = session.tracking.turn_off() {
             self.register_prefixes(session.reply_to().conn, &tracking.prefixes, false);
         }
-        session.set_caching(self.shard.core, false);
     }
 
     /// Removes the broadcast prefixes of clients that have disconnected.

@@ -6,8 +6,9 @@
 use super::node::Node;
 use super::submission::{NO_CLIENT, end_reply, refuse, submit, tell_owner};
 use crate::clients::Clients;
+use crate::clients::exec::{Deferred, Multi};
 use crate::clients::relay::WatchState;
-use crate::clients::session::{Deferred, Multi, Session};
+use crate::clients::session::Session;
 use crate::execution::Engine;
 use crate::execution::transaction::{Transaction, WatchedKeys};
 use dht_data::commands::request::{Request, RequestTracking};
@@ -49,8 +50,9 @@ pub(super) fn enqueue(
     node: &Node,
 ) -> Result<bool> {
     let command = request.command;
-    let before = session.queued_bytes();
-    let Some(multi) = session.multi.as_mut().filter(|_| !NEVER_QUEUED.contains(&command.id.into())) else {
+    let before = session.exec.queued_bytes();
+    let Some(multi) = session.exec.multi.as_mut().filter(|_| !NEVER_QUEUED.contains(&command.id.into()))
+    else {
         return Ok(false);
     };
     if command.has(NO_MULTI) {
@@ -104,8 +106,8 @@ pub(super) fn take_multi(
     clients: &mut Clients,
     engine: &mut Engine,
 ) -> Option<Box<Multi>> {
-    let before = session.queued_bytes();
-    let multi = session.multi.take();
+    let before = session.exec.queued_bytes();
+    let multi = session.exec.multi.take();
     recount_queue(session, before, clients, engine);
     multi
 }
@@ -128,16 +130,16 @@ pub(super) fn refuse_unqueued(
         if session.routing.entry_node.is_some() {
             multi.forwarded_abort.get_or_insert_with(|| error.aborts_exec());
         }
-        session.multi = Some(multi);
+        session.exec.multi = Some(multi);
     }
     refuse(session, error, clients, engine);
 }
 
 pub(super) fn multi(session: &mut Session, engine: &Engine) -> Result {
-    if session.multi.is_some() {
+    if session.exec.multi.is_some() {
         return Err("ERR MULTI calls can not be nested".into());
     }
-    let multi = session.multi.insert(Box::new(Multi {
+    let multi = session.exec.multi.insert(Box::new(Multi {
         database: session.database,
         epoch: engine.cluster.epoch(),
         ..Multi::default()
@@ -147,7 +149,7 @@ pub(super) fn multi(session: &mut Session, engine: &Engine) -> Result {
 }
 
 pub(super) fn discard(session: &mut Session, clients: &mut Clients, engine: &mut Engine) -> Result {
-    session.multi.as_ref().ok_or("ERR DISCARD without MULTI")?;
+    session.exec.multi.as_ref().ok_or("ERR DISCARD without MULTI")?;
     end_multi(session, clients, engine);
     Ok(())
 }
@@ -164,16 +166,16 @@ pub(super) fn execute(session: &mut Session, multi: Multi, clients: &mut Clients
     let Multi { queued, deferred, needs_transaction, epoch, .. } = multi;
     let is_pipelined = session.is_pipelining();
     let has_own_keys = !needs_transaction && epoch == engine.cluster.epoch();
-    if has_own_keys && session.watched.is_empty() && engine.can_execute_on(&[]) {
+    if has_own_keys && session.exec.watched.is_empty() && engine.can_execute_on(&[]) {
         let buffer = &mut clients.writer.buffer;
         let start = buffer.end();
         let must_wait = engine.execute_queued(&queued, session.format(), is_pipelined, buffer);
         return end_reply(session, must_wait, queued.flags & WRITE != 0, start, clients, engine);
     }
     let reply_to = if deferred.is_empty() { session.reserve_reply() } else { session.reply_to() };
-    session.deferred =
+    session.exec.deferred =
         (!deferred.is_empty()).then(|| Box::new(Deferred { requests: deferred, ..Deferred::default() }));
-    let watched = core::mem::take(&mut session.watched);
+    let watched = core::mem::take(&mut session.exec.watched);
     let router = engine.router(session.port.store());
     submit(session, Transaction::for_exec(reply_to, queued, watched, is_pipelined, router), engine);
 }
@@ -181,14 +183,14 @@ pub(super) fn execute(session: &mut Session, multi: Multi, clients: &mut Clients
 /// Executes WATCH by sending a request to the owner of each key. A later write cannot overtake these requests, because delivery
 /// between cores is causal.
 pub(super) fn watch(session: &mut Session, keys: &[&[u8]], engine: &mut Engine) -> Result {
-    if session.multi.is_some() {
+    if session.exec.multi.is_some() {
         return Err("ERR WATCH inside MULTI is not allowed".into());
     }
-    if session.watched.len() + keys.len() > WATCHED_MAX {
+    if session.exec.watched.len() + keys.len() > WATCHED_MAX {
         return Err(format!("ERR a client may watch at most {WATCHED_MAX} keys").into());
     }
     for key in keys {
-        if session.watched.insert((session.database, (*key).into())) {
+        if session.exec.watched.insert((session.database, (*key).into())) {
             let reply_to = session.reserve_reply_as(ReplyFormat::Silent);
             tell_owner(WATCH_KEY, reply_to, session.database, key, engine);
         }
@@ -198,7 +200,7 @@ pub(super) fn watch(session: &mut Session, keys: &[&[u8]], engine: &mut Engine) 
 
 pub(super) fn unwatch(session: &mut Session, engine: &mut Engine) {
     session.routing.watch = WatchState::None;
-    for (database, key) in core::mem::take(&mut session.watched) {
+    for (database, key) in core::mem::take(&mut session.exec.watched) {
         tell_owner(UNWATCH_KEY, session.reserve_reply_as(ReplyFormat::Silent), database, &key, engine);
     }
 }

@@ -64,7 +64,7 @@ impl Transfers {
             return Some(session);
         }
         if session.is_pipelining() {
-            session.is_at_barrier = true;
+            session.held.at_barrier = true;
             return Some(session);
         }
         let earlier = session.placed_in.replace(engine.cluster.arrangement());
@@ -115,7 +115,7 @@ impl Transfers {
         self.record_move(session.info.id);
         let Some(conn) = conn else { return };
         session.conn = conn;
-        if let (Origin::Pipe(from), Some(view)) = (session.origin, role.optional_view())
+        if let (Origin::Pipe(from), Some(view)) = (session.peer.origin, role.optional_view())
             && (!view.is_leader() || view.member(from).is_some_and(|member| !member.is_reachable))
         {
             session.dismiss_pipe();

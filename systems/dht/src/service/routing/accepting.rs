@@ -56,12 +56,12 @@ impl Gateway<'_> {
             return Err(REFUSED);
         }
         // An eavesdropper may have captured the token earlier in this term, while a follower still used plain pipes.
-        if self.engine.role.view().requires_tls && !session.is_encrypted_pipe {
+        if self.engine.role.view().requires_tls && !session.peer.is_encrypted_pipe {
             session.is_closing = true;
             return Err("ERR this node accepts only encrypted pipes".into());
         }
         if settings.is_empty() {
-            (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Ended), true);
+            (session.peer.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Ended), true);
             return Ok(());
         }
         let &[member, address, login, &[database], protocol, name, library, library_version] = settings
@@ -75,7 +75,7 @@ impl Gateway<'_> {
         };
         let login = self.check_login(session, login);
         // A new leader may not have applied the log entry for this user yet. Refuse the pipe, so that the follower tries again.
-        if session.origin == Origin::Direct && !self.has_leader_data() && login.is_none() {
+        if session.peer.origin == Origin::Direct && !self.has_leader_data() && login.is_none() {
             return Err(REFUSED);
         }
         if usize::from(database) >= self.node.config.limits.databases as usize {
@@ -84,7 +84,7 @@ impl Gateway<'_> {
             session.is_closing = true;
             return Err("ERR DB index is out of range".into());
         }
-        if core::mem::replace(&mut session.origin, Origin::Pipe(member)) == Origin::Direct {
+        if core::mem::replace(&mut session.peer.origin, Origin::Pipe(member)) == Origin::Direct {
             self.clients.reply(session, |reply| reply.ok());
         }
         if let Some((user, password)) = login {

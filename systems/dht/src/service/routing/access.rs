@@ -68,7 +68,7 @@ impl Access {
         node: &Node,
         cx: &mut impl DhtContext,
     ) -> bool {
-        let mut since = *session.unserved_since.get_or_insert(cx.now());
+        let mut since = *session.held.unserved_since.get_or_insert(cx.now());
         if role.view().leader.is_none() {
             since = since.min(self.leader_changed_at.max(node.started_at));
         }
@@ -77,14 +77,14 @@ impl Access {
             || (view.elections == 0 && node.is_starting(cx.now()))
             || (view.is_leader() && waited < LEADER_PATIENCE);
         if is_patient {
-            session.awaits_access = true;
+            session.held.for_access = true;
             self.retry_later(session, cx);
         }
         is_patient
     }
 
     pub(super) fn retry_later(&mut self, session: &Session, cx: &mut impl DhtContext) {
-        let since = session.unserved_since.or(session.pipe.as_ref().map(|pipe| pipe.unlinked_at));
+        let since = session.held.unserved_since.or(session.pipe.as_ref().map(|pipe| pipe.unlinked_at));
         self.schedule_retry(session.conn, since.unwrap_or(cx.now()), cx);
     }
 
@@ -120,7 +120,7 @@ impl Access {
         let old = role.view();
         if view.leader != old.leader || (view.leader.is_some() && view.term != old.term) {
             self.leader_changed_at = cx.now();
-            self.waiting.extend(clients.find(|session| session.awaits_access));
+            self.waiting.extend(clients.find(|session| session.held.for_access));
             let tenths = if view.leader.is_some() { HANDOVER_GRACE_TENTHS } else { LEADERLESS_GRACE_TENTHS };
             cx.set_timer(Timer::OutdatedPipes.id(), node.election_timeout() * tenths / 10);
         }

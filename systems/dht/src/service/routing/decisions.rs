@@ -93,7 +93,7 @@ impl Gateway<'_> {
                 return must_be_current && self.await_recent_changes(session, cx);
             }
             Route::Forward(link) => {
-                (session.last_command, session.unserved_since) = (command, None);
+                (session.last_command, session.held.unserved_since) = (command, None);
                 self.pipes().forward(session, link, change, input, length, cx);
             }
             Route::Postponed => {}
@@ -150,19 +150,19 @@ impl Gateway<'_> {
             if self.engine.is_in_doubt() && self.relays().is_any_shard_down(cx.now()) {
                 return self.refuse_after_pipe(session, SHARD_IS_IN_DOUBT, cx);
             }
-            let waited = session.unserved_since.map(|since| cx.now().since(since)).unwrap_or_default();
+            let waited = session.held.unserved_since.map(|since| cx.now().since(since)).unwrap_or_default();
             let waits = waited < self.node.forwarding_patience()
                 && self.state.access.wait(session, &self.engine.role, self.node, cx);
             let error = if self.engine.is_in_doubt() { SHARD_IS_IN_DOUBT } else { SLOT_IS_MOVING };
             return if waits { Route::Postponed } else { self.refuse_after_pipe(session, error, cx) };
         }
         // While this shard still owns all slots, a client that is not a cluster client is routed as if there were no other shards.
-        let has_transaction = session.multi.is_some() || session.routing.watch != WatchState::None;
+        let has_transaction = session.exec.multi.is_some() || session.routing.watch != WatchState::None;
         if self.placement().routes().is_sole_owner() && !session.routing.is_cluster_client && !has_transaction
         {
             return self.route(session, need, change, cx);
         }
-        let is_in_multi = session.multi.is_some() || change == Change::Multi;
+        let is_in_multi = session.exec.multi.is_some() || change == Change::Multi;
         match self.placement().place(session, command, words) {
             Ok(Place::Here) if !is_in_multi && change != Change::Unwatch => {
                 if session.routing.watch != WatchState::None
@@ -213,10 +213,10 @@ impl Gateway<'_> {
             Need::Lease => state.may_lead(cx.now()),
         };
         if may_execute {
-            session.unserved_since = None;
+            session.held.unserved_since = None;
             return Route::Here;
         }
-        if !is_leader && session.multi.is_some() {
+        if !is_leader && session.exec.multi.is_some() {
             return Route::Refuse(self.obstacle(need));
         }
         if !is_leader && need != Need::RecentData {
@@ -248,7 +248,7 @@ impl Gateway<'_> {
         };
         if is_for_leader {
             if has_local_requests {
-                session.is_at_barrier = true;
+                session.held.at_barrier = true;
                 return Some(Route::Postponed);
             }
             if let Some(link) = self.pipes().ready_link(pipe, cx) {
@@ -267,7 +267,7 @@ impl Gateway<'_> {
             self.pipes().request_end(pipe, cx);
         }
         // The next event on the pipe's connection wakes the session.
-        session.awaits_access = true;
+        session.held.for_access = true;
         Some(Route::Postponed)
     }
 
@@ -317,14 +317,14 @@ impl Gateway<'_> {
     /// Handles the server commands that change how a replicated node routes a client's requests, and refuses those that must not arrive
     /// through a pipe. Returns whether the reply has been written.
     pub(crate) fn execute_routing_command(&mut self, session: &mut Session, command: &Command) -> bool {
-        session.is_sentinel_client |= command.name.starts_with("sentinel");
+        session.preferences.is_sentinel_client |= command.name.starts_with("sentinel");
         match command.name {
             "readonly" | "readwrite" => {
-                session.accepts_stale_reads = command.name == "readonly";
+                session.preferences.accepts_stale_reads = command.name == "readonly";
                 self.clients.reply(session, |reply| reply.ok());
             }
             // The command has arrived through a pipe, but the client intends it for the follower that it is connected to.
-            "shutdown" | "sync" | "replication|recover" if session.origin != Origin::Direct => {
+            "shutdown" | "sync" | "replication|recover" if session.peer.origin != Origin::Direct => {
                 refuse(session, WRONG_NODE, self.clients, self.engine)
             }
             _ => return false,

@@ -166,7 +166,7 @@ impl Pipes<'_> {
     pub(super) fn repeat_requests(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
         let Some(pipe) = &session.pipe else { return };
         if !self.access.may_wait_for_pipe(pipe.unlinked_at, cx.now(), self.node)
-            || (session.has_left() && pipe.may_block())
+            || (session.input.has_left() && pipe.may_block())
         {
             session.is_closing = true;
             return self.clients.remove_pipe(session, cx);

@@ -79,9 +79,11 @@ impl<'a> Placement<'a> {
             Handler::Server(_) => matches!(command.name, "auth" | "hello" | "reset" | "watch"),
             Handler::Keys(_) | Handler::Script(_) => false,
         };
-        let must_wait =
-            self.is_routed(session) && session.multi.is_none() && session.is_pipelining() && needs_order();
-        session.is_at_barrier |= must_wait;
+        let must_wait = self.is_routed(session)
+            && session.exec.multi.is_none()
+            && session.is_pipelining()
+            && needs_order();
+        session.held.at_barrier |= must_wait;
         must_wait
     }
 
@@ -90,8 +92,8 @@ impl<'a> Placement<'a> {
         let command = session.last_command;
         session.routing.follows_cluster_nodes &= command.is_some_and(|command| command.name == "cluster");
         // When another node sends a command to several shards, it follows the command with a request for a digest of the slots that each
-        // shard serves (see `cluster::gathering`). `is_at_barrier` delays the digest request until the command has run.
-        session.is_at_barrier |= session.routing.entry_node.is_some()
+        // shard serves (see `cluster::gathering`). `held.at_barrier` delays the digest request until the command has run.
+        session.held.at_barrier |= session.routing.entry_node.is_some()
             && session.is_pipelining()
             && command.and_then(Combination::of).is_some();
         self.update_needs_placement(session);
@@ -108,7 +110,7 @@ impl<'a> Placement<'a> {
         }
         let watched = (command.name == "watch" && spans_shards).then(|| watched_slot(session)).flatten();
         let slot = self.common_slot(session, slots_of(session, command, words).chain(watched))?;
-        if session.multi.is_some() {
+        if session.exec.multi.is_some() {
             if needs_coordinator || (spans_shards && routes.is_split && concerns_all_keys(command)) {
                 return Err(not_in_transaction(command));
             }
@@ -192,7 +194,7 @@ impl<'a> Placement<'a> {
     /// Whether a request is a SCAN of the whole cluster.
     pub(super) fn scans_slots(&self, session: &Session, command: &Command, words: &[&[u8]]) -> bool {
         command.name == "scan"
-            && session.multi.is_none()
+            && session.exec.multi.is_none()
             && !session.routing.is_cluster_client
             && (session.routing.entry_node.is_some()
                 || self.spans_shards(session)
@@ -208,8 +210,8 @@ impl<'a> Placement<'a> {
 
     /// Whether a follower answers a request from its own data.
     fn reads_here(&self, session: &Session, command: &Command, words: &[&[u8]], slot: Slot) -> bool {
-        session.accepts_stale_reads
-            && session.multi.is_none()
+        session.preferences.accepts_stale_reads
+            && session.exec.multi.is_none()
             && session.routing.watch == WatchState::None
             && self.engine.serves(slot)
             && classify(command, words, self.preferences(session)).0 == Need::RecentData
@@ -243,7 +245,7 @@ impl<'a> Placement<'a> {
                 || (self.engine.is_in_doubt() && may_write_without_key(command, words))
         };
         let mut result = must_wait(command, words);
-        if let Some(multi) = session.multi.as_ref().filter(|_| command.name == "exec") {
+        if let Some(multi) = session.exec.multi.as_ref().filter(|_| command.name == "exec") {
             request::for_each(&multi.queued.requests, |queued| {
                 result |= must_wait(queued.command, queued.words)
             });
@@ -260,10 +262,9 @@ impl<'a> Placement<'a> {
     }
 
     pub(super) fn preferences(&self, session: &Session) -> Preferences {
-        Preferences {
-            accepts_stale_reads: session.accepts_stale_reads && !self.engine.role.view().lacks_data,
-            is_sentinel_client: session.is_sentinel_client,
-        }
+        let has_data = || !self.engine.role.view().lacks_data;
+        let accepts_stale_reads = session.preferences.accepts_stale_reads && has_data();
+        Preferences { accepts_stale_reads, ..session.preferences }
     }
 }
 
@@ -280,7 +281,7 @@ pub(super) fn slots_of<'r>(
 fn watched_slot(session: &Session) -> Option<Slot> {
     match session.routing.watch {
         WatchState::Remote { slot, .. } => Some(slot),
-        WatchState::None | WatchState::Broken => session.watched.first().map(|(_, key)| Slot::of(key)),
+        WatchState::None | WatchState::Broken => session.exec.watched.first().map(|(_, key)| Slot::of(key)),
     }
 }
 

@@ -60,7 +60,7 @@ impl Relays<'_> {
         }
         write_request(&mut bytes, words);
         session.relay().may_block |= may_block;
-        session.is_at_barrier |= may_block || is_watch || target == Target::Coordinator;
+        session.held.at_barrier |= may_block || is_watch || target == Target::Coordinator;
         let forwarded = Forwarded {
             purpose: if is_watch { Purpose::Watch(request.slot) } else { Purpose::Command },
             is_read: is_watch || (command.has(READONLY) && !may_block),
@@ -79,7 +79,7 @@ impl Relays<'_> {
         let target = self.placement().place_transaction(session, requests)?;
         let is_elsewhere = |key| target.is_some() || !self.placement().executes(session, Slot::of(key));
         let has_lost_watch = session.routing.watch == WatchState::Broken
-            || session.watched.iter().any(|(_, key)| is_elsewhere(key));
+            || session.exec.watched.iter().any(|(_, key)| is_elsewhere(key));
         target.map_or(Ok(()), |target| self.check_redirect(session, target, cx.now()))?;
         if has_lost_watch {
             self.clients.reply(session, |reply| reply.resp().null_array());
@@ -143,7 +143,7 @@ impl Relays<'_> {
 
     fn forward_to_shard(&mut self, session: &mut Session, request: Forwarded, cx: &mut impl DhtContext) {
         session.relay().kept_bytes += request.bytes.len();
-        session.is_at_barrier |= session.relay().kept_bytes >= KEPT_BYTES_MAX;
+        session.held.at_barrier |= session.relay().kept_bytes >= KEPT_BYTES_MAX;
         if request.attempts > 0 || !session.relay().returned.is_empty() {
             session.return_request(request);
         } else {
@@ -162,7 +162,7 @@ impl Relays<'_> {
     ) -> Result {
         let shards = self.shards_for(session, combination);
         shards.iter().try_for_each(|shard| self.check_shard(*shard, cx.now()))?;
-        session.is_at_barrier = true;
+        session.held.at_barrier = true;
         session.relay().may_block = combination == Combination::Minimum;
         let reply_to = session.reserve_reply();
         self.send_parts(session, reply_to, Gathering::new(combination, words, cx.now()), cx);

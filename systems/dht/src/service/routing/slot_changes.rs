@@ -39,10 +39,8 @@ impl Gateway<'_> {
         if !new.is_sole_owner() && old.as_ref().is_none_or(Routes::is_sole_owner) {
             // Other shards may own keys from here on. A client that uses CLIENT TRACKING would miss the invalidations of those keys, unless
             // it is a cluster client. Disconnect the client, so that it clears its cache.
-            self.clients.close_matching(
-                |session| session.tracking.is_some() && !session.routing.is_cluster_client,
-                cx,
-            );
+            self.clients
+                .close_matching(|session| session.tracking.is_on() && !session.routing.is_cluster_client, cx);
         }
         let Some(old) = old.filter(|old| old.topology.states != new.topology.states) else { return };
         // End each pipe that holds a blocked command and comes from a node that has become unreachable. That command would otherwise pop an
@@ -64,7 +62,7 @@ impl Gateway<'_> {
         if self.engine.cluster.routes.is_some() {
             let version = self.state.slot_changes.updates + self.engine.ownership_version();
             let has_changed = core::mem::replace(&mut session.routing.version, version) != version;
-            session.is_at_barrier |= has_changed && session.routing.has_forwarded_requests();
+            session.held.at_barrier |= has_changed && session.routing.has_forwarded_requests();
             self.state.needs_routing |= self.engine.has_changing_slots();
             self.placement().update_needs_placement(session);
         }

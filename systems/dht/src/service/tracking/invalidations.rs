@@ -36,13 +36,7 @@ impl Trackers<'_> {
             },
             TrackingMessage::RedirectFailed { source, target } => {
                 let Some(mut session) = self.clients.take(source) else { return };
-                let broken = session.tracking.as_mut().and_then(|tracking| {
-                    let redirect = tracking
-                        .redirect
-                        .filter(|redirect| redirect.core == from && redirect.conn == target)?;
-                    tracking.is_redirect_broken = true;
-                    Some(Push::BrokenRedirect(redirect.id))
-                });
+                let broken = session.tracking.break_redirect(from, target).map(Push::BrokenRedirect);
                 self.clients.release(session, cx);
                 broken.into_iter().for_each(|push| self.push(source, push, cx));
             }
@@ -64,8 +58,9 @@ impl Trackers<'_> {
                     changed.entry(key).or_insert(writer).take_if(|first| Some(*first) != writer);
                 }
                 Invalidation::All => {
-                    for conn in
-                        self.clients.find(|session| session.tracking.is_some() || session.deferred.is_some())
+                    for conn in self
+                        .clients
+                        .find(|session| session.tracking.is_on() || session.exec.deferred.is_some())
                     {
                         self.invalidate(conn, None, cx);
                     }
@@ -94,7 +89,7 @@ impl Trackers<'_> {
     }
 
     fn tracking_of(&self, conn: ConnId) -> Option<&Tracking> {
-        self.clients.get(conn)?.tracking.as_deref()
+        self.clients.get(conn)?.tracking.get()
     }
 
     fn invalidate(&mut self, conn: ConnId, keys: InvalidKeys, cx: &mut impl DhtContext) {
@@ -103,7 +98,7 @@ impl Trackers<'_> {
                 .engine
                 .send_tracking(to.core, TrackingMessage::Redirected { source: conn, target: to.conn, keys }),
             Some(None) => self.push(conn, Push::Own(keys), cx),
-            None if self.clients.get(conn).is_some_and(|session| session.deferred.is_some()) => {
+            None if self.clients.get(conn).is_some_and(|session| session.exec.deferred.is_some()) => {
                 self.state.unrouted.push((conn, keys))
             }
             None => {}
