@@ -298,9 +298,7 @@ impl Clients {
         cx: &mut impl Context,
     ) {
         let Some(mut session) = self.sessions.take(to.conn) else { return };
-        let mut reply = Buffer::default();
-        let _ = Reply::write(&mut reply, to.format, write);
-        self.writer.complete(&mut session, to.ticket, &reply, Mark::default(), reply.end());
+        self.complete_reply(&mut session, to, write);
         self.release(session, cx);
     }
 

@@ -314,7 +314,7 @@ impl DhtCore {
 
     #[inline]
     fn placement(&self) -> Placement<'_> {
-        Placement::new(&self.engine)
+        Placement { engine: &self.engine }
     }
 
     fn on_timer(&mut self, timer: Timer, cx: &mut impl DhtContext) {

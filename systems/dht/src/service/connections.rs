@@ -182,7 +182,8 @@ impl DhtCore {
                     self.metrics_server.respond_json(request.id, 200, &json.unwrap_or_default(), cx);
                 }
                 PageRoute::Health(probe) => {
-                    let (status, text) = health::probe(probe, self.shutdown, &self.engine);
+                    let (status, text) = health::problem(probe, self.shutdown, &self.engine)
+                        .map_or((200, "ok\n".to_owned()), |reason| (503, reason + "\n"));
                     self.metrics_server.respond(request.id, Response::text(status, &text), cx);
                 }
             }
@@ -195,7 +196,7 @@ impl DhtCore {
         if self.node.replication.as_ref().is_none_or(|config| config.link_tls == LinkTls::Off) {
             return cx.abort(conn);
         }
-        let core = self.transfers.choose_core(Port::Resp, None, &self.engine);
+        let core = self.transfers.next_core(Port::Resp, None, &self.engine);
         if core == self.node.shard.core || !cx.move_connection(conn, &from, core) {
             self.opening_pipes.encrypt(conn, from, cx);
         }

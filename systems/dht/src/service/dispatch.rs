@@ -90,7 +90,7 @@ impl DhtCore {
             _ => {
                 session.begin_request();
                 if let Err(error) = self.check_and_route(session, parsed, cx) {
-                    transactions::refuse_unqueued(session, error, &mut self.clients, &mut self.engine);
+                    transactions::reject(session, error, &mut self.clients, &mut self.engine);
                 }
                 session.end_request();
                 if self.engine.cluster.routes.is_some() {

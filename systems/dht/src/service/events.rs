@@ -115,27 +115,23 @@ impl DhtCore {
         while let Some(event) = self.engine.role.replica_mut().and_then(|replica| replica.next_shard_event())
         {
             self.broadcasts().on_shard_event(&event, cx);
-            self.on_shard_event(event, cx);
-        }
-    }
-
-    fn on_shard_event(&mut self, event: ShardEvent, cx: &mut impl DhtContext) {
-        self.engine.on_shard_event_for_migration(&event, cx);
-        match event {
-            ShardEvent::Topology(topology) => {
-                for core in self.node.shard.other_cores() {
-                    self.engine.outbox.ship(core, Shipment::Topology(topology.clone()));
+            self.engine.on_shard_event_for_migration(&event, cx);
+            match event {
+                ShardEvent::Topology(topology) => {
+                    for core in self.node.shard.other_cores() {
+                        self.engine.outbox.ship(core, Shipment::Topology(topology.clone()));
+                    }
+                    self.on_topology(topology, cx);
                 }
-                self.on_topology(topology, cx);
+                ShardEvent::Count { number, query } => {
+                    self.queries.ask(Asker::Coordinator(number), query, &self.node, cx)
+                }
+                ShardEvent::MapStored
+                | ShardEvent::Up(_)
+                | ShardEvent::Down(_)
+                | ShardEvent::Writable
+                | ShardEvent::Message { .. } => {}
             }
-            ShardEvent::Count { number, query } => {
-                self.queries.ask(Asker::Coordinator(number), query, &self.node, cx)
-            }
-            ShardEvent::MapStored
-            | ShardEvent::Up(_)
-            | ShardEvent::Down(_)
-            | ShardEvent::Writable
-            | ShardEvent::Message { .. } => {}
         }
     }
 

@@ -4,15 +4,8 @@ use super::shutdown::Shutdown;
 use crate::execution::Engine;
 use crate::stats::metrics_server::Probe;
 
-/// Returns the status and the text of `/healthz`, `/healthz/leader` or `/readyz`.
-pub(super) fn probe(probe: Probe, shutdown: Shutdown, engine: &Engine) -> (u16, String) {
-    match problem(probe, shutdown, engine) {
-        Some(reason) => (503, format!("{reason}\n")),
-        None => (200, "ok\n".to_owned()),
-    }
-}
-
-fn problem(probe: Probe, shutdown: Shutdown, engine: &Engine) -> Option<String> {
+/// Returns the reason for which `/healthz`, `/healthz/leader` or `/readyz` fails.
+pub(super) fn problem(probe: Probe, shutdown: Shutdown, engine: &Engine) -> Option<String> {
     if !shutdown.is_running() {
         return Some("draining".to_owned());
     }

@@ -27,13 +27,11 @@ impl Listeners {
 
     pub(super) fn open(&mut self, spread: Spread, node: &Node, cx: &mut impl DhtContext) {
         let replication = node.replication.as_ref();
+        let own_port = node.config.core_ports.get(node.shard.core.index()).copied();
         let ports = [
             (Port::Resp, node.config.resp),
             (Port::FramedText, node.config.frame),
-            (
-                Port::Core(StoreId(node.shard.core.0)),
-                node.config.core_ports.get(node.shard.core.index()).copied(),
-            ),
+            (Port::Core(StoreId(node.shard.core.0)), own_port),
             (Port::ClusterClient, replication.and_then(|config| config.cluster_client_port)),
             (Port::Sentinel, node.sentinel_port()),
         ];

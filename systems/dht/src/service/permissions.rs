@@ -106,12 +106,8 @@ impl Permissions<'_> {
     /// Checks the commands of a transaction again, because the rules may have changed since they were queued.
     pub(super) fn check_queued(&mut self, session: &Session, cx: &impl DhtContext) -> Result {
         let mut result = Ok(());
-        if let Some(multi) = session
-            .exec
-            .multi
-            .as_ref()
-            .filter(|multi| session.restricted_user().is_some() && !multi.has_failed)
-        {
+        let multi = session.exec.multi.as_ref().filter(|multi| !multi.has_failed);
+        if let (Some(multi), Some(_)) = (multi, session.restricted_user()) {
             request::for_each(&multi.queued.requests, |queued| {
                 if result.is_ok() {
                     result = self.check(session, queued.command, queued.words, cx);

@@ -47,18 +47,6 @@ pub(super) fn announce_topics(clients: &mut Clients, engine: &mut Engine) {
     }
 }
 
-pub(super) fn subscribe(
-    session: &mut Session,
-    kind: TopicKind,
-    names: &[&[u8]],
-    clients: &mut Clients,
-) -> Result {
-    if kind == TopicKind::ShardChannel && session.held.by_transaction {
-        return Err("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client".into());
-    }
-    clients.subscribe(session, kind, names)
-}
-
 /// Executes MONITOR. As in Redis, a repeated MONITOR gets no reply.
 pub(super) fn begin_monitoring(session: &mut Session, clients: &mut Clients) -> Result {
     if session.held.by_transaction {

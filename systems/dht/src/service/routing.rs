@@ -58,7 +58,7 @@ pub(super) struct Gateway<'a> {
 impl Gateway<'_> {
     #[inline]
     fn placement(&self) -> Placement<'_> {
-        Placement::new(self.engine)
+        Placement { engine: self.engine }
     }
 
     pub(super) fn pipes(&mut self) -> Pipes<'_> {
@@ -123,6 +123,6 @@ pub(super) struct Relays<'a> {
 
 impl<'a> Relays<'a> {
     fn placement(&self) -> Placement<'a> {
-        Placement::new(self.engine)
+        Placement { engine: self.engine }
     }
 }

@@ -15,6 +15,7 @@ use dht_data::commands::server_command::{ClientCommand, Hello, Pause, Query, Rep
 use dht_data::commands::stateless::write_stateless;
 use dht_data::commands::tracking::TrackingCommand;
 use dht_data::config::REDIS_VERSION;
+use dht_data::keyspace::directory::TopicKind;
 use dht_data::protocol::errors::{Result, shown};
 use dht_data::protocol::reply::write_field;
 use wire::resp::{Version, Writer};
@@ -77,7 +78,10 @@ impl DhtCore {
                     return Ok(());
                 }
             }
-            ServerCommand::Subscribe(kind, names) => return pubsub::subscribe(session, kind, names, clients),
+            ServerCommand::Subscribe(TopicKind::ShardChannel, _) if session.held.by_transaction => {
+                return Err("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client".into());
+            }
+            ServerCommand::Subscribe(kind, names) => return clients.subscribe(session, kind, names),
             ServerCommand::Unsubscribe(kind, names) => {
                 clients.unsubscribe(session, kind, names);
                 return Ok(());
@@ -250,7 +254,7 @@ impl DhtCore {
             transactions::end_multi(session, &mut self.clients, &mut self.engine);
             return Err(error.aborts_exec());
         }
-        let multi = transactions::take_multi(session, &mut self.clients, &mut self.engine)
+        let multi = transactions::take(session, &mut self.clients, &mut self.engine)
             .ok_or("ERR EXEC without MULTI")?;
         if multi.has_failed {
             transactions::unwatch(session, &mut self.engine);

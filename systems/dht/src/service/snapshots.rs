@@ -79,7 +79,8 @@ impl SnapshotRequests {
             (_, RequestOutcome::Scheduled) => Ok("Background saving scheduled"),
             (_, RequestOutcome::Busy) => Err(StorageError::SnapshotInProgress),
         };
-        self.answer_waiter(key, status, clients, cx);
+        answer(waiter.reply_to, status.map_err(Into::into), clients, cx);
+        self.waiters.remove(key);
     }
 
     pub(super) fn on_ended(
@@ -109,7 +110,8 @@ impl SnapshotRequests {
                     config.terminate.inspect(|terminate| terminate());
                 }
                 (Some(RequestOutcome::Started), ..) => {
-                    self.answer_waiter(key, error.map_or(Ok("OK"), Err), clients, cx)
+                    self.waiters.remove(key);
+                    answer(reply_to, error.map_or(Ok("OK"), |error| Err(error.into())), clients, cx);
                 }
                 // This is a SHUTDOWN SAVE that arrived during another snapshot. That snapshot has ended, so ask again.
                 (Some(RequestOutcome::Busy | RequestOutcome::Scheduled), ..) => {
@@ -118,17 +120,10 @@ impl SnapshotRequests {
             }
         }
     }
+}
 
-    fn answer_waiter(
-        &mut self,
-        key: Key,
-        status: core::result::Result<&str, StorageError>,
-        clients: &mut Clients,
-        cx: &mut impl DhtContext,
-    ) {
-        let Some(waiter) = self.waiters.remove(key) else { return };
-        clients.reply_late(waiter.reply_to, |reply| Ok(status.map(|text| reply.resp().simple(text))?), cx);
-    }
+fn answer(to: ReplyTo, status: Result<&str>, clients: &mut Clients, cx: &mut impl DhtContext) {
+    clients.reply_late(to, |reply| status.map(|text| reply.resp().simple(text)), cx);
 }
 
 fn ask_sequencer(waiter: Key, request: SnapshotRequest, cx: &mut impl DhtContext) {

@@ -4,7 +4,7 @@ use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::execution::Engine;
 use crate::execution::transaction::{Order, Transaction};
-use dht_data::commands::request::{Request, RequestTracking};
+use dht_data::commands::request::Request;
 use dht_data::commands::table::COMMANDS;
 use dht_data::protocol::buffer::{Buffer, Mark};
 use dht_data::protocol::errors::Error;
@@ -75,17 +75,9 @@ pub(super) fn submit_shard_change(
 
 /// Sends an internal command to the core that owns a key. It is executed in order with the client's other requests.
 pub(super) fn tell_owner(command: usize, reply_to: ReplyTo, database: u8, key: &[u8], engine: &mut Engine) {
-    let command = &COMMANDS[command];
-    engine.forward(&Request {
-        command,
-        words: &[b"", key],
-        blob: None,
-        database,
-        slot: Slot::of(key),
-        reply_to,
-        is_pipelined: false,
-        tracking: RequestTracking::default(),
-    });
+    let words = [b"", key];
+    let request = Request::internal(&COMMANDS[command], &words, reply_to);
+    engine.forward(&Request { database, slot: Slot::of(key), ..request });
 }
 
 /// Replies with an error to a request that was not executed.

@@ -101,11 +101,7 @@ fn recount_queue(session: &Session, before: usize, clients: &mut Clients, engine
 }
 
 /// Takes a session's queue. The other cores learn of this before they get the transaction, so they do not count its bytes twice.
-pub(super) fn take_multi(
-    session: &mut Session,
-    clients: &mut Clients,
-    engine: &mut Engine,
-) -> Option<Box<Multi>> {
+pub(super) fn take(session: &mut Session, clients: &mut Clients, engine: &mut Engine) -> Option<Box<Multi>> {
     let before = session.exec.queued_bytes();
     let multi = session.exec.multi.take();
     recount_queue(session, before, clients, engine);
@@ -113,17 +109,12 @@ pub(super) fn take_multi(
 }
 
 /// Refuses a request that failed a check before it could be executed or queued. Inside MULTI, that makes the whole transaction fail.
-pub(super) fn refuse_unqueued(
-    session: &mut Session,
-    error: Error,
-    clients: &mut Clients,
-    engine: &mut Engine,
-) {
+pub(super) fn reject(session: &mut Session, error: Error, clients: &mut Clients, engine: &mut Engine) {
     if session.last_command.is_some_and(|command| usize::from(command.id) == EXEC) {
         end_multi(session, clients, engine);
         return refuse(session, error.aborts_exec(), clients, engine);
     }
-    if let Some(mut multi) = take_multi(session, clients, engine) {
+    if let Some(mut multi) = take(session, clients, engine) {
         multi.has_failed = true;
         multi.queued.requests = Buffer::default();
         multi.deferred = Buffer::default();
@@ -156,7 +147,7 @@ pub(super) fn discard(session: &mut Session, clients: &mut Clients, engine: &mut
 
 /// Drops the queue and ends the watches.
 pub(super) fn end_multi(session: &mut Session, clients: &mut Clients, engine: &mut Engine) {
-    take_multi(session, clients, engine);
+    take(session, clients, engine);
     unwatch(session, engine);
 }
 

@@ -68,7 +68,7 @@ impl Transfers {
             return Some(session);
         }
         let earlier = session.placed_in.replace(engine.cluster.arrangement());
-        let target = self.choose_core(session.port, earlier, engine);
+        let target = self.next_core(session.port, earlier, engine);
         if target == self.shard.core {
             return Some(session);
         }
@@ -85,12 +85,7 @@ impl Transfers {
 
     /// Chooses cores in round-robin order. The cores of the `earlier` arrangement take turns in one common order, so their choices do not
     /// pile up. If the number of cores doubles, for example, each core keeps every other session and gives the rest to one new core.
-    pub(super) fn choose_core(
-        &mut self,
-        port: Port,
-        earlier: Option<Arrangement>,
-        engine: &Engine,
-    ) -> CoreId {
+    pub(super) fn next_core(&mut self, port: Port, earlier: Option<Arrangement>, engine: &Engine) -> CoreId {
         let arrangement = engine.cluster.arrangement();
         if let Some(store) = port.store() {
             return arrangement.holder(store);

@@ -8,7 +8,6 @@ use super::dial_queue::DialQueue;
 use super::preamble::Token;
 use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::role::Role;
 use crate::membership::view::View;
 use crate::message::DhtContext;
 use crate::service::node::Node;
@@ -64,15 +63,15 @@ impl Access {
     pub(super) fn wait(
         &mut self,
         session: &mut Session,
-        role: &Role,
+        view: &View,
         node: &Node,
         cx: &mut impl DhtContext,
     ) -> bool {
         let mut since = *session.held.unserved_since.get_or_insert(cx.now());
-        if role.view().leader.is_none() {
+        if view.leader.is_none() {
             since = since.min(self.leader_changed_at.max(node.started_at));
         }
-        let (view, waited) = (role.view(), cx.now().since(since));
+        let waited = cx.now().since(since);
         let is_patient = self.may_wait_for_pipe(since, cx.now(), node)
             || (view.elections == 0 && node.is_starting(cx.now()))
             || (view.is_leader() && waited < LEADER_PATIENCE);
@@ -113,11 +112,10 @@ impl Access {
         &mut self,
         view: &View,
         clients: &Clients,
-        role: &Role,
+        old: &View,
         node: &Node,
         cx: &mut impl DhtContext,
     ) {
-        let old = role.view();
         if view.leader != old.leader || (view.leader.is_some() && view.term != old.term) {
             self.leader_changed_at = cx.now();
             self.waiting.extend(clients.find(|session| session.held.for_access));

@@ -11,7 +11,7 @@ use machine::{ConnId, Input};
 impl Gateway<'_> {
     pub(crate) fn on_view(&mut self, view: View, cx: &mut impl DhtContext) {
         self.dismiss_lost_followers(&view, cx);
-        self.state.access.on_view(&view, self.clients, &self.engine.role, self.node, cx);
+        self.state.access.on_view(&view, self.clients, self.engine.role.view(), self.node, cx);
         if self.engine.on_view(view, cx) {
             self.clients.dismiss_pipes(|_| true, cx);
             let is_undecided = |session: &Session| session.awaits_replies() && !session.awaits_only_relay();

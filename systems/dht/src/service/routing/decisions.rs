@@ -107,7 +107,7 @@ impl Gateway<'_> {
                 input.consume(length);
                 session.last_command = command;
                 session.begin_request();
-                transactions::refuse_unqueued(session, error, self.clients, self.engine);
+                transactions::reject(session, error, self.clients, self.engine);
                 session.end_request();
             }
         }
@@ -152,7 +152,7 @@ impl Gateway<'_> {
             }
             let waited = session.held.unserved_since.map(|since| cx.now().since(since)).unwrap_or_default();
             let waits = waited < self.node.forwarding_patience()
-                && self.state.access.wait(session, &self.engine.role, self.node, cx);
+                && self.state.access.wait(session, self.engine.role.view(), self.node, cx);
             let error = if self.engine.is_in_doubt() { SHARD_IS_IN_DOUBT } else { SLOT_IS_MOVING };
             return if waits { Route::Postponed } else { self.refuse_after_pipe(session, error, cx) };
         }
@@ -177,7 +177,7 @@ impl Gateway<'_> {
                 if session.routing.is_cluster_client
                     && self.placement().owner(slot) == self.placement().routes().own
                     && self.placement().routes().leader(self.placement().routes().own).is_none()
-                    && self.state.access.wait(session, &self.engine.role, self.node, cx) =>
+                    && self.state.access.wait(session, self.engine.role.view(), self.node, cx) =>
             {
                 Route::Postponed
             }
@@ -278,7 +278,7 @@ impl Gateway<'_> {
         cx: &mut impl DhtContext,
     ) -> Route {
         match command.map(|command| command.name) {
-            _ if self.state.access.wait(session, &self.engine.role, self.node, cx) => Route::Postponed,
+            _ if self.state.access.wait(session, self.engine.role.view(), self.node, cx) => Route::Postponed,
             // Allow the login. It is checked again when the cluster's users arrive. Until then, the client can use only the commands that
             // `needs_missing_users` exempts.
             Some("auth" | "hello") => Route::Here,
@@ -287,7 +287,7 @@ impl Gateway<'_> {
     }
 
     fn wait_or_refuse(&mut self, session: &mut Session, need: Need, cx: &mut impl DhtContext) -> Route {
-        if self.state.access.wait(session, &self.engine.role, self.node, cx) {
+        if self.state.access.wait(session, self.engine.role.view(), self.node, cx) {
             return Route::Postponed;
         }
         // Remove a pipe that the leader has not accepted in time, so that the next request opens a new pipe. A recent pipe is kept, because

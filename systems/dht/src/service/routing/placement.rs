@@ -35,15 +35,10 @@ pub(super) enum Place {
 /// A read-only view of the routes, and of the slots that this shard serves.
 #[derive(Clone, Copy)]
 pub(crate) struct Placement<'a> {
-    engine: &'a Engine,
+    pub(crate) engine: &'a Engine,
 }
 
 impl<'a> Placement<'a> {
-    #[inline]
-    pub(crate) fn new(engine: &'a Engine) -> Self {
-        Self { engine }
-    }
-
     /// # Panics
     /// Panics if the node does not present itself as part of a sharded cluster.
     pub(super) fn routes(&self) -> &'a Routes {
@@ -79,10 +74,8 @@ impl<'a> Placement<'a> {
             Handler::Server(_) => matches!(command.name, "auth" | "hello" | "reset" | "watch"),
             Handler::Keys(_) | Handler::Script(_) => false,
         };
-        let must_wait = self.is_routed(session)
-            && session.exec.multi.is_none()
-            && session.is_pipelining()
-            && needs_order();
+        let runs_now = session.exec.multi.is_none();
+        let must_wait = self.is_routed(session) && runs_now && session.is_pipelining() && needs_order();
         session.held.at_barrier |= must_wait;
         must_wait
     }

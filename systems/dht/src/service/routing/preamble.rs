@@ -124,7 +124,7 @@ pub(super) fn accepts_token(token: &[u8], role: &Role, node: &Node) -> bool {
 }
 
 fn group_of(shard: ShardId, engine: &Engine) -> u64 {
-    Placement::new(engine).routes().topology.state(shard).map_or(0, |state| state.group)
+    Placement { engine }.routes().topology.state(shard).map_or(0, |state| state.group)
 }
 
 pub(super) fn shard_token(shard: ShardId, engine: &Engine, node: &Node) -> Token {

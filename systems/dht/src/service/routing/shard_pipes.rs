@@ -3,9 +3,9 @@
 
 use super::Relays;
 use super::pipes::{Handshake, dial_pipe, read_handshake};
-use super::preamble::{Token, shard_token};
+use super::preamble::shard_token;
 use crate::clients::pipe::Phase;
-use crate::clients::relay::{Forwarded, Purpose, Settings, ShardPipe, WatchState};
+use crate::clients::relay::{Forwarded, Purpose, ShardPipe, WatchState};
 use crate::clients::session::Session;
 use crate::cluster::shard_protocol::{Control, Decline};
 use crate::message::DhtContext;
@@ -86,7 +86,7 @@ impl Relays<'_> {
     fn open(&mut self, session: &mut Session, shard: ShardId, first: &Forwarded, cx: &mut impl DhtContext) {
         let Some(leader) = self.placement().routes().candidate(shard, first.attempts) else { return };
         let token = shard_token(shard, self.engine, self.node);
-        let preamble = self.shard_preamble(&token, session, first.settings());
+        let preamble = token.shard_preamble(self.placement().routes().own_disk, session, first.settings());
         let role = &self.engine.role;
         let link =
             dial_pipe(&leader.endpoint, leader.is_plain, &token, &preamble, session, role, self.node, cx);
@@ -94,15 +94,12 @@ impl Relays<'_> {
         self.clients.add_shard_pipe(session, shard, pipe);
     }
 
-    fn shard_preamble(&self, token: &Token, session: &Session, settings: Settings) -> Vec<u8> {
-        token.shard_preamble(self.placement().routes().own_disk, session, settings)
-    }
-
     fn write_to(&self, session: &mut Session, shard: ShardId, request: Forwarded, cx: &mut impl DhtContext) {
         let settings = request.settings();
         let mut prefix = Vec::new();
         if pipe_of(session, shard).settings.replace(settings) != Some(settings) {
-            prefix = self.shard_preamble(&shard_token(shard, self.engine, self.node), session, settings);
+            let token = shard_token(shard, self.engine, self.node);
+            prefix = token.shard_preamble(self.placement().routes().own_disk, session, settings);
         }
         let pipe = pipe_of(session, shard);
         if take(&mut pipe.must_resume) {

@@ -58,10 +58,9 @@ impl Trackers<'_> {
                     changed.entry(key).or_insert(writer).take_if(|first| Some(*first) != writer);
                 }
                 Invalidation::All => {
-                    for conn in self
-                        .clients
-                        .find(|session| session.tracking.is_on() || session.exec.deferred.is_some())
-                    {
+                    let tracks =
+                        |session: &Session| session.tracking.is_on() || session.exec.deferred.is_some();
+                    for conn in self.clients.find(tracks) {
                         self.invalidate(conn, None, cx);
                     }
                 }
