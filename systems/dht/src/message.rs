@@ -5,7 +5,6 @@ use crate::membership::view::View;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::key_survey::KeyReport;
 use crate::stats::latency::LatencySeries;
-use crate::stats::runtime_stats::RuntimeStats;
 use crate::stats::slowlog::SlowEvent;
 use dht_data::acl::log::AclLogEntry;
 use dht_data::commands::server_command::Query;
@@ -69,8 +68,6 @@ pub enum QueryResult {
     Latency(Vec<LatencySeries>),
     /// `None` if the core has not yet finished the scan that collects key statistics for the status page.
     KeySurvey(Option<KeyReport>),
-    /// The runtime's counters, which the asking core collects itself.
-    Runtime(Box<RuntimeStats>),
     AclLog(Vec<AclLogEntry>),
     /// The core and the connection of a client.
     Client(u16, u64),
@@ -174,6 +171,12 @@ impl Progress {
     }
 }
 
+impl ArchivedProgress {
+    pub(crate) fn sum(&self) -> u64 {
+        self.followers.iter().map(u64::from).sum()
+    }
+}
+
 /// A message to the [replica](crate::replication) on core 0.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ToReplica {
@@ -215,7 +218,7 @@ pub(crate) trait DhtContext: Context<Message = Message> {}
 
 impl<C: Context<Message = Message>> DhtContext for C {}
 
-pub(crate) fn unarchive(archived: &ArchivedMessage) -> Message {
+pub(crate) fn unarchive<T>(archived: &impl Deserialize<T, Strategy<(), Failure>>) -> T {
     // Deserialization can fail only for shared pointers and for layouts larger than isize::MAX. No message contains either.
     archived.deserialize(Strategy::<(), Failure>::wrap(&mut ())).expect("a message has only plain values")
 }

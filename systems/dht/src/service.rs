@@ -52,7 +52,7 @@ use crate::execution::Engine;
 use crate::execution::checks::CHECK_WORK;
 use crate::execution::outbox::Shipments;
 use crate::log::SEQUENCER;
-use crate::message::{DhtContext, FromSequencer, LogState, Message, QueryResult, unarchive};
+use crate::message::{ArchivedFromSequencer, ArchivedMessage, DhtContext, LogState, Message, unarchive};
 use crate::node_config::FullConfig;
 use crate::stats::metrics;
 use crate::stats::metrics_server::MetricsServer;
@@ -69,12 +69,12 @@ use key_transfers::KeyTransfers;
 use listeners::Listeners;
 use machine::{
     Address, Archived, ConnId, Context, CoreId, DisconnectReason, EventTiming, Input, Instant, ListenerId,
-    Listening, Metrics, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
+    Listening, Metrics, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId, WallTime,
 };
 use node::Node;
 use permissions::{PermissionState, Permissions};
 use prefetch::prefetch_single_requests;
-use queries::Queries;
+use queries::{Answer, Queries};
 use routing::encrypted_pipes::OpeningPipes;
 use routing::placement::Placement;
 use routing::{Gateway, GatewayState};
@@ -214,7 +214,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
         cx: &mut impl Context<Message = Message>,
     ) {
         let Peer::Core(from) = from else { unreachable!("static nodes use framed text") };
-        self.core.on_event(cx, |core, cx| core.on_message(from, unarchive(message), cx));
+        self.core.on_event(cx, |core, cx| core.on_message(from, message, cx));
     }
 
     fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = Message>) {
@@ -240,8 +240,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context<Message = Message>) {
         self.core.on_event(cx, |core, cx| {
             if !core.metrics_server.on_metrics(ticket, cores, cx) {
-                let result = QueryResult::Runtime(Box::new(RuntimeStats::read(cores)));
-                core.on_query_result(ticket.0, result, None, cx);
+                core.on_query_result(ticket.0, Answer::Runtime(RuntimeStats::read(cores)), cx);
             }
         });
     }
@@ -353,36 +352,44 @@ impl DhtCore {
         }
     }
 
-    fn on_message(&mut self, from: CoreId, message: Message, cx: &mut impl DhtContext) {
+    fn on_message(&mut self, from: CoreId, message: &Archived<Message>, cx: &mut impl DhtContext) {
         match message {
-            Message::Query { id, query } => self.answer_core(from, id, &query, cx),
-            Message::QueryDone { id, result, stamp } => self.on_query_result(id, result, stamp, cx),
-            Message::Repeat(query) => _ = self.answer(&query, cx),
-            Message::MemoryUse(memory) => self.engine.on_memory_use(from, memory),
-            Message::ToSequencer(message) => self.engine.on_sequencer_request(from, message, cx),
-            Message::ToReplica(message) => {
-                self.engine.role.replica_mut().into_iter().for_each(|replica| replica.on_message(message))
+            ArchivedMessage::Query { id, query } => {
+                self.answer_core(from, id.to_native(), &unarchive(query), cx)
             }
-            Message::ChangeShards { id, request } => {
+            ArchivedMessage::QueryDone { id, result, stamp } => {
+                self.on_query_result(id.to_native(), Answer::Core(result, unarchive(stamp)), cx)
+            }
+            ArchivedMessage::Repeat(query) => _ = self.answer(&unarchive(query), cx),
+            ArchivedMessage::MemoryUse(memory) => self.engine.on_memory_use(from, unarchive(memory)),
+            ArchivedMessage::ToSequencer(body) => self.engine.on_sequencer_request(from, unarchive(body), cx),
+            ArchivedMessage::ToReplica(body) => {
                 if let Some(replica) = self.engine.role.replica_mut() {
-                    replica.on_shard_request(from, id, request, cx);
+                    replica.on_message(unarchive(body));
                 }
             }
-            Message::FromSequencer(message) => self.on_sequencer_message(message, cx),
-            Message::Export { number, request } => {
-                self.engine.on_export_request(ExportId { home: from, number }, request, cx)
+            ArchivedMessage::ChangeShards { id, request } => {
+                if let Some(replica) = self.engine.role.replica_mut() {
+                    replica.on_shard_request(from, id.to_native(), unarchive(request), cx);
+                }
+            }
+            ArchivedMessage::FromSequencer(body) => self.on_sequencer_message(body, cx),
+            ArchivedMessage::Export { number, request } => {
+                let id = ExportId { home: from, number: number.to_native() };
+                self.engine.on_export_request(id, unarchive(request), cx);
             }
         }
     }
 
-    fn on_sequencer_message(&mut self, message: FromSequencer, cx: &mut impl DhtContext) {
+    fn on_sequencer_message(&mut self, message: &ArchivedFromSequencer, cx: &mut impl DhtContext) {
         let Self { clients, engine, node, .. } = self;
         match message {
-            FromSequencer::Durable(batch) => {
-                engine.on_durable(batch);
-                clients.on_durable(batch, cx);
+            ArchivedFromSequencer::Durable(batch) => {
+                engine.on_durable(batch.into());
+                clients.on_durable(batch.into(), cx);
             }
-            FromSequencer::State(state) => {
+            ArchivedFromSequencer::State(state) => {
+                let state = unarchive(state);
                 engine.on_log_state(state);
                 if node.replication.is_some() && matches!(state, LogState::Refusing(_)) {
                     // It is unknown whether the writes of these clients will be committed.
@@ -390,32 +397,37 @@ impl DhtCore {
                 }
                 clients.set_log_congested(state == LogState::Congested, cx);
             }
-            FromSequencer::SnapshotRequested { waiter, outcome } => {
-                self.snapshots.on_requested(waiter, outcome, clients, cx)
+            ArchivedFromSequencer::SnapshotRequested { waiter, outcome } => {
+                self.snapshots.on_requested(waiter.into(), unarchive(outcome), clients, cx)
             }
-            FromSequencer::BeginSnapshot { number, is_urgent } => engine.begin_snapshot(number, is_urgent),
-            FromSequencer::SnapshotCredit(number) => engine.on_snapshot_credit(number),
-            FromSequencer::SnapshotEnded { number, error, took_ms } => {
-                engine.on_snapshot_ended(number, error.is_none(), cx);
-                self.snapshots.on_ended(error, took_ms, clients, &node.config, cx);
+            ArchivedFromSequencer::BeginSnapshot { number, is_urgent } => {
+                engine.begin_snapshot(number.into(), *is_urgent)
             }
-            FromSequencer::SnapshotBegan => {
+            ArchivedFromSequencer::SnapshotCredit(number) => engine.on_snapshot_credit(number.into()),
+            ArchivedFromSequencer::SnapshotEnded { number, error, took_ms } => {
+                engine.on_snapshot_ended(number.into(), error.is_none(), cx);
+                self.snapshots.on_ended(unarchive(error), took_ms.into(), clients, &node.config, cx);
+            }
+            ArchivedFromSequencer::SnapshotBegan => {
                 self.snapshots.on_began(cx.now());
                 engine.on_snapshot_began();
             }
-            FromSequencer::BeginCheck(cutoff) => engine.submit_check(machine::WallTime::from_micros(cutoff)),
-            FromSequencer::View(view) => {
+            ArchivedFromSequencer::BeginCheck(cutoff) => {
+                engine.submit_check(WallTime::from_micros(cutoff.into()))
+            }
+            ArchivedFromSequencer::View(view) => {
+                let view = unarchive(view.get());
                 self.sentinel.announce_view(&view, clients, engine, node, cx);
-                self.gateway().on_view(*view, cx);
+                self.gateway().on_view(view, cx);
                 self.adopt_topology(cx);
             }
-            FromSequencer::Progress(progress) => acknowledgements::on_progress(&progress, clients, cx),
-            FromSequencer::Lease { until } => {
+            ArchivedFromSequencer::Progress(progress) => acknowledgements::on_progress(progress, clients, cx),
+            ArchivedFromSequencer::Lease { until } => {
                 if let Some(state) = engine.role.replicated_mut() {
-                    state.on_lease(Instant::from_nanos(until), cx.now());
+                    state.on_lease(Instant::from_nanos(until.into()), cx.now());
                 }
             }
-            FromSequencer::Stopped => self.shutdown = Shutdown::Stopped,
+            ArchivedFromSequencer::Stopped => self.shutdown = Shutdown::Stopped,
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::clients::Clients;
 use crate::clients::session::{Awaited, Session};
 use crate::execution::Engine;
 use crate::log::SEQUENCER;
-use crate::message::{DhtContext, Message, Progress, ToReplica};
+use crate::message::{ArchivedProgress, DhtContext, Message, ToReplica};
 use core::time::Duration;
 use dht_data::commands::row::Command;
 use dht_data::commands::server_command::Acknowledgements;
@@ -71,7 +71,7 @@ pub(super) fn wait(
     Ok(())
 }
 
-pub(super) fn on_progress(progress: &Progress, clients: &mut Clients, cx: &mut impl DhtContext) {
+pub(super) fn on_progress(progress: &ArchivedProgress, clients: &mut Clients, cx: &mut impl DhtContext) {
     if clients.on_progress(progress, cx) {
         request_progress(Some(progress.sum()), cx);
     }

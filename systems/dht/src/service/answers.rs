@@ -1,9 +1,9 @@
 //! Answers a [query](super::queries) from the state of this core's subsystems, and passes the outcome of a finished query on.
 
 use super::DhtCore;
-use super::queries::{Finished, NOT_REPLICATED};
+use super::queries::{Answer, Finished, NOT_REPLICATED};
 use crate::clients::session::Session;
-use crate::message::{DhtContext, Message, QueryResult, Stamp};
+use crate::message::{DhtContext, Message, QueryResult};
 use crate::stats::core_stats::CoreStats;
 use crate::stats::info::ServerInfo;
 use dht_data::commands::server_command::{LatencyQuery, Query};
@@ -45,14 +45,8 @@ impl DhtCore {
         cx.send_to_core(from, Message::QueryDone { id, result, stamp });
     }
 
-    pub(super) fn on_query_result(
-        &mut self,
-        id: u64,
-        result: QueryResult,
-        stamp: Option<Stamp>,
-        cx: &mut impl DhtContext,
-    ) {
-        match self.queries.on_result(id, result, stamp, &mut self.clients, &self.node.config, cx) {
+    pub(super) fn on_query_result(&mut self, id: u64, answer: Answer<'_>, cx: &mut impl DhtContext) {
+        match self.queries.on_result(id, answer, &mut self.clients, &self.node.config, cx) {
             None => {}
             Some(Finished::StatusPage(request, json)) => {
                 self.metrics_server.respond_json(request, 200, &json, cx)

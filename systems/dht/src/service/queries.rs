@@ -8,9 +8,10 @@ use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
 use crate::execution::Engine;
 use crate::log::SEQUENCER;
-use crate::message::{DhtContext, Message, QueryResult, Stamp};
+use crate::message::{ArchivedQueryResult, DhtContext, Message, QueryResult, Stamp};
 use crate::stats::info::ServerInfo;
 use crate::stats::metrics_server;
+use crate::stats::runtime_stats::RuntimeStats;
 use dht_data::commands::permissions::allows_on_all_keys;
 use dht_data::commands::server_command::Query;
 use dht_data::commands::table::{COMMANDS, id_of};
@@ -36,6 +37,12 @@ const REPEATS_MAX: u16 = 1000;
 #[derive(Debug, Default)]
 pub(super) struct Queries {
     pending: Slab<PendingQuery>,
+}
+
+pub(super) enum Answer<'a> {
+    Core(&'a ArchivedQueryResult, Option<Stamp>),
+    /// The runtime's counters, which the asking core collects itself.
+    Runtime(RuntimeStats),
 }
 
 /// The result of a finished query, for the [`Asker`] of the same name.
@@ -161,16 +168,17 @@ impl Queries {
     pub(super) fn on_result(
         &mut self,
         id: u64,
-        result: QueryResult,
-        stamp: Option<Stamp>,
+        answer: Answer<'_>,
         clients: &mut Clients,
         config: &Config,
         cx: &mut impl DhtContext,
     ) -> Option<Finished> {
         let key = Key::from_bits(id);
         let query = self.pending.get_mut(key)?;
-        query.results.add(result);
-        query.results.stamps.extend(stamp);
+        match answer {
+            Answer::Core(result, stamp) => query.results.add_archived(result, stamp),
+            Answer::Runtime(stats) => query.results.server.runtime = Some(stats),
+        }
         query.missing -= 1;
         if query.missing > 0 {
             return None;

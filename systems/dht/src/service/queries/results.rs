@@ -1,6 +1,6 @@
 //! Merges the answers of the cores to a query, and writes the reply.
 
-use crate::message::{QueryResult, Stamp};
+use crate::message::{ArchivedQueryResult, QueryResult, Stamp, unarchive};
 use crate::stats::core_stats::CoreStats;
 use crate::stats::info::{self, ServerInfo};
 use crate::stats::key_survey::KeyReport;
@@ -62,9 +62,18 @@ impl Results {
                 self.keys.iter_mut().for_each(|keys| keys.merge(report.clone()))
             }
             QueryResult::KeySurvey(None) => self.keys = None,
-            QueryResult::Runtime(runtime) => self.server.runtime = Some(*runtime),
             QueryResult::Client(core, conn) => self.client = Some((CoreId(core), ConnId::from_bits(conn))),
         }
+    }
+
+    /// Adds a result from a message. Texts and statistics are read in place, which saves an allocation.
+    pub(super) fn add_archived(&mut self, result: &ArchivedQueryResult, stamp: Option<Stamp>) {
+        match result {
+            ArchivedQueryResult::Text(text) => self.text.push_str(text),
+            ArchivedQueryResult::Stats(stats) => self.cores.push(unarchive(stats.get())),
+            other => self.add(unarchive(other)),
+        }
+        self.stamps.extend(stamp);
     }
 
     pub(super) fn is_torn(&self) -> bool {
