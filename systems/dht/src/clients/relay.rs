@@ -30,8 +30,8 @@ pub(crate) struct Routing {
     pub(crate) follows_cluster_nodes: bool,
     /// The version that the routing table had when the client's last request was read.
     pub(crate) version: u64,
-    /// If this is set, every request of the client must go through `service::routing::placement`, because even a request on one of this shard's
-    /// slots may have to run elsewhere.
+    /// If this is set, every request of the client must go through `service::routing::placement`, because even a request on one of this
+    /// shard's slots may have to run elsewhere.
     pub(crate) needs_placement: bool,
     pub(crate) watch: WatchState,
     pub(crate) relay: Option<Box<Relay>>,
@@ -93,8 +93,8 @@ pub(crate) struct ShardPipe {
     pub(crate) node: u64,
     /// The unanswered requests. They are sent once the link is open.
     pub(crate) requests: VecDeque<Forwarded>,
-    /// The client's settings as they were last sent to the leader in a preamble (see `service::routing::preamble`). `None` means that the preamble
-    /// must be sent again.
+    /// The client's settings as they were last sent to the leader in a preamble (see `service::routing::preamble`). `None` means that the
+    /// preamble must be sent again.
     pub(crate) settings: Option<Settings>,
     /// The leader has declined a request, so `Control::Resume` must be sent before that request's slot is used on this pipe again.
     pub(crate) must_resume: bool,

@@ -30,7 +30,8 @@ pub(super) fn describe(
     }
     let routes =
         engine.cluster.routes.as_ref().ok_or("CLUSTERDOWN this node has not joined a cluster yet")?;
-    let listing = routes.listing(client, |slot| Placement { engine }.owner(slot));
+    let placement = Placement { engine };
+    let listing = routes.listing(client, |slot| placement.owner(slot));
     let lists_slots = matches!(query, ClusterQuery::Slots | ClusterQuery::Shards | ClusterQuery::Nodes);
     if lists_slots && node.config.announce == Announce::Node && session.routing.entry_node.is_none() {
         session.routing.is_cluster_client = true;

@@ -60,11 +60,11 @@ impl DhtCore {
         words: &[&[u8]],
     ) -> bool {
         // A client cannot wait for its scripts and for the end of the pause at the same time. If it has a batch of scripts pending, submit
-        // the batch, and delay this request until those scripts have finished.
+        // the batch, and delay this request until those scripts have finished. An invalid request gets its error at once.
         if self.clients.pause.is_some()
             && session.port != Port::Sentinel
-            && let Some(is_write) =
-                command.and_then(|command| pause::is_write(session, command, words, &self.engine))
+            && let Some(Ok(command)) = command.map(|command| table::resolve(command, words))
+            && let is_write = pause::is_write(session, command, words, &self.engine)
             && (self.scripts.submit_before(session, None, &mut self.engine)
                 || self.clients.wait_if_paused(session, is_write))
         {

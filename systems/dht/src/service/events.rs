@@ -167,10 +167,8 @@ impl DhtCore {
     pub(super) fn begin_shutdown(&mut self, by: Instant, cx: &mut impl DhtContext) {
         let Shutdown::Running { saves } = self.shutdown else { return };
         self.shutdown = Shutdown::Draining { saves };
-        if self.node.shard.core == SEQUENCER
-            && self.node.config.has_data
-            && self.node.config.durability == Durability::Memory
-        {
+        let config = &self.node.config;
+        if self.node.shard.core == SEQUENCER && config.has_data && config.durability == Durability::Memory {
             cx.set_timer(Timer::LastSnapshot.id(), by.since(cx.now()) * 9 / 10);
             if saves {
                 self.spreading.spread_for_last_snapshot(&mut self.engine);

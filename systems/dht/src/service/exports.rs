@@ -92,7 +92,8 @@ impl Exports {
             return Err("ERR the server is shutting down".into());
         }
         self.last_number += 1;
-        let id = ExportId { home: cx.core(), number: self.last_number };
+        let number = self.last_number;
+        let id = ExportId { home: cx.core(), number };
         let mut random = cx.seed().stream(&format!("export {}", id.number));
         let end_mark = (0..40).map(|_| char::from(b'a' + random.below(26) as u8)).collect();
         // A cluster client reads the port of every core, so a core's own port exports only the keys of its store.
@@ -100,15 +101,9 @@ impl Exports {
         session.held.at_barrier = true;
         let reply_to = session.reserve_reply();
         let file = FileWriter::default();
-        self.running.push(Export {
-            number: id.number,
-            reply_to,
-            end_mark,
-            file,
-            omits_keys: options.omits_keys,
-            cores: VecDeque::new(),
-            blocked: None,
-        });
+        let omits_keys = options.omits_keys;
+        let cores = VecDeque::new();
+        self.running.push(Export { number, reply_to, end_mark, file, omits_keys, cores, blocked: None });
         if self.running.len() == 1 {
             cx.set_timer(Timer::ExportCheck.id(), CHECK_INTERVAL);
         }

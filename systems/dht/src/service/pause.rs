@@ -5,26 +5,20 @@ use crate::execution::Engine;
 use dht_data::commands::request;
 use dht_data::commands::row::{Command, Handler, MAY_REPLICATE, ProgramName};
 use dht_data::commands::scripts::parse_sha;
-use dht_data::commands::table::{self, id_of};
+use dht_data::commands::table::id_of;
 
 const EXEC: usize = id_of("exec");
 
-/// Returns whether a pause treats a request as a write, or `None` for an invalid request, which gets its error at once.
+/// Returns whether a pause treats a request as a write.
 #[cold]
-pub(super) fn is_write(
-    session: &Session,
-    command: &'static Command,
-    words: &[&[u8]],
-    engine: &Engine,
-) -> Option<bool> {
-    let command = table::resolve(command, words).ok()?;
+pub(super) fn is_write(session: &Session, command: &Command, words: &[&[u8]], engine: &Engine) -> bool {
     let mut is_write = may_write(command, words, engine);
     if let Some(multi) = session.exec.multi.as_ref().filter(|_| usize::from(command.id) == EXEC) {
         request::for_each(&multi.queued.requests, |queued| {
             is_write |= may_write(queued.command, queued.words, engine)
         });
     }
-    Some(is_write)
+    is_write
 }
 
 /// A script or function counts as a write unless it is known to declare `no-writes`.

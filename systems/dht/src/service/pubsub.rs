@@ -86,11 +86,8 @@ pub(super) fn check_subscriber(session: &Session, command: &Command) -> Result {
         && !["ping", "quit", "reset"].contains(&command.name)
     {
         let allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET";
-        return Err(format!(
-            "ERR Can't execute '{}': only {allowed} are allowed in this context",
-            command.name
-        )
-        .into());
+        let name = command.name;
+        return Err(format!("ERR Can't execute '{name}': only {allowed} are allowed in this context").into());
     }
     let uses_keys =
         command.has(READONLY | WRITE | MAY_REPLICATE) || matches!(command.handler, Handler::Script(_));

@@ -47,11 +47,10 @@ pub(super) struct NodeSettings {
 impl NodeSettings {
     /// After a restart in place, this function restores the changes that applied only to this node.
     pub(super) fn new(config: &Config, settings: Settings, replication: Option<&Replication>) -> Self {
+        let restored = replication.and_then(|config| archive::decode(&config.restart_memory));
         Self {
             configured: Values { limits: config.limits, settings, ..Values::default() },
-            changes: replication
-                .and_then(|config| archive::decode(&config.restart_memory))
-                .unwrap_or_default(),
+            changes: restored.unwrap_or_default(),
             overridden: Vec::new(),
             checked_memory_max: None,
         }

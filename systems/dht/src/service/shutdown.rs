@@ -46,14 +46,12 @@ impl Shutdown {
         cx: &mut impl DhtContext,
     ) {
         match *self {
-            Shutdown::Draining { saves }
-                if !clients.have_requests() && !engine.is_applying_primary_batch() =>
-            {
-                *self = Shutdown::Drained;
+            Self::Draining { saves } if !clients.have_requests() && !engine.is_applying_primary_batch() => {
+                *self = Self::Drained;
                 cx.send_to_core(SEQUENCER, Message::ToSequencer(ToSequencer::Drained { saves }));
             }
-            Shutdown::Stopped if clients.is_empty() && metrics_server.is_empty() => {
-                *self = Shutdown::Complete;
+            Self::Stopped if clients.is_empty() && metrics_server.is_empty() => {
+                *self = Self::Complete;
                 cx.shutdown_complete();
             }
             _ => {}
@@ -61,7 +59,7 @@ impl Shutdown {
     }
 
     pub(super) fn on_deadline(&self, cx: &mut impl DhtContext) {
-        if !matches!(*self, Shutdown::Stopped | Shutdown::Complete) {
+        if !matches!(*self, Self::Stopped | Self::Complete) {
             cx.fail(LAST_SNAPSHOT_LOST);
         }
     }
@@ -80,7 +78,7 @@ impl Shutdown {
         if saves == Some(true) {
             return snapshots.request(session, SnapshotRequest::Shutdown, config, cx);
         }
-        if let Shutdown::Running { saves: saves_at_stop } = self {
+        if let Self::Running { saves: saves_at_stop } = self {
             *saves_at_stop = saves.is_none();
         }
         let by = session.reserve_reply();

@@ -13,9 +13,9 @@
 //! identifies its data directory. That node may not know the shard's current term, so the token of such a pipe does not depend on the term.
 //! Such a token never expires, so it is accepted only together with a password hash.
 
-use super::placement::Placement;
 use crate::clients::relay::Settings;
 use crate::clients::session::Session;
+use crate::cluster::routes::Routes;
 use crate::execution::Engine;
 use crate::execution::role::Role;
 use crate::membership::view::View;
@@ -123,18 +123,18 @@ pub(super) fn accepts_token(token: &[u8], role: &Role, node: &Node) -> bool {
     view.is_leader() && Token::is_valid(token, node.cluster_key(), view.cluster, view.term)
 }
 
-fn group_of(shard: ShardId, engine: &Engine) -> u64 {
-    Placement { engine }.routes().topology.state(shard).map_or(0, |state| state.group)
+fn group_of(shard: ShardId, routes: &Routes) -> u64 {
+    routes.topology.state(shard).map_or(0, |state| state.group)
 }
 
-pub(super) fn shard_token(shard: ShardId, engine: &Engine, node: &Node) -> Token {
-    Token::for_term(node.cluster_key(), group_of(shard, engine), ANY_TERM)
+pub(super) fn shard_token(shard: ShardId, routes: &Routes, node: &Node) -> Token {
+    Token::for_term(node.cluster_key(), group_of(shard, routes), ANY_TERM)
 }
 
 pub(super) fn accepts_shard_token(token: &[u8], engine: &Engine, node: &Node) -> bool {
     let routes = engine.cluster.routes.as_ref();
     engine.role.view().is_leader()
         && routes.is_some_and(|routes| {
-            Token::is_valid(token, node.cluster_key(), group_of(routes.own, engine), ANY_TERM)
+            Token::is_valid(token, node.cluster_key(), group_of(routes.own, routes), ANY_TERM)
         })
 }

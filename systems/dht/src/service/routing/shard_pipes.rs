@@ -85,7 +85,7 @@ impl Relays<'_> {
 
     fn open(&mut self, session: &mut Session, shard: ShardId, first: &Forwarded, cx: &mut impl DhtContext) {
         let Some(leader) = self.placement().routes().candidate(shard, first.attempts) else { return };
-        let token = shard_token(shard, self.engine, self.node);
+        let token = shard_token(shard, self.placement().routes(), self.node);
         let preamble = token.shard_preamble(self.placement().routes().own_disk, session, first.settings());
         let role = &self.engine.role;
         let link =
@@ -98,7 +98,7 @@ impl Relays<'_> {
         let settings = request.settings();
         let mut prefix = Vec::new();
         if pipe_of(session, shard).settings.replace(settings) != Some(settings) {
-            let token = shard_token(shard, self.engine, self.node);
+            let token = shard_token(shard, self.placement().routes(), self.node);
             prefix = token.shard_preamble(self.placement().routes().own_disk, session, settings);
         }
         let pipe = pipe_of(session, shard);

@@ -125,18 +125,12 @@ impl Relays<'_> {
         self.forward_to_shard(session, Forwarded { purpose, replies, ..forwarded }, cx);
     }
 
-    /// Answers a request that another node has forwarded to the wrong shard.
-    pub(super) fn decline(
-        &mut self,
-        session: &mut Session,
-        to: ReplyTo,
-        target: Target,
-        continuation: &[u8],
-    ) {
+    /// Answers a request that another node has forwarded to the wrong shard. If `rest` is not empty, it replaces the request.
+    pub(super) fn decline(&mut self, session: &mut Session, to: ReplyTo, target: Target, rest: &[u8]) {
         if let Target::Slot(slot) = target {
             session.routing.declined.insert(slot);
         }
-        let decline = Decline { owner: self.placement().shard_of(target), continuation };
+        let decline = Decline { owner: self.placement().shard_of(target), continuation: rest };
         self.clients.continue_reply(session, to.ticket, &decline.encode());
         self.clients.complete_reply(session, to, |_| Ok(()));
     }
@@ -216,22 +210,12 @@ impl Relays<'_> {
     ) {
         session.relay().kept_bytes -= request.bytes.len();
         let to = request.reply_to;
-        if request.purpose == Purpose::Part {
-            return self.finish_part(session, to, result, cx);
+        if request.purpose != Purpose::Part {
+            return self.clients.complete_reply(session, to, |reply| match to.format {
+                ReplyFormat::Framed => write_as_frame(result?, reply),
+                _ => result.map(|bytes| reply.raw(Piece::Bytes(bytes))),
+            });
         }
-        self.clients.complete_reply(session, to, |reply| match to.format {
-            ReplyFormat::Framed => write_as_frame(result?, reply),
-            _ => result.map(|bytes| reply.raw(Piece::Bytes(bytes))),
-        });
-    }
-
-    fn finish_part(
-        &mut self,
-        session: &mut Session,
-        to: ReplyTo,
-        result: Result<&[u8]>,
-        cx: &mut impl DhtContext,
-    ) {
         let relay = session.relay();
         let gathering = relay.gathering.as_mut().expect("a part belongs to a gathering");
         gathering.add(result, self.node.config.limits.reply_max);
@@ -247,8 +231,8 @@ impl Relays<'_> {
         }
     }
 
-    /// Routes a request of a [routed](super::Placement::is_routed) session. If the request belongs on this node, returns the command that the caller
-    /// must execute or queue. Otherwise the request is redirected, forwarded or declined.
+    /// Routes a request of a [routed](super::Placement::is_routed) session. If the request belongs on this node, returns the command that
+    /// the caller must execute or queue. Otherwise the request is redirected, forwarded or declined.
     pub(crate) fn route_to_shard(
         &mut self,
         session: &mut Session,

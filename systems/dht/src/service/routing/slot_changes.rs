@@ -39,8 +39,8 @@ impl Gateway<'_> {
         if !new.is_sole_owner() && old.as_ref().is_none_or(Routes::is_sole_owner) {
             // Other shards may own keys from here on. A client that uses CLIENT TRACKING would miss the invalidations of those keys, unless
             // it is a cluster client. Disconnect the client, so that it clears its cache.
-            self.clients
-                .close_matching(|session| session.tracking.is_on() && !session.routing.is_cluster_client, cx);
+            let is_stale = |session: &Session| session.tracking.is_on() && !session.routing.is_cluster_client;
+            self.clients.close_matching(is_stale, cx);
         }
         let Some(old) = old.filter(|old| old.topology.states != new.topology.states) else { return };
         // End each pipe that holds a blocked command and comes from a node that has become unreachable. That command would otherwise pop an
