@@ -48,8 +48,7 @@ use crate::broadcast::Broadcaster;
 use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::cluster::node_connections::NodeConnections;
-use crate::execution::Engine;
-use crate::execution::checks::CHECK_WORK;
+use crate::execution::engine::Engine;
 use crate::execution::outbox::Shipments;
 use crate::log::SEQUENCER;
 use crate::message::{ArchivedFromSequencer, ArchivedMessage, DhtContext, LogState, Message, unarchive};
@@ -69,7 +68,7 @@ use key_transfers::KeyTransfers;
 use listeners::Listeners;
 use machine::{
     Address, Archived, ConnId, Context, CoreId, DisconnectReason, EventTiming, Input, Instant, ListenerId,
-    Listening, Metrics, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId, WallTime,
+    Listening, Metrics, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
 use node::Node;
 use permissions::{PermissionState, Permissions};
@@ -228,8 +227,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Context<Message = Message>) {
         self.core.on_event(cx, |core, cx| match ticket {
             ACL_FILE_WORK => acl_commands::on_file_work_done(result, &mut core.clients, &mut core.engine, cx),
-            CHECK_WORK => core.engine.on_check_work_done(result),
-            _ => core.engine.on_long_script_done(result, cx),
+            _ => core.engine.on_work_done(ticket, result, cx),
         });
     }
 
@@ -247,7 +245,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
 
     fn on_event_timed(&mut self, timing: EventTiming, cx: &mut impl Context<Message = Message>) {
         let core = &mut self.core;
-        core.engine.stores.measure();
+        core.engine.data.stores.measure();
         let client = |conn| core.clients.address_and_name(conn);
         core.engine.stats.event_timed(timing, cx.clocks(), cx.sent_bytes(), client);
     }
@@ -280,7 +278,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
         metrics::write(&core.engine.stats.since_start(core.core_stats()), into);
         core.engine.role.replica().into_iter().for_each(|replica| replica.write_metrics(into));
         core.engine.replicaof_status().iter().for_each(|status| status.write_metrics(into));
-        if let Some(topology) = core.engine.topology().filter(|_| core.engine.role.replica().is_some()) {
+        if let Some(topology) = core.engine.role.topology().filter(|_| core.engine.role.replica().is_some()) {
             crate::stats::shards::write_metrics(topology, into);
             core.broadcaster.write_metrics(topology, into);
         }
@@ -319,8 +317,15 @@ impl DhtCore {
     fn on_timer(&mut self, timer: Timer, cx: &mut impl DhtContext) {
         let Self { clients, engine, .. } = self;
         match timer {
-            Timer::Maintenance => engine.on_maintenance_timer(),
-            Timer::Survey => engine.on_survey_timer(cx),
+            Timer::Maintenance
+            | Timer::Survey
+            | Timer::Resume
+            | Timer::SnapshotStep
+            | Timer::SnapshotCredit
+            | Timer::ExportStep
+            | Timer::LongScript
+            | Timer::CheckStep
+            | Timer::JobReview => engine.on_timer(timer, cx),
             Timer::Nodes => self.nodes.on_timer(cx).into_iter().for_each(|lost| self.on_node_lost(lost, cx)),
             Timer::IdleClients => {
                 engine.stats.counters.idle_closed += clients.close_idle(cx) as u64;
@@ -328,20 +333,13 @@ impl DhtCore {
             }
             Timer::NextTurn => clients.begin_turn(cx),
             Timer::Log => engine.role.sequencer().on_log_timer(cx),
-            Timer::Resume => engine.on_resume_timer(),
-            Timer::SnapshotStep => engine.on_snapshot_timer(),
-            Timer::SnapshotCredit => engine.on_snapshot_credit_timer(cx),
             Timer::LastSnapshot => self.shutdown.on_deadline(cx),
-            Timer::ExportStep => engine.on_export_timer(cx),
             Timer::ExportCheck => self.exports.on_timer(clients, cx),
             Timer::PrimaryLink | Timer::PrimaryBatch => {}
             Timer::Pause => self.set_pause(None, cx),
             Timer::KeyTransfers => self.end_due_key_transfers(cx),
             Timer::Polls => self.polls.on_timer(engine, cx),
             Timer::Waits => clients.on_wait_timer(cx),
-            Timer::LongScript => engine.on_long_script_timer(cx),
-            Timer::CheckStep => engine.on_check_timer(),
-            Timer::JobReview => engine.on_job_review_timer(),
             // The work of these timers is done at the end of the turn.
             Timer::Migration | Timer::SlotDrain | Timer::LoadWindow => {}
             Timer::Replica => engine.role.replica_mut().into_iter().for_each(|replica| replica.on_timer(cx)),
@@ -361,8 +359,12 @@ impl DhtCore {
                 self.on_query_result(id.to_native(), Answer::Core(result, unarchive(stamp)), cx)
             }
             ArchivedMessage::Repeat(query) => _ = self.answer(&unarchive(query), cx),
-            ArchivedMessage::MemoryUse(memory) => self.engine.on_memory_use(from, unarchive(memory)),
-            ArchivedMessage::ToSequencer(body) => self.engine.on_sequencer_request(from, unarchive(body), cx),
+            ArchivedMessage::MemoryUse(memory) => {
+                self.engine.memory.on_report(&self.engine.data, from, unarchive(memory))
+            }
+            ArchivedMessage::ToSequencer(body) => {
+                self.engine.role.on_sequencer_request(from, unarchive(body), cx)
+            }
             ArchivedMessage::ToReplica(body) => {
                 if let Some(replica) = self.engine.role.replica_mut() {
                     replica.on_message(unarchive(body));
@@ -376,21 +378,18 @@ impl DhtCore {
             ArchivedMessage::FromSequencer(body) => self.on_sequencer_message(body, cx),
             ArchivedMessage::Export { number, request } => {
                 let id = ExportId { home: from, number: number.to_native() };
-                self.engine.on_export_request(id, unarchive(request), cx);
+                self.engine.exports.on_request(id, unarchive(request), cx);
             }
         }
     }
 
     fn on_sequencer_message(&mut self, message: &ArchivedFromSequencer, cx: &mut impl DhtContext) {
         let Self { clients, engine, node, .. } = self;
+        engine.on_sequencer_message(message, cx);
         match message {
-            ArchivedFromSequencer::Durable(batch) => {
-                engine.on_durable(batch.into());
-                clients.on_durable(batch.into(), cx);
-            }
+            ArchivedFromSequencer::Durable(batch) => clients.on_durable(batch.into(), cx),
             ArchivedFromSequencer::State(state) => {
                 let state = unarchive(state);
-                engine.on_log_state(state);
                 if node.replication.is_some() && matches!(state, LogState::Refusing(_)) {
                     // It is unknown whether the writes of these clients will be committed.
                     clients.close_matching(Session::awaits_replies, cx);
@@ -400,21 +399,13 @@ impl DhtCore {
             ArchivedFromSequencer::SnapshotRequested { waiter, outcome } => {
                 self.snapshots.on_requested(waiter.into(), unarchive(outcome), clients, cx)
             }
-            ArchivedFromSequencer::BeginSnapshot { number, is_urgent } => {
-                engine.begin_snapshot(number.into(), *is_urgent)
-            }
-            ArchivedFromSequencer::SnapshotCredit(number) => engine.on_snapshot_credit(number.into()),
-            ArchivedFromSequencer::SnapshotEnded { number, error, took_ms } => {
-                engine.on_snapshot_ended(number.into(), error.is_none(), cx);
+            ArchivedFromSequencer::BeginSnapshot { .. }
+            | ArchivedFromSequencer::SnapshotCredit(_)
+            | ArchivedFromSequencer::BeginCheck(_) => {}
+            ArchivedFromSequencer::SnapshotEnded { error, took_ms, .. } => {
                 self.snapshots.on_ended(unarchive(error), took_ms.into(), clients, &node.config, cx);
             }
-            ArchivedFromSequencer::SnapshotBegan => {
-                self.snapshots.on_began(cx.now());
-                engine.on_snapshot_began();
-            }
-            ArchivedFromSequencer::BeginCheck(cutoff) => {
-                engine.submit_check(WallTime::from_micros(cutoff.into()))
-            }
+            ArchivedFromSequencer::SnapshotBegan => self.snapshots.on_began(cx.now()),
             ArchivedFromSequencer::View(view) => {
                 let view = unarchive(view.get());
                 self.sentinel.announce_view(&view, clients, engine, node, cx);

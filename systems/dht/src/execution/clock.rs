@@ -4,53 +4,43 @@
 //! A command that finds an expired key therefore logs the expiry. A listing does so only for a bounded number of keys, so a core also
 //! removes its expired keys before it sets its time back.
 
-use super::Engine;
 use core::time::Duration;
-use dht_data::keyspace::Keyspace;
-use machine::{Now, WallTime};
+use machine::{Instant, Now, WallTime};
 
 /// While the wall clock is behind by at most this much, the time stands still instead of going back. Clients therefore do not notice the
 /// differences between the readings of two cores, or between the synchronized clocks of an old and a new leader.
 const LEAD_MAX: Duration = Duration::from_millis(100);
 
-/// Before the time goes back, at most this many steps of active expiry run at once. They examine about a million keys.
-const EXPIRY_STEPS_MAX: usize = 1024;
+#[derive(Debug, Default)]
+pub(super) struct Clock {
+    now: WallTime,
+    /// When the wall clock was last read.
+    read_at: Instant,
+}
 
-impl Engine {
-    /// Must be called before each event.
+impl Clock {
+    pub(super) fn now(&self) -> WallTime {
+        self.now
+    }
+
+    /// Returns this core's time, for [`adopt`](Self::adopt) on another core.
     #[inline]
-    pub(crate) fn follow_clock(&mut self, clocks: Now) {
+    pub(super) fn reading(&self) -> Now {
+        Now { at: self.read_at, wall: self.now }
+    }
+
+    /// Follows this core's own reading of the clocks. If the time goes back, returns the time that had been reached.
+    #[inline]
+    pub(super) fn follow(&mut self, clocks: Now) -> Option<WallTime> {
         // A turn reads the clock once, so this core may have adopted a later reading meanwhile.
-        if clocks.at < self.clock_read_at {
-            return;
-        }
-        self.clock_read_at = clocks.at;
-        if clocks.wall >= self.now {
-            self.now = clocks.wall;
-        } else {
-            self.on_clock_behind(clocks.wall);
-        }
+        if clocks.at < self.read_at { None } else { self.set(clocks) }
     }
 
-    /// Returns this core's time, for [`adopt_time`](Self::adopt_time) on another core.
+    /// Like [`follow`](Self::follow), for the time of another core, if that core has read the clock more recently. An older reading may
+    /// precede a correction of the clock, and would expire the keys that were written since then.
     #[inline]
-    pub(super) fn clocks(&self) -> Now {
-        Now { at: self.clock_read_at, wall: self.now }
-    }
-
-    /// Adopts the time of another core, if that core has read the clock more recently. An older reading may precede a correction of the
-    /// clock, and would expire the keys that were written since then.
-    #[inline]
-    pub(super) fn adopt_time(&mut self, other: Now) {
-        if other.at <= self.clock_read_at {
-            return;
-        }
-        self.clock_read_at = other.at;
-        if other.wall >= self.now {
-            self.now = other.wall;
-        } else {
-            self.set_back(other.wall);
-        }
+    pub(super) fn adopt(&mut self, other: Now) -> Option<WallTime> {
+        if other.at <= self.read_at { None } else { self.set(other) }
     }
 
     /// Advances to the time of a leader's log entry, unless it is too far ahead of this machine's clock, which shows `own`.
@@ -60,59 +50,29 @@ impl Engine {
         }
     }
 
-    #[cold]
-    fn on_clock_behind(&mut self, wall: WallTime) {
-        if let Some(reached) = self.set_back(wall)
-            && !self.journal.are_removals_suspended
-            && self.may_maintain()
-        {
-            self.remove_expired_at(reached);
-        }
-    }
-
-    /// Sets the time back to `wall`, unless the difference is small. Returns the time that had been reached.
-    #[cold]
-    fn set_back(&mut self, wall: WallTime) -> Option<WallTime> {
-        if self.now <= wall + LEAD_MAX {
+    #[inline]
+    fn set(&mut self, Now { at, wall }: Now) -> Option<WallTime> {
+        self.read_at = at;
+        if wall >= self.now {
+            self.now = wall;
             return None;
         }
-        let reached = core::mem::replace(&mut self.now, wall);
-        self.surveys.abandon();
-        for store in self.stores.iter_mut() {
-            // Keys that such a checksum covers may have expired.
-            if store.check.as_ref().is_some_and(|check| check.output.cutoff <= reached) {
-                store.end_check();
-            }
-        }
-        Some(reached)
-    }
-
-    fn remove_expired_at(&mut self, time: WallTime) {
-        for _ in 0..EXPIRY_STEPS_MAX {
-            if self.stores.iter().filter_map(|store| store.next_expiry()).all(|expiry| expiry > time) {
-                break;
-            }
-            Keyspace::new(&mut self.stores, &mut self.journal, time).expire_some();
-        }
-        self.end_removals();
+        (self.now > wall + LEAD_MAX).then(|| core::mem::replace(&mut self.now, wall))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dht_data::config::Config;
-    use machine::{CoreId, Instant, NodeId, Seed, ShardInfo};
 
     #[test]
     fn a_correction_that_another_core_has_seen_holds_for_the_rest_of_the_turn() {
-        let shard = ShardInfo { node: NodeId(0), core: CoreId(0), cores: 2 };
-        let mut engine = Engine::new(&Config::default(), shard, Seed::new(0));
+        let mut clock = Clock::default();
         let wrong = Now { at: Instant::from_nanos(1), wall: WallTime::from_millis(3_600_000) };
         let corrected = Now { at: Instant::from_nanos(2), wall: WallTime::from_millis(1000) };
-        engine.follow_clock(wrong);
-        engine.adopt_time(corrected);
-        engine.follow_clock(wrong);
-        assert_eq!(engine.now, corrected.wall);
+        clock.follow(wrong);
+        assert_eq!(clock.adopt(corrected), Some(wrong.wall));
+        clock.follow(wrong);
+        assert_eq!(clock.now(), corrected.wall);
     }
 }

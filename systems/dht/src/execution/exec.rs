@@ -1,10 +1,10 @@
 //! Executes the commands of an EXEC, once all their keys are on this core.
 
-use super::{Engine, call};
+use crate::execution::call;
 use crate::execution::ownership::check_served;
-use crate::execution::transaction::{Queued, WatchedKeys};
-use dht_data::commands::request::{self, Request};
-use dht_data::commands::row::{DENYOOM, WRITE};
+use crate::execution::transaction::WatchedKeys;
+use dht_data::commands::request::Request;
+use dht_data::commands::row::WRITE;
 use dht_data::config::Limits;
 use dht_data::keyspace::Keyspace;
 use dht_data::protocol::buffer::Buffer;
@@ -16,45 +16,6 @@ use dht_data::protocol::reply::{Reply, ReplyFormat};
 pub(super) const EXEC_REPLY_MAX: usize = 1 << 30;
 /// The maximum length of a status or integer reply, in bytes.
 const SHORT_REPLY_MAX: usize = 64;
-
-impl Engine {
-    /// Executes the queued data commands of a client that watches no key. All keys of those commands must be on this core and unlocked. The
-    /// commands need no `Transaction` and no locks, because nothing else runs on this core meanwhile.
-    ///
-    /// Returns whether the reply must be [held](Self::hold) until the log is durable.
-    pub(crate) fn execute_queued(
-        &mut self,
-        queued: &Queued,
-        format: ReplyFormat,
-        is_pipelined: bool,
-        into: &mut Buffer,
-    ) -> bool {
-        let bytes = (queued.flags & DENYOOM != 0).then_some(|| queued.requests.len());
-        let admission = if queued.flags & (WRITE | self.following.refused) != 0 {
-            self.admit_write(bytes)
-        } else {
-            Ok(())
-        };
-        let mut keyspace = Keyspace::new(&mut self.stores, &mut self.journal, self.now);
-        let opening = Reply::write(into, format, |reply| {
-            open(queued.count, &WatchedKeys::new(), admission, &mut keyspace, reply).map(drop)
-        });
-        if let Err(error) = opening {
-            self.stats.error(&error);
-            return self.end_direct_execution();
-        }
-        let length_max = into.charged_len() + EXEC_REPLY_MAX;
-        request::for_each(&queued.requests, |request| {
-            self.surveys.record(request);
-            if is_pipelined && request.command.has(WRITE) {
-                self.pipelined_writes.record_keys(request);
-            }
-            let result = execute_one(request, &self.limits, &mut keyspace, format, length_max, into);
-            result.err().inspect(|error| self.stats.failed(request.command, error));
-        });
-        self.end_direct_execution()
-    }
-}
 
 /// Ends the client's watches and begins the reply to its EXEC. Returns whether the commands are to be executed.
 pub(super) fn open(

@@ -5,19 +5,19 @@
 //! sent wait in its *backlog*. An export shares nothing with the server's own snapshots, so neither waits for the other. The stores do not
 //! move between cores during an export.
 
-use super::Engine;
-use crate::execution::outbox::{ExportPart, Remaining, Shipment};
-use crate::execution::transaction::{Extent, Order, Purpose, Transaction};
+use crate::execution::dataset::Dataset;
+use crate::execution::outbox::{ExportPart, Outbox, Remaining, Shipment};
+use crate::execution::transaction::Transaction;
 use crate::message::{DhtContext, ExportRequest};
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::config::Limits;
 use dht_data::keyspace::export::{Backlog, Chunk, ExportId};
-use dht_data::keyspace::snapshot::{Output as _, Snapshot};
+use dht_data::keyspace::snapshot::Output as _;
+use dht_data::keyspace::snapshot::Snapshot;
 use dht_data::keyspace::store::Store;
-use dht_data::keyspace::store::StoreId;
 use dht_data::keyspace::stores::Stores;
 use dht_data::rdb::write::{LargeKeyWriter, encode_libraries, write_entry};
-use machine::Instant;
 
 /// The maximum number of exports that run at once. Each running export must copy a key before the first write to that key.
 const EXPORTS_MAX: usize = 4;
@@ -34,79 +34,69 @@ const BACKLOG_LIMIT_MIN: usize = 8 * 1024 * 1024;
 const RETRY_INTERVAL: Duration = Duration::from_micros(250);
 
 #[derive(Debug, Default)]
-pub(super) struct Exports {
+pub(crate) struct Exports {
     /// The requests that the next step will handle. Each export has at most one request of each kind.
     requests: Vec<(ExportId, ExportRequest)>,
     /// The large keys that have been only partly sent.
     writers: Vec<(ExportId, LargeKeyWriter)>,
 }
 
-impl Engine {
-    /// Begins an export of the keys of all stores, or of `only` one. The first [`ExportPart`] reports the outcome.
-    pub(crate) fn begin_export(&mut self, id: ExportId, only: Option<StoreId>, now: Instant) {
-        let mut transaction = Transaction::for_stores(Purpose::BeginExport(id), &self.cluster);
-        transaction.route_to_stores(only.map_or(Extent::All, Extent::Only), &self.cluster);
-        transaction.order = Order::Optimistic { began_at: now };
-        self.submit(transaction);
-    }
-
-    pub(super) fn begin_export_on(&mut self, transaction: &Transaction, stores: &mut Stores, id: ExportId) {
+impl Exports {
+    /// Begins an export of the collected stores, or of the one that the transaction selects, and returns the first part.
+    pub(super) fn begin(
+        id: ExportId,
+        transaction: &Transaction,
+        stores: &mut Stores,
+        limits: &Limits,
+    ) -> ExportPart {
         let libraries = encode_libraries(&stores[0].programs.libraries);
         let only = transaction.extent.only();
         let mut stores =
             Vec::from_iter(stores.iter_mut().filter(|store| only.is_none_or(|only| only == store.id)));
         if stores.iter().any(|store| store.exports.len() >= EXPORTS_MAX) {
-            return self.outbox.ship(id.home, Shipment::Export(id, ExportPart::Refused));
+            return ExportPart::Refused;
         }
-        let backlog_max = match self.limits.output.replica.hard {
+        let backlog_max = match limits.output.replica.hard {
             0 => usize::MAX,
             limit => (limit as usize / stores.len()).max(BACKLOG_LIMIT_MIN),
         };
         for store in &mut stores {
             store.exports.push(Snapshot::new(Backlog::new(id, write_entry, backlog_max)));
         }
-        let began = ExportPart::Began {
+        ExportPart::Began {
             has_field_expiries: stores.iter().any(|store| store.has_field_expiries()),
             libraries,
             holders: transaction.stops.iter().map(|stop| stop.core).collect(),
-        };
-        self.outbox.ship(id.home, Shipment::Export(id, began));
+        }
     }
 
     /// Queues a request for the next turn, so that clients are served between two steps.
-    pub(crate) fn on_export_request(
-        &mut self,
-        id: ExportId,
-        request: ExportRequest,
-        cx: &mut impl DhtContext,
-    ) {
-        self.exports.requests.push((id, request));
+    pub(crate) fn on_request(&mut self, id: ExportId, request: ExportRequest, cx: &mut impl DhtContext) {
+        self.requests.push((id, request));
         cx.set_timer(Timer::ExportStep.id(), Duration::ZERO);
     }
 
-    pub(crate) fn on_export_timer(&mut self, cx: &mut impl DhtContext) {
-        if self.has_lent_stores() {
+    pub(super) fn on_timer(&mut self, data: &mut Dataset, outbox: &mut Outbox, cx: &mut impl DhtContext) {
+        if data.has_lent_stores() {
             return cx.set_timer(Timer::ExportStep.id(), RETRY_INTERVAL);
         }
-        for (id, request) in core::mem::take(&mut self.exports.requests) {
+        for (id, request) in core::mem::take(&mut self.requests) {
             match request {
                 ExportRequest::Pull => {
-                    if let Some(part) = self.exports.next_part(id, &mut self.stores) {
-                        self.outbox.ship(id.home, Shipment::Export(id, part));
+                    if let Some(part) = self.next_part(id, &mut data.stores) {
+                        outbox.ship(id.home, Shipment::Export(id, part));
                     }
                 }
                 ExportRequest::End => {
-                    for store in self.stores.iter_mut() {
-                        self.exports.end_large_key(id, store);
+                    for store in data.stores.iter_mut() {
+                        self.end_large_key(id, store);
                         store.end_export(id);
                     }
                 }
             }
         }
     }
-}
 
-impl Exports {
     /// Runs one step on the store with the largest backlog. Returns `None` if the export has ended.
     fn next_part(&mut self, id: ExportId, stores: &mut Stores) -> Option<ExportPart> {
         let urgency = |store: &Store| {

@@ -4,29 +4,33 @@
 //! The script holds the stores of all cores, so no other command can use any key meanwhile, just as in Redis. The cores stay responsive, so
 //! they can report BUSY and execute SCRIPT KILL.
 
-use super::Engine;
-use crate::execution::durability::fail_writes;
+use crate::cluster::Cluster;
+use crate::execution::dataset::Dataset;
+use crate::execution::durability::{CoreLog, fail_writes};
 use crate::execution::executor::Executor;
-use crate::execution::outbox::{LongScriptEvent, Shipment};
-use crate::execution::replies::{self, Header, Kind};
+use crate::execution::outbox::{LongScriptEvent, Outbox, Shipment};
 use crate::execution::script_control::ScriptControl;
 use crate::execution::script_host::Environment;
-use crate::execution::transaction::{Attempt, Collected, Purpose, Transaction};
-use crate::message::{DhtContext, LogState};
+use crate::execution::scripts::Scripts;
+use crate::execution::transaction::{Attempt, Collected};
+use crate::message::DhtContext;
 use crate::stats::Stats;
 use crate::timer::Timer;
+use dht_data::commands::names::CommandNames;
 use dht_data::commands::request;
+use dht_data::config::settings::Settings;
+use dht_data::config::stored_settings::Values;
 use dht_data::keyspace::Keyspace;
+use dht_data::keyspace::common::Common;
 use dht_data::keyspace::journal::Journal;
 use dht_data::protocol::buffer::{Buffer, Mark};
 use dht_data::protocol::errors::{Error, Result};
-use dht_data::protocol::reply::Reply;
-use machine::{Instant, Now, Parcel, Ticket, WallTime, Work};
+use machine::{Instant, Now, Parcel, ShardInfo, Ticket, WallTime, Work};
 use std::sync::Arc;
 use wire::resp::Writer;
 
 #[derive(Debug, Default)]
-pub(super) struct LongScript {
+pub(crate) struct LongScript {
     /// The work that this core hands to the pool at the end of the turn.
     queued: Option<Box<Job>>,
     /// The time at which this core handed its work to the pool.
@@ -51,49 +55,49 @@ struct Job {
     replies: Buffer,
 }
 
-impl Engine {
+impl LongScript {
     /// Moves a transaction's next command, or its whole EXEC, to a pool thread. The transaction must hold all stores.
     #[cold]
-    pub(super) fn move_to_thread(&mut self, mut collected: Collected) {
+    pub(super) fn enqueue(
+        &mut self,
+        mut collected: Collected,
+        data: &mut Dataset,
+        shard: ShardInfo,
+        outbox: &mut Outbox,
+    ) {
         collected.transaction.attempt = Attempt::Ordinary;
-        self.keep_stats_of(&collected.stores);
         let control = Arc::<ScriptControl>::default();
-        self.announce(LongScriptEvent::Began(control.clone()));
-        let (journal, stats) = (self.journal.fork(), Stats::new(self.shard));
+        self.announce(LongScriptEvent::Began(control.clone()), data.now(), outbox);
+        let (journal, stats) = (data.journal.fork(), Stats::new(shard));
         let start = collected.transaction.position;
-        self.long_script.queued =
+        self.queued =
             Some(Box::new(Job { collected, start, control, journal, stats, replies: Buffer::default() }));
     }
 
+    /// At the end of a turn, hands the queued work to the pool.
     #[inline]
-    pub(super) fn start_long_script(&mut self, cx: &mut impl DhtContext) {
-        let Some(mut job) = self.long_script.queued.take() else { return };
-        let (limits, now, warn, has_other_nodes) =
-            (self.limits, self.now, self.scripts.warn, self.cluster.has_other_nodes());
-        let names = self.names.clone();
+    pub(super) fn start(
+        &mut self,
+        scripts: &Scripts,
+        values: &Values,
+        names: &Arc<CommandNames>,
+        cluster: &Cluster,
+        now: WallTime,
+        cx: &mut impl DhtContext,
+    ) {
+        let Some(mut job) = self.queued.take() else { return };
+        let limits = values.limits;
+        let has_other_nodes = cluster.has_other_nodes();
+        let names = names.clone();
+        let mut scripts = scripts.fork();
         let run = move || {
-            let Job {
-                collected: Collected { transaction, stores, .. },
-                control,
-                journal,
-                stats,
-                replies,
-                ..
-            } = &mut *job;
+            let Job { collected, control, journal, stats, replies, .. } = &mut *job;
+            let Collected { transaction, stores, .. } = collected;
+            let user = transaction.user.as_deref();
+            let environment = scripts.environment(&limits, &names, stats, &transaction.admission, user);
             let mut executor = Executor {
                 keyspace: Keyspace::new(stores, journal, now),
-                environment: Environment {
-                    limits: &limits,
-                    names: &names,
-                    stats,
-                    admission: &transaction.admission,
-                    scope: None,
-                    control: Some(control),
-                    user: transaction.user.as_deref(),
-                    budget: 0,
-                    warn,
-                    call_reply: &mut Buffer::default(),
-                },
+                environment: Environment { control: Some(control), budget: 0, ..environment },
             };
             executor.keyspace.has_other_nodes = has_other_nodes;
             let next =
@@ -102,29 +106,46 @@ impl Engine {
             Parcel::new(job, 0)
         };
         cx.run_blocking(Ticket(0), Work::new(run));
-        self.long_script.began_at = cx.now();
-        let (busy_after, time_max) = (self.settings.script_busy_after, self.settings.script_time_max);
+        self.began_at = cx.now();
+        let (busy_after, time_max) = (values.settings.script_busy_after, values.settings.script_time_max);
         let delay = if busy_after.is_zero() { time_max } else { busy_after.min(time_max) };
         cx.set_timer(Timer::LongScript.id(), delay);
     }
 
-    pub(crate) fn on_long_script_timer(&mut self, cx: &mut impl DhtContext) {
-        let Some(control) = &self.long_script.control else { return };
-        let deadline = self.long_script.began_at + self.settings.script_time_max;
+    /// Has the same result as [`on_event`](Self::on_event).
+    pub(super) fn on_timer(
+        &mut self,
+        settings: &Settings,
+        now: WallTime,
+        outbox: &mut Outbox,
+        cx: &mut impl DhtContext,
+    ) -> Option<Error> {
+        let control = self.control.as_ref()?;
+        let deadline = self.began_at + settings.script_time_max;
         if cx.now() >= deadline {
             control.end_at_time_limit();
+            None
         } else {
             cx.set_timer_at(Timer::LongScript.id(), deadline);
-            self.announce(LongScriptEvent::Busy);
+            self.announce(LongScriptEvent::Busy, now, outbox)
         }
     }
 
-    pub(crate) fn on_long_script_done(&mut self, result: Parcel, cx: &mut impl DhtContext) {
+    /// Takes over the changes and the counters of the pool thread. Returns the transaction, and the replies that have yet to be sent.
+    pub(super) fn on_done(
+        &mut self,
+        result: Parcel,
+        data: &mut Dataset,
+        log: &CoreLog,
+        core_stats: &mut Stats,
+        outbox: &mut Outbox,
+        cx: &mut impl DhtContext,
+    ) -> (Collected, Buffer) {
         let Job { mut collected, start, journal, stats, mut replies, .. } =
             *result.open::<Box<Job>>().expect("the pool runs only scripts");
         cx.cancel_timer(Timer::LongScript.id());
-        self.announce(LongScriptEvent::Ended);
-        if let LogState::Refusing(error) = self.log_state {
+        self.announce(LongScriptEvent::Ended, data.now(), outbox);
+        if let Some(error) = log.refusal() {
             // The log is refusing writes, although it may have been accepting writes when the script began. The script's writes must not be
             // acknowledged.
             collected.transaction.admission.log = Some(error.into());
@@ -132,98 +153,59 @@ impl Engine {
                 replies = fail_writes(&replies, error);
             }
         }
-        self.journal.merge(journal);
-        self.stats.merge(&stats.counters);
-        self.stats.script_denials.extend(stats.script_denials);
-        let Collected { transaction, stores, .. } = &mut collected;
+        data.journal.merge(journal);
+        core_stats.merge(&stats.counters);
+        core_stats.script_denials.extend(stats.script_denials);
+        let transaction = &collected.transaction;
         let now = Now { at: cx.now(), wall: cx.wall_time() };
         request::with(&transaction.requests, start, |request| {
-            self.stats.long_script_timed(
-                request,
-                transaction.home,
-                now.at.since(self.long_script.began_at),
-                now,
-            );
+            core_stats.long_script_timed(request, transaction.home, now.at.since(self.began_at), now);
         });
-        let mut buffer = core::mem::take(self.outbox.replies(transaction.home));
-        let start = buffer.end();
-        replies.copy(Mark::default(), replies.end(), &mut buffer);
-        self.send_replies(transaction, buffer, start);
-        self.serve_waiters(stores, Some(transaction));
-        self.execute_rest(collected, false);
-        self.configure_stores();
-        self.continue_migration(cx);
-        self.run_granted();
+        (collected, replies)
     }
 
-    fn announce(&mut self, event: LongScriptEvent) {
-        self.shard.other_cores().for_each(|core| self.outbox.ship(core, Shipment::LongScript(event.clone())));
-        self.on_long_script_event(event);
+    fn announce(&mut self, event: LongScriptEvent, now: WallTime, outbox: &mut Outbox) -> Option<Error> {
+        outbox.ship_to_others(|| Shipment::LongScript(event.clone()));
+        self.on_event(event, now)
     }
 
-    pub(super) fn on_long_script_event(&mut self, event: LongScriptEvent) {
-        let script = &mut self.long_script;
+    /// If the node has become busy, returns the error with which the waiting requests must be refused.
+    pub(super) fn on_event(&mut self, event: LongScriptEvent, now: WallTime) -> Option<Error> {
         match event {
             LongScriptEvent::Began(control) => {
-                if script.is_shutting_down {
+                if self.is_shutting_down {
                     control.end_at_shutdown();
                 }
-                script.control = Some(control);
-                script.announced_at = self.now;
+                self.control = Some(control);
+                self.announced_at = now;
             }
             LongScriptEvent::Busy => {
-                script.is_busy = true;
-                let error = self.check_busy().expect_err("a script has begun");
-                for transaction in self.locks.withdraw(|transaction| transaction.can_be_refused()) {
-                    self.refuse(&transaction, &error);
-                }
-                self.refuse_parked(&error);
+                self.is_busy = true;
+                return Some(self.check_busy().expect_err("a script has begun"));
             }
-            LongScriptEvent::Ended => (script.control, script.is_busy) = (None, false),
+            LongScriptEvent::Ended => (self.control, self.is_busy) = (None, false),
         }
+        None
     }
 
     /// Fails if a script has been running for longer than `busy-reply-threshold`.
     pub(crate) fn check_busy(&self) -> Result {
-        self.long_script
-            .control
-            .as_ref()
-            .filter(|_| self.long_script.is_busy)
-            .map_or(Ok(()), |control| Err(control.busy()))
-    }
-
-    /// Answers the remaining requests of a transaction with an error.
-    pub(super) fn refuse(&mut self, transaction: &Transaction, error: &Error) {
-        let kind = if matches!(transaction.purpose, Purpose::Wait(_)) { Kind::EndWait } else { Kind::Reply };
-        let into = self.outbox.replies(transaction.home);
-        request::for_each(&transaction.requests, |request| {
-            self.stats.refused(Some(request.command), error);
-            let header = Header { to: request.reply_to, kind, is_write: false };
-            let _ = replies::write(header, into, |into| {
-                Reply::write(into, header.to.format, |_| Err(error.clone()))
-            });
-        });
-        if kind == Kind::Reply && transaction.blocks_client {
-            replies::write(
-                Header { to: transaction.client(), kind: Kind::Unblock, is_write: false },
-                into,
-                |_| (),
-            );
-        }
+        self.control.as_ref().filter(|_| self.is_busy).map_or(Ok(()), |control| Err(control.busy()))
     }
 
     /// Executes SCRIPT KILL or FUNCTION KILL.
-    pub(crate) fn kill_script(&self, is_function: bool) -> Result {
-        self.long_script
-            .control
-            .as_ref()
-            .ok_or("NOTBUSY No scripts in execution right now.")?
-            .kill(is_function)
+    pub(crate) fn kill(&self, is_function: bool) -> Result {
+        self.control.as_ref().ok_or("NOTBUSY No scripts in execution right now.")?.kill(is_function)
     }
 
     /// Executes FUNCTION STATS. It needs no lock, so that it also works while a function holds all stores.
-    pub(crate) fn write_function_stats(&self, writer: &mut Writer<'_>) -> Result {
-        let call = self.long_script.control.as_ref().and_then(|control| control.function_call().clone());
+    pub(crate) fn write_function_stats(
+        &self,
+        data: &Dataset,
+        common: &Common,
+        writer: &mut Writer<'_>,
+    ) -> Result {
+        let call = self.control.as_ref().and_then(|control| control.function_call().clone());
         if call.is_none() {
             self.check_busy()?;
         }
@@ -237,11 +219,11 @@ impl Engine {
             writer.array(words.len());
             words.iter().for_each(|word| writer.bulk(word));
             writer.bulk(b"duration_ms");
-            writer.integer(self.now.millis().saturating_sub(self.long_script.announced_at.millis()) as i64);
+            writer.integer(data.now().millis().saturating_sub(self.announced_at.millis()) as i64);
         } else {
             writer.null();
         }
-        let (libraries, functions) = self.common.libraries;
+        let (libraries, functions) = common.libraries;
         writer.bulk(b"engines");
         writer.map(1);
         writer.bulk(b"LUA");
@@ -254,13 +236,13 @@ impl Engine {
     }
 
     /// Ends and rolls back the running long script and all later ones, so that they do not delay the shutdown.
-    pub(crate) fn end_long_scripts(&mut self) {
-        self.long_script.is_shutting_down = true;
-        self.long_script.control.iter().for_each(|control| control.end_at_shutdown());
+    pub(crate) fn shut_down(&mut self) {
+        self.is_shutting_down = true;
+        self.control.iter().for_each(|control| control.end_at_shutdown());
     }
 
     /// Whether a script is running on a pool thread.
-    pub(super) fn runs_long_script(&self) -> bool {
-        self.long_script.control.is_some()
+    pub(super) fn is_running(&self) -> bool {
+        self.control.is_some()
     }
 }

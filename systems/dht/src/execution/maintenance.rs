@@ -1,10 +1,9 @@
 //! Background work in bounded steps: expiry, eviction, freeing removed data, and compaction. A core that has no such work sets no timer.
 
-use super::Engine;
+use crate::execution::dataset::Dataset;
 use crate::message::DhtContext;
 use crate::timer::Timer;
 use core::time::Duration;
-use dht_data::keyspace::Keyspace;
 use dht_data::keyspace::stores::Stores;
 use machine::{Instant, WallTime};
 use state::table::purge_free_pages;
@@ -50,74 +49,50 @@ impl Maintenance {
         }
         has_garbage
     }
-}
-
-impl Engine {
-    /// Suspends or resumes expiry and eviction for CLIENT PAUSE.
-    pub(crate) fn suspend_removals(&mut self, is_suspended: bool) {
-        self.is_client_paused = is_suspended;
-        self.apply_role();
-    }
-
-    /// Background work pauses during a change of the arrangement, because the change has to wait for the events of that work.
-    #[inline]
-    pub(super) fn may_maintain(&self) -> bool {
-        !self.stores.is_empty() && !self.rearrangement.is_parking()
-    }
 
     /// Sets the timer if there is work, or moves it to an earlier time. Stores that have not changed have had their effect on the timer.
     #[inline]
-    pub(super) fn schedule_maintenance(&mut self, cx: &mut impl DhtContext) {
-        if !self.may_maintain() {
-            return;
-        }
-        let mut is_busy = self.maintenance.has_backlog || self.must_evict();
-        for index in self.stores.touched_indexes() {
-            let store = &mut self.stores[index];
+    pub(super) fn schedule(&mut self, data: &mut Dataset, must_evict: bool, cx: &mut impl DhtContext) {
+        let mut is_busy = self.has_backlog || must_evict;
+        for index in data.stores.touched_indexes() {
+            let store = &mut data.stores[index];
             is_busy |=
                 store.next_to_compact().is_some() || store.has_garbage() || store.tracked.is_sweeping();
         }
         let wait = if is_busy {
             BUSY_INTERVAL
         } else {
-            let next_expiry = self.stores.touched().filter_map(|store| store.next_expiry()).min();
-            let expiry_wait = next_expiry.filter(|_| !self.journal.are_removals_suspended).map(|expiry| {
+            let next_expiry = data.stores.touched().filter_map(|store| store.next_expiry()).min();
+            let expiry_wait = next_expiry.filter(|_| !data.journal.are_removals_suspended).map(|expiry| {
                 let wait = Duration::from_micros(expiry.micros().saturating_sub(cx.wall_time().micros()));
                 wait.clamp(EXPIRY_WAIT_MIN, EXPIRY_WAIT_MAX)
             });
-            let purge_wait = self.maintenance.freed_at.map(|_| PURGE_WAIT);
+            let purge_wait = self.freed_at.map(|_| PURGE_WAIT);
             let Some(wait) = expiry_wait.into_iter().chain(purge_wait).min() else { return };
             wait
         };
         let due = cx.now() + wait;
-        if self.maintenance.due.is_none_or(|planned| due + BUSY_INTERVAL < planned) {
-            self.maintenance.due = Some(due);
+        if self.due.is_none_or(|planned| due + BUSY_INTERVAL < planned) {
+            self.due = Some(due);
             cx.set_timer_at(Timer::Maintenance.id(), due);
         }
     }
 
-    pub(crate) fn on_maintenance_timer(&mut self) {
-        self.maintenance.due = None;
-        if !self.may_maintain() {
-            return;
-        }
-        self.stores.mark_all();
-        Keyspace::new(&mut self.stores, &mut self.journal, self.now).expire_some();
-        if let Some(store) = self.stores.find_mut(|store| store.tracked.is_sweeping()) {
-            store.tracked.sweep_some(&mut self.journal.invalidations);
-        }
-        let has_expired =
-            self.stores.iter().filter_map(|store| store.next_expiry()).any(|expiry| expiry <= self.now);
-        self.maintenance.has_backlog = self.maintenance.reclaim(&mut self.stores, self.now)
-            || (has_expired && !self.journal.are_removals_suspended);
-        self.evict_excess();
-        self.end_removals();
+    pub(super) fn on_timer(&mut self) {
+        self.due = None;
     }
 
-    /// Ends an event that has removed keys without a request.
-    pub(super) fn end_removals(&mut self) {
-        // Clear the journal's flag that delays replies, because no reply depends on these removals yet.
-        self.journal.take_must_wait();
-        self.serve_own_waiters();
+    /// Does one step of all work but eviction.
+    pub(super) fn step(&mut self, data: &mut Dataset) {
+        let now = data.now();
+        data.stores.mark_all();
+        data.keyspace().expire_some();
+        if let Some(store) = data.stores.find_mut(|store| store.tracked.is_sweeping()) {
+            store.tracked.sweep_some(&mut data.journal.invalidations);
+        }
+        let has_expired =
+            data.stores.iter().filter_map(|store| store.next_expiry()).any(|expiry| expiry <= now);
+        self.has_backlog =
+            self.reclaim(&mut data.stores, now) || (has_expired && !data.journal.are_removals_suspended);
     }
 }

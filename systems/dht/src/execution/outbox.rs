@@ -11,6 +11,7 @@ use crate::replicaof::Order;
 use crate::replicaof::batch::Batch;
 use crate::replication::directive::Directive;
 use crate::shard_map::topology::Topology;
+use crate::stats::Stats;
 use dht_data::acl::denial::Denial;
 use dht_data::acl::log::AclLogEntry;
 use dht_data::keyspace::common::{Common, Source};
@@ -313,6 +314,43 @@ impl Outbox {
         let destination = self.to(core);
         destination.close_requests();
         destination.shipments.push_back(shipment);
+    }
+
+    pub(super) fn own_core(&self) -> CoreId {
+        self.own
+    }
+
+    pub(super) fn ship_to_all(&mut self, shipment: impl Fn() -> Shipment) {
+        (0..self.destinations.len() as u16).for_each(|core| self.ship(CoreId(core), shipment()));
+    }
+
+    pub(super) fn ship_to_others(&mut self, shipment: impl Fn() -> Shipment) {
+        for core in (0..self.destinations.len() as u16).map(CoreId) {
+            if core != self.own {
+                self.ship(core, shipment());
+            }
+        }
+    }
+
+    pub(crate) fn send_tracking(&mut self, core: CoreId, message: TrackingMessage) {
+        self.ship(core, Shipment::Tracking(Box::new(message)));
+    }
+
+    pub(crate) fn send_acl_event(&mut self, to: CoreId, event: AclEvent) {
+        self.ship(to, Shipment::Acl(Box::new(event)));
+    }
+
+    /// After scripts have ended, sends their ACL denials to the client's core. That core adds the description of the client, which the ACL
+    /// LOG needs.
+    #[inline]
+    pub(super) fn send_script_denials(&mut self, home: CoreId, stats: &mut Stats) {
+        for (conn, denial) in core::mem::take(&mut stats.script_denials) {
+            self.send_acl_event(home, AclEvent::DeniedInScript(conn, denial));
+        }
+    }
+
+    pub(super) fn send_migration(&mut self, core: CoreId, shipment: MigrationShipment) {
+        self.ship(core, Shipment::Migration(Box::new(shipment)));
     }
 
     /// Like [`ship`](Self::ship), but the shipment is also guaranteed to arrive after the replies that are already queued for `core`.

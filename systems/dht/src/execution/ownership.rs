@@ -4,8 +4,10 @@
 //! requests before it releases a slot to another shard. The executing core checks the slot again, because a follower drops a slot as soon
 //! as it applies the release, without waiting for admitted requests.
 
-use super::Engine;
-use crate::execution::outbox::Shipment;
+use crate::execution::dataset::Dataset;
+use crate::execution::inspection::MoveStage;
+use crate::execution::outbox::{Outbox, Shipment};
+use crate::shard_map::topology::Topology;
 use dht_data::commands::request::{self, Request};
 use dht_data::commands::row::INTERNAL;
 use dht_data::keyspace::Keyspace;
@@ -14,6 +16,7 @@ use dht_data::protocol::errors::{Error, Result};
 use dht_data::sharding::ShardId;
 use dht_data::sharding::slot_ranges::SlotRanges;
 use state::{Slot, SlotSet};
+use std::sync::Arc;
 
 pub(crate) const SLOT_HAS_MOVED: Error =
     Error::new("TRYAGAIN the slot has moved to another shard, and the command was not executed");
@@ -27,9 +30,9 @@ pub(crate) enum SlotState {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct OwnershipView {
+pub(super) struct SlotStates {
     /// The slots that admit no requests, because the leader is about to release them.
-    pub(super) closed: SlotRanges,
+    closed: SlotRanges,
     /// The slots that admit no requests, because they may have left the shard before its recovery.
     doubtful: SlotRanges,
     /// The shard has doubtful slots, or [is recovering](crate::shard_map::topology::Topology::is_recovering).
@@ -39,19 +42,52 @@ pub(super) struct OwnershipView {
     version: u64,
 }
 
-impl Engine {
+impl SlotStates {
+    #[inline]
+    pub(super) fn view<'a>(
+        &'a self,
+        logged: &'a Ownership,
+        topology: Option<&'a Arc<Topology>>,
+    ) -> Slots<'a> {
+        Slots { states: self, logged, topology }
+    }
+
+    /// Takes effect with the next call of [`update`](Self::update).
+    pub(super) fn set_closed(&mut self, slots: SlotRanges) {
+        self.closed = slots;
+    }
+
+    /// Recomputes the states of the slots.
+    pub(super) fn update(&mut self, logged: &Ownership, topology: Option<&Arc<Topology>>) {
+        self.doubtful = self.view(logged, topology).doubtful_slots().unwrap_or_default();
+        self.is_in_doubt = !self.doubtful.is_empty()
+            || topology.is_some_and(|topology| topology.is_recovering(topology.own));
+        let unavailable = self.view(logged, topology).unavailable_slots();
+        self.unavailable = (!unavailable.is_empty()).then(|| SlotSet::from_ranges(unavailable.ranges()));
+        self.version += 1;
+    }
+}
+
+/// The states of the slots, together with the logged ownership and the shard map from which they are computed.
+pub(crate) struct Slots<'a> {
+    states: &'a SlotStates,
+    logged: &'a Ownership,
+    topology: Option<&'a Arc<Topology>>,
+}
+
+impl Slots<'_> {
     /// Whether a new request for a slot may be executed in this shard.
     #[inline]
     pub(crate) fn serves(&self, slot: Slot) -> bool {
-        self.ownership.unavailable.as_ref().is_none_or(|slots| !slots.contains(slot))
+        self.states.unavailable.as_ref().is_none_or(|slots| !slots.contains(slot))
     }
 
     pub(crate) fn slot_state(&self, slot: Slot) -> SlotState {
         let contains = |slots: &SlotRanges| slots.contains(slot.number());
         if self.serves(slot) {
             SlotState::Served
-        } else if contains(&self.ownership.closed)
-            || contains(&self.ownership.doubtful)
+        } else if contains(&self.states.closed)
+            || contains(&self.states.doubtful)
             || self.arriving_slots().is_some_and(contains)
         {
             SlotState::Changing
@@ -62,13 +98,12 @@ impl Engine {
 
     #[inline]
     pub(crate) fn has_changing_slots(&self) -> bool {
-        !self.ownership.closed.is_empty() || self.is_in_doubt() || self.has_arriving_slots()
+        !self.states.closed.is_empty() || self.is_in_doubt() || self.has_arriving_slots()
     }
 
     /// Whether this shard was recovered, and may still have to replace some of its data with those of other shards.
-    #[inline]
     pub(crate) fn is_in_doubt(&self) -> bool {
-        self.ownership.is_in_doubt
+        self.states.is_in_doubt
     }
 
     /// Whether another shard may have released slots that this shard has not begun to serve yet. The keys of such slots belong to no shard
@@ -79,17 +114,17 @@ impl Engine {
 
     /// Returns the shard from which slots are arriving.
     pub(crate) fn source_of_arriving_slots(&self) -> Option<ShardId> {
-        self.common.ownership.import.as_ref().filter(|import| import.is_prepared).map(|import| import.source)
+        self.logged.import.as_ref().filter(|import| import.is_prepared).map(|import| import.source)
     }
 
     fn arriving_slots(&self) -> Option<&SlotRanges> {
-        self.common.ownership.import.as_ref().filter(|import| import.is_prepared).map(|import| &import.slots)
+        self.logged.import.as_ref().filter(|import| import.is_prepared).map(|import| &import.slots)
     }
 
     /// Returns the shard that serves a slot whose state is [`Elsewhere`](SlotState::Elsewhere). Returns `None` if no other shard is known
     /// for the slot, which happens while this node's log and its shard map disagree.
     pub(crate) fn shard_of(&self, slot: Slot) -> Option<ShardId> {
-        let topology = self.topology()?;
+        let topology = self.topology?;
         let order = topology.map.current_move().filter(|order| order.slots.contains(slot.number()));
         [topology.owner(slot)]
             .into_iter()
@@ -99,83 +134,81 @@ impl Engine {
 
     /// Returns a number that changes whenever the state of a slot may have changed.
     pub(crate) fn ownership_version(&self) -> u64 {
-        self.ownership.version
+        self.states.version
     }
 
-    pub(super) fn on_ownership_changed(&mut self, old: &Ownership) {
-        self.dismiss_clients_of(&self.common.ownership.absent.without(&old.absent));
-        self.update_slot_states();
+    pub(crate) fn is_importing(&self, key: &[u8]) -> bool {
+        self.logged.import.as_ref().is_some_and(|import| import.slots.contains_key(key))
     }
 
-    /// Recomputes the states of the slots, and lets waiting clients try again.
-    pub(super) fn update_slot_states(&mut self) {
-        self.ownership.doubtful = self.doubtful_slots().unwrap_or_default();
-        self.ownership.is_in_doubt = !self.ownership.doubtful.is_empty()
-            || self.topology().is_some_and(|topology| topology.is_recovering(topology.own));
-        let unavailable = self.unavailable_slots();
-        self.ownership.unavailable =
-            (!unavailable.is_empty()).then(|| SlotSet::from_ranges(unavailable.ranges()));
-        self.ownership.version += 1;
-        self.role.replicated_mut().into_iter().for_each(|state| state.has_changed = true);
+    pub(crate) fn move_stage(&self) -> Option<MoveStage> {
+        if self.logged.release.is_some() {
+            Some(MoveStage::Released)
+        } else if !self.states.closed.is_empty() {
+            Some(MoveStage::Closed)
+        } else {
+            let import = self.logged.import.as_ref()?;
+            Some(if import.is_prepared { MoveStage::Prepared } else { MoveStage::Copying })
+        }
     }
 
-    pub(super) fn unavailable_slots(&self) -> SlotRanges {
-        let OwnershipView { closed, doubtful, .. } = &self.ownership;
-        self.absent_slots(&self.common.ownership).union(closed).union(doubtful)
+    /// Whether a new topology may change the state of a slot.
+    pub(super) fn depend_on_topology(&self) -> bool {
+        !self.logged.is_logged || self.is_in_doubt() || self.doubtful_slots().is_some()
+    }
+
+    pub(crate) fn unavailable_slots(&self) -> SlotRanges {
+        let SlotStates { closed, doubtful, .. } = self.states;
+        absent_slots(self.logged, self.topology).union(closed).union(doubtful)
     }
 
     /// If the shard was recovered and its ownership is not verified yet, returns the slots that it has in its log, but that another shard
     /// may serve. A write to such a slot could be dropped later.
-    pub(super) fn doubtful_slots(&self) -> Option<SlotRanges> {
-        let topology = self.topology()?;
+    fn doubtful_slots(&self) -> Option<SlotRanges> {
+        let topology = self.topology?;
         if topology.is_recovering(topology.own) {
-            return Some(self.absent_slots(&self.common.ownership).complement());
+            return Some(absent_slots(self.logged, self.topology).complement());
         }
-        if self.common.ownership.is_verified(topology.state(topology.own)?.generation) {
+        if self.logged.is_verified(topology.state(topology.own)?.generation) {
             return None;
         }
         let moving = topology.map.current_move().map(|order| order.slots.clone()).unwrap_or_default();
         let certain = topology.map.shard(topology.own)?.slots.without(&moving);
-        Some(self.absent_slots(&self.common.ownership).union(&certain).complement())
+        Some(absent_slots(self.logged, self.topology).union(&certain).complement())
     }
+}
 
-    /// Returns the slots that this shard does not serve. A shard that was added to an existing cluster serves no slots until it has logged
-    /// its first `Ownership`.
-    pub(super) fn absent_slots(&self, ownership: &Ownership) -> SlotRanges {
-        match self
-            .topology()
-            .filter(|_| !ownership.is_logged)
-            .and_then(|topology| topology.map.shard(topology.own))
-        {
-            // The first shard has all slots at this point, unless it was recovered from an empty disk.
-            Some(shard) if shard.id == ShardId::FIRST => shard.slots.complement(),
-            Some(_) => SlotRanges::all(),
-            None => ownership.absent.clone(),
-        }
+/// Returns the slots that this shard does not serve. A shard that was added to an existing cluster serves no slots until it has logged
+/// its first `Ownership`.
+pub(super) fn absent_slots(ownership: &Ownership, topology: Option<&Arc<Topology>>) -> SlotRanges {
+    match topology.filter(|_| !ownership.is_logged).and_then(|topology| topology.map.shard(topology.own)) {
+        // The first shard has all slots at this point, unless it was recovered from an empty disk.
+        Some(shard) if shard.id == ShardId::FIRST => shard.slots.complement(),
+        Some(_) => SlotRanges::all(),
+        None => ownership.absent.clone(),
     }
+}
 
-    /// Handles slots that have left this shard. Each command that is blocked on a key of these slots is sent back to its client's core. The
-    /// keys of these slots are invalidated in client-side caches.
-    fn dismiss_clients_of(&mut self, lost: &SlotRanges) {
-        if lost.is_empty() {
-            return;
-        }
-        for store in self.stores.iter_mut() {
-            for waiter in store.waiters.iter() {
-                request::for_each(&waiter.request, |request| {
-                    if request.command.keys_of(request.words).any(|key| lost.contains_key(key))
-                        && waiter.token.take()
-                    {
-                        self.outbox
-                            .ship(waiter.home, Shipment::Displaced(request.reply_to.conn, waiter.clone()));
-                    }
-                });
-            }
-            store.waiters.remove_keys(|key| lost.contains_key(key));
-            store.tracked.begin_sweep(lost);
-        }
-        self.journal.invalidations.invalidate_broadcasts(self.shard.core);
+/// Handles slots that have left this shard. Each command that is blocked on a key of these slots is sent back to its client's core. The
+/// keys of these slots are invalidated in client-side caches.
+pub(super) fn dismiss_clients_of(lost: &SlotRanges, data: &mut Dataset, outbox: &mut Outbox) {
+    if lost.is_empty() {
+        return;
     }
+    for store in data.stores.iter_mut() {
+        for waiter in store.waiters.iter() {
+            request::for_each(&waiter.request, |request| {
+                if request.command.keys_of(request.words).any(|key| lost.contains_key(key))
+                    && waiter.token.take()
+                {
+                    outbox.ship(waiter.home, Shipment::Displaced(request.reply_to.conn, waiter.clone()));
+                }
+            });
+        }
+        store.waiters.remove_keys(|key| lost.contains_key(key));
+        store.tracked.begin_sweep(lost);
+    }
+    data.journal.invalidations.invalidate_broadcasts(outbox.own_core());
 }
 
 /// Fails if a key of the request belongs to another shard. Internal commands always run, because they must end watches and waiters.

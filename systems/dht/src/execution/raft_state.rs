@@ -1,13 +1,18 @@
 //! The Raft role and the lease of a replicated node, as one core sees them.
 
-use crate::execution::transaction::Transaction;
+use crate::cluster::Cluster;
+use crate::execution::directives::Directives;
 use crate::log::SEQUENCER;
 use crate::membership::view::View;
 use crate::message::{DhtContext, LogState, Message, ToReplica};
+use crate::node_config::replication::Replication;
 use crate::replication::directive::{Directive, STALENESS_MAX};
 use crate::shard_map::topology::Topology;
-use machine::{Instant, WallTime};
-use std::collections::VecDeque;
+use dht_data::keyspace::common::{Common, Source};
+use dht_data::keyspace::events::ShardRole;
+use dht_data::protocol::errors::StorageError;
+use dht_data::sharding::ShardId;
+use machine::Instant;
 use std::sync::Arc;
 
 /// The state of one core of a replicated node.
@@ -15,27 +20,21 @@ use std::sync::Arc;
 pub(crate) struct Replicated {
     pub(crate) view: View,
     /// `None` until the node knows its shard.
-    pub(super) topology: Option<Arc<Topology>>,
-    pub(super) role: RaftRole,
+    topology: Option<Arc<Topology>>,
+    role: RaftRole,
     /// Set if this node's shard was added after the cluster's first shard, or might have been. An added shard gets its ACL users from the
     /// coordinator shard.
-    pub(super) is_added_shard: bool,
+    is_added_shard: bool,
     /// Whether the stores have received the coordinator's users.
-    pub(super) has_shared_users: bool,
-    pub(super) lease: Lease,
+    has_shared_users: bool,
+    /// Whether the latest change to the users came from the leader's log. If so, clients may have logged in against a stale user table.
+    were_users_outdated: bool,
+    lease: Lease,
     /// The state of the log, as the replica has reported it. It applies only while this core leads.
-    pub(super) log_state: LogState,
-    /// The directives that wait until no transaction uses this core's stores.
-    pub(super) directives: VecDeque<Directive>,
-    /// On core 0, the transactions that may begin strict order only after the pending directives have been sent. Directives are not sent
-    /// during strict order, so a steady flow of reads could otherwise delay the directives forever.
-    #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
-    pub(super) deferred: Vec<Box<Transaction>>,
-    /// On core 0, the time of the latest log entry that was sent to only some of the cores. `distribute` later sends this time to all
-    /// cores.
-    pub(super) unsent_time: Option<WallTime>,
+    log_state: LogState,
+    pub(super) directives: Directives,
     /// The role or the lease has changed, so clients that are waiting for a role or a lease should try again.
-    pub(super) has_changed: bool,
+    has_changed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,16 +51,25 @@ pub(super) enum RaftRole {
     },
 }
 
+impl RaftRole {
+    pub(super) fn term(self) -> u64 {
+        match self {
+            Self::Following => 0,
+            Self::Leading { term } | Self::Pausing { term, .. } => term,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
-pub(super) struct Lease {
-    pub(super) until: Instant,
+struct Lease {
+    until: Instant,
     /// Using the lease after this time triggers its renewal.
-    pub(super) renew_at: Instant,
-    pub(super) renewal: Renewal,
+    renew_at: Instant,
+    renewal: Renewal,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Renewal {
+enum Renewal {
     #[default]
     Unneeded,
     Needed,
@@ -69,21 +77,108 @@ pub(super) enum Renewal {
 }
 
 impl Replicated {
+    pub(super) fn new(config: &Replication) -> Self {
+        Self { is_added_shard: config.shard.is_some() && !config.join.is_empty(), ..Self::default() }
+    }
+
+    #[inline]
+    pub(super) fn topology(&self) -> Option<&Arc<Topology>> {
+        self.topology.as_ref()
+    }
+
+    /// Returns the part that this shard now plays in broadcasts.
+    pub(super) fn set_topology(&mut self, topology: Arc<Topology>) -> ShardRole {
+        self.is_added_shard = topology.own != ShardId::FIRST && topology.has_several_shards();
+        let role = match &*topology.map {
+            _ if !topology.has_several_shards() => ShardRole::Alone,
+            map if map.coordinator == topology.own && map.successor.is_none() => ShardRole::Coordinator,
+            _ => ShardRole::Member,
+        };
+        self.topology = Some(topology);
+        self.has_changed = true;
+        role
+    }
+
     #[inline]
     pub(crate) fn lacks_users(&self) -> bool {
         self.is_added_shard && !self.has_shared_users
     }
 
-    pub(super) fn has_directives(&self) -> bool {
-        !self.directives.is_empty()
+    pub(super) fn on_common_changed(&mut self, old: &Common, new: &Common, source: Source) {
+        let were_outdated = source == Source::Leader || (new.has_shared_users && self.lacks_users());
+        self.has_shared_users |= new.has_shared_users;
+        self.were_users_outdated |= were_outdated && !Arc::ptr_eq(&old.users, &new.users);
+    }
+
+    pub(crate) fn take_were_users_outdated(&mut self) -> bool {
+        core::mem::take(&mut self.were_users_outdated)
+    }
+
+    pub(super) fn role(&self) -> RaftRole {
+        self.role
+    }
+
+    /// The state of the log for the writes of this core.
+    pub(super) fn log_state(&self) -> LogState {
+        if self.role == RaftRole::Following {
+            LogState::Refusing(StorageError::NotLeader)
+        } else {
+            self.log_state
+        }
+    }
+
+    pub(super) fn set_log_state(&mut self, state: LogState) {
+        self.log_state = state;
+    }
+
+    /// Returns whether this node has stopped being the leader.
+    pub(super) fn set_view(&mut self, view: View) -> bool {
+        let is_deposed = self.view.is_leader() && !(view.is_leader() && view.term == self.view.term);
+        (self.view, self.has_changed) = (view, true);
+        if is_deposed {
+            self.set_role(RaftRole::Following);
+        }
+        is_deposed
+    }
+
+    /// Carries out a directive about the role or the lease, and returns whether it has set the role.
+    pub(super) fn on_directive(&mut self, directive: &Directive, cx: &mut impl DhtContext) -> bool {
+        match *directive {
+            Directive::Fresh { until, .. } if self.role == RaftRole::Following => {
+                self.on_lease(until, cx.now());
+                false
+            }
+            Directive::Lead { term, round } if self.view.is_leader() && self.view.term == term => {
+                self.set_role(RaftRole::Leading { term });
+                cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::Settled { round }));
+                true
+            }
+            Directive::Pause { round } if self.role != RaftRole::Following => {
+                self.set_role(RaftRole::Pausing { term: self.term(), round: Some(round) });
+                true
+            }
+            // The role has changed since the replica gave this directive.
+            _ => false,
+        }
+    }
+
+    /// At the end of a turn, asks the replica to renew the lease if a request has needed that.
+    pub(super) fn renew_lease(&mut self, cluster: &Cluster, cx: &mut impl DhtContext) {
+        if self.lease.renewal == Renewal::Needed {
+            self.lease.renewal = Renewal::Requested;
+            let cores = cluster.arrangement().active_cores.max(cluster.own_core().0 + 1);
+            cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::RequestLease { cores }));
+        }
+    }
+
+    /// Lets the clients that are waiting try again.
+    pub(super) fn mark_changed(&mut self) {
+        self.has_changed = true;
     }
 
     /// The term in which this core executes writes, or 0 on a follower.
     pub(crate) fn term(&self) -> u64 {
-        match self.role {
-            RaftRole::Following => 0,
-            RaftRole::Leading { term } | RaftRole::Pausing { term, .. } => term,
-        }
+        self.role.term()
     }
 
     /// Whether this core leads, and is not handing over.
@@ -98,8 +193,8 @@ impl Replicated {
     }
 
     /// Like [`may_lead`](Self::may_lead), but never renews the lease.
-    pub(super) fn leads_under_lease(&self, now: Instant) -> bool {
-        matches!(self.role, RaftRole::Leading { .. }) && now < self.lease.until
+    pub(crate) fn leads_under_lease(&self, now: Instant) -> bool {
+        self.is_leading() && now < self.lease.until
     }
 
     /// Whether this core is a follower whose data are recent enough for a READONLY request that has arrived by `now`.
@@ -130,7 +225,7 @@ impl Replicated {
         self.has_changed = true;
     }
 
-    pub(super) fn set_role(&mut self, role: RaftRole) {
+    fn set_role(&mut self, role: RaftRole) {
         (self.role, self.lease, self.has_changed) = (role, Lease::default(), true);
     }
 

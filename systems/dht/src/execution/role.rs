@@ -1,10 +1,17 @@
 //! The part that a core plays in its node. Only core 0 writes the log, either through a sequencer or through the replica of a Raft group.
 
-use super::migration::leader::Migration;
-use super::raft_state::Replicated;
-use crate::log::sequencer::Sequencer;
+use crate::execution::migration::leader::Migration;
+use crate::execution::raft_state::Replicated;
+use crate::execution::transaction::Transaction;
+use crate::log::sequencer::{LogInput, Sequencer};
 use crate::membership::view::View;
+use crate::message::{DhtContext, ToSequencer};
 use crate::replication::Replica;
+use crate::shard_map::topology::Topology;
+use crate::timer::Timer;
+use core::time::Duration;
+use machine::CoreId;
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(crate) enum Role {
@@ -63,17 +70,79 @@ impl Role {
     }
 
     #[inline]
-    pub(super) fn has_migration(&self) -> bool {
+    pub(crate) fn has_migration(&self) -> bool {
         matches!(self, Self::Replica { migration: Some(_), .. })
     }
 
-    /// Returns the place of the migration, or `None` if this core can never have a migration.
-    pub(super) fn migration_slot(&mut self) -> Option<&mut Option<Box<Migration>>> {
-        if let Self::Replica { migration, .. } = self { Some(migration) } else { None }
+    pub(super) fn migration_mut(&mut self) -> Option<&mut Migration> {
+        if let Self::Replica { migration, .. } = self { migration.as_deref_mut() } else { None }
     }
 
-    pub(super) fn migration_mut(&mut self) -> Option<&mut Migration> {
-        self.migration_slot()?.as_deref_mut()
+    /// Ends the migration of an earlier term. Returns the attempt that the cores must end too, if there is one.
+    pub(super) fn end_outdated_migration(&mut self) -> Option<u64> {
+        let Self::Replica { replica, migration, .. } = self else { return None };
+        migration.take_if(|migration| Some(migration.term()) != replica.leadership_term())?.attempt()
+    }
+
+    /// If this node is the leader, schedules a step of its migration.
+    pub(super) fn wake_migration(&mut self, cx: &mut impl DhtContext) {
+        if let Self::Replica { replica, migration, .. } = self
+            && let Some(term) = replica.leadership_term()
+        {
+            migration.get_or_insert_with(|| Box::new(Migration::new(term)));
+            cx.set_timer(Timer::Migration.id(), Duration::ZERO);
+        }
+    }
+
+    /// Returns the shards of the cluster, or `None` if this node is not replicated or is still joining.
+    #[inline]
+    pub(crate) fn topology(&self) -> Option<&Arc<Topology>> {
+        self.replicated()?.topology()
+    }
+
+    /// On core 0, keeps a transaction from beginning strict order while directives are pending. Returns the transaction if it may begin.
+    pub(super) fn defer_behind_directives(
+        &mut self,
+        transaction: Box<Transaction>,
+    ) -> Option<Box<Transaction>> {
+        match self {
+            Self::Replica { state, replica, .. } if !replica.directives.is_empty() => {
+                state.directives.defer(transaction)
+            }
+            _ => return Some(transaction),
+        }
+        None
+    }
+
+    pub(super) fn on_log_input(&mut self, from: CoreId, input: LogInput, cx: &mut impl DhtContext) {
+        match self {
+            Self::Replica { replica, migration, .. } => {
+                if let (Some(migration), LogInput::Batch { effects, .. }) = (migration, &input) {
+                    migration.on_effects(effects);
+                }
+                replica.on_input(from, input, cx)
+            }
+            role => role.sequencer().on_input(from, input, cx),
+        }
+    }
+
+    pub(crate) fn on_sequencer_request(
+        &mut self,
+        from: CoreId,
+        message: ToSequencer,
+        cx: &mut impl DhtContext,
+    ) {
+        match self {
+            Self::Replica { replica, .. } => replica.on_sequencer_message(from, message, cx),
+            role => role.sequencer().on_message(from, message, cx),
+        }
+    }
+
+    pub(super) fn on_snapshot_credit_timer(&mut self, cx: &mut impl DhtContext) {
+        match self {
+            Self::Replica { replica, .. } => replica.on_credit_timer(cx),
+            role => role.sequencer().on_credit_timer(cx),
+        }
     }
 
     /// # Panics

@@ -9,12 +9,13 @@ use crate::execution::transaction::{
 use dht_data::commands::request::{self, Request};
 use dht_data::commands::row::{Handler, IRREVERSIBLE, READONLY, Reach, StoreOf};
 use dht_data::config::Limits;
+use dht_data::keyspace::export::ExportId;
 use dht_data::keyspace::loan::Loan;
 use dht_data::keyspace::store::StoreId;
 use dht_data::keyspace::waiters::WaitToken;
 use dht_data::protocol::buffer::{Buffer, Mark};
 use dht_data::protocol::reply::ReplyTo;
-use machine::{CoreId, Now};
+use machine::{CoreId, Instant, Now};
 use state::Slot;
 
 /// The information that is needed to compute a transaction's route.
@@ -170,6 +171,20 @@ impl Transaction {
     pub(super) fn for_stores(purpose: Purpose, cluster: &Cluster) -> Box<Self> {
         let mut transaction = Self::new(purpose, Access::Store, cluster);
         transaction.route_to_stores(Extent::All, cluster);
+        transaction
+    }
+
+    /// Returns the transaction that begins an export of the keys of all stores, or of `only` one. The export's first part reports the
+    /// outcome.
+    pub(crate) fn for_export(
+        id: ExportId,
+        only: Option<StoreId>,
+        now: Instant,
+        cluster: &Cluster,
+    ) -> Box<Self> {
+        let mut transaction = Self::for_stores(Purpose::BeginExport(id), cluster);
+        transaction.route_to_stores(only.map_or(Extent::All, Extent::Only), cluster);
+        transaction.order = Order::Optimistic { began_at: now };
         transaction
     }
 

@@ -1,53 +1,52 @@
 //! Computes the settings in effect on this core, which are the node's own values with the shard's
 //! [stored settings](dht_data::config::stored_settings) on top.
 
-use super::Engine;
 use dht_data::commands::acl_rules::rule_context;
+use dht_data::config::Limits;
 use dht_data::config::stored_settings::Values;
+use dht_data::keyspace::common::Common;
+use dht_data::keyspace::stores::Stores;
 
-#[derive(Debug, Default)]
-pub(crate) struct SettingSources {
+#[derive(Debug)]
+pub(crate) struct CoreSettings {
     node: Values,
+    current: Values,
     /// Set if the service's copy of the values in effect is outdated.
     pub(crate) has_changed: bool,
 }
 
-impl Engine {
-    /// Sets the node's own values, and returns the values in effect.
-    pub(crate) fn configure(&mut self, node: Values) -> Values {
-        self.setting_sources.node = node;
-        self.combine_settings();
-        self.configure_stores();
-        self.setting_sources.has_changed = false;
-        Values { limits: self.limits, settings: self.settings.clone(), encoding: self.encoding }
+impl CoreSettings {
+    pub(super) fn new(limits: Limits) -> Self {
+        Self { node: Values::default(), current: Values { limits, ..Values::default() }, has_changed: false }
     }
 
-    fn combine_settings(&mut self) {
-        let values = self
-            .setting_sources
-            .node
-            .clone()
-            .with(self.common.settings.iter().flat_map(|stored| stored.changes()));
-        self.journal.notifications = values.settings.keyspace_events;
-        self.stats.configure(&values.limits);
-        self.limits = values.limits;
-        self.settings = values.settings;
-        self.encoding = values.encoding;
+    pub(crate) fn current(&self) -> &Values {
+        &self.current
     }
 
-    pub(super) fn on_stored_settings_changed(&mut self) {
-        self.setting_sources.has_changed = true;
-        self.combine_settings();
-        self.pass_settings_to_stores();
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.current.limits
     }
 
-    pub(super) fn pass_settings_to_stores(&mut self) {
-        for store in self.stores.iter_mut() {
-            store.databases.track(self.settings.policy(self.limits.policy).tracking());
-            store.hll_sparse_max = self.encoding.hll_sparse_max();
-            store.stream_chunk_max = self.encoding.stream_chunk_max();
-            store.programs.interpreter.set_memory_max(self.settings.script_memory_max);
-            store.users.context = rule_context(self.settings.grants_all_channels);
+    /// Takes effect with the next call of [`combine`](Self::combine).
+    pub(super) fn set_node_values(&mut self, node: Values) {
+        self.node = node;
+    }
+
+    /// Computes the values in effect, and returns them.
+    pub(super) fn combine(&mut self, common: &Common) -> &Values {
+        self.current = self.node.clone().with(common.settings.iter().flat_map(|stored| stored.changes()));
+        &self.current
+    }
+
+    pub(super) fn pass_to(&self, stores: &mut Stores) {
+        let Values { limits, settings, encoding } = &self.current;
+        for store in stores.iter_mut() {
+            store.databases.track(settings.policy(limits.policy).tracking());
+            store.hll_sparse_max = encoding.hll_sparse_max();
+            store.stream_chunk_max = encoding.stream_chunk_max();
+            store.programs.interpreter.set_memory_max(settings.script_memory_max);
+            store.users.context = rule_context(settings.grants_all_channels);
         }
     }
 }

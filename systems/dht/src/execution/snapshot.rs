@@ -1,10 +1,9 @@
 //! This core's part of a snapshot: it copies its stores in small steps, and sends the chunks to the sequencer. To limit the chunks in
 //! flight, the core spends one credit for each chunk, and pauses until the sequencer grants more credit.
 
-use super::Engine;
-use super::role::Role;
-use crate::execution::outbox::Shipment;
-use crate::execution::transaction::{Purpose, SnapshotStart, Transaction};
+use crate::execution::dataset::Dataset;
+use crate::execution::outbox::{Outbox, Shipment};
+use crate::execution::transaction::SnapshotStart;
 use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;
 use crate::message::DhtContext;
@@ -13,11 +12,10 @@ use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::keyspace::effect::{Effect, users, write_library};
 use dht_data::keyspace::snapshot::{Effects, Snapshot};
-use dht_data::keyspace::store::Store;
-use dht_data::keyspace::store::StoreId;
+use dht_data::keyspace::store::{Store, StoreId};
 use dht_data::keyspace::stores::Stores;
 use dht_data::protocol::archive;
-use machine::{LogPosition, StorageEvent};
+use machine::{CoreId, LogPosition, StorageEvent};
 
 /// One step copies at most this many entries and `STEP_BYTES` bytes. A step takes some tens of microseconds, so that requests behind it
 /// hardly wait.
@@ -76,6 +74,101 @@ impl SnapshotCopy {
         stats.snapshot_keys_ahead = self.keys_ahead;
         stats.snapshot_memory = self.memory_peak;
     }
+
+    /// Begins the copy in `stores`. `changes` is the journal's change counter.
+    pub(super) fn begin_on(&mut self, stores: &mut Stores, start: SnapshotStart, changes: u64) {
+        stores.iter_mut().for_each(begin_copy);
+        self.begin(start, changes);
+    }
+
+    /// At the end of a turn, sends the copied data, and sets the timer for the next step.
+    #[inline]
+    pub(super) fn end_turn(&mut self, stores: &mut Stores, outbox: &mut Outbox, cx: &mut impl DhtContext) {
+        let Some(start) = self.current.filter(|_| !stores.is_empty()) else { return };
+        let mut memory = 0;
+        for store in stores.iter_mut() {
+            let is_copying_import = store.is_copying_import();
+            let Some(snapshot) = store.snapshot.as_mut().filter(|_| start.number > self.ended) else {
+                store.end_snapshot();
+                continue;
+            };
+            self.keys += core::mem::take(&mut snapshot.output.keys);
+            self.keys_ahead += core::mem::take(&mut snapshot.keys_ahead);
+            memory += snapshot.memory() as u64;
+            let is_last = snapshot.is_complete() && !is_copying_import;
+            if is_last || snapshot.output.effects.len() >= STEP_BYTES {
+                let effects = core::mem::take(&mut snapshot.output.effects);
+                outbox.ship(
+                    SEQUENCER,
+                    Shipment::Log(LogInput::SnapshotChunk { number: start.number, effects, is_last }),
+                );
+                // The sequencer returns no credit for the last chunk of a store.
+                self.credit -= i64::from(!is_last);
+            }
+            if is_last {
+                store.end_snapshot();
+            }
+        }
+        self.memory_peak = self.memory_peak.max(memory);
+        if stores.iter().all(|store| store.snapshot.is_none()) {
+            self.current = None;
+        } else if self.credit > 0 && !core::mem::replace(&mut self.has_timer, true) {
+            cx.set_timer(
+                Timer::SnapshotStep.id(),
+                if start.is_urgent { Duration::ZERO } else { STEP_INTERVAL },
+            );
+        }
+    }
+
+    pub(super) fn on_timer(&mut self, stores: &mut Stores) {
+        self.has_timer = false;
+        let Some(store) = stores.find_mut(|store| store.snapshot.is_some()) else { return };
+        if store.is_copying_import() {
+            store.copy_import(STEP_ENTRIES, STEP_BYTES);
+        } else if let Some(snapshot) = &mut store.snapshot
+            && let Some(written) = snapshot.copy_some(&store.databases, STEP_ENTRIES, STEP_BYTES)
+        {
+            store.discard(written);
+        }
+    }
+
+    /// A core without stores takes no part in a snapshot, but the snapshot includes the changes that the core has made earlier.
+    pub(super) fn on_began(&mut self, data: &Dataset) {
+        if !data.is_holder() {
+            self.mark_start(data.journal.changes);
+        }
+    }
+
+    pub(super) fn on_credit(&mut self, number: u64) {
+        self.credit += i64::from(self.current.is_some_and(|start| start.number == number));
+    }
+
+    pub(super) fn on_ended(
+        &mut self,
+        number: u64,
+        is_committed: bool,
+        core: CoreId,
+        cx: &mut impl DhtContext,
+    ) {
+        self.ended = number;
+        if !is_committed {
+            return;
+        }
+        self.changes_saved = self.changes_at_start;
+        // Old logs may have been written with another number of cores, or in an older format. The runtime removes them only after every
+        // core's log has a snapshot, so each core commits one empty snapshot.
+        if core != SEQUENCER && !core::mem::replace(&mut self.has_own_snapshot, true) {
+            cx.commit_snapshot(LogPosition::default());
+        }
+    }
+
+    /// Handles an event of the empty log of a core other than core 0.
+    pub(super) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
+        if event == StorageEvent::SnapshotAborted {
+            cx.abort_snapshot();
+            self.has_own_snapshot = false;
+        }
+    }
 }
 
 fn begin_copy(store: &mut Store) {
@@ -102,125 +195,4 @@ fn begin_copy(store: &mut Store) {
             .for_each(|script| Effect::AddScript(&script.body).write(&mut output.effects));
     }
     store.snapshot = Some(Box::new(Snapshot::new(output)));
-}
-
-impl Engine {
-    pub(crate) fn begin_snapshot(&mut self, number: u64, is_urgent: bool) {
-        if self.role.replica_mut().is_none_or(|replica| replica.begin_snapshot(number, is_urgent)) {
-            self.submit(Transaction::for_stores(
-                Purpose::BeginSnapshot(SnapshotStart { number, is_urgent }),
-                &self.cluster,
-            ));
-        }
-    }
-
-    /// On a follower, begins the copy in this core's stores. All cores do this at the same position in the log.
-    pub(super) fn begin_follower_snapshot(&mut self, start: SnapshotStart, cx: &mut impl DhtContext) {
-        self.stores.iter_mut().for_each(begin_copy);
-        self.snapshot.begin(start, self.journal.changes);
-        cx.set_timer(Timer::SnapshotStep.id(), Duration::ZERO);
-    }
-
-    /// Begins the copy in the stores of all cores, and marks this moment in the log.
-    pub(super) fn begin_snapshot_on(&mut self, stores: &mut Stores, start: SnapshotStart) {
-        stores.iter_mut().for_each(begin_copy);
-        self.send_effects();
-        self.outbox.ship(SEQUENCER, Shipment::Log(LogInput::SnapshotPoint(start.number)));
-        self.snapshot.begin(start, self.journal.changes);
-    }
-
-    /// At the end of a turn, sends the copied data, and sets the timer for the next step.
-    #[inline]
-    pub(super) fn schedule_snapshot_step(&mut self, cx: &mut impl DhtContext) {
-        let Some(start) = self.snapshot.current.filter(|_| !self.stores.is_empty()) else { return };
-        let copy = &mut self.snapshot;
-        let mut memory = 0;
-        for store in self.stores.iter_mut() {
-            let is_copying_import = store.is_copying_import();
-            let Some(snapshot) = store.snapshot.as_mut().filter(|_| start.number > copy.ended) else {
-                store.end_snapshot();
-                continue;
-            };
-            copy.keys += core::mem::take(&mut snapshot.output.keys);
-            copy.keys_ahead += core::mem::take(&mut snapshot.keys_ahead);
-            memory += snapshot.memory() as u64;
-            let is_last = snapshot.is_complete() && !is_copying_import;
-            if is_last || snapshot.output.effects.len() >= STEP_BYTES {
-                let effects = core::mem::take(&mut snapshot.output.effects);
-                self.outbox.ship(
-                    SEQUENCER,
-                    Shipment::Log(LogInput::SnapshotChunk { number: start.number, effects, is_last }),
-                );
-                // The sequencer returns no credit for the last chunk of a store.
-                copy.credit -= i64::from(!is_last);
-            }
-            if is_last {
-                store.end_snapshot();
-            }
-        }
-        copy.memory_peak = copy.memory_peak.max(memory);
-        if self.stores.iter().all(|store| store.snapshot.is_none()) {
-            copy.current = None;
-        } else if copy.credit > 0 && !core::mem::replace(&mut copy.has_timer, true) {
-            cx.set_timer(
-                Timer::SnapshotStep.id(),
-                if start.is_urgent { Duration::ZERO } else { STEP_INTERVAL },
-            );
-        }
-    }
-
-    pub(crate) fn on_snapshot_timer(&mut self) {
-        self.snapshot.has_timer = false;
-        let Some(store) = self.stores.find_mut(|store| store.snapshot.is_some()) else { return };
-        if store.is_copying_import() {
-            store.copy_import(STEP_ENTRIES, STEP_BYTES);
-        } else if let Some(snapshot) = &mut store.snapshot
-            && let Some(written) = snapshot.copy_some(&store.databases, STEP_ENTRIES, STEP_BYTES)
-        {
-            store.discard(written);
-        }
-    }
-
-    pub(crate) fn on_snapshot_credit_timer(&mut self, cx: &mut impl DhtContext) {
-        match &mut self.role {
-            Role::Replica { replica, .. } => replica.on_credit_timer(cx),
-            role => role.sequencer().on_credit_timer(cx),
-        }
-    }
-
-    /// A core without stores takes no part in a snapshot, but the snapshot includes the changes that the core has made earlier.
-    pub(crate) fn on_snapshot_began(&mut self) {
-        if !self.cluster.arrangement().is_holder(self.shard.core) {
-            self.snapshot.mark_start(self.journal.changes);
-        }
-    }
-
-    pub(crate) fn on_snapshot_credit(&mut self, number: u64) {
-        self.snapshot.credit += i64::from(self.snapshot.current.is_some_and(|start| start.number == number));
-    }
-
-    pub(crate) fn on_snapshot_ended(&mut self, number: u64, is_committed: bool, cx: &mut impl DhtContext) {
-        self.snapshot.ended = number;
-        if !is_committed {
-            return;
-        }
-        self.snapshot.changes_saved = self.snapshot.changes_at_start;
-        // Old logs may have been written with another number of cores, or in an older format. The runtime removes them only after every
-        // core's log has a snapshot, so each core commits one empty snapshot.
-        if self.shard.core != SEQUENCER && !core::mem::replace(&mut self.snapshot.has_own_snapshot, true) {
-            cx.commit_snapshot(LogPosition::default());
-        }
-    }
-
-    pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
-        match &mut self.role {
-            Role::Replica { replica, .. } => replica.on_storage(event, cx),
-            Role::Sequencer(sequencer) => sequencer.on_storage(event, cx),
-            Role::Worker | Role::ReplicatedWorker(_) if event == StorageEvent::SnapshotAborted => {
-                cx.abort_snapshot();
-                self.snapshot.has_own_snapshot = false;
-            }
-            Role::Worker | Role::ReplicatedWorker(_) => {}
-        }
-    }
 }

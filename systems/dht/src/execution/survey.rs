@@ -1,12 +1,11 @@
 //! Runs [surveys of the keys](crate::stats::key_survey) for the status page. A survey is a background scan that collects key statistics.
 
-use super::Engine;
+use crate::execution::dataset::Dataset;
 use crate::message::DhtContext;
 use crate::stats::key_survey::{DURATION_MIN_MS, KeyReport, KeySurvey};
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::commands::request::{self, Request};
-use dht_data::keyspace::Keyspace;
 use dht_data::protocol::buffer::Buffer;
 use machine::WallTime;
 
@@ -17,7 +16,7 @@ const STEP_INTERVAL: Duration = Duration::from_millis(1);
 const AGE_MAX_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Surveys {
+pub(crate) struct Surveys {
     running: Option<Box<KeySurvey>>,
     /// The last result, and the time at which its survey ended.
     last: Option<(KeyReport, WallTime)>,
@@ -41,36 +40,28 @@ impl Surveys {
             request::for_each(requests, |request| self.record(request));
         }
     }
-}
 
-impl Engine {
     /// Returns the result of the last survey, if it is recent, and begins a new survey unless a survey is already running.
-    pub(crate) fn survey_keys(&mut self, cx: &mut impl DhtContext) -> Option<KeyReport> {
-        if !self.cluster.arrangement().is_holder(self.shard.core) {
+    pub(crate) fn request(&mut self, data: &mut Dataset, cx: &mut impl DhtContext) -> Option<KeyReport> {
+        if !data.is_holder() {
             return Some(KeyReport::default());
         }
-        if self.surveys.running.is_none() && !self.stores.is_empty() {
-            let random = Keyspace::new(&mut self.stores, &mut self.journal, self.now).random();
-            self.surveys.running = Some(Box::new(KeySurvey::new(self.now, random)));
+        if self.running.is_none() && !data.stores.is_empty() {
+            let random = data.keyspace().random();
+            self.running = Some(Box::new(KeySurvey::new(data.now(), random)));
             cx.set_timer(Timer::Survey.id(), STEP_INTERVAL);
         }
-        let last = self
-            .surveys
-            .last
-            .as_ref()
-            .filter(|(_, ended_at)| self.now.millis() - ended_at.millis() <= AGE_MAX_MS);
+        let last =
+            self.last.as_ref().filter(|(_, ended_at)| data.now().millis() - ended_at.millis() <= AGE_MAX_MS);
         last.map(|(report, _)| report.clone())
     }
 
-    pub(crate) fn on_survey_timer(&mut self, cx: &mut impl DhtContext) {
-        let Some(survey) = &mut self.surveys.running else { return };
-        let is_scanned = !self.stores.is_empty() && survey.scan_some(&self.stores, self.now);
-        match DURATION_MIN_MS.saturating_sub(survey.duration_ms(self.now)) {
+    pub(super) fn on_timer(&mut self, data: &Dataset, cx: &mut impl DhtContext) {
+        let Some(survey) = &mut self.running else { return };
+        let is_scanned = !data.stores.is_empty() && survey.scan_some(&data.stores, data.now());
+        match DURATION_MIN_MS.saturating_sub(survey.duration_ms(data.now())) {
             _ if !is_scanned => cx.set_timer(Timer::Survey.id(), STEP_INTERVAL),
-            0 => {
-                self.surveys.last =
-                    self.surveys.running.take().map(|survey| (survey.finish(self.now), self.now))
-            }
+            0 => self.last = self.running.take().map(|survey| (survey.finish(data.now()), data.now())),
             left_ms => cx.set_timer(Timer::Survey.id(), Duration::from_millis(left_ms)),
         }
     }

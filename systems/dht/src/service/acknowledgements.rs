@@ -7,7 +7,7 @@
 
 use crate::clients::Clients;
 use crate::clients::session::{Awaited, Session};
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::log::SEQUENCER;
 use crate::message::{ArchivedProgress, DhtContext, Message, ToReplica};
 use core::time::Duration;
@@ -64,8 +64,8 @@ pub(super) fn wait(
         clients.reply(session, |reply| wanted.write_reply(is_durable, 0, &mut reply.resp()));
         return Ok(());
     }
-    let batch =
-        (wanted.local.is_some() && durability == Durability::Batch).then(|| engine.request_durability());
+    let batch = (wanted.local.is_some() && durability == Durability::Batch)
+        .then(|| engine.log.request_durability(&mut engine.data));
     let awaited = Awaited::Acknowledgements { wanted, is_durable, batch };
     clients.begin_timed_wait(session, awaited, timeout, cx);
     Ok(())

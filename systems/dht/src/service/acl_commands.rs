@@ -4,7 +4,7 @@ use super::node::Node;
 use super::submission::submit_shard_change;
 use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::message::DhtContext;
 use dht_data::acl::file;
 use dht_data::acl::user::hexadecimal;
@@ -122,7 +122,8 @@ pub(super) fn on_file_work_done(
 /// would surprise an operator who has just edited the configuration. Call this function after recovery.
 pub(super) fn warn_of_overridden_users(engine: &Engine, node: &Node) {
     const NAMES_MAX: usize = 10;
-    let (Some(store), Some(warn), 0) = (engine.stores.first(), node.config.warn, node.shard.core.0) else {
+    let (Some(store), Some(warn), 0) = (engine.data.stores.first(), node.config.warn, node.shard.core.0)
+    else {
         return;
     };
     let names: Vec<&str> = store.users.overridden().take(NAMES_MAX).map(|user| &*user.name).collect();

@@ -66,7 +66,7 @@ impl DhtCore {
         let stats = &mut self.engine.stats;
         match query {
             Query::Info(_) | Query::MemoryStats | Query::Histograms(_) | Query::Role => {
-                self.engine.stores.iter().for_each(|store| store.programs.interpreter.collect_garbage());
+                self.engine.data.stores.iter().for_each(|store| store.programs.interpreter.collect_garbage());
                 return QueryResult::Stats(Box::new(self.core_stats()));
             }
             Query::ListClients(filter) => return QueryResult::Text(self.clients.list(filter, cx.now())),
@@ -88,9 +88,23 @@ impl DhtCore {
                 return QueryResult::Latency(stats.latency.reset(events));
             }
             Query::Latency(_) => return QueryResult::Latency(stats.latency.series.clone()),
-            Query::CountKeys(slots) => return QueryResult::Count(self.engine.count_keys_in(slots)),
-            Query::CountBytes(slots) => return QueryResult::Count(self.engine.count_bytes_in(slots)),
-            Query::KeySurvey => return QueryResult::KeySurvey(self.engine.survey_keys(cx)),
+            Query::CountKeys(slots) => {
+                return QueryResult::Count(self.engine.data.count_keys_in(
+                    slots,
+                    &self.engine.cluster,
+                    self.engine.role.topology(),
+                ));
+            }
+            Query::CountBytes(slots) => {
+                return QueryResult::Count(self.engine.data.count_bytes_in(
+                    slots,
+                    &self.engine.cluster,
+                    self.engine.role.topology(),
+                ));
+            }
+            Query::KeySurvey => {
+                return QueryResult::KeySurvey(self.engine.surveys.request(&mut self.engine.data, cx));
+            }
             Query::ClusterStatus => {
                 let json = self.engine.role.replica().map(|replica| replica.view().status_json());
                 return QueryResult::Text(json.unwrap_or_default());
@@ -112,7 +126,7 @@ impl DhtCore {
             Query::ResetStats => {
                 let current = self.core_stats();
                 self.engine.stats.reset(current);
-                self.engine.stores.iter_mut().for_each(|store| store.bytes_peak = 0);
+                self.engine.data.stores.iter_mut().for_each(|store| store.bytes_peak = 0);
             }
             Query::Configure(changes) => {
                 self.node_settings.change(changes);

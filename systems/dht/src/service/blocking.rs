@@ -3,8 +3,8 @@
 use super::submission::{NO_CLIENT, end_reply, submit, tell_owner};
 use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::Engine;
 use crate::execution::blocking::FirstAttempt;
+use crate::execution::engine::Engine;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::Transaction;
 use crate::message::DhtContext;
@@ -71,7 +71,7 @@ impl Polls {
     pub(super) fn on_timer(&mut self, engine: &mut Engine, cx: &mut impl DhtContext) {
         self.waiters.retain(|waiter| !waiter.token.is_taken());
         let mut keys = BTreeSet::new();
-        for waiter in self.waiters.iter().filter(|_| !engine.is_rearranging()) {
+        for waiter in self.waiters.iter().filter(|_| !engine.rearrangement.is_in_progress()) {
             request::for_each(&waiter.request, |request| {
                 let awaited = request.words[waiter.condition.keys.clone()].iter();
                 keys.extend(awaited.map(|key| (waiter.database, key.to_vec())));

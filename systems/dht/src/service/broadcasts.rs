@@ -4,7 +4,7 @@
 use super::submission::NO_CLIENT;
 use crate::broadcast::jobs::Work;
 use crate::broadcast::{Broadcaster, publications};
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::Transaction;
 use crate::message::DhtContext;
@@ -42,7 +42,7 @@ impl Broadcasts<'_> {
                 let batch = broadcaster.on_publications(*from, bytes, replica, cx).unwrap_or_default();
                 let mut rest = &batch[..];
                 while let Some((kind, channel, message)) = publications::read(&mut rest) {
-                    self.engine.publish_from_shard(kind, channel, message);
+                    self.engine.notifications().publish_from_shard(kind, channel, message);
                 }
             }
             _ => return,

@@ -6,7 +6,7 @@ use super::routing::placement::Placement;
 use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::cluster::topology::Client;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::message::DhtContext;
 use dht_data::commands::server_command::ClusterQuery;
 use dht_data::config::Announce;
@@ -43,7 +43,7 @@ pub(super) fn describe(
 
 pub(super) fn shard_status(engine: &Engine, node: &Node) -> Result<String> {
     node.replication.as_ref().ok_or(NOT_REPLICATED)?;
-    let topology = engine.topology().ok_or("CLUSTERDOWN this node is still joining the cluster")?;
+    let topology = engine.role.topology().ok_or("CLUSTERDOWN this node is still joining the cluster")?;
     Ok(topology.status_json().to_string())
 }
 

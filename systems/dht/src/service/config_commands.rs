@@ -101,7 +101,10 @@ impl DhtCore {
         let wanted: Vec<(&[u8], String)> = parameters::all(config, settings, *encoding, unix_socket, tls)
             .into_iter()
             .chain([("aclfile", acl_file.unwrap_or_default())])
-            .chain(replication::replicaof_parameter(view.as_deref(), self.engine.primary()))
+            .chain(replication::replicaof_parameter(
+                view.as_deref(),
+                self.engine.common.upstream.primary.as_ref(),
+            ))
             .chain(view.iter().flat_map(|view| replication::parameters(view)))
             .filter_map(|(name, value)| shown_as(name).map(|name| (name, value)))
             .collect();

@@ -53,7 +53,7 @@ impl DhtCore {
     pub(super) fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         if self.metrics_server.owns(conn) {
             self.metrics_server.on_read_closed(conn, cx);
-        } else if let Some(receiver) = self.engine.receiver_of(conn) {
+        } else if let Some(receiver) = self.engine.following.receiver_of(conn) {
             receiver.on_close(DisconnectReason::Closed, cx);
         } else if !self.clients.on_read_closed(conn, cx) {
             self.on_other_closed(conn, cx);
@@ -63,7 +63,7 @@ impl DhtCore {
     pub(super) fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl DhtContext) {
         if self.metrics_server.owns(conn) {
             self.metrics_server.on_close(conn, reason, cx);
-        } else if let Some(receiver) = self.engine.receiver_of(conn) {
+        } else if let Some(receiver) = self.engine.following.receiver_of(conn) {
             receiver.on_close(reason, cx);
         } else if !self.clients.on_close(conn) {
             self.on_other_closed(conn, cx);
@@ -158,7 +158,7 @@ impl DhtCore {
             }
             return;
         }
-        if let Some(receiver) = self.engine.receiver_of(conn) {
+        if let Some(receiver) = self.engine.following.receiver_of(conn) {
             receiver.on_bytes(input.bytes(), cx);
             return input.consume(input.bytes().len());
         }
@@ -178,7 +178,7 @@ impl DhtCore {
                 }
                 PageRoute::Shards => {
                     // A node without a shard map responds with `null`.
-                    let json = self.engine.topology().map(|topology| topology.status_json());
+                    let json = self.engine.role.topology().map(|topology| topology.status_json());
                     self.metrics_server.respond_json(request.id, 200, &json.unwrap_or_default(), cx);
                 }
                 PageRoute::Health(probe) => {

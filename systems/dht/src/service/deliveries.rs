@@ -73,11 +73,11 @@ impl DhtCore {
     pub(super) fn deliver_own_shipments(&mut self, cx: &mut impl DhtContext) {
         self.refresh_users(cx);
         loop {
-            self.engine.send_invalidations();
+            self.engine.notifications().send_invalidations();
             while let Some(shipment) = self.engine.outbox.take_own() {
                 self.on_shipment(self.node.shard.core, shipment, cx);
             }
-            if !(self.engine.send_invalidations() | self.engine.send_events()) {
+            if !(self.engine.notifications().send_invalidations() | self.engine.send_events()) {
                 return;
             }
         }

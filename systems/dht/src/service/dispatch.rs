@@ -113,11 +113,11 @@ impl DhtCore {
         let slot = parsed.key.0;
         command.has_one_key
             && session.is_ordinary()
-            && !self.engine.is_monitored()
+            && !self.engine.data.is_monitored()
             && command.takes(parsed.words.len())
             && self.check_key_length(parsed.words[1]).is_ok()
             && self.check_slots(session, &[slot]).is_ok()
-            && self.engine.serves(slot)
+            && self.engine.slots().serves(slot)
     }
 
     #[inline]
@@ -182,15 +182,15 @@ impl DhtCore {
         if session.is_subscribed() {
             check_subscriber(session, command)?;
         }
-        self.engine.check_replica_allows(command)?;
+        self.engine.following.check_replica_allows(command)?;
         if !command.has(ALLOW_BUSY) {
-            self.engine.check_busy()?;
+            self.engine.long_script.check_busy()?;
         }
         let mut request =
             Request { slot: slots.first().copied().unwrap_or_default(), ..parsed.request(command, session) };
         session.forwarding.expect_reply_to(command);
         self.engine.stats.work.crossing += u64::from(self.engine.cluster.spans_stores(&slots));
-        if matches!(command.handler, Handler::Blocking(_)) && self.engine.has_job_queues() {
+        if matches!(command.handler, Handler::Blocking(_)) && self.engine.data.has_job_queues() {
             session.info.is_pinned = true;
         }
         if self.placement().applies_to(session, command, words) {
@@ -211,15 +211,17 @@ impl DhtCore {
         {
             return Ok(());
         }
-        if self.engine.is_monitored() {
+        if self.engine.data.is_monitored() {
             pubsub::monitor(session, &request, &mut self.engine, &self.node.config.limits);
         }
         match command.handler {
-            Handler::Keys(_) if command.has(PUBSUB) && !self.engine.has_lent_stores() => {
+            Handler::Keys(_) if command.has(PUBSUB) && !self.engine.data.has_lent_stores() => {
                 // A cluster client adds up the PUBSUB replies of all ports, so a core's own port reports only that core's subscribers.
-                self.engine.report_subscribers_of(session.port.store().map(|store| CoreId(store.0)));
+                self.engine
+                    .notifications()
+                    .report_subscribers_of(session.port.store().map(|store| CoreId(store.0)));
                 self.execute_here(session, request, None);
-                self.engine.report_subscribers_of(None);
+                self.engine.notifications().report_subscribers_of(None);
             }
             Handler::Server(_) | Handler::Container => self.execute_server_request(session, &request, cx),
             Handler::Script(name) => {

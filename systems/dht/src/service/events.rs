@@ -50,7 +50,8 @@ impl DhtCore {
     fn start_background_work(&mut self, cx: &mut impl DhtContext) {
         self.handle_shard_events(cx);
         self.continue_following(cx);
-        self.engine.limit_tracked_keys();
+        let tracked_keys_max = self.engine.settings.current().settings.tracked_keys_max;
+        self.engine.notifications().limit_tracked_keys(tracked_keys_max);
         self.deliver_own_shipments(cx);
         self.trackers().push_postponed(cx);
         self.engine.continue_migration(cx);
@@ -68,16 +69,16 @@ impl DhtCore {
             self.deliver_own_shipments(cx);
         }
         // During a change of the arrangement, the owners may change before they get the notice.
-        while !self.engine.is_rearranging()
+        while !self.engine.rearrangement.is_in_progress()
             && let Some(waiter) = self.clients.take_ended_wait()
         {
             blocking::announce_ended_wait(&waiter, &mut self.engine);
             self.deliver_own_shipments(cx);
         }
-        while !self.engine.has_lent_stores()
+        while !self.engine.data.has_lent_stores()
             && let Some(copy) = self.clients.take_unused_copy()
         {
-            self.engine.discard(copy);
+            self.engine.data.discard(copy, &mut self.engine.outbox);
         }
     }
 
@@ -142,7 +143,7 @@ impl DhtCore {
 
     /// Must be called after the topology or the view has changed.
     pub(super) fn adopt_topology(&mut self, cx: &mut impl DhtContext) {
-        let Some(topology) = self.engine.topology().cloned() else { return };
+        let Some(topology) = self.engine.role.topology().cloned() else { return };
         if !self.node.config.limits.cluster_enabled {
             if !topology.has_several_shards() {
                 return;
@@ -176,7 +177,7 @@ impl DhtCore {
         }
         self.metrics_server.drain(cx);
         self.exports.abort_all(&mut self.clients, cx);
-        self.engine.end_long_scripts();
+        self.engine.long_script.shut_down();
         self.clients.shut_down(cx);
     }
 
@@ -184,7 +185,8 @@ impl DhtCore {
     #[inline]
     pub(super) fn refresh_users(&mut self, cx: &mut impl DhtContext) {
         if !Arc::ptr_eq(&self.engine.common.users, &self.clients.users) {
-            let were_outdated = core::mem::take(&mut self.engine.were_users_outdated);
+            let were_outdated =
+                self.engine.role.replicated_mut().is_some_and(|state| state.take_were_users_outdated());
             for conn in self.clients.set_users(self.engine.common.users.clone(), were_outdated, cx) {
                 self.permissions().check_blocked(conn, cx);
             }
@@ -194,7 +196,7 @@ impl DhtCore {
     /// Applies the stored settings if they have changed.
     #[inline]
     pub(super) fn refresh_settings(&mut self, cx: &mut impl DhtContext) {
-        if self.engine.setting_sources.has_changed {
+        if self.engine.settings.has_changed {
             self.node_settings.apply(&mut self.clients, &mut self.engine, &mut self.node, cx);
         }
     }
@@ -202,7 +204,7 @@ impl DhtCore {
     #[inline]
     fn continue_following(&mut self, cx: &mut impl DhtContext) {
         self.engine.run_receiver(&self.node.config, self.node.tls.port, self.shutdown.is_running(), cx);
-        if self.engine.take_must_unblock_clients() {
+        if self.engine.following.take_must_unblock_clients() {
             for conn in self.clients.find(Session::is_waiting) {
                 self.clients.interrupt_wait(conn, Some(UNBLOCKED), cx);
             }

@@ -7,8 +7,9 @@
 use super::shutdown::Shutdown;
 use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::outbox::{ExportPart, Remaining};
+use crate::execution::transaction::Transaction;
 use crate::message::{DhtContext, ExportRequest, Message};
 use crate::timer::Timer;
 use core::time::Duration;
@@ -69,7 +70,7 @@ impl Exports {
         if !(is_cluster_backup || (options.accepts_end_mark && options.is_file_only == Some(true))) {
             return Err(NO_REPLICAS);
         }
-        let has_all_slots = engine.topology().is_none_or(|topology| {
+        let has_all_slots = engine.role.topology().is_none_or(|topology| {
             !topology.map.is_partitioned() && topology.owner(Default::default()) == topology.own
         });
         if !(has_all_slots
@@ -81,7 +82,7 @@ impl Exports {
             return Err("ERR this node has only one shard of the cluster: run `dht export --rdb` as a user with @admin".into());
         }
         // `dht export` announces `accepts_one_shard`, and checks for moves on all shards itself.
-        let is_moving = engine.topology().is_some_and(|topology| topology.map.current_move().is_some());
+        let is_moving = engine.role.topology().is_some_and(|topology| topology.map.current_move().is_some());
         if is_moving && !options.accepts_one_shard && !options.omits_keys {
             return Err("ERR slots are moving between shards, so the files of all shards might lack keys: try again afterwards".into());
         }
@@ -97,7 +98,12 @@ impl Exports {
         let mut random = cx.seed().stream(&format!("export {}", id.number));
         let end_mark = (0..40).map(|_| char::from(b'a' + random.below(26) as u8)).collect();
         // A cluster client reads the port of every core, so a core's own port exports only the keys of its store.
-        engine.begin_export(id, session.port.store(), session.last_request_at);
+        engine.submit(Transaction::for_export(
+            id,
+            session.port.store(),
+            session.last_request_at,
+            &engine.cluster,
+        ));
         session.held.at_barrier = true;
         let reply_to = session.reserve_reply();
         let file = FileWriter::default();

@@ -2,7 +2,8 @@
 
 use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
+use crate::execution::following::Following;
 use crate::replicaof::FROM_SENTINEL;
 use dht_data::commands::request;
 use dht_data::commands::server_command::RoleChange;
@@ -20,7 +21,12 @@ pub(super) fn change_role(session: &mut Session, change: RoleChange, engine: &mu
     // so close the connection. Otherwise the former primary would report a working link.
     session.is_closing |= matches!(change, RoleChange::TakeOver { .. });
     session.held.at_barrier = true;
-    engine.change_role(change, session.reserve_reply(), session.info.is_redis_sentinel());
+    Following::change_role(
+        change,
+        session.reserve_reply(),
+        session.info.is_redis_sentinel(),
+        &mut engine.outbox,
+    );
     Ok(())
 }
 
@@ -40,6 +46,7 @@ pub(super) fn check_queued_role_change(session: &mut Session, engine: &Engine) -
     if changes_role && rewrites && kills {
         session.info.purpose = Purpose::Supervision;
     }
-    let is_refused = changes_role && session.info.is_redis_sentinel() && engine.primary().is_none();
+    let is_refused =
+        changes_role && session.info.is_redis_sentinel() && engine.common.upstream.primary.as_ref().is_none();
     if is_refused { Err(FROM_SENTINEL) } else { Ok(()) }
 }

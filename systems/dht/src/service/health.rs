@@ -1,7 +1,7 @@
 //! The health checks for load balancers and orchestrators.
 
 use super::shutdown::Shutdown;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::stats::metrics_server::Probe;
 
 /// Returns the reason for which `/healthz`, `/healthz/leader` or `/readyz` fails.
@@ -10,7 +10,7 @@ pub(super) fn problem(probe: Probe, shutdown: Shutdown, engine: &Engine) -> Opti
         return Some("draining".to_owned());
     }
     if probe == Probe::Leads
-        && let Some(primary) = engine.primary()
+        && let Some(primary) = engine.common.upstream.primary.as_ref()
     {
         return Some(format!("this node is a read-only replica of {primary}"));
     }

@@ -18,27 +18,31 @@ impl<C> DhtService<C> {
     #[doc(hidden)]
     #[must_use]
     pub fn admitted_slots(&self, now: Instant) -> Vec<RangeInclusive<u16>> {
-        self.core.engine.admitted_slots(now).ranges().collect()
+        let engine = &self.core.engine;
+        if !engine.role.replicated().is_some_and(|state| state.leads_under_lease(now)) {
+            return Vec::new();
+        }
+        engine.slots().unavailable_slots().complement().ranges().collect()
     }
 
     /// For simulations, returns the stage of the batch of slots that this leader is moving.
     #[doc(hidden)]
     #[must_use]
     pub fn move_stage(&self) -> Option<MoveStage> {
-        self.core.engine.move_stage()
+        self.core.engine.slots().move_stage().filter(|_| self.core.engine.role.has_migration())
     }
 
     /// For simulations, returns the ID of the last rebalance or drain that this node knows to have ended.
     #[doc(hidden)]
     #[must_use]
     pub fn last_operation(&self) -> Option<u64> {
-        Some(self.core.engine.topology()?.map.last_operation.as_ref()?.id)
+        Some(self.core.engine.role.topology()?.map.last_operation.as_ref()?.id)
     }
 
     /// For simulations, returns whether this node is receiving the slot of a key.
     #[doc(hidden)]
     #[must_use]
     pub fn is_importing(&self, key: &[u8]) -> bool {
-        self.core.engine.is_importing(key)
+        self.core.engine.slots().is_importing(key)
     }
 }

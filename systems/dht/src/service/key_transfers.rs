@@ -2,7 +2,7 @@
 
 use super::submission::submit;
 use crate::clients::Clients;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::transaction::Transaction;
 use crate::message::DhtContext;
 use crate::timer::Timer;
@@ -82,7 +82,7 @@ impl KeyTransfers {
         engine: &Engine,
         cx: &mut impl DhtContext,
     ) -> Option<Vec<(ConnId, RunningTransfer)>> {
-        if !self.0.is_empty() && (engine.is_rearranging() || clients.pause.is_some()) {
+        if !self.0.is_empty() && (engine.rearrangement.is_in_progress() || clients.pause.is_some()) {
             cx.set_timer(Timer::KeyTransfers.id(), RETRY_INTERVAL);
             return None;
         }

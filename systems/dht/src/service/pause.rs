@@ -1,7 +1,7 @@
 //! Decides which requests CLIENT PAUSE delays. Requests that were read before the pause began are still executed.
 
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use dht_data::commands::request;
 use dht_data::commands::row::{Command, Handler, MAY_REPLICATE, ProgramName};
 use dht_data::commands::scripts::parse_sha;
@@ -25,7 +25,7 @@ pub(super) fn is_write(session: &Session, command: &Command, words: &[&[u8]], en
 fn may_write(command: &Command, words: &[&[u8]], engine: &Engine) -> bool {
     let flags = || {
         let Handler::Script(name) = command.handler else { return None };
-        let programs = || engine.stores.first().map(|store| &store.programs);
+        let programs = || engine.data.stores.first().map(|store| &store.programs);
         match name {
             ProgramName::Body => scripting::script_flags(words[1]).ok(),
             ProgramName::Sha => programs()?.script_flags(&parse_sha(words[1])?),

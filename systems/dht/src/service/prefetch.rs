@@ -1,6 +1,6 @@
 //! Locates the keys of requests, so that their memory can be fetched before the requests are executed.
 
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use dht_data::commands::row::Command;
 use smallvec::SmallVec;
 use state::table::{EntryLocation, PREFETCH_MAX, Warming};
@@ -28,13 +28,13 @@ pub(super) fn locate<'e>(
         engine.cluster.prefetch_owner(slot);
         return (slot, None);
     }
-    (slot, engine.stores.locate(database, slot, key))
+    (slot, engine.data.stores.locate(database, slot, key))
 }
 
 /// Prefetches the keys of several connections that have each sent one request. The keys of a pipeline are prefetched when its batch is
 /// read instead.
 pub(super) fn prefetch_single_requests(coming: &[&[u8]], engine: &Engine) {
-    if coming.len() < PREFETCH_MIN || engine.stores.is_empty() {
+    if coming.len() < PREFETCH_MIN || engine.data.stores.is_empty() {
         return;
     }
     let mut keys: SmallVec<[(&Table, EntryLocation); PREFETCH_MAX]> = SmallVec::new();

@@ -2,7 +2,7 @@
 
 use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use dht_data::commands::request::{self, Request};
 use dht_data::commands::row::{Command, Handler, MAY_REPLICATE, NOSCRIPT, PUBSUB, READONLY, WRITE};
 use dht_data::config::Limits;
@@ -22,7 +22,7 @@ pub(super) fn postpone(session: &mut Session, command: &Command, engine: &Engine
         Some(_) => return false,
         None => (command.flags, matches!(command.handler, Handler::Script(_))),
     };
-    let deliveries = &engine.deliveries;
+    let deliveries = &engine.publisher.deliveries;
     // Consecutive PUBLISH requests need not wait for each other. The previous one has already waited for all other requests, and its
     // message leaves this core first.
     let follows_publish = deliveries.accepts_pipelining()
@@ -30,11 +30,12 @@ pub(super) fn postpone(session: &mut Session, command: &Command, engine: &Engine
         && command.has(MAY_REPLICATE)
         && session.last_command.is_some_and(|last| last.id == command.id);
     let could_overtake = (flags & PUBSUB != 0 && !follows_publish)
-        || (may_run_script && (engine.holds_events() || !deliveries.is_idle()));
+        || (may_run_script && (engine.publisher.holds_events(&engine.data) || !deliveries.is_idle()));
     // A client may receive its own messages. Those messages must be delivered before the client's next request changes its
     // subscriptions or gets a reply.
     let may_receive = session.is_subscribed() || flags & (PUBSUB | NOSCRIPT) == PUBSUB | NOSCRIPT;
-    let must_wait = (could_overtake && session.is_pipelining()) || (may_receive && engine.has_ready_events());
+    let must_wait = (could_overtake && session.is_pipelining())
+        || (may_receive && engine.publisher.has_ready_events(&engine.data));
     session.held.at_barrier |= must_wait;
     must_wait
 }
@@ -43,7 +44,7 @@ pub(super) fn postpone(session: &mut Session, command: &Command, engine: &Engine
 #[inline]
 pub(super) fn announce_topics(clients: &mut Clients, engine: &mut Engine) {
     while let Some(change) = clients.take_topic_change() {
-        engine.announce_topic(change);
+        engine.notifications().announce_topic(change);
     }
 }
 
@@ -75,7 +76,7 @@ pub(super) fn monitor(session: &Session, request: &Request<'_>, engine: &mut Eng
 fn show_request(request: &Request<'_>, source: &str, engine: &mut Engine, limits: &Limits) {
     let selected = (request.command.name == "select").then(|| request.args(limits, None).database(1).ok());
     let database = selected.flatten().unwrap_or(request.database);
-    engine.monitor(&Request { database, ..*request }, source);
+    engine.notifications().monitor(&Request { database, ..*request }, source);
 }
 
 /// Fails if a subscriber or a monitor must not use a command.

@@ -6,7 +6,7 @@ use super::node::Node;
 use crate::clients::Clients;
 use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::log::SEQUENCER;
 use crate::message::{ArchivedQueryResult, DhtContext, Message, QueryResult, Stamp};
 use crate::stats::info::ServerInfo;
@@ -139,7 +139,7 @@ impl Queries {
         cx: &mut impl DhtContext,
     ) -> Result {
         node.replication.as_ref().ok_or(NOT_REPLICATED)?;
-        if engine.follows_primary() && matches!(request, ShardRequest::Start(_)) {
+        if engine.following.follows_primary() && matches!(request, ShardRequest::Start(_)) {
             return Err(
                 "ERR slots cannot move while the cluster follows a Redis server: send REPLICAOF NO ONE first"
                     .into(),

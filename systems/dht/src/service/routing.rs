@@ -19,7 +19,7 @@ mod slot_changes;
 use super::node::Node;
 use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::role::Role;
 use crate::message::DhtContext;
 use access::Access;

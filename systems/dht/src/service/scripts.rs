@@ -7,7 +7,7 @@
 use super::submission::{end_reply, submit};
 use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::transaction::{Retry, Transaction};
 use dht_data::commands::request::Request;
 use dht_data::commands::row::{Command, Handler, ProgramName, READONLY};
@@ -41,7 +41,7 @@ impl ScriptBatch {
             // The entry of the first key is loaded into the CPU cache while the interpreter starts.
             let first = slots
                 .first()
-                .and_then(|slot| engine.stores.locate(request.database, *slot, request.words[3]));
+                .and_then(|slot| engine.data.stores.locate(request.database, *slot, request.words[3]));
             first.into_iter().for_each(|(table, location)| table.prefetch(&[location]));
             let start = clients.writer.buffer.end();
             let user = session.restricted_user().map(|user| &**user);

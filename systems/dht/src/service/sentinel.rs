@@ -3,7 +3,7 @@
 use super::node::Node;
 use crate::clients::session::Session;
 use crate::clients::{Clients, Port};
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::role::Role;
 use crate::membership::discovery::{Announcer, Discovery, UNKNOWN_NAME};
 use crate::membership::view::View;

@@ -6,7 +6,7 @@
 use super::node::Node;
 use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::role::Role;
 use crate::membership::discovery::Discovery;
 use crate::stats::info::{self, ServerInfo};

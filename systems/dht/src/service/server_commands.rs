@@ -143,10 +143,12 @@ impl DhtCore {
                 });
                 return Ok(());
             }
-            ServerCommand::KillScript { is_function } => engine.kill_script(is_function)?,
+            ServerCommand::KillScript { is_function } => engine.long_script.kill(is_function)?,
             ServerCommand::Tracking(command) => return self.track(session, command, cx),
             ServerCommand::FunctionStats => {
-                let _ = clients.try_reply(session, |reply| engine.write_function_stats(&mut reply.resp()));
+                let _ = clients.try_reply(session, |reply| {
+                    engine.long_script.write_function_stats(&engine.data, &engine.common, &mut reply.resp())
+                });
                 return Ok(());
             }
             ServerCommand::ChangeRole(change) => return following::change_role(session, change, engine),
@@ -226,8 +228,8 @@ impl DhtCore {
         } else {
             "standalone"
         };
-        let is_master =
-            self.engine.role.optional_view().is_none_or(View::is_leader) && !self.engine.follows_primary();
+        let is_master = self.engine.role.optional_view().is_none_or(View::is_leader)
+            && !self.engine.following.follows_primary();
         let role = if is_master { "master" } else { "replica" };
         let write = |writer: &mut Writer<'_>| {
             writer.map(if is_sentinel { 6 } else { 7 });

@@ -11,7 +11,7 @@ use super::node::Node;
 use super::submission::submit_shard_change;
 use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::log::SEQUENCER;
 use crate::membership::view::MemberView;
 use crate::message::DhtContext;
@@ -185,7 +185,7 @@ pub(super) fn store(
     // The remaining commands of an EXEC run before the settings are stored, but must see the new values. `refresh_settings` restores
     // the values in effect afterwards.
     node.copy_values(values);
-    engine.setting_sources.has_changed = true;
+    engine.settings.has_changed = true;
     let reply_to = session.reserve_reply();
     submit_shard_change(session, STORE_SETTINGS, &request, reply_to, engine, node.shard);
     Ok(())

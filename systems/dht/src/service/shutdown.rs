@@ -4,7 +4,7 @@
 use super::snapshots::SnapshotRequests;
 use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::log::SEQUENCER;
 use crate::log::snapshots::LAST_SNAPSHOT_LOST;
 use crate::message::{DhtContext, Message, ToSequencer};
@@ -46,7 +46,9 @@ impl Shutdown {
         cx: &mut impl DhtContext,
     ) {
         match *self {
-            Self::Draining { saves } if !clients.have_requests() && !engine.is_applying_primary_batch() => {
+            Self::Draining { saves }
+                if !clients.have_requests() && !engine.following.is_applying_primary_batch() =>
+            {
                 *self = Self::Drained;
                 cx.send_to_core(SEQUENCER, Message::ToSequencer(ToSequencer::Drained { saves }));
             }

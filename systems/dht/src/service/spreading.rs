@@ -7,7 +7,7 @@ use super::shutdown::Shutdown;
 use crate::arrangement::load::{CoreLoad, Load, Meter};
 use crate::arrangement::planner::{Planner, WINDOW};
 use crate::arrangement::{Arrangement, Reason, Spread};
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::outbox::{RearrangementMessage, Shipment};
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
@@ -101,8 +101,8 @@ impl Spreading {
     /// The last snapshot has a deadline, so all cores should copy it.
     pub(super) fn spread_for_last_snapshot(&self, engine: &mut Engine) {
         let spread = Arrangement::spread(self.shard.cores);
-        if !engine.is_rearranging() && engine.cluster.arrangement() != spread {
-            engine.rearrange(spread);
+        if !engine.rearrangement.is_in_progress() && engine.cluster.arrangement() != spread {
+            engine.rearrangement.begin(spread, &mut engine.outbox);
         }
     }
 
@@ -117,7 +117,7 @@ impl Spreading {
                 current.active().for_each(|core| engine.outbox.ship(core, Shipment::LoadRequest));
             }
             Policy::Random { random, interval_max, due, work } => {
-                let done = engine.stats.nanos_by_command().iter().sum::<u64>() + engine.changes();
+                let done = engine.stats.nanos_by_command().iter().sum::<u64>() + engine.data.changes();
                 if core::mem::replace(work, done) != done {
                     *due = cx.now() + interval_max.mul_f64(random.below(1001) as f64 / 1000.0);
                     let to = random_arrangement(current.cores, random);
@@ -158,7 +158,7 @@ impl Spreading {
 
     fn rearrange(&mut self, to: Arrangement, reason: Reason, engine: &mut Engine) {
         self.requested_for = reason;
-        engine.rearrange(to);
+        engine.rearrangement.begin(to, &mut engine.outbox);
     }
 
     pub(super) fn on_message(
@@ -173,7 +173,7 @@ impl Spreading {
         if engine.cluster.epoch() != before {
             self.changed_for = self.requested_for;
         }
-        if !engine.is_rearranging() {
+        if !engine.rearrangement.is_in_progress() {
             self.schedule_review(engine, cx);
         }
     }
@@ -207,7 +207,7 @@ impl Measurement {
 }
 
 fn may_rearrange(shutdown: Shutdown, engine: &Engine) -> bool {
-    shutdown.is_running() && !engine.is_rearranging()
+    shutdown.is_running() && !engine.rearrangement.is_in_progress()
 }
 
 /// Returns the gathered and the fully spread arrangement in a third of the calls each.

@@ -21,7 +21,7 @@ use super::{DhtCore, acl_commands};
 use crate::broadcast::Broadcaster;
 use crate::clients::Clients;
 use crate::cluster::node_connections::NodeConnections;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::message::DhtContext;
 use crate::node_config::FullConfig;
 use crate::stats::metrics_server;
@@ -41,7 +41,7 @@ impl DhtCore {
         let mut acl = AccessControl::new(&config.users);
         let mut engine = Engine::new(&config, shard, seed);
         engine.configure_users(acl.users.clone(), false);
-        engine.stores.replay_time = full.host.started_at;
+        engine.data.stores.replay_time = full.host.started_at;
         engine.stats.slow_request.renamed = full.renamed_commands.clone();
         engine.names = Arc::new(CommandNames::new(full.renamed_commands));
         if let Some(configured) = full.acl {
@@ -52,7 +52,7 @@ impl DhtCore {
             engine.enable_replication(replication);
             replication.tls_address = tls.announced.clone();
         }
-        engine.configure_primary(settings.replica_of.primary.as_ref());
+        engine.following.configure_primary(settings.replica_of.primary.as_ref());
         let mut nodes = NodeConnections::new(&config);
         nodes.set_tls(&config, &tls);
         let mut metrics_server = metrics_server::new(&config.host_names);

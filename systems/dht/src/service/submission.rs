@@ -2,7 +2,7 @@
 
 use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::transaction::{Order, Transaction};
 use dht_data::commands::request::Request;
 use dht_data::commands::table::COMMANDS;
@@ -47,13 +47,13 @@ pub(super) fn hold_reply(
 }
 
 pub(super) fn submit(session: &mut Session, mut transaction: Box<Transaction>, engine: &mut Engine) {
-    session.held.by_transaction = engine.mark_blocks_client(&mut transaction);
+    session.held.by_transaction = engine.rearrangement.mark_blocks_client(&mut transaction);
     transaction.is_from_cluster_client |= session.routing.is_cluster_client;
     transaction.order = Order::Optimistic { began_at: session.last_request_at };
     if let Some(user) = session.restricted_user() {
         transaction.user = Some(user.clone());
     }
-    engine.shorten_route(&mut transaction);
+    engine.stops().shorten_route(&mut transaction);
     engine.submit(transaction);
 }
 

@@ -5,7 +5,7 @@ mod invalidations;
 use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::clients::tracking::{Mode, Redirect, Tracking};
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::outbox::{InvalidKeys, TrackingMessage};
 use crate::message::DhtContext;
 use dht_data::commands::tracking::{NO_SUCH_CLIENT, TrackingCommand, TrackingOptions};
@@ -125,10 +125,10 @@ impl Trackers<'_> {
     fn register_prefixes(&mut self, conn: ConnId, prefixes: &BTreeSet<Box<[u8]>>, is_registered: bool) {
         for prefix in prefixes {
             if self.state.prefixes.set(prefix, conn, is_registered) {
-                self.engine.set_broadcast_prefix(prefix, self.shard.core, is_registered);
+                self.engine.notifications().set_broadcast_prefix(prefix, self.shard.core, is_registered);
                 for core in self.shard.other_cores() {
                     let message = TrackingMessage::Prefix { prefix: prefix.clone(), is_registered };
-                    self.engine.send_tracking(core, message);
+                    self.engine.outbox.send_tracking(core, message);
                 }
             }
         }

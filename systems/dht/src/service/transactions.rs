@@ -9,7 +9,7 @@ use crate::clients::Clients;
 use crate::clients::exec::{Deferred, Multi};
 use crate::clients::relay::WatchState;
 use crate::clients::session::Session;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::transaction::{Transaction, WatchedKeys};
 use dht_data::commands::request::{Request, RequestTracking};
 use dht_data::commands::row::{DENYOOM, Handler, NO_MULTI, WRITE};
@@ -61,7 +61,12 @@ pub(super) fn enqueue(
     if multi.queued.requests.len() + request.bytes() > QUEUE_BYTES_MAX {
         return Err(format!("ERR a transaction may queue at most {QUEUE_BYTES_MAX} bytes").into());
     }
-    engine.check_queue_memory(request.bytes() as u64, command.has(DENYOOM))?;
+    engine.memory.check_queue(
+        &engine.data,
+        engine.settings.limits(),
+        request.bytes() as u64,
+        command.has(DENYOOM),
+    )?;
     if !multi.has_failed {
         let queue = &mut multi.queued.requests.bytes;
         if queue.len() >= QUEUE_BYTES_LARGE {

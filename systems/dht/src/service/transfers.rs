@@ -9,7 +9,7 @@ use crate::arrangement::Arrangement;
 use crate::clients::pipe::Origin;
 use crate::clients::session::Session;
 use crate::clients::{Clients, Port};
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::role::Role;
 use crate::message::{DhtContext, Stamp};
 use dht_data::commands::row::PUBSUB;

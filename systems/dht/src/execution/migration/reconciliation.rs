@@ -5,6 +5,7 @@
 //! directly (see [`source`](super::source)).
 
 use super::step::Step;
+use crate::execution::ownership::absent_slots;
 use dht_data::sharding::slot_ranges::SlotRanges;
 
 /// Returns false if the step must be repeated with all stores.
@@ -18,7 +19,7 @@ pub(super) fn reconcile(step: &mut Step<'_>) -> bool {
     let moving = order.map(|order| order.slots.intersection(&slots_of(order.source))).unwrap_or_default();
     let served = slots_of(step.own)
         .without(&moving)
-        .union(&moving.without(&step.engine.absent_slots(step.ownership())));
+        .union(&moving.without(&absent_slots(step.ownership(), step.core.topology)));
     let mut new = step.ownership().clone();
     new.is_logged = true;
     new.absent = served.complement();

@@ -197,7 +197,7 @@ impl Source {
     fn abort(&mut self, obstacle: Option<&'static str>, step: &mut Step<'_>) {
         let (attempt, target) = self.offer().expect("only a transfer or a comparison is aborted");
         if let State::Transferring(_) = take(&mut self.state) {
-            step.engine.instruct(Instruction::End { attempt });
+            step.instructions.push(Instruction::End { attempt });
         }
         step.send(target, ToTarget::Cancel { attempt });
         if let Some(reason) = obstacle.filter(|_| obstacle != self.obstacle) {
@@ -244,18 +244,18 @@ impl Source {
                     self.has_sent_release = false;
                     self.state = State::Committing {
                         attempt: Some(transfer.attempt),
-                        batch: step.engine.journal.last_batch(),
+                        batch: step.core.data.journal.last_batch(),
                     };
                 }
                 Err(obstacle) => self.abort(Some(obstacle), step),
             },
             State::Yielding(slots) if step.request_all_stores() => {
                 step.change(|ownership| ownership.absent = ownership.absent.union(slots));
-                self.state = State::Committing { attempt: None, batch: step.engine.journal.last_batch() };
+                self.state = State::Committing { attempt: None, batch: step.core.data.journal.last_batch() };
             }
-            State::Committing { attempt, batch } if step.engine.journal.is_durable(*batch) => {
+            State::Committing { attempt, batch } if step.core.data.journal.is_durable(*batch) => {
                 if let Some(attempt) = *attempt {
-                    step.engine.instruct(Instruction::End { attempt });
+                    step.instructions.push(Instruction::End { attempt });
                 }
                 self.state = State::Idle;
             }
@@ -314,7 +314,7 @@ impl Source {
 
     fn next_attempt(&mut self, step: &Step<'_>) -> u64 {
         self.attempts = self.attempts.wrapping_add(1);
-        step.engine.journal.term << u32::BITS | u64::from(self.attempts)
+        step.core.data.journal.term << u32::BITS | u64::from(self.attempts)
     }
 
     fn begin_transfer(&mut self, order: &Move, remaining: &SlotRanges, step: &mut Step<'_>) {
@@ -346,11 +346,7 @@ impl Source {
             obstacle: self.obstacle.map(String::from),
         };
         if self.reported.as_ref() != Some(&progress) {
-            step.engine
-                .role
-                .replica_mut()
-                .into_iter()
-                .for_each(|replica| replica.report_move(progress.clone()));
+            step.core.replica.report_move(progress.clone());
             self.reported = Some(progress);
         }
     }
@@ -361,7 +357,7 @@ fn log_interruption(target: ShardId, reason: &str, step: &Step<'_>) {
         "a batch of slots for shard {} will be sent again, because {reason}",
         step.map.name_of(target)
     );
-    step.engine.role.replica().into_iter().for_each(|replica| replica.inform(&sentence));
+    step.core.replica.inform(&sentence);
 }
 
 /// Selects the next batch: as many of the first slots of `remaining` as fit into `bytes_max` bytes of memory, but at least one slot.

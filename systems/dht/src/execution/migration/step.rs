@@ -3,15 +3,19 @@
 
 use super::protocol::Message;
 use super::shipment::Instruction;
-use crate::execution::Engine;
+use crate::execution::dataset::Dataset;
+use crate::execution::memory::MemoryLimit;
 use crate::message::LogState;
+use crate::replication::Replica;
 use crate::shard_map::ShardMap;
+use crate::shard_map::topology::Topology;
 use dht_data::keyspace::apply::apply_on_follower;
 use dht_data::keyspace::ownership::Ownership;
 use dht_data::keyspace::store::Store;
 use dht_data::keyspace::stores::Stores;
 use dht_data::sharding::ShardId;
 use machine::Instant;
+use std::sync::Arc;
 
 /// A message that is sent once a batch of core 0's journal is committed.
 #[derive(Debug)]
@@ -21,9 +25,20 @@ pub(super) struct Outgoing {
     pub(super) message: Message,
 }
 
+/// The parts of core 0 that a step uses.
+pub(crate) struct Resources<'a> {
+    pub(crate) data: &'a mut Dataset,
+    pub(crate) memory: &'a MemoryLimit,
+    pub(crate) replica: &'a mut Replica,
+    pub(crate) topology: Option<&'a Arc<Topology>>,
+    pub(crate) log_state: LogState,
+    /// The number of cores of this node.
+    pub(crate) cores: u16,
+}
+
 pub(super) struct Step<'a> {
-    pub(super) engine: &'a mut Engine,
-    /// The stores of all cores, if this step has collected them. Otherwise only core 0's stores are available, through the engine.
+    pub(super) core: Resources<'a>,
+    /// The stores of all cores, if this step has collected them. Otherwise only core 0's stores are available.
     stores: Option<&'a mut Stores>,
     /// The newest map that this shard has committed.
     pub(super) map: &'a ShardMap,
@@ -33,17 +48,18 @@ pub(super) struct Step<'a> {
     pub(super) now: Instant,
     pub(super) logged_bytes: usize,
     pub(super) outgoing: Vec<Outgoing>,
+    /// The instructions for the cores, which are carried out right after the step.
+    pub(super) instructions: Vec<Instruction>,
     pub(super) wants_stores: bool,
     pub(super) next_wake: Option<Instant>,
 }
 
 impl<'a> Step<'a> {
     pub(super) fn new(
-        engine: &'a mut Engine,
+        core: Resources<'a>,
         stores: Option<&'a mut Stores>,
         map: &'a ShardMap,
         own: ShardId,
-        generation: u64,
         now: Instant,
     ) -> Self {
         if let Some(stores) = stores.as_deref() {
@@ -57,14 +73,15 @@ impl<'a> Step<'a> {
             }
         }
         Self {
-            engine,
+            generation: core.replica.shard_generation(),
+            core,
             stores,
             map,
             own,
-            generation,
             now,
             logged_bytes: 0,
             outgoing: Vec::new(),
+            instructions: Vec::new(),
             wants_stores: false,
             next_wake: None,
         }
@@ -72,7 +89,7 @@ impl<'a> Step<'a> {
 
     /// Returns the first store, which core 0 always holds.
     pub(super) fn store(&self) -> &Store {
-        &self.stores.as_deref().unwrap_or(&self.engine.stores)[0]
+        &self.stores.as_deref().unwrap_or(&self.core.data.stores)[0]
     }
 
     /// Returns the latest record of which slots this shard serves. The record may not be committed yet.
@@ -116,13 +133,16 @@ impl<'a> Step<'a> {
     /// from core 0, and messages keep their order, so the transaction sees the effects either on every core or on none.
     pub(super) fn log(&mut self, effects: Vec<u8>) {
         self.logged_bytes += effects.len();
-        self.engine.journal.record_encoded(&effects);
+        self.core.data.journal.record_encoded(&effects);
         match &mut self.stores {
             Some(stores) => {
-                stores.replay_time = self.engine.now;
+                stores.replay_time = self.core.data.now();
                 apply_on_follower(&effects, stores).expect("the effects are valid");
             }
-            None => self.engine.instruct(Instruction::Apply(effects.into())),
+            None => {
+                self.core.data.apply(&effects).expect("the effects are valid");
+                self.instructions.push(Instruction::Apply(effects.into()));
+            }
         }
     }
 
@@ -133,15 +153,15 @@ impl<'a> Step<'a> {
 
     /// Returns the generation that another shard has last reported.
     pub(super) fn generation_of(&self, shard: ShardId) -> u64 {
-        self.engine.topology().and_then(|topology| topology.state(shard)).map_or(0, |state| state.generation)
+        self.core.topology.and_then(|topology| topology.state(shard)).map_or(0, |state| state.generation)
     }
 
     pub(super) fn is_disk_full(&self) -> bool {
-        matches!(self.engine.log_state, LogState::Refusing(_))
+        matches!(self.core.log_state, LogState::Refusing(_))
     }
 
     pub(super) fn has_link(&self, shard: ShardId) -> bool {
-        self.engine.role.replica().is_some_and(|replica| replica.shard_link(shard).is_some())
+        self.core.replica.shard_link(shard).is_some()
     }
 
     pub(super) fn send(&mut self, to: ShardId, message: impl Into<Message>) {
@@ -150,7 +170,11 @@ impl<'a> Step<'a> {
 
     /// Sends a message once everything that has been logged so far is committed.
     pub(super) fn send_after_commit(&mut self, to: ShardId, message: impl Into<Message>) {
-        self.outgoing.push(Outgoing { to, batch: self.engine.journal.last_batch(), message: message.into() });
+        self.outgoing.push(Outgoing {
+            to,
+            batch: self.core.data.journal.last_batch(),
+            message: message.into(),
+        });
     }
 
     /// Logs a new entry, and sends a message once that entry is committed. The commit proves that this node was still the leader at the

@@ -110,7 +110,7 @@ impl Target {
         // Using the current time as a lower bound keeps import numbers unique even if `dht cluster recover` has lost the latest value of
         // `last_import`.
         let generation = step.generation;
-        let number = (step.ownership().last_import + 1).max(step.engine.now.micros());
+        let number = (step.ownership().last_import + 1).max(step.core.data.now().micros());
         step.change(|ownership| {
             ownership.last_import = number;
             ownership.verify(generation);
@@ -202,7 +202,7 @@ impl Reception {
     fn advance(&mut self, source: ShardId, import: u64, step: &mut Step<'_>) {
         if let Some(since) = self.preparing_since {
             let was_flushed =
-                step.store().moving.flushed_at.is_some_and(|at| step.engine.now < at + FLUSH_DELAY);
+                step.store().moving.flushed_at.is_some_and(|at| step.core.data.now() < at + FLUSH_DELAY);
             if !was_flushed || step.has_reached(since + FLUSH_DELAY) {
                 step.change(|ownership| {
                     ownership.import.iter_mut().for_each(|import| import.is_prepared = true)
@@ -248,7 +248,7 @@ fn check_offer(source: ShardId, offer: &Offer, step: &Step<'_>) -> Result<(), Re
 }
 
 fn check_memory(memory: u64, step: &Step<'_>) -> Result<(), Refusal> {
-    step.engine.check_memory(memory).map_err(|_| Refusal::NoMemory)
+    step.core.memory.check(step.core.data, memory).map_err(|_| Refusal::NoMemory)
 }
 
 /// Logs effects of the current import, and applies them to the staging stores, which hold the imported keys until the slots are activated.

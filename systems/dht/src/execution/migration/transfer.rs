@@ -89,7 +89,7 @@ impl Transfer {
             import: None,
             slots,
             stage: Stage::Copying(Copying {
-                idle: (0..step.engine.shard.cores).map(StoreId).collect(),
+                idle: (0..step.core.cores).map(StoreId).collect(),
                 ..Copying::default()
             }),
             undrained: None,
@@ -142,8 +142,9 @@ impl Transfer {
             self.send(import, pace, step);
             let is_prepared = matches!(self.stage, Stage::Prepared);
             if self.undrained.is_none() && (is_prepared || self.is_outrun()) {
-                self.undrained = Some(step.engine.shard.cores);
-                step.engine.instruct(Instruction::Close { attempt: self.attempt, slots: self.slots.clone() });
+                self.undrained = Some(step.core.cores);
+                step.instructions
+                    .push(Instruction::Close { attempt: self.attempt, slots: self.slots.clone() });
             }
             let may_release =
                 is_prepared && self.undrained == Some(0) && self.backlog.remainder_bytes() <= REMAINDER_MAX;
@@ -200,7 +201,7 @@ impl Transfer {
             let bytes = pace.bytes_in(COPY_PERIOD, CHUNK_BYTES);
             while let Some(store) = copying.idle.pop_front_if(|_| copying.busy < COPYING_MAX) {
                 copying.busy += 1;
-                step.engine.instruct(Instruction::Copy { attempt: self.attempt, store, bytes });
+                step.instructions.push(Instruction::Copy { attempt: self.attempt, store, bytes });
             }
         }
     }

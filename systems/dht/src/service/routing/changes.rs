@@ -29,7 +29,7 @@ impl Gateway<'_> {
 
     #[inline]
     pub(crate) fn end_turn(&mut self, cx: &mut impl DhtContext) {
-        let is_applying = self.engine.is_applying_primary_batch();
+        let is_applying = self.engine.following.is_applying_primary_batch();
         let Some(state) = self.engine.role.replicated_mut() else { return };
         if state.must_settle() && !is_applying && !self.clients.have_running_requests() {
             state.settle(cx);

@@ -141,19 +141,19 @@ impl Gateway<'_> {
             }
             // A slot that is moving to this shard becomes available only when the source shard releases it, so do not wait if the source is
             // down.
-            if let Some(source) = self.engine.source_of_arriving_slots()
+            if let Some(source) = self.engine.slots().source_of_arriving_slots()
                 && let Err(error) = self.relays().check_shard(source, cx.now())
             {
                 return self.refuse_after_pipe(session, error, cx);
             }
             // A recovered shard needs answers from other shards, so do not wait if one of them is down.
-            if self.engine.is_in_doubt() && self.relays().is_any_shard_down(cx.now()) {
+            if self.engine.slots().is_in_doubt() && self.relays().is_any_shard_down(cx.now()) {
                 return self.refuse_after_pipe(session, SHARD_IS_IN_DOUBT, cx);
             }
             let waited = session.held.unserved_since.map(|since| cx.now().since(since)).unwrap_or_default();
             let waits = waited < self.node.forwarding_patience()
                 && self.state.access.wait(session, self.engine.role.view(), self.node, cx);
-            let error = if self.engine.is_in_doubt() { SHARD_IS_IN_DOUBT } else { SLOT_IS_MOVING };
+            let error = if self.engine.slots().is_in_doubt() { SHARD_IS_IN_DOUBT } else { SLOT_IS_MOVING };
             return if waits { Route::Postponed } else { self.refuse_after_pipe(session, error, cx) };
         }
         // While this shard still owns all slots, a client that is not a cluster client is routed as if there were no other shards.

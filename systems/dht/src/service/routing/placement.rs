@@ -8,7 +8,7 @@ use crate::clients::relay::{Target, WatchState};
 use crate::clients::session::Session;
 use crate::cluster::gathering::Combination;
 use crate::cluster::routes::Routes;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::ownership::SlotState;
 use dht_data::commands::needs::{Change, Need, Preferences, classify, is_for_coordinator};
 use dht_data::commands::request::{self, Request};
@@ -197,7 +197,7 @@ impl<'a> Placement<'a> {
     /// Whether this node, as the leader of its shard, executes the session's requests on a slot.
     pub(super) fn executes(&self, session: &Session, slot: Slot) -> bool {
         self.engine.role.view().is_leader()
-            && self.engine.serves(slot)
+            && self.engine.slots().serves(slot)
             && !session.routing.declined.contains(&slot)
     }
 
@@ -206,16 +206,18 @@ impl<'a> Placement<'a> {
         session.preferences.accepts_stale_reads
             && session.exec.multi.is_none()
             && session.routing.watch == WatchState::None
-            && self.engine.serves(slot)
+            && self.engine.slots().serves(slot)
             && classify(command, words, self.preferences(session)).0 == Need::RecentData
     }
 
     /// Returns the shard that should receive the requests on a slot. While the slot is moving to or from this node's shard, the result is
     /// this node's shard, whose leader delays the requests until the slot has moved.
     pub(crate) fn owner(&self, slot: Slot) -> ShardId {
-        match self.engine.slot_state(slot) {
+        match self.engine.slots().slot_state(slot) {
             SlotState::Served | SlotState::Changing => self.routes().own,
-            SlotState::Elsewhere => self.engine.shard_of(slot).unwrap_or(self.routes().topology.owner(slot)),
+            SlotState::Elsewhere => {
+                self.engine.slots().shard_of(slot).unwrap_or(self.routes().topology.owner(slot))
+            }
         }
     }
 
@@ -233,9 +235,10 @@ impl<'a> Placement<'a> {
         let must_wait = |command: &Command, words: &[&[u8]]| {
             slots_of(session, command, words)
                 .chain(self.implied_slot(session, command, words))
-                .any(|slot| self.engine.slot_state(slot) == SlotState::Changing)
-                || (Combination::of(command) == Some(Combination::Flush) && self.engine.has_arriving_slots())
-                || (self.engine.is_in_doubt() && may_write_without_key(command, words))
+                .any(|slot| self.engine.slots().slot_state(slot) == SlotState::Changing)
+                || (Combination::of(command) == Some(Combination::Flush)
+                    && self.engine.slots().has_arriving_slots())
+                || (self.engine.slots().is_in_doubt() && may_write_without_key(command, words))
         };
         let mut result = must_wait(command, words);
         if let Some(multi) = session.exec.multi.as_ref().filter(|_| command.name == "exec") {

@@ -16,7 +16,7 @@
 use crate::clients::relay::Settings;
 use crate::clients::session::Session;
 use crate::cluster::routes::Routes;
-use crate::execution::Engine;
+use crate::execution::engine::Engine;
 use crate::execution::role::Role;
 use crate::membership::view::View;
 use crate::service::node::Node;

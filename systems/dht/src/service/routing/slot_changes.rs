@@ -60,27 +60,28 @@ impl Gateway<'_> {
     #[inline]
     pub(super) fn check_routes(&mut self, session: &mut Session) {
         if self.engine.cluster.routes.is_some() {
-            let version = self.state.slot_changes.updates + self.engine.ownership_version();
+            let version = self.state.slot_changes.updates + self.engine.slots().ownership_version();
             let has_changed = core::mem::replace(&mut session.routing.version, version) != version;
             session.held.at_barrier |= has_changed && session.routing.has_forwarded_requests();
-            self.state.needs_routing |= self.engine.has_changing_slots();
+            self.state.needs_routing |= self.engine.slots().has_changing_slots();
             self.placement().update_needs_placement(session);
         }
     }
 
     pub(super) fn served_digest(&mut self) -> i64 {
-        let version = self.engine.ownership_version();
+        let version = self.engine.slots().ownership_version();
         self.state.slot_changes.digest.take_if(|(known, _)| *known != version);
-        let compute = || (version, digest(Slot::all().filter(|slot| self.engine.serves(*slot))));
+        let compute = || (version, digest(Slot::all().filter(|slot| self.engine.slots().serves(*slot))));
         self.state.slot_changes.digest.get_or_insert_with(compute).1
     }
 
     /// Unsubscribes cluster clients from the shard channels whose slots have moved to another shard.
     #[inline]
     pub(super) fn end_moved_subscriptions(&mut self, cx: &mut impl DhtContext) {
-        let version = self.engine.ownership_version();
+        let version = self.engine.slots().ownership_version();
         if core::mem::replace(&mut self.state.slot_changes.checked_version, version) != version {
-            let has_left = |name: &[u8]| self.engine.slot_state(Slot::of(name)) == SlotState::Elsewhere;
+            let has_left =
+                |name: &[u8]| self.engine.slots().slot_state(Slot::of(name)) == SlotState::Elsewhere;
             self.clients.end_shard_subscriptions(has_left, cx);
         }
     }

@@ -28,11 +28,13 @@ impl Trackers<'_> {
         match message {
             TrackingMessage::Invalidate(invalidations) => self.on_invalidations(invalidations, cx),
             TrackingMessage::Prefix { prefix, is_registered } => {
-                self.engine.set_broadcast_prefix(&prefix, from, is_registered)
+                self.engine.notifications().set_broadcast_prefix(&prefix, from, is_registered)
             }
             TrackingMessage::Redirected { source, target, keys } => match self.clients.get(target) {
                 Some(_) => self.push(target, Push::Redirected(keys), cx),
-                None => self.engine.send_tracking(from, TrackingMessage::RedirectFailed { source, target }),
+                None => {
+                    self.engine.outbox.send_tracking(from, TrackingMessage::RedirectFailed { source, target })
+                }
             },
             TrackingMessage::RedirectFailed { source, target } => {
                 let Some(mut session) = self.clients.take(source) else { return };
@@ -95,6 +97,7 @@ impl Trackers<'_> {
         match self.tracking_of(conn).map(|tracking| tracking.redirect) {
             Some(Some(to)) => self
                 .engine
+                .outbox
                 .send_tracking(to.core, TrackingMessage::Redirected { source: conn, target: to.conn, keys }),
             Some(None) => self.push(conn, Push::Own(keys), cx),
             None if self.clients.get(conn).is_some_and(|session| session.exec.deferred.is_some()) => {

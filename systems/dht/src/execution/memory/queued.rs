@@ -1,4 +1,4 @@
-//! The memory of the commands that the node's clients have queued after MULTI, which counts towards the [limit](super::memory).
+//! The memory of the commands that the node's clients have queued after MULTI, which counts towards the [limit](super).
 
 use machine::{CoreId, ShardInfo};
 

@@ -43,7 +43,7 @@ impl Engine {
                 && let Some(decoded) = Decoded::next(requests, &mut position, &mut words)
             {
                 let request = decoded.request(&words);
-                let key = self.stores.locate(request.database, request.slot, request.words[1]);
+                let key = self.data.stores.locate(request.database, request.slot, request.words[1]);
                 if let Some(key) = key {
                     keys.push(key);
                     warming.advance(&keys);
@@ -86,14 +86,20 @@ impl Engine {
         into: &mut Buffer,
     ) {
         let is_write = request.command.has(WRITE);
-        if !self.locks.allows(request.slot, request.command.may_change_keys()) {
+        if !self.scheduler.locks().allows(request.slot, request.command.may_change_keys()) {
             return self.wait_for_lock(home, request);
         }
         self.stats.work_for_core(request, home);
         let start = into.end();
         let header = Header { to: request.reply_to, kind: Kind::Reply, is_write };
         if replies::write(header, into, |into| self.execute(request, location, into)) {
-            self.hold_entries(home, into, start);
+            into.move_tail(start, self.log.held_replies(&self.data.journal, home));
         }
+    }
+
+    /// Queues a single-key request until the lock on its slot is released.
+    #[cold]
+    fn wait_for_lock(&mut self, home: CoreId, request: &Request<'_>) {
+        self.advance(Transaction::for_command(request, home, self.router(None)));
     }
 }

@@ -2,18 +2,28 @@
 //! transaction's requests and returns the borrowed keys.
 
 use super::Engine;
+use crate::execution::checks::begin_check;
+use crate::execution::dataset::Dataset;
 use crate::execution::executor::{Executor, Interrupted};
+use crate::execution::exports::Exports;
 use crate::execution::locks::Access;
-use crate::execution::outbox::Shipment;
+use crate::execution::migration::shipment::MigrationShipment;
+use crate::execution::outbox::{ReplicaOfEvent, Shipment};
+use crate::execution::publishing::Deferred;
+use crate::execution::rearrangement::Rearrangement;
 use crate::execution::replies::{self, Header, Kind};
-use crate::execution::script_host::{BUDGET, Environment};
-use crate::execution::transaction::{Attempt, Collected, Order, Purpose, Release, Retry, Transaction};
-use crate::stats::core_stats::StoreStats;
+use crate::execution::script_host::BUDGET;
+use crate::execution::transaction::{Attempt, Collected, Order, Purpose, Retry, Transaction};
+use crate::log::SEQUENCER;
+use crate::log::sequencer::LogInput;
+use crate::message::DhtContext;
+use crate::replicaof::batch::{Batch, Outcome};
 use dht_data::commands::row::{CHANGES_USERS, DENYOOM, PUBSUB, WRITE};
-use dht_data::keyspace::Keyspace;
 use dht_data::keyspace::common::Source;
 use dht_data::keyspace::stores::Stores;
 use dht_data::protocol::buffer::{Buffer, Mark};
+use dht_data::protocol::errors::StorageError;
+use machine::Parcel;
 
 impl Engine {
     /// Executes a transaction at its last stop, and then releases its locks on all cores that it has visited.
@@ -27,31 +37,41 @@ impl Engine {
             let needs_memory = transaction.has(DENYOOM) || transaction.has_scripts();
             transaction.admission = self.admit(needs_memory.then(|| transaction.requests.len()));
         }
-        if self.follows_primary() {
-            self.admit_on_replica(&mut transaction);
+        if self.following.follows_primary() {
+            self.following.admit(&mut transaction, self.log.state());
         }
-        let mut stores = Stores::default();
-        let (_, earlier) = transaction.stops.split_last_mut().expect("a transaction has a stop");
-        for stop in earlier {
-            stop.stores.take().into_iter().for_each(|lent| stores.append(*lent));
-            stop.loans.iter_mut().for_each(|loan| self.stores.of_slot_mut(loan.slot).accept(loan));
-        }
-        stores.append(core::mem::take(&mut self.stores));
         self.count_for_inactive(transaction.home, 1);
         self.surveys.record_all(&transaction.requests);
-        let mut collected = Collected { transaction, stores, changes: self.journal.changes };
+        let mut collected = self.data.collect(transaction);
         let Collected { transaction, stores, .. } = &mut collected;
         match transaction.purpose {
             Purpose::PrimaryBatch(ref mut batch) => self.apply_primary_batch(core::mem::take(batch), stores),
-            Purpose::BeginSnapshot(start) => self.begin_snapshot_on(stores, start),
-            Purpose::BeginCheck(cutoff) => self.begin_check_on(stores, cutoff),
-            Purpose::BeginExport(id) => self.begin_export_on(transaction, stores, id),
-            Purpose::Rearrange(plan) => return self.hand_out(collected, plan),
-            Purpose::Migration => return self.lend_stores_to_migration(collected),
+            Purpose::BeginSnapshot(start) => {
+                self.snapshot.begin_on(stores, start, self.data.journal.changes);
+                self.ship_after_effects(Shipment::Log(LogInput::SnapshotPoint(start.number)));
+            }
+            Purpose::BeginCheck(cutoff) => {
+                stores.iter_mut().for_each(|store| begin_check(store, cutoff));
+                self.ship_after_effects(Shipment::CheckPoint { cutoff, term: self.data.journal.term });
+            }
+            Purpose::BeginExport(id) => {
+                let part = Exports::begin(id, transaction, stores, self.settings.limits());
+                self.outbox.ship(id.home, Shipment::Export(id, part));
+            }
+            Purpose::Rearrange(plan) => {
+                self.data.keep_stats_of(stores, &self.cluster);
+                let now = self.data.clock.reading();
+                return Rearrangement::hand_out(collected, plan, &mut self.memory, now, &mut self.outbox);
+            }
+            Purpose::Migration => {
+                self.data.keep_stats_of(stores, &self.cluster);
+                let stores = Box::new(MigrationShipment::Stores(collected));
+                return self.ship_after_effects(Shipment::Migration(stores));
+            }
             Purpose::Wait(ref token) if token.is_abandoned() => {}
             Purpose::Wait(ref token) => self.begin_wait(transaction, token, stores),
             Purpose::Wake { database, ref key } => {
-                let mut keyspace = Keyspace::new(stores, &mut self.journal, self.now);
+                let mut keyspace = self.data.keyspace_of(stores);
                 keyspace.end_waking(keyspace.key(key).in_database(database));
             }
             Purpose::Commands | Purpose::Exec { .. } if transaction.attempt == Attempt::OnThread => {
@@ -62,9 +82,27 @@ impl Engine {
         self.conclude(collected, None);
     }
 
+    /// Sends a shipment to core 0, which then has the effects of all earlier commands, and of no later command.
+    fn ship_after_effects(&mut self, shipment: Shipment) {
+        self.log.send_effects(&mut self.data.journal, &mut self.outbox);
+        self.outbox.ship(SEQUENCER, shipment);
+    }
+
+    /// Applies a batch of the primary's changes, on the last core that the batch's transaction visits. The resulting effects are sent to
+    /// core 0 first, and then the batch is returned there.
+    fn apply_primary_batch(&mut self, mut batch: Box<Batch>, stores: &mut Stores) {
+        let Self { data: Dataset { journal, clock, .. }, settings, names, stats, log, .. } = self;
+        match log.refusal().or((batch.term != journal.term).then_some(StorageError::NotLeader)) {
+            Some(error) => batch.outcome = Outcome::Refused(error.into()),
+            None => batch.apply(stores, journal, settings.limits(), &names.renamed, stats, clock.now()),
+        }
+        self.end_execution_without_reply();
+        self.ship_after_effects(Shipment::ReplicaOf(ReplicaOfEvent::Applied(batch)));
+    }
+
     /// Executes the remaining atomic units of a transaction. A unit is one command or a whole EXEC. `is_first` is false if the transaction
     /// has returned from a pool thread.
-    pub(super) fn execute_rest(&mut self, mut collected: Collected, is_first: bool) {
+    fn execute_rest(&mut self, mut collected: Collected, is_first: bool) {
         let Collected { transaction, stores, .. } = &mut collected;
         let mut budget = BUDGET;
         // `is_first` makes the loop run once even for an EXEC without commands, which still needs a reply.
@@ -83,19 +121,19 @@ impl Engine {
                 Err(interrupted) => return self.conclude(collected, Some(interrupted)),
             }
             is_pending = transaction.position != transaction.requests.end();
-            if is_pending && !self.wakes.is_empty() {
+            if is_pending && self.scheduler.has_wakes() {
                 let next = transaction.position;
                 return self.conclude(collected, Some((Retry::AfterWaiters, next)));
             }
         }
         if transaction.blocks_client && !transaction.has_server_commands {
             let header = Header { to: transaction.client(), kind: Kind::Unblock, is_write: false };
-            if self.holds_events() && (transaction.has(PUBSUB) || transaction.has_scripts()) {
+            if self.publisher.holds_events(&self.data)
+                && (transaction.has(PUBSUB) || transaction.has_scripts())
+            {
                 // Keep the client blocked until the log is durable. Otherwise its next request could publish on another core, and overtake
                 // the messages that are waiting on this core.
-                let mut entry = Buffer::default();
-                replies::write(header, &mut entry, |_| ());
-                self.hold_entries(transaction.home, &mut entry, Mark::default());
+                replies::write(header, self.log.held_replies(&self.data.journal, transaction.home), |_| ());
             } else {
                 replies::write(header, self.outbox.replies(transaction.home), |_| ());
             }
@@ -111,21 +149,13 @@ impl Engine {
         into: &mut Buffer,
     ) -> Result<Mark, Interrupted> {
         let holds = |key: &[u8]| transaction.holds(key, &self.cluster);
-        let mut executor = Executor {
-            keyspace: Keyspace::new(stores, &mut self.journal, self.now),
-            environment: Environment {
-                limits: &self.limits,
-                names: &self.names,
-                stats: &mut self.stats,
-                admission: &transaction.admission,
-                scope: (!transaction.has_all_stores()).then_some(&holds),
-                control: None,
-                user: transaction.user.as_deref(),
-                budget: *budget,
-                warn: self.scripts.warn,
-                call_reply: &mut self.scripts.call_reply,
-            },
-        };
+        let Transaction { admission, user, .. } = transaction;
+        let Self { scripts, settings, names, stats, .. } = self;
+        let mut environment =
+            scripts.environment(settings.limits(), names, stats, admission, user.as_deref());
+        environment.scope = (!transaction.has_all_stores()).then_some(&holds);
+        environment.budget = *budget;
+        let mut executor = Executor { keyspace: self.data.keyspace_of(stores), environment };
         executor.keyspace.has_copies = transaction.access == Access::Shared;
         executor.keyspace.has_other_nodes = self.cluster.has_other_nodes();
         let result = executor.execute_next(transaction, into);
@@ -133,28 +163,43 @@ impl Engine {
         result
     }
 
-    /// Sends a buffer of replies to the transaction's client. The replies from `start` on are new, and may have to wait for the log.
-    pub(super) fn send_replies(&mut self, transaction: &Transaction, mut buffer: Buffer, start: Mark) {
-        self.report_script_denials(transaction.home);
-        if transaction.access == Access::Store {
-            self.journal.observe_all();
-        }
-        if transaction.saw_pending_write {
-            self.journal.wait_for_other_cores();
-        }
-        let must_wait = self.end_execution();
-        if let Some(held) = self.deliveries.reply_buffer(transaction.home) {
-            buffer.move_tail(start, held);
-        } else if must_wait && buffer.end() != start {
-            self.hold_entries(transaction.home, &mut buffer, start);
-        }
-        self.outbox.add_replies(transaction.home, buffer);
+    #[cold]
+    fn move_to_thread(&mut self, collected: Collected) {
+        self.data.keep_stats_of(&collected.stores, &self.cluster);
+        self.long_script.enqueue(collected, &mut self.data, self.shard, &mut self.outbox);
     }
 
-    /// Must be called before the collected stores leave this core.
-    pub(super) fn keep_stats_of(&mut self, collected: &Stores) {
-        let first = self.cluster.arrangement().first_store(self.shard.core);
-        self.lent_stats = StoreStats::of(collected.iter().filter(|store| store.id >= first));
+    pub(super) fn on_long_script_done(&mut self, result: Parcel, cx: &mut impl DhtContext) {
+        let Self { long_script, data, log, stats, outbox, .. } = self;
+        let (mut collected, replies) = long_script.on_done(result, data, log, stats, outbox, cx);
+        let Collected { transaction, stores, .. } = &mut collected;
+        let mut buffer = core::mem::take(self.outbox.replies(transaction.home));
+        let start = buffer.end();
+        replies.copy(Mark::default(), replies.end(), &mut buffer);
+        self.send_replies(transaction, buffer, start);
+        self.serve_waiters(stores, Some(transaction));
+        self.execute_rest(collected, false);
+        self.configure_stores();
+        self.continue_migration(cx);
+        self.run_granted();
+    }
+
+    /// Sends a buffer of replies to the transaction's client. The replies from `start` on are new, and may have to wait for the log.
+    pub(super) fn send_replies(&mut self, transaction: &Transaction, mut buffer: Buffer, start: Mark) {
+        self.outbox.send_script_denials(transaction.home, &mut self.stats);
+        if transaction.access == Access::Store {
+            self.data.journal.observe_all();
+        }
+        if transaction.saw_pending_write {
+            self.data.journal.wait_for_other_cores();
+        }
+        let must_wait = self.end_execution();
+        if let Some(held) = self.publisher.deliveries.reply_buffer(transaction.home) {
+            buffer.move_tail(start, held);
+        } else if must_wait && buffer.end() != start {
+            buffer.move_tail(start, self.log.held_replies(&self.data.journal, transaction.home));
+        }
+        self.outbox.add_replies(transaction.home, buffer);
     }
 
     /// Returns the borrowed keys and releases all locks. If a script was interrupted, the rest of the transaction starts again.
@@ -164,32 +209,19 @@ impl Engine {
         retry: Option<Interrupted>,
     ) {
         self.serve_waiters(&mut stores, Some(&transaction));
-        let arrangement = self.cluster.arrangement();
-        self.stores = stores.split_off(arrangement.first_store(self.shard.core));
-        let has_changed = self.journal.changes != changes;
-        let snapshot =
-            if let Purpose::BeginSnapshot(start) = transaction.purpose { Some(start) } else { None };
-        let lock = transaction.stops.pop().and_then(|last| last.lock);
-        for mut stop in transaction.stops.drain(..).rev() {
-            if transaction.access == Access::Store {
-                stop.stores = Some(Box::new(stores.split_off(arrangement.first_store(stop.core))));
-            }
-            stop.loans.iter_mut().for_each(|loan| self.stores.of_slot_mut(loan.slot).lend(loan));
-            let wakes = self.wakes.extract_if(.., |wake| wake.stops[0].core == stop.core).collect();
-            let access = transaction.access;
-            self.release(Release { stop, access, now: self.clocks(), has_changed, snapshot, wakes });
-        }
+        let has_changed = self.data.journal.changes != changes;
+        let lock = self.stops().give_back(&mut transaction, stores, has_changed);
         if transaction.access == Access::Store {
             self.share_common(Source::ThisNode);
             self.run_instructions();
         }
-        core::mem::take(&mut self.wakes).into_iter().for_each(|wake| self.hand_over(wake));
-        lock.into_iter().for_each(|lock| self.locks.release(lock));
+        self.scheduler.take_wakes().for_each(|wake| self.stops().hand_over(wake));
+        lock.into_iter().for_each(|lock| self.scheduler.unlock(lock));
         if let Some((retry, script)) = retry {
             transaction.escalate(retry, script, &self.cluster);
-            self.retry_after_events(transaction);
+            self.continue_after_events(Deferred::Retry(transaction));
         } else if transaction.order == Order::Strict {
-            self.shard.all_cores().for_each(|core| self.outbox.ship(core, Shipment::EndStrictOrder));
+            self.outbox.ship_to_all(|| Shipment::EndStrictOrder);
         }
     }
 }

@@ -1,0 +1,238 @@
+//! The owner of one core's subsystems. Its methods are the sequences that involve several of them, and fix the order of their effects.
+
+mod background;
+mod common;
+mod events;
+mod forwarded;
+mod last_stop;
+mod migration;
+mod replicated;
+mod requests;
+mod stops;
+mod waiters;
+
+use crate::cluster::Cluster;
+use crate::execution::checks::Checks;
+use crate::execution::dataset::Dataset;
+use crate::execution::durability::CoreLog;
+use crate::execution::exports::Exports;
+use crate::execution::following::Following;
+use crate::execution::job_reviews::JobReviews;
+use crate::execution::long_script::LongScript;
+use crate::execution::maintenance::Maintenance;
+use crate::execution::memory::MemoryLimit;
+use crate::execution::memory::eviction::Evictor;
+use crate::execution::migration::cores::MigrationWork;
+use crate::execution::notifications::Notifications;
+use crate::execution::outbox::Outbox;
+use crate::execution::ownership::{SlotStates, Slots};
+use crate::execution::publishing::Publisher;
+use crate::execution::rearrangement::Rearrangement;
+use crate::execution::role::Role;
+use crate::execution::route::Router;
+use crate::execution::scheduler::{Scheduler, Stops};
+use crate::execution::scripts::Scripts;
+use crate::execution::settings::CoreSettings;
+use crate::execution::snapshot::SnapshotCopy;
+use crate::execution::survey::Surveys;
+use crate::log::SEQUENCER;
+use crate::log::recovery::{Recovery, Summary};
+use crate::log::sequencer::Sequencer;
+use crate::message::DhtContext;
+use crate::node_config::replication::Replication;
+use crate::replication::Replica;
+use crate::stats::Stats;
+use crate::stats::core_stats::CoreStats;
+use crate::stats::replicaof::ReplicaOfStatus;
+use dht_data::commands::names::CommandNames;
+use dht_data::config::Config;
+use dht_data::keyspace::common::Common;
+use dht_data::keyspace::store::StoreId;
+use machine::{CoreId, Recovered, Seed, ShardInfo};
+use std::sync::Arc;
+
+/// One core's data, and everything that executes commands on it.
+#[derive(Debug)]
+pub(crate) struct Engine {
+    shard: ShardInfo,
+    pub(crate) cluster: Cluster,
+    pub(crate) role: Role,
+    pub(crate) names: Arc<CommandNames>,
+    pub(crate) settings: CoreSettings,
+    pub(crate) common: Common,
+    pub(crate) data: Dataset,
+    pub(crate) outbox: Outbox,
+    pub(crate) stats: Stats,
+
+    // These subsystems decide whether and when a command runs.
+    slot_states: SlotStates,
+    scheduler: Scheduler,
+    pub(crate) memory: MemoryLimit,
+    pub(crate) following: Following,
+    pub(crate) rearrangement: Rearrangement,
+    scripts: Scripts,
+    pub(crate) long_script: LongScript,
+
+    // These decide when its replies and events leave.
+    pub(crate) log: CoreLog,
+    pub(crate) publisher: Publisher,
+
+    // These work in the background.
+    maintenance: Maintenance,
+    job_reviews: JobReviews,
+    migration_work: MigrationWork,
+    snapshot: SnapshotCopy,
+    checks: Checks,
+    pub(crate) exports: Exports,
+    pub(crate) surveys: Surveys,
+
+    recovery: Recovery,
+    recovered: Summary,
+}
+
+impl Engine {
+    pub(crate) fn new(config: &Config, shard: ShardInfo, seed: Seed) -> Self {
+        let cluster = Cluster::new(config, shard);
+        let data = Dataset::new(config, &cluster, seed);
+        Self {
+            shard,
+            cluster,
+            role: Role::default(),
+            names: Arc::default(),
+            settings: CoreSettings::new(config.limits),
+            common: Common::default(),
+            data,
+            outbox: Outbox::new(shard),
+            stats: Stats::new(shard),
+            slot_states: SlotStates::default(),
+            scheduler: Scheduler::default(),
+            memory: MemoryLimit::new(shard, config.limits.memory_max, config.limits.policy, seed),
+            following: Following::default(),
+            rearrangement: Rearrangement::default(),
+            scripts: Scripts::new(config.warn),
+            long_script: LongScript::default(),
+            log: CoreLog::default(),
+            publisher: Publisher::default(),
+            maintenance: Maintenance::default(),
+            job_reviews: JobReviews::default(),
+            migration_work: MigrationWork::default(),
+            snapshot: SnapshotCopy::default(),
+            checks: Checks::default(),
+            exports: Exports::default(),
+            surveys: Surveys::default(),
+            recovery: Recovery::default(),
+            recovered: Summary::default(),
+        }
+    }
+
+    pub(crate) fn recover(&mut self, stored: Recovered<'_>) {
+        self.recovery.read(stored, &mut self.data.stores);
+    }
+
+    /// Ends the recovery. On core 0, it then starts the sequencer or the replica.
+    pub(crate) fn start(
+        &mut self,
+        config: &Config,
+        replication: Option<&Replication>,
+        cx: &mut impl DhtContext,
+    ) {
+        let stored = self.recovery.take_replicated(&mut self.data.stores);
+        self.recovered = core::mem::take(&mut self.recovery).finish(&mut self.data.stores);
+        self.following.note_history(replication, &self.recovered);
+        if self.recovered.unreadable > 0 {
+            cx.fail("the log has records that this version does not recognize; `dht check` counts them");
+        }
+        if stored.is_some() && replication.is_none() {
+            cx.fail("the data directory belongs to a replicated cluster: start the node with its --key-file");
+        }
+        if self.shard.core == SEQUENCER {
+            self.role = match (core::mem::take(&mut self.role), replication) {
+                (Role::ReplicatedWorker(state), Some(replication)) => {
+                    let replica = Replica::start(config, replication.clone(), stored, &self.recovered, cx);
+                    Role::Replica { state, replica: Box::new(replica), migration: None }
+                }
+                _ => Role::Sequencer(Box::new(Sequencer::new(config, &self.recovered))),
+            };
+        }
+    }
+
+    #[inline]
+    pub(crate) fn slots(&self) -> Slots<'_> {
+        self.slot_states.view(&self.common.ownership, self.role.topology())
+    }
+
+    #[inline]
+    pub(crate) fn stops(&mut self) -> Stops<'_> {
+        let Self { scheduler, data, cluster, outbox, stats, .. } = self;
+        Stops { scheduler, data, cluster, outbox, stats }
+    }
+
+    #[inline]
+    pub(crate) fn notifications(&mut self) -> Notifications<'_> {
+        Notifications { data: &mut self.data, outbox: &mut self.outbox, names: &self.names }
+    }
+
+    #[inline]
+    fn evictor(&mut self) -> Evictor<'_> {
+        let Self { memory, data, scheduler, outbox, .. } = self;
+        Evictor { limit: memory, data, locks: scheduler.locks(), outbox }
+    }
+
+    pub(crate) fn router(&self, port: Option<StoreId>) -> Router<'_> {
+        Router {
+            cluster: &self.cluster,
+            limits: self.settings.limits(),
+            undeclared: self.scheduler.undeclared(),
+            has_one_holder: self.cluster.arrangement().data_cores == 1 && !self.rearrangement.is_parking(),
+            port,
+        }
+    }
+
+    /// Returns the status of REPLICAOF on core 0, and `None` on all other cores.
+    pub(crate) fn replicaof_status(&self) -> Option<ReplicaOfStatus> {
+        (self.shard.core == SEQUENCER)
+            .then(|| self.following.status(&self.common.upstream, &self.data.journal))
+    }
+
+    /// Returns the counters of the execution layer and of the layers below it.
+    pub(crate) fn report(&self) -> CoreStats {
+        let mut stats = self.data.report(&self.stats);
+        stats.slots = self.cluster.own_slot_count() as u64;
+        stats.replicaof = self.replicaof_status();
+        stats.log_undone = self.recovered.undone;
+        self.log.report(&mut stats);
+        self.snapshot.report(self.data.journal.changes, &mut stats);
+        if self.shard.core == SEQUENCER {
+            stats.log_replayed = self.recovered.pieces;
+        }
+        match &self.role {
+            Role::Worker | Role::ReplicatedWorker(_) => {}
+            Role::Sequencer(sequencer) => sequencer.report(&mut stats),
+            Role::Replica { replica, .. } => replica.report(&mut stats),
+        }
+        stats
+    }
+
+    /// Checks the conditions that hold between any two events. Simulations call this after every event.
+    ///
+    /// # Panics
+    /// Panics if an invariant is violated.
+    pub(crate) fn check_invariants(&self) {
+        let (arrangement, core) = (self.cluster.arrangement(), self.shard.core);
+        self.data.stores.check_invariants();
+        if let Some(first) = self.data.stores.first() {
+            let end = StoreId(first.id.0 + self.data.stores.len() as u16);
+            let expected = (arrangement.first_store(core), arrangement.first_store(CoreId(core.0 + 1)));
+            assert_eq!((first.id, end), expected, "a core holds the stores that the arrangement gives it");
+            assert!(self.common.is_copy_of(first), "the copy of the common values is current");
+            assert!(!self.data.journal.has_ready_keys(), "waiters are served within their event");
+        }
+        assert!(
+            !self.data.has_lent_stores() || !self.scheduler.locks().is_idle(),
+            "a core is locked while its stores are lent"
+        );
+        assert!(!self.scheduler.has_wakes(), "the transactions that serve waiters have been started");
+        assert!(!self.data.journal.is_undoable(), "no script is half executed");
+        assert!(self.outbox.has_none_for_own_core(), "a core delivers its own shipments within their event");
+    }
+}

@@ -1,0 +1,355 @@
+//! Decides when a [transaction](super::transaction) may use the keys of this core, and moves transactions along their routes. Each core
+//! that a transaction visits is called a stop. The scheduler executes nothing: it returns the transactions that are ready.
+
+use crate::cluster::Cluster;
+use crate::execution::dataset::Dataset;
+use crate::execution::locks::{Access, Locks};
+use crate::execution::outbox::{Outbox, Shipment};
+use crate::execution::pipelined_writes::PipelinedWrites;
+use crate::execution::replies::{self, Header, Kind};
+use crate::execution::transaction::{Attempt, Order, Purpose, Release, Transaction, UndeclaredKeys};
+use crate::message::{DhtContext, LogState};
+use crate::stats::Stats;
+use crate::timer::Timer;
+use core::time::Duration;
+use dht_data::commands::request::{self, Request};
+use dht_data::keyspace::journal::Journal;
+use dht_data::keyspace::stores::Stores;
+use dht_data::protocol::errors::Error;
+use dht_data::protocol::reply::Reply;
+use machine::CoreId;
+use machine::id::Key;
+use state::Slot;
+
+/// After a transaction with a reversed route has found its keys locked, `shorten_route` skips this many reversals. A failed reversal costs
+/// a round trip, so reversals must be rare while keys are contended.
+const REVERSAL_BACKOFF: u8 = 64;
+/// Once a turn has produced this many bytes of effects, further commands wait for a later turn. A short request such as RENAME can log a
+/// whole large value, so the limits on request sizes do not bound the size of the effects.
+const TURN_EFFECTS_MAX: usize = 8 * 1024 * 1024;
+
+#[derive(Debug, Default)]
+pub(crate) struct Scheduler {
+    locks: Locks<Box<Transaction>>,
+    pipelined_writes: PipelinedWrites,
+    /// The number of running transactions that have turned pipelining off (`Order::Strict`). While the number is above 0, each client is
+    /// limited to one outstanding request.
+    strict_transactions: usize,
+    /// A transaction normally visits cores in ascending order, but `shorten_route` may reverse that order to save a message. After a
+    /// reversed transaction has found its keys locked, this many further reversals are skipped.
+    reversal_backoff: u8,
+    /// Transactions that will serve blocked clients (waiters). They are started once the current execution has put this core's stores back
+    /// into its dataset.
+    #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
+    wakes: Vec<Box<Transaction>>,
+    undeclared: UndeclaredKeys,
+}
+
+impl Scheduler {
+    pub(super) fn locks(&self) -> &Locks<Box<Transaction>> {
+        &self.locks
+    }
+
+    pub(super) fn undeclared(&self) -> &UndeclaredKeys {
+        &self.undeclared
+    }
+
+    pub(super) fn is_order_strict(&self) -> bool {
+        self.strict_transactions > 0
+    }
+
+    pub(super) fn end_strict_order(&mut self) {
+        self.strict_transactions -= 1;
+    }
+
+    #[inline]
+    pub(super) fn record_pipelined_write(&mut self, request: &Request<'_>) {
+        self.pipelined_writes.record_keys(request);
+    }
+
+    pub(super) fn unlock(&mut self, lock: Key) {
+        self.locks.release(lock);
+    }
+
+    /// Removes the transactions that wait for the stores and can be refused.
+    pub(super) fn withdraw_refusable(&mut self) -> impl Iterator<Item = Box<Transaction>> + use<> {
+        self.locks.withdraw(|transaction| transaction.can_be_refused()).into_iter()
+    }
+
+    pub(super) fn add_wake(&mut self, wake: Box<Transaction>) {
+        self.wakes.push(wake);
+    }
+
+    pub(super) fn has_wakes(&self) -> bool {
+        !self.wakes.is_empty()
+    }
+
+    pub(super) fn take_wakes(&mut self) -> impl Iterator<Item = Box<Transaction>> + use<> {
+        core::mem::take(&mut self.wakes).into_iter()
+    }
+
+    /// Pauses all further commands if this turn has produced too many effects.
+    #[inline]
+    pub(super) fn limit_effects(&mut self, journal: &Journal) {
+        self.locks.is_paused |= journal.bytes() >= TURN_EFFECTS_MAX;
+    }
+
+    pub(super) fn resume(&mut self) {
+        self.locks.is_paused = false;
+    }
+
+    /// At the end of a turn, sets the timer that resumes paused commands, unless the log is congested.
+    #[inline]
+    pub(super) fn end_turn(&mut self, log_state: LogState, cx: &mut impl DhtContext) {
+        self.pipelined_writes.end_turn(cx.now());
+        if self.locks.is_paused && log_state != LogState::Congested {
+            cx.set_timer(Timer::Resume.id(), Duration::ZERO);
+        }
+    }
+}
+
+/// The next step for a transaction that has reached a stop, or whose lock has been granted there.
+pub(super) enum Arrival {
+    /// The transaction may use its keys.
+    Ready(Box<Transaction>),
+    /// The transaction holds no locks, and must begin its route again.
+    StartAgain(Box<Transaction>),
+    /// The transaction has requested its lock, which may already have been granted.
+    Queued,
+    /// The transaction has left for core 0, to start again in strict order.
+    Left,
+}
+
+/// The scheduler, together with the data that it lends and the outbox through which transactions travel.
+pub(crate) struct Stops<'a> {
+    pub(super) scheduler: &'a mut Scheduler,
+    pub(super) data: &'a mut Dataset,
+    pub(super) cluster: &'a Cluster,
+    pub(super) outbox: &'a mut Outbox,
+    pub(super) stats: &'a mut Stats,
+}
+
+impl Stops<'_> {
+    /// If a new transaction visits two cores and the second is this core, reverses the route so that it starts here. The other core then
+    /// executes the transaction, and returns the borrowed keys together with the reply. That takes two messages instead of three.
+    pub(crate) fn shorten_route(&mut self, transaction: &mut Transaction) {
+        let ends_here = matches!(&transaction.stops[..], [_, last] if last.core == self.cluster.own_core());
+        if ends_here && transaction.access != Access::Store && !self.data.journal.is_following {
+            match self.scheduler.reversal_backoff.checked_sub(1) {
+                Some(remaining) => self.scheduler.reversal_backoff = remaining,
+                None => transaction.stops.reverse(),
+            }
+        }
+    }
+
+    /// Sends a transaction towards its next stop. Returns the transaction if that stop is this core.
+    #[inline]
+    pub(super) fn route(&mut self, mut transaction: Box<Transaction>) -> Option<Box<Transaction>> {
+        if transaction.epoch != self.cluster.epoch() {
+            transaction.reroute(self.cluster);
+        }
+        // On a follower, a transaction with several stops could see a log entry applied on one core but not on another. The transaction
+        // therefore uses `Order::Strict`, during which the follower applies no entries.
+        if self.data.journal.is_following
+            && transaction.order != Order::Strict
+            && transaction.next_stop == 0
+            && transaction.stops.len() > 1
+            && !matches!(transaction.purpose, Purpose::Rearrange(_))
+        {
+            transaction.order = Order::Strict;
+
+            self.outbox.ship(CoreId(0), Shipment::BeginStrictOrder(transaction));
+        } else if transaction.stops[transaction.next_stop].core == self.cluster.own_core() {
+            return Some(transaction);
+        } else {
+            self.send_on(transaction);
+        }
+        None
+    }
+
+    /// Admits a transaction whose next stop is this core. It is `Ready` only at its last stop, and must then be executed at once.
+    #[inline]
+    pub(super) fn arrive(&mut self, mut transaction: Box<Transaction>) -> Arrival {
+        let stop = &transaction.stops[transaction.next_stop];
+        self.scheduler.undeclared.learn_from(&transaction);
+        let is_last = transaction.next_stop + 1 == transaction.stops.len();
+        if is_last && transaction.attempt == Attempt::TurnedBack {
+            self.scheduler.reversal_backoff = REVERSAL_BACKOFF;
+        }
+        let is_free = match transaction.access {
+            // A script may take the stores to a pool thread, and a migration or a rearrangement takes them to other cores. The stores are
+            // then away after the current event, so such transactions always take the lock.
+            Access::Store => {
+                self.scheduler.locks.is_idle()
+                    && !transaction.has_scripts()
+                    && !matches!(transaction.purpose, Purpose::Migration | Purpose::Rearrange(_))
+            }
+            access => {
+                let is_allowed = |slot| self.scheduler.locks.allows(slot, access == Access::Exclusive);
+                !self.data.stores.is_empty() && stop.loans.iter().all(|loan| is_allowed(loan.slot))
+            }
+        };
+        if is_last && is_free {
+            // The transaction ends before any other can begin, so it needs no lock here.
+            self.check_order(transaction).map_or(Arrival::Left, Arrival::Ready)
+        } else if transaction.next_stop > 0 && stop.core < transaction.stops[0].core {
+            // The transaction is visiting the cores in descending order, so it could deadlock if it waited here.
+            self.release_passed_stops(&mut transaction);
+            transaction.stops.reverse();
+            transaction.attempt = Attempt::TurnedBack;
+            Arrival::StartAgain(transaction)
+        } else {
+            let mut slots: Vec<_> = stop.loans.iter().map(|loan| loan.slot).collect();
+            slots.dedup();
+            self.scheduler.locks.request(transaction.access, slots, transaction);
+            Arrival::Queued
+        }
+    }
+
+    /// Returns the outcome for the next transaction whose lock has been granted.
+    #[inline]
+    pub(super) fn next_granted(&mut self) -> Option<Arrival> {
+        let (lock, transaction) = self.scheduler.locks.next_granted()?;
+        if transaction.epoch != self.cluster.epoch() {
+            self.scheduler.locks.release(lock);
+            return Some(Arrival::StartAgain(transaction));
+        }
+        let Some(mut transaction) = self.check_order(transaction) else {
+            self.scheduler.locks.release(lock);
+            return Some(Arrival::Left);
+        };
+        transaction.stops[transaction.next_stop].lock = Some(lock);
+        Some(Arrival::Ready(transaction))
+    }
+
+    /// Lends the keys to a transaction that has its lock on this core, and sends it to its next stop.
+    pub(super) fn lend(&mut self, mut transaction: Box<Transaction>) {
+        let stop = &mut transaction.stops[transaction.next_stop];
+        self.data.lend(stop, transaction.access);
+        transaction.saw_pending_write |= self.data.journal.take_must_wait();
+        transaction.next_stop += 1;
+        self.send_on(transaction);
+    }
+
+    /// After the execution at the last stop, returns the keys and stores to their cores. Returns the lock on this core, if there is one.
+    #[inline]
+    pub(super) fn give_back(
+        &mut self,
+        transaction: &mut Transaction,
+        mut stores: Stores,
+        has_changed: bool,
+    ) -> Option<Key> {
+        let arrangement = self.cluster.arrangement();
+        self.data.stores = stores.split_off(arrangement.first_store(self.cluster.own_core()));
+        let snapshot =
+            if let Purpose::BeginSnapshot(start) = transaction.purpose { Some(start) } else { None };
+        let lock = transaction.stops.pop().and_then(|last| last.lock);
+        for mut stop in transaction.stops.drain(..).rev() {
+            if transaction.access == Access::Store {
+                stop.stores = Some(Box::new(stores.split_off(arrangement.first_store(stop.core))));
+            }
+            stop.loans.iter_mut().for_each(|loan| self.data.stores.of_slot_mut(loan.slot).lend(loan));
+            let wakes = self.scheduler.wakes.extract_if(.., |wake| wake.stops[0].core == stop.core).collect();
+            let access = transaction.access;
+            let now = self.data.clock.reading();
+            self.release(Release { stop, access, now, has_changed, snapshot, wakes });
+        }
+        lock
+    }
+
+    /// `wake` is a transaction that serves the waiters of a key. Requests the lock on that key for `wake`, ahead of all other requests. The
+    /// caller must then release its own lock on the key, and call [`next_granted`](Self::next_granted).
+    pub(super) fn hand_over(&mut self, wake: Box<Transaction>) {
+        match &wake.stops[0].loans[..] {
+            [key] => self.scheduler.locks.request_first(key.slot, wake),
+            // A lock on two slots must not skip ahead in their queues, because that could cause a deadlock.
+            _ => self.send_on(wake),
+        }
+    }
+
+    pub(super) fn send_on(&mut self, mut transaction: Box<Transaction>) {
+        self.stats.counters.forwarded_to_core += 1;
+        if self.data.clock.reading().at >= transaction.now.at {
+            transaction.now = self.data.clock.reading();
+        }
+        self.outbox.ship(transaction.stops[transaction.next_stop].core, Shipment::Transaction(transaction));
+    }
+
+    /// Answers the remaining requests of a transaction with an error.
+    pub(super) fn refuse(&mut self, transaction: &Transaction, error: &Error) {
+        let kind = if matches!(transaction.purpose, Purpose::Wait(_)) { Kind::EndWait } else { Kind::Reply };
+        let into = self.outbox.replies(transaction.home);
+        request::for_each(&transaction.requests, |request| {
+            self.stats.refused(Some(request.command), error);
+            let header = Header { to: request.reply_to, kind, is_write: false };
+            let _ = replies::write(header, into, |into| {
+                Reply::write(into, header.to.format, |_| Err(error.clone()))
+            });
+        });
+        if kind == Kind::Reply && transaction.blocks_client {
+            let header = Header { to: transaction.client(), kind: Kind::Unblock, is_write: false };
+            replies::write(header, into, |_| ());
+        }
+    }
+
+    /// Begins strict order on this core, and passes the transaction on. The last core returns it, and must start it.
+    pub(super) fn begin_strict_order(&mut self, transaction: Box<Transaction>) -> Option<Box<Transaction>> {
+        self.scheduler.strict_transactions += 1;
+        let next = self.cluster.own_core().0 + 1;
+        if next < self.cluster.arrangement().cores {
+            self.outbox.ship(CoreId(next), Shipment::BeginStrictOrder(transaction));
+            None
+        } else {
+            Some(transaction)
+        }
+    }
+
+    /// Checks whether a transaction conflicts with pipelined writes to its keys on this core. Returns `None` if the transaction was
+    /// restarted.
+    fn check_order(&mut self, transaction: Box<Transaction>) -> Option<Box<Transaction>> {
+        let slots = transaction.stops[transaction.next_stop].loans.iter().map(|loan| loan.slot);
+        if let (Order::Optimistic { began_at }, 1..) = (transaction.order, transaction.next_stop) {
+            let writes = &self.scheduler.pipelined_writes;
+            let has_conflict = match transaction.access {
+                Access::Store => writes.has_any_since(began_at, (0..).map_while(Slot::new)),
+                Access::Shared | Access::Exclusive => writes.has_any_since(began_at, slots.clone()),
+            };
+            if has_conflict {
+                self.restart(transaction);
+                return None;
+            }
+        }
+        if transaction.is_pipelined && transaction.may_write() {
+            slots.for_each(|slot| self.scheduler.pipelined_writes.record(slot));
+        }
+        Some(transaction)
+    }
+
+    /// Releases a transaction's locks on the cores that it has already visited, and sends the transaction to core 0 to start again with
+    /// `Order::Strict`, which suspends pipelining.
+    #[cold]
+    fn restart(&mut self, mut transaction: Box<Transaction>) {
+        self.release_passed_stops(&mut transaction);
+        transaction.order = Order::Strict;
+        self.outbox.ship(CoreId(0), Shipment::BeginStrictOrder(transaction));
+    }
+
+    fn release_passed_stops(&mut self, transaction: &mut Transaction) {
+        let passed = core::mem::take(&mut transaction.next_stop);
+        for stop in &mut transaction.stops[..passed] {
+            let stop = core::mem::replace(stop, stop.unvisited());
+            let access = transaction.access;
+            let now = self.data.clock.reading();
+            self.release(Release { stop, access, now, has_changed: false, snapshot: None, wakes: vec![] });
+        }
+    }
+
+    /// Sends a stop's borrowed keys back to the core that owns them. Keys that were only copied are dropped instead, unless
+    /// some of them have expired.
+    fn release(&mut self, mut release: Release) {
+        if release.access == Access::Shared && !release.has_changed {
+            release.stop.loans.clear();
+        }
+        self.outbox.ship(release.stop.core, Shipment::Release(Box::new(release)));
+    }
+}
