@@ -148,7 +148,6 @@ pub(super) fn is_importable(mut effects: &[u8], slots: &SlotRanges) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dht_data::values::list::End;
     use state::Slot;
 
     /// Encodes `effects` for two keys, `stays` and `moves`, and adds them to a backlog that covers only the slot of `moves`. Returns the
@@ -168,16 +167,16 @@ mod tests {
 
     #[test]
     fn long_value_is_split_into_chunks_that_each_name_its_key() {
-        let push = Effect::Push(End::Back, &[7; 1000]);
-        let (mut backlog, slots) = backlog_of(&[push; 200]);
-        let mut pushes = 0;
+        let insert = Effect::InsertElement(0, &[7; 1000]);
+        let (mut backlog, slots) = backlog_of(&[insert; 200]);
+        let mut inserts = 0;
         while let Some(part) = backlog.next_part() {
             assert!(part.ends_chunk && is_importable(&part.bytes, &slots));
             let mut rest = &part.bytes[..];
-            pushes +=
-                core::iter::from_fn(|| Effect::read(&mut rest)).filter(|effect| *effect == push).count();
+            inserts +=
+                core::iter::from_fn(|| Effect::read(&mut rest)).filter(|effect| *effect == insert).count();
         }
-        assert_eq!(pushes, 200);
+        assert_eq!(inserts, 200);
     }
 
     #[test]

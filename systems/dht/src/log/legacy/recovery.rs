@@ -299,6 +299,7 @@ const PATCH_MAX: usize = 64 << 20;
 mod tests {
     use super::*;
     use crate::log::legacy::writer::LogWriter;
+    use dht_data::keyspace::store::{Store, StoreId};
     use machine::Seed;
 
     fn record(write: impl FnOnce(&mut LogWriter)) -> Vec<u8> {
@@ -325,7 +326,7 @@ mod tests {
 
     /// Runs a recovery on a core that owns every slot except that of the key `elsewhere`.
     fn recover(stored: &[Stored<'_>]) -> (Databases, Recovered) {
-        let mut databases = Databases::new(Seed::new(1).stream("look-ups"));
+        let mut databases = Store::new(StoreId(0), Slot::all().collect(), Seed::new(1)).databases;
         let mut recovery = Recovery::default();
         for piece in stored {
             recovery.read(*piece, |slot| slot != Slot::of(b"elsewhere"), &mut databases);
