@@ -67,7 +67,7 @@ pub use node_config::Host;
 pub use node_config::container_memory::cores_that_fit;
 pub use node_config::replication::Replication;
 #[doc(hidden)]
-pub use replication::joining::TO_JOIN_AGAIN;
+pub use replication::exit::TO_JOIN_AGAIN;
 pub use service::{Dht, DhtWithSettings};
 
 #[doc(hidden)]

@@ -6,106 +6,99 @@
 //! the follower's method. It cannot wait for its first commit, because that commit may be impossible until a follower has received a
 //! snapshot from this leader.
 
-use super::{PIECE_MAX, Replica};
-use crate::log::record;
-use crate::log::replicated;
+use super::{PIECE_MAX, Raft};
+use crate::log::snapshots::Snapshots;
+use crate::log::{record, replicated};
 use crate::message::DhtContext;
-use crate::replication::directive::Directive;
 
-#[derive(Clone, Copy, Debug)]
-pub(super) enum SnapshotPoint {
+#[derive(Debug, Default)]
+pub(super) struct Checkpoints {
+    point: SnapshotPoint,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum SnapshotPoint {
+    #[default]
     None,
     /// A long log record arrives in pieces. A follower waits until it has read the last piece of the current record, so that the snapshot
     /// need not include a partial record.
-    Wanted {
-        number: u64,
-        is_urgent: bool,
-    },
+    Wanted { number: u64, is_urgent: bool },
     /// The leader waits for the transaction that fixes the point. It began that transaction in `term`.
-    Travelling {
-        term: u64,
-    },
+    Travelling { term: u64 },
     /// The snapshot includes the entries up to this index, and cannot be committed to disk until Raft has committed all these entries.
-    Unconfirmed {
-        index: u64,
-    },
+    Unconfirmed { index: u64 },
 }
 
-impl Replica {
+impl Checkpoints {
     /// Begins a snapshot. Returns true if the caller must start the transaction that fixes its point.
-    pub(crate) fn begin_snapshot(&mut self, number: u64, is_urgent: bool) -> bool {
-        self.has_work = true;
-        self.point = match &self.leadership {
-            Some(leadership) if leadership.is_settled(self.cores) => {
-                SnapshotPoint::Travelling { term: leadership.term }
+    pub(super) fn begin(&mut self, number: u64, is_urgent: bool, raft: &Raft) -> bool {
+        self.point = match raft.leadership() {
+            Some(leadership) if leadership.is_settled() => {
+                SnapshotPoint::Travelling { term: leadership.term() }
             }
             Some(_) | None => SnapshotPoint::Wanted { number, is_urgent },
         };
         matches!(self.point, SnapshotPoint::Travelling { .. })
     }
 
-    pub(super) fn on_leader_point(&mut self, number: u64, cx: &mut impl DhtContext) {
-        let SnapshotPoint::Travelling { term } = self.point else { return };
-        if self.snapshots.current() != Some(number) {
-            return;
+    /// Handles the end of the leader's transaction. Returns the term in which it began, unless the snapshot has been abandoned.
+    pub(super) fn on_leader_point(&mut self, number: u64, snapshots: &Snapshots) -> Option<u64> {
+        let SnapshotPoint::Travelling { term } = self.point else { return None };
+        if snapshots.current() != Some(number) {
+            return None;
         }
         self.point = SnapshotPoint::None;
-        if self.leadership.as_ref().is_some_and(|leadership| !leadership.is_behind()) {
-            self.propose_records(true, cx);
-            self.drive(cx);
-        }
-        if self.has_ended
-            || !self
-                .leadership
-                .as_ref()
-                .is_some_and(|leadership| leadership.term == term && leadership.has_proposed_all())
-        {
-            return self.snapshots.interrupt(cx);
-        }
-        self.write_point(number, cx);
-        self.snapshots.set_confirmed(false, cx);
-        self.point = SnapshotPoint::Unconfirmed { index: self.entries.membership.checkpoint.data_index };
+        Some(term)
     }
 
-    /// Starts the snapshot's file. `drive` must have handled all pending output of the Raft group.
-    fn write_point(&mut self, number: u64, cx: &mut impl DhtContext) {
-        let position = cx.append_record(record::EMPTY);
-        self.snapshots.on_point(number, Ok(position), cx);
-        self.entries.incomplete_pieces(PIECE_MAX).iter().for_each(|piece| cx.write_snapshot(piece));
-        let membership = self.entries.membership.record(self.entries.placement.as_ref());
-        cx.write_snapshot(&self.entries.history.insert_into(membership));
-        cx.write_snapshot(&replicated::group_record(&self.group.keep()));
-        self.begin_transfers(number, cx);
+    /// Holds the leader's snapshot back until the entries that it includes are committed.
+    pub(super) fn await_commit(&mut self, raft: &Raft, snapshots: &mut Snapshots, cx: &mut impl DhtContext) {
+        snapshots.set_confirmed(false, cx);
+        self.point = SnapshotPoint::Unconfirmed { index: raft.entries.membership.checkpoint.data_index };
     }
 
-    pub(super) fn continue_snapshots(&mut self, snapshot_after: u64, cx: &mut impl DhtContext) {
+    pub(super) fn awaits_commit(&self) -> bool {
+        matches!(self.point, SnapshotPoint::Unconfirmed { .. })
+    }
+
+    /// Advances the current snapshot. If a follower's point must be written now, returns the snapshot's number and whether it is urgent.
+    pub(super) fn advance(
+        &mut self,
+        may_begin: bool,
+        raft: &Raft,
+        snapshots: &mut Snapshots,
+        cx: &mut impl DhtContext,
+    ) -> Option<(u64, bool)> {
         match self.point {
-            _ if self.has_ended => return,
-            SnapshotPoint::Wanted { number, is_urgent } => self.fix_follower_point(number, is_urgent, cx),
+            SnapshotPoint::Wanted { number, is_urgent } => {
+                if snapshots.current() != Some(number) {
+                    self.point = SnapshotPoint::None;
+                } else if raft.leadership().is_some() || !may_begin {
+                    self.point = SnapshotPoint::None;
+                    snapshots.interrupt(cx);
+                } else if !raft.entries.is_inside_record() || raft.group.role() == consensus::Role::Leader {
+                    self.point = SnapshotPoint::None;
+                    return Some((number, is_urgent));
+                }
+            }
             // If this node loses the leadership before the entries are committed, it restarts. The entries applied up to `index` are
             // therefore those in the snapshot, and not another leader's.
-            SnapshotPoint::Unconfirmed { index } if index <= self.group.applied() => {
+            SnapshotPoint::Unconfirmed { index } if index <= raft.group.applied() => {
                 self.point = SnapshotPoint::None;
-                self.snapshots.set_confirmed(true, cx);
+                snapshots.set_confirmed(true, cx);
             }
             SnapshotPoint::None | SnapshotPoint::Travelling { .. } | SnapshotPoint::Unconfirmed { .. } => {}
         }
-        if self.has_data() && !self.is_disk_full {
-            self.snapshots.begin_if_due(snapshot_after, cx);
-        }
-        self.continue_transfers(cx);
+        None
     }
+}
 
-    fn fix_follower_point(&mut self, number: u64, is_urgent: bool, cx: &mut impl DhtContext) {
-        if self.snapshots.current() != Some(number) {
-            self.point = SnapshotPoint::None;
-        } else if self.leadership.is_some() || !self.has_data() || self.is_disk_full {
-            self.point = SnapshotPoint::None;
-            self.snapshots.interrupt(cx);
-        } else if !self.entries.is_inside_record() || self.group.role() == consensus::Role::Leader {
-            self.point = SnapshotPoint::None;
-            self.write_point(number, cx);
-            self.directives.push(Directive::BeginSnapshot { number, is_urgent });
-        }
-    }
+/// Starts the snapshot's file. All pending output of the Raft group must have been handled.
+pub(super) fn write_point(number: u64, raft: &mut Raft, snapshots: &mut Snapshots, cx: &mut impl DhtContext) {
+    let position = cx.append_record(record::EMPTY);
+    snapshots.on_point(number, Ok(position), cx);
+    raft.entries.incomplete_pieces(PIECE_MAX).iter().for_each(|piece| cx.write_snapshot(piece));
+    let membership = raft.entries.membership.record(raft.entries.placement.as_ref());
+    cx.write_snapshot(&raft.entries.history.insert_into(membership));
+    cx.write_snapshot(&replicated::group_record(&raft.group.keep()));
 }

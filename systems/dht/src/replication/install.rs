@@ -3,27 +3,22 @@
 //! The old snapshot and log stay valid until the new snapshot is durable. The Raft group learns of the new snapshot only then, so a crash
 //! at any moment leaves either the old state or the new one.
 
-use super::Replica;
+use super::protocol::Control;
+use super::{Directive, Directives, Links, Raft, Reporter};
 use crate::log::history::History;
 use crate::log::record::{self, Record, RecordReader};
 use crate::log::replicated::{self, Checkpoint, EntryReader, Membership, Placement};
+use crate::log::snapshots::Snapshots;
 use crate::message::DhtContext;
-use crate::replication::directive::Directive;
-use crate::replication::protocol::{Control, SnapshotPart};
 use consensus::SnapshotPosition;
-use core::time::Duration;
 use dht_data::protocol::archive;
-use machine::{ConnId, LogPosition, NodeId, StorageEvent};
-
-/// Receiving a snapshot clears the data, but a read that began under a lease (the right to answer reads locally) might still be running.
-/// The node therefore declines snapshots until this long after its last lease has ended.
-const READ_TIME: Duration = Duration::from_millis(100);
+use machine::{ConnId, LogPosition, NodeId, StorageEvent, WallTime};
 
 #[derive(Debug)]
 pub(super) struct Install {
     leader: u16,
-    pub(super) link: ConnId,
-    pub(super) term: u64,
+    link: ConnId,
+    term: u64,
     /// The leader's number for the snapshot.
     number: u64,
     position: SnapshotPosition,
@@ -45,170 +40,162 @@ enum Stage {
     Committing,
 }
 
+/// The result of writing the snapshot to disk.
+pub(super) enum Written {
+    Durable,
+    Aborted,
+}
+
+/// A durable snapshot of which the Raft group has yet to learn.
+pub(super) struct Installed {
+    pub(super) leader: NodeId,
+    pub(super) position: SnapshotPosition,
+    pub(super) bytes: u64,
+}
+
 impl Install {
+    pub(super) fn new(
+        leader: u16,
+        link: ConnId,
+        term: u64,
+        number: u64,
+        position: SnapshotPosition,
+        checkpoint: Checkpoint,
+    ) -> Self {
+        Self {
+            leader,
+            link,
+            term,
+            number,
+            position,
+            checkpoint,
+            placement: None,
+            history: History::default(),
+            records: RecordReader::default(),
+            received: 0,
+            reported: 0,
+            stage: Stage::Receiving,
+        }
+    }
+
+    pub(super) fn term(&self) -> u64 {
+        self.term
+    }
+
+    pub(super) fn uses(&self, link: ConnId) -> bool {
+        self.link == link
+    }
+
+    pub(super) fn is_receiving(&self, link: ConnId, number: u64) -> bool {
+        self.link == link && self.number == number && !self.is_complete()
+    }
+
     pub(super) fn is_complete(&self) -> bool {
         self.stage != Stage::Receiving
     }
-}
 
-impl Replica {
-    pub(super) fn on_snapshot_part(
-        &mut self,
-        link: ConnId,
-        number: u64,
-        part: SnapshotPart,
-        cx: &mut impl DhtContext,
-    ) {
-        let is_current = |install: &&mut Install| {
-            install.link == link && install.number == number && !install.is_complete()
-        };
-        match (part, self.install.as_mut().filter(is_current)) {
-            (SnapshotPart::Begin { term, position, checkpoint }, _) => {
-                let leader = self.links.node_of(link).unwrap_or(0);
-                let records = RecordReader::default();
-                let install = Install {
-                    leader,
-                    link,
-                    term,
-                    number,
-                    position,
-                    checkpoint,
-                    placement: None,
-                    history: History::default(),
-                    records,
-                    received: 0,
-                    reported: 0,
-                    stage: Stage::Receiving,
-                };
-                if !self.begin_install(install, cx) {
-                    self.links.send(link, &Control::SnapshotDeclined { number }, cx);
-                }
-            }
-            (_, None) => {}
-            (SnapshotPart::Record(bytes), Some(install)) if bytes.first() == Some(&record::PLACEMENT) => {
-                match archive::decode(&bytes[1..]) {
-                    Some(placement) => install.placement = Some(placement),
-                    None => self.close_link(link, cx),
-                }
-            }
-            (SnapshotPart::Record(bytes), Some(install)) if bytes.first() == Some(&record::MEMBERSHIP) => {
-                install.history = History::of_record(&bytes).unwrap_or_default();
-            }
-            (SnapshotPart::Record(bytes), Some(install)) => {
-                install.received += bytes.len() as u64;
-                cx.write_snapshot(&bytes);
-                match install.records.read(&bytes) {
-                    Some(Record::Effects(effects)) => self.directives.push(Directive::Apply {
-                        effects: effects.into(),
-                        time: machine::WallTime::default(),
-                    }),
-                    Some(Record::Incomplete) => {}
-                    Some(Record::SnapshotStart(_)) | None => self.close_link(link, cx),
-                }
-            }
-            (SnapshotPart::End, Some(_)) => self.complete_install(cx),
-            (SnapshotPart::Abort, Some(_)) => self.abort_install("the leader has abandoned it", cx),
-        }
-    }
-
-    /// Returns false if the snapshot is declined.
-    fn begin_install(&mut self, install: Install, cx: &mut impl DhtContext) -> bool {
-        if self.is_suspended() {
-            return false;
-        }
-        self.drive(cx);
-        if self.has_ended
-            || (self.group.leader(), self.group.term()) != (Some(NodeId(install.leader)), install.term)
+    /// Offers the snapshot to the Raft group. Returns whether the group needs the snapshot's data.
+    pub(super) fn offer(&self, raft: &mut Raft) -> bool {
+        if raft.has_ended()
+            || (raft.group.leader(), raft.group.term()) != (Some(NodeId(self.leader)), self.term)
         {
             return false;
         }
-        if self.group.restoration(&install.position).is_none() {
-            self.group.restore_streamed(NodeId(install.leader), install.position);
+        if raft.group.restoration(&self.position).is_none() {
+            raft.group.restore_streamed(NodeId(self.leader), self.position.clone());
             return false;
         }
-        if self.is_disk_full
-            || self.snapshots.is_committing()
-            || (self.has_data() && cx.now() < self.leases.granted_until + READ_TIME)
-        {
-            return false;
-        }
-        self.snapshots.interrupt(cx);
-        cx.abort_snapshot();
-        cx.write_snapshot(&record::snapshot_start(self.snapshots.take_number()));
-        self.directives.push(Directive::Clear);
-        self.inform(&format!("receiving a snapshot from node {}", install.leader));
-        self.install = Some(install);
-        self.publish_view(cx);
         true
     }
 
+    /// Starts the snapshot's file.
+    pub(super) fn begin(&self, snapshots: &mut Snapshots, reporter: &Reporter, cx: &mut impl DhtContext) {
+        snapshots.interrupt(cx);
+        cx.abort_snapshot();
+        cx.write_snapshot(&record::snapshot_start(snapshots.take_number()));
+        reporter.inform(&format!("receiving a snapshot from node {}", self.leader));
+    }
+
+    /// Returns `None` if the record is malformed.
+    pub(super) fn on_record(
+        &mut self,
+        bytes: &[u8],
+        directives: &mut Directives,
+        cx: &mut impl DhtContext,
+    ) -> Option<()> {
+        match bytes {
+            [record::PLACEMENT, placement @ ..] => self.placement = Some(archive::decode(placement)?),
+            [record::MEMBERSHIP, ..] => self.history = History::of_record(bytes).unwrap_or_default(),
+            _ => {
+                self.received += bytes.len() as u64;
+                cx.write_snapshot(bytes);
+                match self.records.read(bytes)? {
+                    Record::Effects(effects) => directives
+                        .push(Directive::Apply { effects: effects.into(), time: WallTime::default() }),
+                    Record::Incomplete => {}
+                    Record::SnapshotStart(_) => return None,
+                }
+            }
+        }
+        Some(())
+    }
+
     /// Acknowledges the received parts if the disk and the cores can accept more. Returns whether this must be tried again soon.
-    pub(super) fn continue_install(&mut self, cx: &mut impl DhtContext) -> bool {
-        let Some(install) = self.install.as_mut().filter(|install| install.reported < install.received)
-        else {
+    pub(super) fn acknowledge(
+        &mut self,
+        links: &mut Links,
+        directives: &Directives,
+        cx: &mut impl DhtContext,
+    ) -> bool {
+        if self.reported >= self.received {
             return false;
-        };
-        if cx.snapshot_bytes_free() == 0 || self.directives.is_full() {
+        }
+        if cx.snapshot_bytes_free() == 0 || directives.is_full() {
             return true;
         }
-        install.reported = install.received;
-        self.links.send(
-            install.link,
-            &Control::SnapshotReceived { number: install.number, bytes: install.received },
-            cx,
-        );
+        self.reported = self.received;
+        links.send(self.link, &Control::SnapshotReceived { number: self.number, bytes: self.received }, cx);
         false
     }
 
-    fn complete_install(&mut self, cx: &mut impl DhtContext) {
-        self.drive(cx);
-        let Some(install) = self.install.as_mut().filter(|_| !self.has_ended) else { return };
-        let Some(restoration) = self.group.restoration(&install.position) else {
-            return self.abort_install("the log has caught up with it", cx);
-        };
-        let membership = Membership { checkpoint: install.checkpoint.clone(), ..self.entries.membership };
-        cx.write_snapshot(&install.history.insert_into(membership.record(install.placement.as_ref())));
+    /// Ends the snapshot's file. Returns false if the Raft group no longer needs the snapshot.
+    pub(super) fn complete(&mut self, raft: &Raft, cx: &mut impl DhtContext) -> bool {
+        let Some(restoration) = raft.group.restoration(&self.position) else { return false };
+        let membership = Membership { checkpoint: self.checkpoint.clone(), ..raft.entries.membership };
+        cx.write_snapshot(&self.history.insert_into(membership.record(self.placement.as_ref())));
         cx.write_snapshot(&replicated::group_record(&restoration));
-        install.stage = Stage::AwaitingLog(cx.append_record(record::EMPTY));
+        self.stage = Stage::AwaitingLog(cx.append_record(record::EMPTY));
+        true
     }
 
-    pub(super) fn on_install_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
-        let Some(install) = self.install.as_mut().filter(|_| !self.has_ended) else { return };
-        match (event, install.stage) {
+    pub(super) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) -> Option<Written> {
+        match (event, self.stage) {
             (StorageEvent::LogDurable(durable), Stage::AwaitingLog(position)) if position <= durable => {
-                install.stage = Stage::Committing;
+                self.stage = Stage::Committing;
                 cx.commit_snapshot(position);
+                None
             }
-            (StorageEvent::SnapshotCommitted(_), Stage::Committing) => self.finish_install(cx),
+            (StorageEvent::SnapshotCommitted(_), Stage::Committing) => Some(Written::Durable),
             (StorageEvent::SnapshotAborted, _) => {
-                install.stage = Stage::Receiving;
-                self.abort_install("the disk is full", cx);
+                self.stage = Stage::Receiving;
+                Some(Written::Aborted)
             }
-            _ => {}
+            _ => None,
         }
     }
 
-    fn finish_install(&mut self, cx: &mut impl DhtContext) {
-        let Some(install) = self.install.take() else { return };
-        let membership = Membership { checkpoint: install.checkpoint, ..self.entries.membership };
-        self.entries = EntryReader::new(membership, install.placement, install.records);
-        self.entries.history = install.history;
-        self.on_placement_stored(cx);
-        self.group.restore_streamed(NodeId(install.leader), install.position);
-        self.snapshots.on_installed(install.received);
-        self.apply_effects(&[]);
-        self.inform(&format!("received a snapshot of {} bytes", install.received));
-        self.drive(cx);
-        self.on_member_list_changed(cx);
+    /// Replaces the replicated state with that of the durable snapshot.
+    pub(super) fn finish(self, entries: &mut EntryReader) -> Installed {
+        let membership = Membership { checkpoint: self.checkpoint, ..entries.membership };
+        *entries = EntryReader::new(membership, self.placement, self.records);
+        entries.history = self.history;
+        Installed { leader: NodeId(self.leader), position: self.position, bytes: self.received }
     }
 
-    /// Abandons the snapshot, unless all of it has arrived.
-    pub(super) fn abort_install(&mut self, why: &str, cx: &mut impl DhtContext) {
-        let Some(install) = self.install.take_if(|install| !install.is_complete()) else { return };
+    /// Abandons the snapshot, and returns a sentence for the operator.
+    pub(super) fn abort(self, why: &str, links: &mut Links, cx: &mut impl DhtContext) -> String {
         cx.abort_snapshot();
-        self.links.send(install.link, &Control::SnapshotDeclined { number: install.number }, cx);
-        let sentence = format!("the snapshot from node {} is incomplete, because {why}", install.leader);
-        // A node that has never had data has nothing to reload, and waits for the next snapshot.
-        if self.group.applied() > 0 { self.restart(&sentence, cx) } else { self.inform(&sentence) }
+        links.send(self.link, &Control::SnapshotDeclined { number: self.number }, cx);
+        format!("the snapshot from node {} is incomplete, because {why}", self.leader)
     }
 }

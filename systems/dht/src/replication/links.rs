@@ -1,9 +1,10 @@
 //! The links to other nodes, and the last status that each link has delivered.
 
-use crate::membership::member_list::Endpoint;
+use super::Status;
+use super::protocol::{self, Control};
+use crate::membership::member_list::{Endpoint, MemberList};
 use crate::message::DhtContext;
 use crate::node_config::replication::Replication;
-use crate::replication::protocol::{BUSY, CONTROL, Control, RAFT, Status, VERSIONS};
 use dht_data::config::Config;
 use dht_data::protocol::archive;
 use machine::{Address, ConnId, Metrics};
@@ -14,25 +15,27 @@ use wire::link_tls::{LinkTls, MemberSupport};
 #[derive(Debug)]
 pub(super) struct Links {
     pub(super) peers: Peers,
+    process: u64,
     /// This node's address.
-    pub(super) endpoint: Endpoint,
+    endpoint: Endpoint,
     /// The links that are up.
-    pub(super) up: BTreeMap<ConnId, Link>,
-    pub(super) tls_support: MemberSupport,
+    up: BTreeMap<ConnId, Link>,
+    configured_tls: LinkTls,
+    tls_support: MemberSupport,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Link {
-    pub(super) status: Option<Status>,
+struct Link {
+    status: Option<Status>,
     /// If the link leads back to this process, its status is kept here instead, so that the node does not count as its own peer.
-    pub(super) own_status: Option<Status>,
+    own_status: Option<Status>,
     /// The number of the other node, if it is a member of this node's cluster.
-    pub(super) node: Option<u16>,
+    node: Option<u16>,
     /// Two members dial each other. Both send over the link that the lower-numbered member has dialled, so that TCP can piggyback its ACKs
     /// on the responses. This field is true for that link.
-    pub(super) is_preferred: bool,
+    is_preferred: bool,
     /// The other node belongs to this cluster, but its log has diverged from this node's. `node` is then `None`.
-    pub(super) has_diverged: bool,
+    has_diverged: bool,
 }
 
 /// Returns a number that identifies this run of the process. The number is sent to other nodes, so it must not reveal any bytes of the
@@ -49,12 +52,15 @@ impl Links {
             None if ip.is_unspecified() => String::new(),
             None => ip.to_string(),
         };
-        let busy = [&[BUSY][..], &process_id(replication).to_le_bytes()].concat();
-        let mut peers = Peers::new("dht", VERSIONS, replication.key.clone(), &replication.secret)
+        let process = process_id(replication);
+        let busy = [&[protocol::BUSY][..], &process.to_le_bytes()].concat();
+        let mut peers = Peers::new("dht", protocol::VERSIONS, replication.key.clone(), &replication.secret)
             .with_stall_message(&busy);
         peers.set_tls(replication.link_tls);
         Self {
             peers,
+            process,
+            configured_tls: replication.link_tls,
             tls_support: MemberSupport::default(),
             endpoint: Endpoint {
                 host,
@@ -65,13 +71,62 @@ impl Links {
         }
     }
 
+    /// Returns this node's [`process_id`].
+    pub(super) fn process(&self) -> u64 {
+        self.process
+    }
+
+    pub(super) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    pub(super) fn set_host(&mut self, host: String) {
+        self.endpoint.host = host;
+    }
+
+    pub(super) fn on_up(&mut self, conn: ConnId) {
+        self.up.insert(conn, Link::default());
+    }
+
+    pub(super) fn on_status(&mut self, conn: ConnId, status: Status) {
+        let Some(link) = self.up.get_mut(&conn) else { return };
+        let last = if status.process == self.process { &mut link.own_status } else { &mut link.status };
+        *last = Some(status);
+    }
+
+    /// Finds the member at the other end of each link. `newest` is the newest known member list, which may not be in the log yet.
+    pub(super) fn identify(&mut self, me: u16, member_list: &MemberList, newest: &MemberList) {
+        for (conn, link) in &mut self.up {
+            let status = link.status.as_ref().filter(|status| {
+                !member_list.is_empty()
+                    && status.member_list.cluster == member_list.cluster
+                    && !link.has_diverged
+            });
+            link.node = status
+                .and_then(|status| status.member_list.member_with_disk(status.disk))
+                .map(|member| member.node)
+                .filter(|node| *node != me);
+            let is_dialled = self.peers.address(*conn).is_some_and(|(_, is_dialled)| is_dialled);
+            link.is_preferred = link.node.is_some_and(|node| is_dialled == (me < node));
+        }
+        self.update_tls(newest.members.iter().map(|member| member.node).filter(|node| *node != me).collect());
+    }
+
     /// Records which of the other members use TLS, and applies the resulting mode to new links.
-    pub(super) fn update_tls(&mut self, others: Vec<u16>, mode: LinkTls) {
+    fn update_tls(&mut self, others: Vec<u16>) {
         self.tls_support.set_members(others.into_iter());
         for (conn, node) in self.up.iter().filter_map(|(conn, link)| Some((*conn, link.node?))) {
             self.tls_support.record(node, self.peers.is_encrypted(conn));
         }
-        self.peers.set_tls(self.tls_support.effective(mode));
+        self.peers.set_tls(self.tls_mode());
+    }
+
+    pub(super) fn tls_mode(&self) -> LinkTls {
+        self.tls_support.effective(self.configured_tls)
+    }
+
+    pub(super) fn is_plain(&self, node: u16) -> bool {
+        self.configured_tls == LinkTls::Off || self.tls_support.is_plain(node)
     }
 
     pub(super) fn write_metrics(&self, into: &mut Metrics) {
@@ -81,6 +136,10 @@ impl Links {
         };
         into.gauge("ringwise_dht_links_encrypted", "other members whose links use mutual TLS", count(true));
         into.gauge("ringwise_dht_links_plain", "other members whose links are not encrypted", count(false));
+    }
+
+    pub(super) fn all(&self) -> Vec<ConnId> {
+        self.up.keys().copied().collect()
     }
 
     /// Returns the link over which messages are sent to a member.
@@ -96,18 +155,46 @@ impl Links {
 
     /// Returns the status of a member, if it is reachable.
     pub(super) fn status_of(&self, node: u16) -> Option<&Status> {
-        self.up.get(&self.to(node)?)?.status.as_ref()
+        self.status_on(self.to(node)?)
+    }
+
+    pub(super) fn status_on(&self, conn: ConnId) -> Option<&Status> {
+        self.up.get(&conn)?.status.as_ref()
     }
 
     pub(super) fn statuses(&self) -> impl Iterator<Item = &Status> {
         self.up.values().filter_map(|link| link.status.as_ref())
     }
 
+    /// Returns the links that lead to other members.
+    pub(super) fn to_members(&self) -> impl Iterator<Item = (ConnId, &Status)> {
+        let members = self.up.iter().filter(|(_, link)| link.node.is_some());
+        members.filter_map(|(conn, link)| Some((*conn, link.status.as_ref()?)))
+    }
+
+    /// Returns the links to earlier processes of the sender of `status`. After a power loss, such links may still look alive.
+    pub(super) fn outdated_by(&self, status: &Status) -> Vec<ConnId> {
+        let is_outdated = |old: &Status| old.disk == status.disk && old.process != status.process;
+        self.up.keys().copied().filter(|conn| self.status_on(*conn).is_some_and(is_outdated)).collect()
+    }
+
+    /// Whether another member is reachable, and its disk is neither full nor hung.
+    pub(super) fn can_store(&self, node: u16) -> bool {
+        self.status_of(node).is_some_and(|status| !status.is_disk_full && !status.is_disk_hung())
+    }
+
+    pub(super) fn last_node_seen(&self, conn: ConnId) -> u16 {
+        self.status_on(conn).map_or(0, |status| status.member_list.last_node)
+    }
+
+    pub(super) fn dialled_address(&self, conn: ConnId) -> Option<&Address> {
+        self.peers.address(conn).and_then(|(address, is_dialled)| is_dialled.then_some(address))
+    }
+
     /// Returns the links that this node has dialled and that have delivered a status, each with the dialled address.
     pub(super) fn dialled(&self) -> impl Iterator<Item = (ConnId, &Address, &Status)> {
         self.up.iter().filter_map(|(conn, link)| {
-            let (address, _) = self.peers.address(*conn).filter(|(_, is_dialled)| *is_dialled)?;
-            Some((*conn, address, link.status.as_ref().or(link.own_status.as_ref())?))
+            Some((*conn, self.dialled_address(*conn)?, link.status.as_ref().or(link.own_status.as_ref())?))
         })
     }
 
@@ -116,6 +203,15 @@ impl Links {
         self.up
             .values()
             .any(|link| link.has_diverged && link.status.as_ref().is_some_and(|status| status.disk == disk))
+    }
+
+    pub(super) fn has_diverged_on(&self, conn: ConnId) -> bool {
+        self.up.get(&conn).is_some_and(|link| link.has_diverged)
+    }
+
+    /// Records a divergence, and returns whether it is new.
+    pub(super) fn mark_diverged(&mut self, conn: ConnId) -> bool {
+        self.up.get_mut(&conn).is_some_and(|link| !core::mem::replace(&mut link.has_diverged, true))
     }
 
     /// Keeps the links to the process with this `process_id` from timing out. If that process is a member, returns its node number.
@@ -132,12 +228,12 @@ impl Links {
 
     pub(super) fn send_raft(&mut self, node: u16, message: &consensus::Message, cx: &mut impl DhtContext) {
         if let Some(conn) = self.to(node) {
-            self.peers.send(conn, &[&[RAFT], &archive::encode(message)], cx);
+            self.peers.send(conn, &[&[protocol::RAFT], &archive::encode(message)], cx);
         }
     }
 
     pub(super) fn send(&mut self, conn: ConnId, control: &Control, cx: &mut impl DhtContext) {
-        self.peers.send(conn, &[&[CONTROL], &archive::encode(control)], cx);
+        self.peers.send(conn, &[&[protocol::CONTROL], &archive::encode(control)], cx);
     }
 
     /// Closes a link. If it was the last link to a member, returns that member's number.

@@ -177,7 +177,7 @@ impl Status {
         self.option(Self::DIVERGED).is_some()
     }
 
-    /// Returns the addresses of the nodes with which the sender would [form](super::forming) a new cluster.
+    /// Returns the addresses of the nodes with which the sender would [form](super::joining) a new cluster.
     pub(super) fn offer_to_form(&self) -> Option<&str> {
         self.option(Self::OFFER_TO_FORM)
     }

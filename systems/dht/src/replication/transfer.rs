@@ -3,11 +3,12 @@
 //! The leader takes an ordinary snapshot, and sends each chunk to those followers as it writes the chunk to its own disk. The slowest
 //! follower limits the speed at which the snapshot is taken, so the memory that a transfer needs does not depend on the size of the data.
 
-use super::{PIECE_MAX, Replica};
+use super::protocol::{Control, SnapshotPart};
+use super::{Links, PIECE_MAX, Raft, Reporter};
 use crate::log::record::{self, RecordWriter};
+use crate::log::snapshots::Snapshots;
 use crate::message::DhtContext;
-use crate::replication::checkpoints::SnapshotPoint;
-use crate::replication::protocol::{Control, SnapshotPart};
+use consensus::Group;
 use core::time::Duration;
 use machine::{ConnId, Instant, NodeId};
 use std::collections::VecDeque;
@@ -24,15 +25,24 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const COMPLETION_MAX: Duration = Duration::from_secs(10);
 /// The delay before a follower that has declined a snapshot is offered another one.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// For a follower that is catching up, the leader keeps more than `tail_bytes` of its log in memory. It keeps at most this factor times
+/// `tail_bytes`, or the size of a snapshot if that is larger.
+const TAIL_FACTOR_MAX: usize = 8;
+
+#[derive(Debug, Default)]
+pub(super) struct Transfers {
+    transfers: Vec<Transfer>,
+    begun: u64,
+}
 
 #[derive(Debug)]
-pub(super) struct Transfer {
+struct Transfer {
     node: u16,
-    pub(super) link: ConnId,
+    link: ConnId,
     /// The number of the snapshot.
     number: u64,
     /// The log index of the snapshot. After the transfer, the follower continues with the entries after this index.
-    pub(super) index: u64,
+    index: u64,
     stage: Stage,
     queue: VecDeque<Vec<u8>>,
     /// A long record is split into pieces over several log entries. If `index` falls inside such a record, these are the pieces up to
@@ -54,13 +64,30 @@ enum Stage {
     Ended,
 }
 
-impl Replica {
+impl Transfers {
+    /// Returns the number of transfers since this node's start.
+    pub(super) fn begun(&self) -> u64 {
+        self.begun
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.transfers.is_empty()
+    }
+
+    pub(super) fn uses(&self, link: ConnId) -> bool {
+        self.transfers.iter().any(|transfer| transfer.link == link)
+    }
+
+    pub(super) fn forget(&mut self, link: ConnId) {
+        self.transfers.retain(|transfer| transfer.link != link);
+    }
+
     /// Returns the reachable followers that need a snapshot and have no transfer.
-    fn waiting_for_snapshot(&self) -> Vec<u16> {
-        let nodes = self.group.needing_snapshots().into_iter().map(|node| node.0);
+    fn waiting_for_snapshot(&self, raft: &Raft, links: &Links) -> Vec<u16> {
+        let nodes = raft.group.needing_snapshots().into_iter().map(|node| node.0);
         nodes
             .filter(|node| {
-                self.can_store(*node) && self.transfers.iter().all(|transfer| transfer.node != *node)
+                links.can_store(*node) && self.transfers.iter().all(|transfer| transfer.node != *node)
             })
             .collect()
     }
@@ -72,35 +99,9 @@ impl Replica {
         transfer.map(|transfer| transfer.received)
     }
 
-    /// Returns the reachable voters that need a snapshot.
-    pub(super) fn voters_needing_snapshots(&self, voters: &[NodeId]) -> Vec<NodeId> {
-        let mut nodes = self.group.needing_snapshots();
-        nodes.retain(|node| voters.contains(node) && self.can_store(node.0));
-        nodes
-    }
-
-    /// Resolves a deadlock. A snapshot is complete only when the writes in it are committed, but committing them may require a voter that
-    /// is waiting for that same snapshot. In that case the leader steps down. It then restarts to discard the uncommitted writes from
-    /// memory, is elected again, and sends a snapshot of the committed data.
-    fn step_down_if_stuck(&mut self, cx: &mut impl DhtContext) {
-        let Some(leadership) = &self.leadership else { return };
-        let awaits_commit = matches!(self.point, SnapshotPoint::Unconfirmed { .. })
-            || (self.transfers.is_empty() && leadership.uncommitted_bytes() > 0);
-        let voters = self.group.members().voters;
-        let behind = self.voters_needing_snapshots(&voters).len();
-        let reachable = voters.iter().filter(|node| self.can_store(node.0)).count();
-        if awaits_commit && behind > 0 && 2 * (reachable - behind) <= voters.len() {
-            self.inform(
-                "stepping down, because no write can be committed until a voter has received a snapshot",
-            );
-            self.snapshots.interrupt(cx);
-            self.group.step_down();
-        }
-    }
-
-    pub(super) fn tick_transfers(&mut self, cx: &mut impl DhtContext) {
-        self.step_down_if_stuck(cx);
-        let progress = self.group.progress();
+    /// Drops the transfers that are over. Returns whether a follower waits for a new snapshot.
+    pub(super) fn tick(&mut self, raft: &Raft, links: &mut Links, cx: &mut impl DhtContext) -> bool {
+        let progress = raft.group.progress();
         let has_restored = |transfer: &Transfer| {
             progress.iter().any(|(node, index)| *node == NodeId(transfer.node) && *index >= transfer.index)
         };
@@ -114,22 +115,23 @@ impl Replica {
             now >= transfer.deadline || (transfer.stage == Stage::Ended && has_restored(transfer))
         };
         for transfer in self.transfers.extract_if(.., is_over).filter(|transfer| transfer.is_running()) {
-            self.links.send(
-                transfer.link,
-                &Control::Snapshot { number: transfer.number, part: SnapshotPart::Abort },
-                cx,
-            );
+            transfer.send(SnapshotPart::Abort, links, cx);
         }
-        if !self.waiting_for_snapshot().is_empty() {
-            self.snapshots.begin_if_idle(cx);
-        }
+        !self.waiting_for_snapshot(raft, links).is_empty()
     }
 
     /// Offers the snapshot that has just begun to the followers that need one.
-    pub(super) fn begin_transfers(&mut self, number: u64, cx: &mut impl DhtContext) {
-        for node in self.waiting_for_snapshot() {
-            let Some(link) = self.links.to(node) else { continue };
-            let position = self.group.snapshot_position();
+    pub(super) fn begin(
+        &mut self,
+        number: u64,
+        raft: &mut Raft,
+        links: &mut Links,
+        reporter: &Reporter,
+        cx: &mut impl DhtContext,
+    ) {
+        for node in self.waiting_for_snapshot(raft, links) {
+            let Some(link) = links.to(node) else { continue };
+            let position = raft.group.snapshot_position();
             self.transfers.push(Transfer {
                 node,
                 link,
@@ -137,33 +139,33 @@ impl Replica {
                 index: position.index(),
                 stage: Stage::Copying,
                 queue: VecDeque::new(),
-                incomplete: self.entries.incomplete_pieces(PIECE_MAX),
+                incomplete: raft.entries.incomplete_pieces(PIECE_MAX),
                 queued: 0,
                 sent: 0,
                 received: 0,
                 deadline: cx.now() + SILENCE_MAX,
             });
             let part = SnapshotPart::Begin {
-                term: self.group.term(),
+                term: raft.group.term(),
                 position,
-                checkpoint: self.entries.membership.checkpoint.clone(),
+                checkpoint: raft.entries.membership.checkpoint.clone(),
             };
-            self.links.send(link, &Control::Snapshot { number, part }, cx);
-            if let Some(placement) = &self.entries.placement {
+            links.send(link, &Control::Snapshot { number, part }, cx);
+            if let Some(placement) = &raft.entries.placement {
                 let part = SnapshotPart::Record(placement.record());
-                self.links.send(link, &Control::Snapshot { number, part }, cx);
+                links.send(link, &Control::Snapshot { number, part }, cx);
             }
             // A release without histories reports no health either.
-            if self.links.status_of(node).is_some_and(|status| status.health().links.is_some()) {
-                let part = SnapshotPart::Record(self.entries.history.insert_into(vec![record::MEMBERSHIP]));
-                self.links.send(link, &Control::Snapshot { number, part }, cx);
+            if links.status_of(node).is_some_and(|status| status.health().links.is_some()) {
+                let part = SnapshotPart::Record(raft.entries.history.insert_into(vec![record::MEMBERSHIP]));
+                links.send(link, &Control::Snapshot { number, part }, cx);
             }
-            self.transfers_begun += 1;
-            self.inform(&format!("sending a snapshot to node {node}"));
+            self.begun += 1;
+            reporter.inform(&format!("sending a snapshot to node {node}"));
         }
     }
 
-    pub(super) fn add_to_transfers(&mut self, number: u64, effects: &[u8]) {
+    pub(super) fn on_chunk(&mut self, number: u64, effects: &[u8]) {
         let is_receiving = |transfer: &&mut Transfer| {
             transfer.number == number && transfer.stage == Stage::Copying && !effects.is_empty()
         };
@@ -178,21 +180,18 @@ impl Replica {
     }
 
     /// Sends as much as each follower accepts, and throttles the snapshot while any follower still has records queued.
-    pub(super) fn continue_transfers(&mut self, cx: &mut impl DhtContext) {
+    pub(super) fn advance(&mut self, links: &mut Links, snapshots: &mut Snapshots, cx: &mut impl DhtContext) {
         let mut is_throttled = false;
         for transfer in self.transfers.iter_mut().filter(|transfer| transfer.is_running()) {
-            let mut send = |part, cx: &mut _| {
-                self.links.send(transfer.link, &Control::Snapshot { number: transfer.number, part }, cx)
-            };
-            let is_current = self.snapshots.current() == Some(transfer.number);
-            if is_current && self.snapshots.is_committing() {
+            let is_current = snapshots.current() == Some(transfer.number);
+            if is_current && snapshots.is_committing() {
                 transfer.stage = Stage::Copied;
                 transfer.queue.extend(core::mem::take(&mut transfer.incomplete));
             }
             if transfer.stage == Stage::Copying
                 && (!is_current || transfer.queued - transfer.sent > QUEUED_MAX)
             {
-                send(SnapshotPart::Abort, cx);
+                transfer.send(SnapshotPart::Abort, links, cx);
                 transfer.end(cx.now() + RETRY_AFTER);
                 continue;
             }
@@ -200,55 +199,78 @@ impl Replica {
                 && let Some(record) = transfer.queue.pop_front()
             {
                 transfer.sent += record.len() as u64;
-                send(SnapshotPart::Record(record), cx);
+                transfer.send(SnapshotPart::Record(record), links, cx);
             }
             match (transfer.stage, transfer.queue.is_empty()) {
                 (Stage::Copying, false) => is_throttled = true,
                 (Stage::Copied, true) => {
-                    send(SnapshotPart::End, cx);
+                    transfer.send(SnapshotPart::End, links, cx);
                     transfer.end(cx.now() + COMPLETION_MAX);
                 }
                 _ => {}
             }
         }
-        self.snapshots.set_throttled(is_throttled, cx);
+        snapshots.set_throttled(is_throttled, cx);
     }
 
     fn transfer(&mut self, link: ConnId, number: u64) -> Option<&mut Transfer> {
         self.transfers.iter_mut().find(|transfer| transfer.link == link && transfer.number == number)
     }
 
-    pub(super) fn on_snapshot_received(
-        &mut self,
-        link: ConnId,
-        number: u64,
-        bytes: u64,
-        cx: &impl DhtContext,
-    ) {
+    pub(super) fn on_received(&mut self, link: ConnId, number: u64, bytes: u64, cx: &impl DhtContext) {
         if let Some(transfer) = self.transfer(link, number) {
             transfer.received = bytes.min(transfer.sent);
             transfer.deadline = cx.now() + SILENCE_MAX;
         }
     }
 
-    pub(super) fn on_snapshot_declined(&mut self, link: ConnId, number: u64, cx: &impl DhtContext) {
+    pub(super) fn on_declined(&mut self, link: ConnId, number: u64, cx: &impl DhtContext) {
         self.transfer(link, number).into_iter().for_each(|transfer| transfer.end(cx.now() + RETRY_AFTER));
     }
 
-    pub(super) fn abort_transfers(&mut self, cx: &mut impl DhtContext) {
+    pub(super) fn abort(&mut self, links: &mut Links, cx: &mut impl DhtContext) {
         for transfer in self.transfers.drain(..).filter(|transfer| transfer.is_running()) {
-            self.links.send(
-                transfer.link,
-                &Control::Snapshot { number: transfer.number, part: SnapshotPart::Abort },
-                cx,
-            );
+            transfer.send(SnapshotPart::Abort, links, cx);
+        }
+    }
+
+    /// Drops old entries from memory, but keeps those that a reachable follower still needs, up to a size limit.
+    pub(super) fn trim_log(
+        &self,
+        tail_bytes: usize,
+        group: &mut Group,
+        links: &Links,
+        snapshots: &Snapshots,
+        reporter: &mut Reporter,
+    ) {
+        let mut needed_after = self.transfers.iter().map(|transfer| transfer.index).min().unwrap_or(u64::MAX);
+        if group.role() == consensus::Role::Leader {
+            let too_far_behind = group.needing_snapshots();
+            for (node, index) in group.progress() {
+                // An index of 0 means that the follower has not answered this leader yet.
+                if index > 0 && !too_far_behind.contains(&node) && links.can_store(node.0) {
+                    needed_after = needed_after.min(index);
+                }
+            }
+        }
+        group.trim(tail_bytes, needed_after);
+        let bytes_max = tail_bytes.saturating_mul(TAIL_FACTOR_MAX).max(snapshots.size() as usize);
+        group.trim(bytes_max, u64::MAX);
+        let dropped = group.last_index() - group.held();
+        if self.transfers.iter().any(|transfer| transfer.is_running() && transfer.index < dropped) {
+            let sentence = "writes arrive too fast for a node to catch up after its snapshot: raise --replication-backlog, or write less";
+            reporter.warn_once(sentence.to_owned());
         }
     }
 }
 
 impl Transfer {
-    pub(super) fn is_running(&self) -> bool {
+    fn is_running(&self) -> bool {
         self.stage != Stage::Ended
+    }
+
+    fn send(&self, part: SnapshotPart, links: &mut Links, cx: &mut impl DhtContext) {
+        links.send(self.link, &Control::Snapshot { number: self.number, part }, cx);
     }
 
     fn end(&mut self, deadline: Instant) {

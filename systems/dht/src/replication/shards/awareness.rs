@@ -1,15 +1,19 @@
-//! Tracks which members of this shard have stored a map that lists the newest shard.
+//! Tracks the `--shard` of each member of this shard, and which members have stored a map that lists the newest shard.
 //!
 //! A recovered shard waits for the other shards in its map. A member that knows of no other shard would wait for none, and would accept
 //! writes for slots that have left. The slots are therefore first split only when every member of the coordinator knows the new shards.
 
-use crate::membership::member_list::Member;
-use crate::replication::Replica;
+use crate::membership::member_list::{FOUNDER, Member};
+use crate::replication::{Raft, Status};
 use dht_data::sharding::ShardId;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(super) struct Awareness {
+    /// This node's `--shard`, which is empty if it has none.
+    own_name: Box<str>,
+    /// The `--shard` of each other member whose last status showed that it supports shards.
+    names: BTreeMap<u16, String>,
     /// The newest shard in the stored map.
     last_shard: Option<ShardId>,
     /// Every log that reaches this index has a map with `last_shard`.
@@ -19,27 +23,62 @@ pub(super) struct Awareness {
 }
 
 impl Awareness {
-    pub(super) fn on_map_stored(&mut self, last_shard: ShardId, committed: u64) {
-        if self.last_shard.replace(last_shard) != Some(last_shard) {
-            self.index = committed;
+    pub(super) fn new(own_name: Option<Box<str>>) -> Self {
+        Self { own_name: own_name.unwrap_or_default(), ..Self::default() }
+    }
+
+    pub(super) fn on_map_stored(&mut self, raft: &Raft) {
+        let last_shard = raft.stored_map().map(|map| map.last_shard);
+        if core::mem::replace(&mut self.last_shard, last_shard) != last_shard {
+            self.index = raft.group.committed();
         }
     }
 
-    pub(super) fn on_status(&mut self, node: u16, applied: u64) {
-        self.applied.insert(node, applied);
-    }
-}
-
-impl Replica {
     /// On a leader, returns a member whose log may lack the newest shard.
-    pub(super) fn unaware_member(&self) -> Option<&Member> {
-        let Awareness { index, applied, .. } = &self.shards.awareness;
-        let progress = self.group.progress();
+    pub(super) fn unaware_member<'a>(&self, raft: &'a Raft) -> Option<&'a Member> {
+        let Self { index, applied, .. } = self;
+        let progress = raft.group.progress();
         let is_aware = |node: u16| {
-            node == self.me()
+            node == raft.me()
                 || applied.get(&node).is_some_and(|applied| applied >= index)
                 || progress.iter().any(|(other, matched)| other.0 == node && matched >= index)
         };
-        self.member_list().members.iter().find(|member| !is_aware(member.node))
+        raft.member_list().members.iter().find(|member| !is_aware(member.node))
+    }
+
+    /// Records whether a member supports shards, its `--shard`, and how much of the log it has applied.
+    pub(super) fn on_status(&mut self, status: &Status) {
+        let Some(member) = status.member_list.member_with_disk(status.disk) else { return };
+        self.applied.insert(member.node, status.applied);
+        match status.shard_name() {
+            Some(name) => self.names.insert(member.node, name.to_owned()),
+            None => self.names.remove(&member.node),
+        };
+    }
+
+    pub(super) fn members_with_shards(&self) -> impl Iterator<Item = &u16> {
+        self.names.keys()
+    }
+
+    /// Returns the `--shard` of a member, or `None` if the member is not known to support shards.
+    fn name_of(&self, node: u16, raft: &Raft) -> Option<&str> {
+        if node == raft.me() { Some(&self.own_name) } else { self.names.get(&node).map(String::as_str) }
+    }
+
+    /// If no map has been stored yet, returns a member that is not known to support shards. Such a member might not understand a map, so
+    /// the first map cannot be stored while there is one.
+    pub(super) fn member_without_shards<'a>(&self, raft: &'a Raft) -> Option<&'a Member> {
+        let members = &raft.member_list().members;
+        members.iter().find(|member| raft.stored_map().is_none() && self.name_of(member.node, raft).is_none())
+    }
+
+    /// Returns the name to use for a shard that has not stored a name yet. That is the `--shard` of the shard's first member, or else a
+    /// `--shard` that all members share. A name that only some members have is ignored, because the operator may have meant to move those
+    /// nodes to a new shard.
+    pub(super) fn proposed_name(&self, raft: &Raft) -> Option<&str> {
+        let name_of = |node| self.name_of(node, raft).filter(|name| !name.is_empty());
+        let is_shared =
+            |name: &&str| raft.member_list().members.iter().all(|member| name_of(member.node) == Some(name));
+        name_of(FOUNDER).or(name_of(raft.me()).filter(is_shared))
     }
 }

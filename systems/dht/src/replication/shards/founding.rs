@@ -8,18 +8,19 @@
 
 use super::mesh::ShardLink;
 use super::protocol::{Application, Identity};
-use crate::log::replicated::{Membership, Placement};
+use super::{Maps, Mesh, Role, States};
+use crate::log::replicated::Placement;
 use crate::membership::member_list::FOUNDER;
-use crate::message::DhtContext;
-use crate::replication::Replica;
-use crate::replication::joining::TO_JOIN_AGAIN;
-use crate::replication::protocol::Status;
+use crate::node_config::replication::Replication;
+use crate::replication::{Exit, Links, Raft, Reporter, Seeds};
 use crate::shard_map::{Shard, ShardMember, Usage};
 use machine::Address;
 use wire::link_tls::LinkTls;
 
 #[derive(Debug, Default)]
-pub(super) struct Search {
+pub(in crate::replication) struct Search {
+    /// Whether the node has started with data, with which it cannot found a shard.
+    has_data: bool,
     /// Another node can dial this node because it expects a member of some shard at this address. This is the name of that shard. The name
     /// is used only if this node has neither a cluster nor `--join`.
     claimed_by: Option<String>,
@@ -28,220 +29,166 @@ pub(super) struct Search {
     /// The link address at which the search has found a member of this node's shard. The member list might not contain this address.
     member: Option<Address>,
     /// The coordinator's last reason for not accepting this node as a founder.
-    pub(super) refusal: Option<String>,
+    refusal: Option<String>,
 }
 
-impl Replica {
-    /// Whether the nodes in `--join` must be members of this node's own shard.
-    pub(in crate::replication) fn are_seeds_members(&self) -> bool {
-        if self.shards.own.is_some() { !self.shards.has_grown() } else { self.config.shard.is_none() }
+/// The result of one step of the search.
+pub(in crate::replication) enum Finding {
+    Nothing,
+    /// The coordinator has accepted this node as the founder of its shard.
+    Founder(Placement),
+    /// `new_group` is set if this node must now join another Raft group. `must_dial` is true if [`Search::member`] has changed.
+    Member {
+        new_group: Option<u64>,
+        must_dial: bool,
+    },
+    Stranded(Exit),
+}
+
+impl Search {
+    pub(super) fn new(has_data: bool) -> Self {
+        Self { has_data, ..Self::default() }
     }
 
-    pub(in crate::replication) fn is_claimed_by_shard(&self) -> bool {
-        self.shards.search.claimed_by.is_some()
+    pub(crate) fn is_claimed(&self) -> bool {
+        self.claimed_by.is_some()
     }
 
-    pub(in crate::replication) fn found_group(&self) -> Option<u64> {
-        self.shards.search.group
+    pub(crate) fn group(&self) -> Option<u64> {
+        self.group
     }
 
-    pub(in crate::replication) fn found_member(&self) -> Option<&Address> {
-        self.shards.search.member.as_ref()
+    pub(crate) fn member(&self) -> Option<&Address> {
+        self.member.as_ref()
     }
 
-    fn wanted_name(&self) -> Option<&str> {
-        self.shards.search.claimed_by.as_deref().or(self.config.shard.as_deref())
+    pub(super) fn on_refusal(&mut self, why: String) {
+        self.refusal = Some(why);
     }
 
-    fn wanted_shard(&self) -> Option<&Shard> {
-        self.shards.map.as_ref()?.named(self.wanted_name()?)
+    fn wanted_name<'a>(&'a self, maps: &'a Maps) -> Option<&'a str> {
+        self.claimed_by.as_deref().or(maps.given_name())
+    }
+
+    fn wanted_shard<'a>(&self, maps: &'a Maps) -> Option<&'a Shard> {
+        maps.newest()?.named(self.wanted_name(maps)?)
     }
 
     /// Whether this node needs a link to the leader of a shard.
-    pub(super) fn must_find(&self, shard: &Shard) -> bool {
-        let is_coordinator = self.shards.map.as_ref().is_some_and(|map| map.coordinator == shard.id);
-        self.shards
-            .own
-            .map_or(is_coordinator || self.wanted_name() == Some(&shard.name), |own| own != shard.id)
+    pub(super) fn must_find(&self, shard: &Shard, maps: &Maps) -> bool {
+        let is_coordinator = maps.newest().is_some_and(|map| map.coordinator == shard.id);
+        maps.own()
+            .map_or(is_coordinator || self.wanted_name(maps) == Some(&shard.name), |own| own != shard.id)
     }
 
-    fn is_seed(&self, link: &ShardLink) -> bool {
-        link.dialled.as_ref().is_some_and(|address| self.joining.seeds.contains(address))
+    /// Whether this node may accept a map that arrives on a link. Its first map must come from a seed, or from a node that has claimed it.
+    pub(super) fn accepts_maps_from(&self, link: &ShardLink, maps: &Maps, seeds: &Seeds) -> bool {
+        if let Some(map) = maps.newest() {
+            return link.is_in_cluster(map);
+        }
+        let is_seed = link.dialled.as_ref().is_some_and(|address| seeds.contains(address));
+        is_seed || (self.is_claimed() && link.greeting.expected.is_some())
     }
 
-    /// Whether this node, while it has no shard map, may accept a map that arrives on this link.
-    pub(super) fn leads_to_own_cluster(&self, link: &ShardLink) -> bool {
-        self.is_seed(link) || (self.is_claimed_by_shard() && link.greeting.expected.is_some())
+    /// Returns the nodes of the wanted shard that have a link to this node.
+    fn wanted_nodes<'a>(&self, maps: &Maps, mesh: &'a Mesh) -> impl Iterator<Item = &'a Identity> {
+        mesh.linked_nodes(maps)
+            .map(|(_, node)| node)
+            .filter(|node| self.wanted_name(maps) == Some(&node.name))
     }
 
-    /// Returns the nodes of this cluster that have a link to this node and have reported which shard they belong to.
-    fn linked_nodes(&self) -> impl Iterator<Item = (&ShardLink, &Identity)> {
-        self.shards
-            .mesh
-            .links
-            .values()
-            .filter_map(|link| Some((link, link.identity(self.shards.map.as_ref()?)?)))
-    }
-
-    fn linked_nodes_of_wanted_shard(&self) -> impl Iterator<Item = &Identity> {
-        self.linked_nodes().map(|(_, node)| node).filter(|node| self.wanted_name() == Some(&node.name))
-    }
-
-    pub(super) fn application(&self, cx: &impl DhtContext) -> Option<Application> {
-        let name = self.wanted_name()?.to_owned();
-        let may_found = self.member_list().is_empty()
-            && !self.joining.has_data
-            && !self.links.endpoint.host.is_empty()
-            && self.linked_nodes_of_wanted_shard().all(|node| !node.is_leader);
+    pub(super) fn application(
+        &self,
+        config: &Replication,
+        maps: &Maps,
+        mesh: &Mesh,
+        raft: &Raft,
+        links: &Links,
+    ) -> Option<Application> {
+        let name = self.wanted_name(maps)?.to_owned();
+        let may_found = raft.member_list().is_empty()
+            && !self.has_data
+            && !links.endpoint().host.is_empty()
+            && self.wanted_nodes(maps, mesh).all(|node| !node.is_leader);
         let founder = ShardMember {
             node: FOUNDER,
-            disk: self.entries.membership.disk,
-            endpoint: self.links.endpoint.clone(),
-            tls_address: self.config.tls_address.clone(),
-            cluster_client_port: self.config.cluster_client_port.map(|at| at.port()),
-            is_plain: self.config.link_tls == LinkTls::Off,
+            disk: raft.disk(),
+            endpoint: links.endpoint().clone(),
+            tls_address: config.tls_address.clone(),
+            cluster_client_port: config.cluster_client_port.map(|at| at.port()),
+            is_plain: config.link_tls == LinkTls::Off,
             is_voter: true,
         };
-        may_found.then(|| Application { name, group: self.new_cluster_id(cx), founder })
+        may_found.then(|| Application { name, group: raft.new_cluster_id(), founder })
     }
 
-    pub(super) fn continue_search(&mut self, cx: &mut impl DhtContext) {
-        if self.has_ended {
-            return;
-        }
-        if !self.member_list().is_empty() {
-            self.check_foreign_links(cx);
-            return self.find_own_members(cx);
-        }
-        self.accept_claim(cx);
+    /// Continues the search of a node that has no cluster.
+    pub(super) fn find_shard(&mut self, maps: &Maps, mesh: &Mesh, raft: &Raft) -> Finding {
         if let Some(placement) = self
-            .wanted_placement()
-            .filter(|_| self.wanted_shard().is_some_and(|shard| shard.group == self.new_cluster_id(cx)))
+            .wanted_placement(maps)
+            .filter(|_| self.wanted_shard(maps).is_some_and(|shard| shard.group == raft.new_cluster_id()))
         {
-            return self.found_shard(placement, None, cx);
+            return Finding::Founder(placement);
         }
-        let leaders =
-            self.linked_nodes_of_wanted_shard().filter(|node| node.is_leader).map(|node| &node.state);
-        let Some(state) = leaders.max_by_key(|state| (state.generation, state.term)).cloned() else { return };
-        if self.shards.search.group.replace(state.group) != Some(state.group) {
-            self.forget_other_cluster(state.group);
-        }
-        self.dial_member(state.leader().map(|leader| leader.endpoint.link_address()), cx);
+        let leaders = self.wanted_nodes(maps, mesh).filter(|node| node.is_leader).map(|node| &node.state);
+        let Some(state) = leaders.max_by_key(|state| (state.generation, state.term)) else {
+            return Finding::Nothing;
+        };
+        let new_group = (self.group.replace(state.group) != Some(state.group)).then_some(state.group);
+        self.set_member(state.leader().map(|leader| leader.endpoint.link_address()), new_group)
     }
 
-    fn wanted_placement(&self) -> Option<Placement> {
-        let shard = self.wanted_shard()?;
-        Some(Placement { shard: shard.id, generation: shard.generation, map: self.shards.map.clone()? })
+    fn wanted_placement(&self, maps: &Maps) -> Option<Placement> {
+        let shard = self.wanted_shard(maps)?;
+        Some(Placement { shard: shard.id, generation: shard.generation, map: maps.newest().cloned()? })
     }
 
-    fn found_shard(&mut self, placement: Placement, predecessor: Option<u64>, cx: &mut impl DhtContext) {
-        self.inform(&format!(
-            "created shard {} with this node as its only member",
-            placement.map.name_of(placement.shard)
-        ));
-        self.enter(self.new_cluster(predecessor, cx), Some(placement), cx);
-    }
-
-    fn dial_member(&mut self, address: Option<Address>, cx: &mut impl DhtContext) {
-        if self.shards.search.member != address {
-            self.shards.search.member = address;
-            self.dial_members(cx);
-        }
+    pub(super) fn set_member(&mut self, address: Option<Address>, new_group: Option<u64>) -> Finding {
+        let must_dial = core::mem::replace(&mut self.member, address) != self.member;
+        Finding::Member { new_group, must_dial }
     }
 
     /// Keeps a wiped node without `--join` from creating a new cluster at an address where other shards expect a member.
-    fn accept_claim(&mut self, cx: &mut impl DhtContext) {
-        let expected = self.shards.mesh.links.values().find_map(|link| link.greeting.expected.clone());
-        let Some(name) = expected.filter(|_| !self.joining.seeds.has_others() && !self.is_claimed_by_shard())
-        else {
-            return;
+    pub(super) fn accept_claim(&mut self, maps: &Maps, mesh: &Mesh, seeds: &Seeds) -> Result<(), Exit> {
+        let Some(name) = mesh.expected_name().filter(|_| !seeds.has_others() && !self.is_claimed()) else {
+            return Ok(());
         };
-        if self.config.shard.as_deref().is_some_and(|given| given != name) {
+        if maps.given_name().is_some_and(|given| given != name) {
             let why = format!("a cluster expects a member of shard {name} at this address: correct --shard");
-            return self.fail(&format!("{why}; {TO_JOIN_AGAIN}"), cx);
+            return Err(Exit::rejected(&why));
         }
-        self.shards.search.claimed_by = Some(name);
+        self.claimed_by = Some(name.to_owned());
+        Ok(())
     }
 
-    /// Stops this node if it has created a cluster at an address where another cluster expects a member. That happens if a node starts with
-    /// a wiped disk while all other nodes are down.
-    fn check_foreign_links(&mut self, cx: &mut impl DhtContext) {
-        let Some(map) = self.shards.map.as_ref().filter(|_| self.shards.own.is_some()) else { return };
-        let foreign = || {
-            self.shards.mesh.links.values().filter(|link| link.version.is_some() && !link.is_in_cluster(map))
-        };
-        if let Some(name) = foreign().find_map(|link| link.greeting.expected.as_ref())
-            && self.me() == FOUNDER
-            && !map.has_grown()
-        {
-            let why = format!(
-                "the data directory belongs to another cluster than the one that expects shard {name} at this address"
-            );
-            self.fail(&format!("{why}; {TO_JOIN_AGAIN}"), cx);
-        } else if let Some(at) = foreign().find_map(|link| link.dialled.clone()) {
-            self.warn_once(format!(
-                "the node with the link address {at} belongs to another cluster, and is ignored"
-            ));
-        }
-    }
-
-    /// If this node has no leader, searches for the other members of its shard, which may have new addresses. If the node is stranded (see
-    /// `is_stranded`), for example because the shard was founded again, it joins as a new node instead.
-    fn find_own_members(&mut self, cx: &mut impl DhtContext) {
-        let group = self.member_list().cluster;
-        if self.published.reachable_leader().is_some() {
-            self.dial_member(None, cx);
-        } else if self.can_join_again() && self.is_stranded() {
-            self.join_again(cx);
-        } else {
-            let members = self.linked_nodes().filter(|(_, node)| node.state.group == group);
-            if let Some(address) = members.filter_map(|(link, _)| link.dialled.clone()).min() {
-                self.dial_member(Some(address), cx);
-            }
-        }
+    pub(super) fn find_members(&mut self, group: u64, maps: &Maps, mesh: &Mesh) -> Finding {
+        let members = mesh.linked_nodes(maps).filter(|(_, node)| node.state.group == group);
+        let address = members.filter_map(|(link, _)| link.dialled.clone()).min();
+        address.map_or(Finding::Nothing, |address| self.set_member(Some(address), None))
     }
 
     /// Whether this node is stranded: it has no keys, and its Raft group lost its founder before the group was able to elect another
     /// leader.
-    fn is_stranded(&self) -> bool {
-        let Some(map) = self.shards.map.as_ref().filter(|_| self.is_leaderless()) else { return false };
+    pub(super) fn is_stranded(&self, maps: &Maps, mesh: &Mesh, role: &Role, raft: &Raft) -> bool {
+        let Some(map) = maps.newest().filter(|_| role.is_leaderless()) else { return false };
         // A node that does not know its shard has never received any data, so it has never been a voter.
-        let is_replaced = self.shards.own.is_none()
+        let is_replaced = maps.own().is_none()
             && self
-                .linked_nodes_of_wanted_shard()
-                .any(|node| node.is_leader && node.state.group != self.member_list().cluster);
-        let is_map_current = self.link_with_newer_map().is_none()
-            && self.linked_nodes().any(|(_, node)| node.is_leader && node.shard == map.coordinator);
-        let is_abandoned = self.wanted_shard().is_some_and(|shard| shard.usage == Usage::New)
-            && self.group.members().voters.len() < 3
-            && self.shards.leaderless_ticks >= self.abandoned_ticks();
+                .wanted_nodes(maps, mesh)
+                .any(|node| node.is_leader && node.state.group != raft.member_list().cluster);
+        let is_map_current = !mesh.has_newer_map(maps)
+            && mesh.linked_nodes(maps).any(|(_, node)| node.is_leader && node.shard == map.coordinator);
+        let is_abandoned = self.wanted_shard(maps).is_some_and(|shard| shard.usage == Usage::New)
+            && raft.group.members().voters.len() < 3
+            && role.is_abandoned();
         is_replaced || (is_map_current && is_abandoned)
     }
 
-    /// Whether this node may join the group of the node that sent `status`, although that node is not in `--join`. That is allowed if this
-    /// node has waited in vain for the nodes in `--join`, and has either no `--shard` or the same as the sender.
-    pub(in crate::replication) fn may_join_without_seeds(&self, status: &Status) -> bool {
-        self.shards.map.is_none()
-            && self.shards.ticks >= peers::REDIAL_TICKS
-            && self.config.shard.as_deref().is_none_or(|name| status.shard_name() == Some(name))
-    }
-
-    pub(super) fn can_join_again(&self) -> bool {
-        self.config.shard.is_some() && self.joining.seeds.has_others()
-    }
-
-    /// Leaves the current Raft group, in which this node has never held keys, and restarts as a new node.
-    pub(super) fn join_again(&mut self, cx: &mut impl DhtContext) {
-        let why =
-            "this node's shard lost its leader before it had any slots, so the node joins it as a new member";
-        self.restart_after(&Membership::default().record(None), why, cx);
-    }
-
     /// Returns the reason why this node has not found the leader of its shard, if it is looking for one.
-    pub(in crate::replication) fn explain_search(&self) -> Option<String> {
-        let name = self.wanted_name()?;
-        let map = self.shards.map.as_ref()?;
-        Some(match (self.wanted_shard(), &self.shards.search.refusal) {
+    pub(super) fn explain(&self, maps: &Maps) -> Option<String> {
+        let name = self.wanted_name(maps)?;
+        let map = maps.newest()?;
+        Some(match (self.wanted_shard(maps), &self.refusal) {
             (Some(shard), _) if shard.usage != Usage::New => format!(
                 "shard {name} has no reachable leader: restart its members, or, if their data are lost, run `dht cluster recover`"
             ),
@@ -254,22 +201,51 @@ impl Replica {
         })
     }
 
-    /// Replaces a shard that has lost all its disks with an empty shard that owns the same slots. Returns `None` unless this node is
-    /// waiting to join a shard. On failure, the result has a message for the operator.
-    pub(in crate::replication) fn recover_lost_shard(
-        &mut self,
-        cx: &mut impl DhtContext,
-    ) -> Option<Result<(), String>> {
-        let is_waiting = self.member_list().is_empty() && !self.joining.has_data && !self.has_ended;
-        let shard = self.wanted_shard().filter(|_| is_waiting)?;
+    /// Checks whether this node may replace a shard that has lost all its disks with an empty shard that owns the same slots. The result has
+    /// the lost shard's placement and Raft group, or a message for the operator. It is `None` unless this node waits to join a shard.
+    pub(super) fn replace_lost_shard(
+        &self,
+        maps: &Maps,
+        mesh: &Mesh,
+        states: &States,
+        role: &Role,
+        raft: &Raft,
+    ) -> Option<Result<(Placement, u64), String>> {
+        let is_waiting = raft.member_list().is_empty() && !self.has_data && !raft.has_ended();
+        let shard = self.wanted_shard(maps).filter(|_| is_waiting)?;
         let name = &shard.name;
-        if self.linked_nodes_of_wanted_shard().next().is_some() {
+        if self.wanted_nodes(maps, mesh).next().is_some() {
             return Some(Err(format!("a member of shard {name} is still running: recover there")));
         }
-        if self.ticks_without_leader(shard.id) < peers::REDIAL_TICKS {
+        if states.ticks_without_leader(shard.id, role) < peers::REDIAL_TICKS {
             return Some(Err(format!("this node is still looking for members of shard {name}: try again")));
         }
-        self.found_shard(self.wanted_placement()?.next_generation(cx.wall_time()), Some(shard.group), cx);
-        Some(Ok(()))
+        Some(Ok((self.wanted_placement(maps)?, shard.group)))
     }
+}
+
+/// Stops this node if it has created a cluster at an address where another cluster expects a member. That happens if a node starts with
+/// a wiped disk while all other nodes are down.
+pub(super) fn check_foreign_links(
+    maps: &Maps,
+    mesh: &Mesh,
+    raft: &Raft,
+    reporter: &mut Reporter,
+) -> Result<(), Exit> {
+    let Some(map) = maps.newest().filter(|_| maps.own().is_some()) else { return Ok(()) };
+    let foreign = || mesh.links().filter(|link| link.version.is_some() && !link.is_in_cluster(map));
+    if let Some(name) = foreign().find_map(|link| link.greeting.expected.as_ref())
+        && raft.me() == FOUNDER
+        && !map.has_grown()
+    {
+        let why = format!(
+            "the data directory belongs to another cluster than the one that expects shard {name} at this address"
+        );
+        return Err(Exit::rejected(&why));
+    } else if let Some(at) = foreign().find_map(|link| link.dialled.clone()) {
+        reporter.warn_once(format!(
+            "the node with the link address {at} belongs to another cluster, and is ignored"
+        ));
+    }
+    Ok(())
 }

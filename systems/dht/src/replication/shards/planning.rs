@@ -1,9 +1,9 @@
 //! Plans a rebalance or a drain on the coordinator's leader. The plan includes the number of keys that would move, and warns of evictions,
 //! so the leaders of the affected shards are asked for counts.
 
+use super::Leaders;
 use super::protocol::{Identity, LeaderMessage};
-use crate::message::DhtContext;
-use crate::replication::Replica;
+use crate::membership::member_list::Member;
 use crate::shard_map::plan::{DEFAULT_RATE, Plan};
 use crate::shard_map::{ShardMap, Usage};
 use dht_data::sharding::ShardId;
@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug)]
 pub(super) struct Draft {
     plan: Plan,
+    /// The messages that have not been sent yet, each with the shard whose leader must answer.
+    questions: Vec<(ShardId, LeaderMessage)>,
     /// The unanswered messages, by their numbers.
     missing: BTreeMap<u64, Count>,
     /// The receiving shards that evict keys when they are full.
@@ -39,6 +41,76 @@ struct Cache {
 }
 
 impl Draft {
+    /// Plans an operation, or returns the error reply. `last_count` numbers the messages that ask for counts.
+    pub(super) fn new(
+        start: &Start,
+        map: &ShardMap,
+        leaders: &Leaders<'_>,
+        unaware_member: Option<&Member>,
+        last_count: &mut u64,
+    ) -> Result<Self, String> {
+        let moves = map.moves_for(&start.goal).map_err(|why| format!("ERR {why}"))?;
+        let splits = !moves.is_empty() && !map.is_partitioned();
+        let is_new = |id| map.shard(id).is_some_and(|shard| shard.usage == Usage::New);
+        if splits
+            && moves.iter().any(|order| is_new(order.target))
+            && let Some(member) = unaware_member
+        {
+            return Err(format!(
+                "TRYAGAIN node {} at {} has not confirmed that it knows the new shard: start or remove that node",
+                member.node, member.endpoint
+            ));
+        }
+        let mut warnings = BTreeSet::new();
+        let mut caches = BTreeMap::new();
+        for order in &moves {
+            let source = leaders.identity(order.source, map)?;
+            let target = leaders.identity(order.target, map)?;
+            warnings.extend(check_move(&source, &target)?);
+            if target.may_evict() {
+                let new = Cache { memory_max: target.memory_max(), name: target.name, bytes: 0 };
+                caches
+                    .entry(order.target)
+                    .or_insert(new)
+                    .memory_max
+                    .take_if(|_| source.memory_max().is_none());
+            }
+        }
+        let mut missing = BTreeMap::new();
+        let mut questions = Vec::new();
+        let mut ask = |shard, count, slots| {
+            *last_count += 1;
+            let number = *last_count;
+            missing.insert(number, count);
+            let message = match count {
+                Count::Keys(_) => LeaderMessage::CountKeys { number, slots },
+                Count::Bytes(_) => LeaderMessage::CountBytes { number, slots },
+            };
+            questions.push((shard, message));
+        };
+        for (index, order) in moves.iter().enumerate() {
+            ask(order.source, Count::Keys(index), order.slots.clone());
+        }
+        for (&target, _) in caches.iter().filter(|(_, cache)| cache.memory_max.is_some()) {
+            ask(target, Count::Bytes(target), SlotRanges::all());
+            for order in moves.iter().filter(|order| order.target == target) {
+                ask(order.source, Count::Bytes(target), order.slots.clone());
+            }
+        }
+        let plan = Plan {
+            splits,
+            rate: start.rate.unwrap_or(DEFAULT_RATE),
+            warnings: warnings.into_iter().collect(),
+            moves,
+            ..Plan::default()
+        };
+        Ok(Self { plan, questions, missing, caches })
+    }
+
+    pub(super) fn take_questions(&mut self) -> Vec<(ShardId, LeaderMessage)> {
+        core::mem::take(&mut self.questions)
+    }
+
     pub(super) fn on_count(&mut self, number: u64, count: u64) {
         match self.missing.remove(&number) {
             Some(Count::Keys(index)) => self.plan.moves[index].keys = count,
@@ -63,80 +135,6 @@ impl Draft {
         }
         };
         Plan { evictions: self.caches.into_values().filter_map(warn).collect(), ..self.plan }
-    }
-}
-
-impl Replica {
-    /// Plans an operation, and requests the counts. On failure, returns the error reply.
-    pub(super) fn plan(
-        &mut self,
-        start: &Start,
-        map: &ShardMap,
-        cx: &mut impl DhtContext,
-    ) -> Result<Draft, String> {
-        let moves = map.moves_for(&start.goal).map_err(|why| format!("ERR {why}"))?;
-        let splits = !moves.is_empty() && !map.is_partitioned();
-        let is_new = |id| map.shard(id).is_some_and(|shard| shard.usage == Usage::New);
-        if splits
-            && moves.iter().any(|order| is_new(order.target))
-            && let Some(member) = self.unaware_member()
-        {
-            return Err(format!(
-                "TRYAGAIN node {} at {} has not confirmed that it knows the new shard: start or remove that node",
-                member.node, member.endpoint
-            ));
-        }
-        let mut warnings = BTreeSet::new();
-        let mut caches = BTreeMap::new();
-        for order in &moves {
-            let source = self.leader_identity(order.source, map)?;
-            let target = self.leader_identity(order.target, map)?;
-            warnings.extend(check_move(&source, &target)?);
-            if target.may_evict() {
-                let new = Cache { memory_max: target.memory_max(), name: target.name, bytes: 0 };
-                caches
-                    .entry(order.target)
-                    .or_insert(new)
-                    .memory_max
-                    .take_if(|_| source.memory_max().is_none());
-            }
-        }
-        let mut missing = BTreeMap::new();
-        let mut ask = |shard, count, slots| {
-            let number = self.shards.requests.next_count();
-            missing.insert(number, count);
-            let message = match count {
-                Count::Keys(_) => LeaderMessage::CountKeys { number, slots },
-                Count::Bytes(_) => LeaderMessage::CountBytes { number, slots },
-            };
-            self.send_to_leader(shard, message, cx);
-        };
-        for (index, order) in moves.iter().enumerate() {
-            ask(order.source, Count::Keys(index), order.slots.clone());
-        }
-        for (&target, _) in caches.iter().filter(|(_, cache)| cache.memory_max.is_some()) {
-            ask(target, Count::Bytes(target), SlotRanges::all());
-            for order in moves.iter().filter(|order| order.target == target) {
-                ask(order.source, Count::Bytes(target), order.slots.clone());
-            }
-        }
-        let plan = Plan {
-            splits,
-            rate: start.rate.unwrap_or(DEFAULT_RATE),
-            warnings: warnings.into_iter().collect(),
-            moves,
-            ..Plan::default()
-        };
-        Ok(Draft { plan, missing, caches })
-    }
-
-    fn leader_identity(&self, shard: ShardId, map: &ShardMap) -> Result<Identity, String> {
-        let mesh = &self.shards.mesh;
-        let identity = match mesh.leaders.get(&shard) {
-            Some(conn) => mesh.links[conn].identity(map).cloned(),
-            None => self.identity().filter(|own| own.shard == shard),
-        };
-        identity.ok_or_else(|| format!("TRYAGAIN shard {} has no reachable leader", map.name_of(shard)))
     }
 }
 

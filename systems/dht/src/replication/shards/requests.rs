@@ -3,10 +3,13 @@
 
 use super::planning::Draft;
 use super::protocol::LeaderMessage;
+use super::{Awareness, Coordination, Leaders};
+use crate::membership::member_list::Member;
 use crate::message::{DhtContext, Message, QueryResult};
-use crate::replication::Replica;
+use crate::replication::Raft;
 use crate::shard_map::ShardMap;
 use crate::shard_map::plan::Plan;
+use dht_data::sharding::ShardId;
 use dht_data::sharding::request::{Goal, ShardRequest, Start};
 use machine::CoreId;
 use serde_json::{Value, json};
@@ -45,8 +48,12 @@ enum Stage {
     Committing { epoch: u64, reply: Value },
 }
 
-/// The next stage of a request, or its error reply.
-type Step = Result<Stage, String>;
+/// The next step of a request.
+enum Step {
+    Count(Draft),
+    /// Replace the current map with this one, unless they are equal, and then send the reply.
+    Commit(ShardMap, Value),
+}
 
 impl Requests {
     /// Whether a plan that was made from the current map is still waiting for counts. The map must not change during that time.
@@ -60,10 +67,9 @@ impl Requests {
         }
     }
 
-    /// Returns a new number for a `CountKeys` or `CountBytes` message.
-    pub(super) fn next_count(&mut self) -> u64 {
-        self.last_count += 1;
-        self.last_count
+    /// Returns the messages with which a new plan asks for counts.
+    pub(super) fn take_questions(&mut self) -> Vec<(ShardId, LeaderMessage)> {
+        if let Stage::Counting(draft) = &mut self.stage { draft.take_questions() } else { Vec::new() }
     }
 
     fn finish(&mut self, result: QueryResult, cx: &mut impl DhtContext) {
@@ -72,124 +78,135 @@ impl Requests {
             cx.send_to_core(core, Message::QueryDone { id, result, stamp: None });
         }
     }
-}
 
-impl Replica {
-    /// Queues a request. Its answer is sent to `core` as the result of the query `id`.
-    pub(crate) fn on_shard_request(
+    /// Queues a request, or refuses it and returns false.
+    pub(super) fn push(
         &mut self,
-        core: CoreId,
-        id: u64,
+        (core, id): (CoreId, u64),
         body: ShardRequest,
+        is_coordinating: bool,
+        now: u64,
         cx: &mut impl DhtContext,
-    ) {
-        let error = if !self.is_coordinating() {
+    ) -> bool {
+        let error = if !is_coordinating {
             NOT_COORDINATING
-        } else if self.shards.requests.queue.len() >= REQUESTS_MAX {
+        } else if self.queue.len() >= REQUESTS_MAX {
             "TRYAGAIN too many requests are waiting for the coordinator"
         } else {
-            let deadline = self.shards.ticks + PATIENCE_TICKS;
-            self.shards.requests.queue.push_back(Request { asker: (core, id), body, deadline });
-            return self.wake_shards();
+            let deadline = now + PATIENCE_TICKS;
+            self.queue.push_back(Request { asker: (core, id), body, deadline });
+            return true;
         };
         cx.send_to_core(
             core,
             Message::QueryDone { id, result: QueryResult::Error(error.to_owned()), stamp: None },
         );
-    }
-
-    /// Answers a [`Count`](super::ShardEvent::Count).
-    pub(crate) fn report_count(&mut self, number: u64, count: u64, cx: &mut impl DhtContext) {
-        if let Some(map) = &self.shards.map {
-            self.send_to_leader(map.coordinator, LeaderMessage::Count { number, count }, cx);
-        }
+        false
     }
 
     /// Answers all requests with an error. If this node has lost the leadership, a change that it has proposed may still be committed, so
     /// the error may be wrong. No client is misled, because the waiting clients were disconnected when the leadership was lost.
-    pub(super) fn refuse_requests(&mut self, cx: &mut impl DhtContext) {
-        while !self.shards.requests.queue.is_empty() {
-            self.shards.requests.finish(QueryResult::Error(NOT_COORDINATING.to_owned()), cx);
+    pub(super) fn refuse_all(&mut self, cx: &mut impl DhtContext) {
+        while !self.queue.is_empty() {
+            self.finish(QueryResult::Error(NOT_COORDINATING.to_owned()), cx);
         }
     }
 
-    pub(super) fn serve_requests(&mut self, cx: &mut impl DhtContext) {
-        if !self.is_coordinating() {
-            return self.refuse_requests(cx);
-        }
-        while let Some(request) = self.shards.requests.queue.front() {
-            let is_late = self.shards.ticks >= request.deadline;
-            let body = request.body.clone();
-            let map = self.changeable_map();
-            let step = match (core::mem::take(&mut self.shards.requests.stage), map, &body) {
-                (Stage::Committing { epoch, reply }, ..)
-                    if self.shards.map.as_ref().is_some_and(|map| map.epoch >= epoch) =>
-                {
-                    self.shards.requests.finish(QueryResult::Text(reply.to_string()), cx);
-                    continue;
-                }
-                (Stage::Waiting, Some(map), _) => self.begin_request(&body, &map, cx),
-                (Stage::Counting(draft), Some(map), ShardRequest::Start(start)) if draft.is_complete() => {
-                    self.carry_out(draft.finish(), start, &map, cx)
-                }
-                (Stage::Waiting | Stage::Counting(_), ..) if is_late => {
-                    Err("TRYAGAIN a shard has not answered the coordinator in time".to_owned())
-                }
-                (stage, ..) => {
-                    self.shards.requests.stage = stage;
-                    return;
-                }
-            };
-            match step {
-                Ok(stage) => self.shards.requests.stage = stage,
-                Err(error) => self.shards.requests.finish(QueryResult::Error(error), cx),
+    /// Takes the first request to its next stage. Returns false if there is no request, or if it must wait.
+    pub(super) fn advance(
+        &mut self,
+        coordination: &mut Coordination,
+        leaders: &Leaders<'_>,
+        awareness: &Awareness,
+        now: u64,
+        raft: &mut Raft,
+        cx: &mut impl DhtContext,
+    ) -> bool {
+        let Some(request) = self.queue.front() else { return false };
+        let is_late = now >= request.deadline;
+        let body = request.body.clone();
+        let maps = leaders.maps;
+        let (step, old) = match (core::mem::take(&mut self.stage), maps.changeable(raft), &body) {
+            (Stage::Committing { epoch, reply }, ..)
+                if maps.newest().is_some_and(|map| map.epoch >= epoch) =>
+            {
+                self.finish(QueryResult::Text(reply.to_string()), cx);
+                return true;
             }
+            (Stage::Waiting, Some(map), _) => {
+                (self.begin(&body, &map, coordination, leaders, awareness.unaware_member(raft)), map)
+            }
+            (Stage::Counting(draft), Some(map), ShardRequest::Start(start)) if draft.is_complete() => {
+                (carry_out(draft.finish(), start, &map), map)
+            }
+            (Stage::Waiting | Stage::Counting(_), ..) if is_late => {
+                let error = "TRYAGAIN a shard has not answered the coordinator in time";
+                self.finish(QueryResult::Error(error.to_owned()), cx);
+                return true;
+            }
+            (stage, ..) => {
+                self.stage = stage;
+                return false;
+            }
+        };
+        match step {
+            Ok(Step::Count(draft)) => self.stage = Stage::Counting(draft),
+            Ok(Step::Commit(new, reply)) => {
+                let has_changed = new != *old;
+                if has_changed && !coordination.propose(new, maps, now, raft, cx) {
+                    self.finish(QueryResult::Error(NOT_COORDINATING.to_owned()), cx);
+                } else {
+                    self.stage = Stage::Committing { epoch: old.epoch + u64::from(has_changed), reply };
+                }
+            }
+            Err(error) => self.finish(QueryResult::Error(error), cx),
         }
+        true
     }
 
-    fn begin_request(&mut self, request: &ShardRequest, old: &ShardMap, cx: &mut impl DhtContext) -> Step {
+    fn begin(
+        &mut self,
+        request: &ShardRequest,
+        old: &ShardMap,
+        coordination: &mut Coordination,
+        leaders: &Leaders<'_>,
+        unaware_member: Option<&Member>,
+    ) -> Result<Step, String> {
         // The operator may remove a lost shard without slots, for which a recovered coordinator would otherwise wait forever.
-        if self.is_recovering(old) && !matches!(request, ShardRequest::Remove(_)) {
-            self.end_recovery(old)?;
+        if leaders.maps.is_recovering(old) && !matches!(request, ShardRequest::Remove(_)) {
+            coordination.end_recovery(old, leaders)?;
             return Err("TRYAGAIN the coordinator is completing its recovery".to_owned());
         }
         let mut map = old.clone();
         let reply = match request {
             ShardRequest::Start(start) if old.operation.is_none() => {
-                return self.plan(start, old, cx).map(Stage::Counting);
+                return Draft::new(start, old, leaders, unaware_member, &mut self.last_count)
+                    .map(Step::Count);
             }
             ShardRequest::Start(start) => attach(start, &mut map)?.json(old),
             ShardRequest::Cancel => json!({ "id": map.cancel_operation() }),
             ShardRequest::Remove(name) => {
                 map.remove(name).map_err(|why| format!("ERR {why}"))?;
-                if self.is_recovering(old) {
-                    map = self.end_recovery_without(name, map)?;
+                if leaders.maps.is_recovering(old) {
+                    map = coordination.end_recovery_without(name, map, leaders)?;
                 }
                 json!({ "epoch": map.epoch + 1 })
             }
         };
-        self.commit(old, map, reply, cx)
+        Ok(Step::Commit(map, reply))
     }
+}
 
-    fn commit(&mut self, old: &ShardMap, new: ShardMap, reply: Value, cx: &impl DhtContext) -> Step {
-        let has_changed = new != *old;
-        if has_changed && !self.propose_change(new, cx) {
-            return Err(NOT_COORDINATING.to_owned());
+fn carry_out(mut plan: Plan, start: &Start, old: &ShardMap) -> Result<Step, String> {
+    let mut map = old.clone();
+    if !start.is_dry_run && (!plan.moves.is_empty() || start.goal.drained().is_some()) {
+        let consequences = plan.consequences();
+        if !consequences.is_empty() && !start.is_confirmed {
+            return Err(format!("ERR {}: add CONFIRM to accept this", consequences.join("; ")));
         }
-        Ok(Stage::Committing { epoch: old.epoch + u64::from(has_changed), reply })
+        plan.id = Some(map.begin_operation(start.goal.clone(), plan.rate, plan.moves.clone()));
     }
-
-    fn carry_out(&mut self, mut plan: Plan, start: &Start, old: &ShardMap, cx: &impl DhtContext) -> Step {
-        let mut map = old.clone();
-        if !start.is_dry_run && (!plan.moves.is_empty() || start.goal.drained().is_some()) {
-            let consequences = plan.consequences();
-            if !consequences.is_empty() && !start.is_confirmed {
-                return Err(format!("ERR {}: add CONFIRM to accept this", consequences.join("; ")));
-            }
-            plan.id = Some(map.begin_operation(start.goal.clone(), plan.rate, plan.moves.clone()));
-        }
-        self.commit(old, map, plan.json(old), cx)
-    }
+    Ok(Step::Commit(map, plan.json(old)))
 }
 
 /// Handles a request that arrives while an operation (a rebalance, or the drain of a shard) is moving slots. If the operation has the
