@@ -11,6 +11,7 @@ mod map;
 mod modules;
 mod old_names;
 mod source;
+mod spread;
 mod tree;
 
 use std::path::Path;
@@ -44,6 +45,7 @@ fn problems(root: &Path) -> Vec<String> {
     }
     all.extend(contexts::problems(&sources));
     all.extend(old_names::problems(&sources));
+    all.extend(spread::problems(&sources, spread::EXCEPTIONS));
     all
 }
 
