@@ -71,6 +71,18 @@ impl Chunks {
         offset as u16
     }
 
+    /// Returns the offset at which the chunk of `offset` ends, unless records are still appended to that chunk.
+    pub(super) fn end_of_closed(&self, offset: u16) -> Option<u16> {
+        let index = split(offset.into()).0;
+        (index < split(self.end.into()).0).then_some(((index + 1) * CHUNK) as u16)
+    }
+
+    /// Like [`take`](Self::take), but returns `None` instead of beginning another chunk.
+    pub(super) fn extend(&mut self, size: usize) -> Option<u16> {
+        let (index, start) = split(self.end.into());
+        (index == CHUNKS - 1 || start + size <= CHUNK).then(|| self.take(size, 0))
+    }
+
     /// Releases the `size` bytes at `offset` if they are the last record. Returns whether they were.
     pub(super) fn give_back(&mut self, offset: u16, size: usize) -> bool {
         let is_last = usize::from(offset) + size == self.end.into();

@@ -24,6 +24,7 @@ pub enum Value<'a> {
 impl Value<'_> {
     /// Returns the bytes of the value.
     #[must_use]
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         match self {
             Self::Bytes(bytes) => bytes,
@@ -56,6 +57,7 @@ pub enum View<'a> {
 impl<'a> View<'a> {
     /// Returns the bytes of the value.
     #[must_use]
+    #[inline]
     pub fn as_bytes(self) -> &'a [u8] {
         match self {
             Self::Bytes(bytes) => bytes,
@@ -122,6 +124,7 @@ pub struct Entry<'a> {
 impl<'a> Entry<'a> {
     /// Returns the bytes of the value.
     #[must_use]
+    #[inline]
     pub fn as_bytes(&self) -> &'a [u8] {
         self.value.as_bytes()
     }

@@ -18,6 +18,7 @@ pub(super) struct Hints {
 
 impl Hints {
     /// Ensures that the segment is checked no later than `deadline`.
+    #[inline]
     pub(super) fn not_after(&mut self, id: SegmentId, segment: &mut Segment, deadline: u64) {
         if deadline < segment.walk_at {
             self.set(id, segment, deadline);

@@ -97,6 +97,7 @@ impl Large {
         matches!(self, Self::Bytes(bytes) if bytes.is_empty())
     }
 
+    #[inline]
     pub(super) fn key(&self) -> &[u8] {
         match self {
             Self::Bytes(bytes) => &bytes[key_range(bytes)],
@@ -104,6 +105,7 @@ impl Large {
         }
     }
 
+    #[inline]
     pub(super) fn value(&self) -> View<'_> {
         match self {
             Self::Bytes(bytes) => View::Bytes(&bytes[key_range(bytes).end..]),
@@ -114,12 +116,14 @@ impl Large {
         }
     }
 
+    #[inline]
     pub(super) fn object(&self) -> Option<&dyn Object> {
         let Self::Indirect(entry) = self else { return None };
         if let IndirectValue::Object(object) = &entry.value { Some(&**object) } else { None }
     }
 
-    fn object_mut(&mut self) -> Option<&mut dyn Object> {
+    #[inline]
+    pub(super) fn object_mut(&mut self) -> Option<&mut dyn Object> {
         let Self::Indirect(entry) = self else { return None };
         if let IndirectValue::Object(object) = &mut entry.value { Some(&mut **object) } else { None }
     }
@@ -134,6 +138,32 @@ impl Large {
         let Self::Bytes(bytes) = self else { return None };
         let start = key_range(bytes).end;
         Some(&mut bytes[start..])
+    }
+
+    /// Overwrites or extends the value from `offset` on. Returns false, and changes nothing, if the value is an object or would have to
+    /// become a blob.
+    pub(super) fn patch(&mut self, offset: usize, bytes: &[u8]) -> bool {
+        let write = |mut buffer: Vec<u8>, start: usize| {
+            buffer.resize(buffer.len().max(start + bytes.len()), 0);
+            buffer[start..][..bytes.len()].copy_from_slice(bytes);
+            buffer
+        };
+        match self {
+            Self::Bytes(_) if offset + bytes.len() >= BLOB_MIN => return false,
+            Self::Bytes(joined) => {
+                let start = key_range(joined).end + offset;
+                let mut buffer = core::mem::take(joined).into_vec();
+                // The allocator copies the block only when it outgrows its size class.
+                buffer.reserve_exact((start + bytes.len()).saturating_sub(buffer.len()));
+                *joined = write(buffer, start).into();
+            }
+            Self::Indirect(entry) => {
+                let IndirectValue::Blob(blob) = &mut entry.value else { return false };
+                // `into_vec` copies the bytes only if the blob is shared.
+                **blob = write(core::mem::replace(&mut **blob, Vec::new().into()).into_vec(), offset).into();
+            }
+        }
+        true
     }
 
     /// Relocates the entry's heap blocks. If an object was only partly relocated, returns the position at which to
@@ -180,27 +210,28 @@ impl LargeEntries {
         &self.places[place]
     }
 
+    #[inline]
     pub(super) fn get_mut(&mut self, place: usize) -> &mut Large {
         &mut self.places[place]
     }
 
-    /// Changes an object and accounts for its new size. Returns `None` if the value is not an object.
+    /// Changes an entry and accounts for its new size.
     #[inline]
-    pub(super) fn edit_object<R>(
+    pub(super) fn edit<R>(
         &mut self,
         place: usize,
         sizes: &mut SizeClasses,
-        edit: impl FnOnce(&mut dyn Object) -> R,
-    ) -> Option<R> {
+        edit: impl FnOnce(&mut Large) -> R,
+    ) -> R {
         let large = self.get_mut(place);
         let before = large.footprint();
-        let result = edit(large.object_mut()?);
+        let result = edit(large);
         let after = large.footprint();
         sizes.remove(before);
         sizes.add(after);
         sizes.count_turnover(after.bytes.abs_diff(before.bytes));
         self.bytes = self.bytes + after.bytes - before.bytes;
-        Some(result)
+        result
     }
 
     /// If the value is an object, replaces it by an empty value and returns it.

@@ -44,7 +44,7 @@ impl Table {
 
     /// Returns the entry at a place.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn entry_at(&self, place: Place, now: WallTime) -> Entry<'_> {
         self.segments[place.segment].entry(place.at(), self.track, now)
     }
@@ -95,6 +95,23 @@ impl Table {
     #[inline]
     pub fn bytes_mut(&mut self, place: Place) -> Option<&mut [u8]> {
         self.segments[place.segment].value_mut(place.at())
+    }
+
+    /// Overwrites or extends a value from `offset` on, and fills any gap with zeros. Returns false, and changes nothing, if the value must
+    /// be stored again with [`put`](Self::put) instead.
+    #[doc(hidden)]
+    pub fn patch(&mut self, place: Place, offset: usize, bytes: &[u8]) -> bool {
+        if let Some(part) =
+            self.bytes_mut(place).and_then(|value| value.get_mut(offset..offset + bytes.len()))
+        {
+            part.copy_from_slice(bytes);
+            return true;
+        }
+        let segment = &mut self.segments[place.segment];
+        let before = segment.totals();
+        let is_done = segment.patch_large(place.at(), offset, bytes, &mut self.sizes);
+        self.count(place.segment, before, self.segments[place.segment].totals());
+        is_done
     }
 
     /// Changes an object and accounts for its new size. Returns `None` if the value is not an object.

@@ -229,3 +229,23 @@ fn take_expired_reports_each_key_once_with_its_object() {
     assert_eq!((table.len(), table.expired()), (150, 150));
     audit(&table);
 }
+
+#[test]
+fn records_keep_their_values_when_they_get_deadlines() {
+    let mut table = table(1);
+    let (now, later) = (WallTime::from_millis(1), WallTime::from_millis(9));
+    let keys = || {
+        (0..3000_usize).map(|number| (number.to_string().into_bytes(), vec![number as u8; 100 + number % 60]))
+    };
+    for (key, value) in keys() {
+        table.set(Slot::of(&key), &key, Value::Bytes(&value), Expiry::Never, now);
+    }
+    let bytes = table.bytes();
+    keys().for_each(|(key, _)| assert!(table.expire_at(Slot::of(&key), &key, Some(later), now)));
+    for (key, value) in keys() {
+        let entry = table.peek(Slot::of(&key), &key, now).unwrap();
+        assert_eq!((entry.as_bytes(), entry.expiry), (&value[..], Some(later)));
+    }
+    audit(&table);
+    assert!(table.bytes() < bytes + 12 * table.len(), "{bytes} bytes grew to {}", table.bytes());
+}

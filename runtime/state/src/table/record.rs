@@ -95,16 +95,19 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the value. Must not be called for a large entry.
+    #[inline]
     pub(super) fn value(self) -> &'a [u8] {
         let (start, end) = self.value_range();
         &self.bytes[start..end]
     }
 
+    #[inline]
     pub(super) fn used(self) -> Usage {
         let at = self.used_at();
         Usage::from_bytes([self.bytes[at], self.bytes[at + 1], self.bytes[at + 2]])
     }
 
+    #[inline]
     pub(super) fn deadline(self) -> u64 {
         if !self.expires() {
             return NEVER;
@@ -114,11 +117,13 @@ impl<'a> Record<'a> {
         u64::from_le_bytes(bytes)
     }
 
+    #[inline]
     pub(super) fn expiry(self) -> Option<WallTime> {
         self.expires().then(|| WallTime::from_micros(self.deadline()))
     }
 
     /// Returns whether the deadline is at or before `now`.
+    #[inline]
     pub(super) fn is_expired(self, now: WallTime) -> bool {
         self.expires() && self.deadline() <= now.micros()
     }
@@ -141,12 +146,14 @@ pub(super) fn keys_equal(one: &[u8], other: &[u8]) -> bool {
 }
 
 /// Updates the usage field of the record at the start of `bytes`.
+#[inline]
 pub(super) fn set_used(bytes: &mut [u8], used: Usage) {
     let at = Record::at(bytes).used_at();
     bytes[at..at + USED_BYTES].copy_from_slice(&used.to_bytes());
 }
 
 /// Updates the deadline of the record at the start of `bytes`, which must already have one.
+#[inline]
 pub(super) fn set_deadline(bytes: &mut [u8], deadline: u64) {
     let at = Record::at(bytes).used_at() + USED_BYTES;
     bytes[at..at + DEADLINE_BYTES].copy_from_slice(&deadline.to_le_bytes());

@@ -4,8 +4,9 @@
 //! entry, and is stored in one of the segment's [chunks](super::chunks). A lookup compares all tags at once, and reads a record only if its
 //! tag matches. A small entry needs no allocation of its own.
 //!
-//! When a record is removed, or grows and is therefore rewritten at the end, the last record takes its space if it fits. Otherwise the
-//! record leaves a hole. Once too much memory is unused, the segment is compacted by rewriting its records.
+//! A record that grows by a few bytes shifts the rest of its chunk. When a record is removed, or grows further and is therefore rewritten
+//! at the end, the last record takes its space if it fits. Otherwise the record leaves a hole. Once too much memory is unused, the segment
+//! is compacted by rewriting its records.
 
 mod records;
 mod reshape;
@@ -192,8 +193,16 @@ impl Segment {
             let bytes = self.chunks.at(self.offsets[at]);
             prefetch_line(&bytes[0]);
             prefetch_line(&bytes[bytes.len().min(LINE + 1) - 1]);
+            if self.chunks.allocated() > self.len() * (LINE + LINE / 2) {
+                prefetch_line(&bytes[bytes.len().min(2 * LINE + 1) - 1]);
+            }
             self.slots.iter().for_each(|slots| prefetch_line(&slots[at]));
         }
+    }
+
+    /// Prefetches the start of every record.
+    pub(super) fn prefetch_keys(&self) {
+        self.offsets[..self.len()].iter().for_each(|offset| prefetch_line(&self.chunks.at(*offset)[0]));
     }
 
     /// Returns the record at a position.
@@ -233,7 +242,7 @@ impl Segment {
 
     /// Returns the entry at a position. A record stores only the low bits of the time of its last use. The full time is reconstructed on
     /// the assumption that the last use was not after `now`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn entry(&self, at: usize, track: Tracking, now: WallTime) -> Entry<'_> {
         let record = self.record(at);
         let (value, object) = match record.outside().map(|place| self.large(place)) {
@@ -262,6 +271,18 @@ impl Segment {
         Some(&mut self.chunks.at_mut(self.offsets[at])[start..end])
     }
 
+    /// Calls [`Large::patch`] for the value at a position. Returns false if the value is stored in its record.
+    pub(super) fn patch_large(
+        &mut self,
+        at: usize,
+        offset: usize,
+        bytes: &[u8],
+        sizes: &mut SizeClasses,
+    ) -> bool {
+        let found = self.record(at).outside().zip(self.large_entries.as_mut());
+        found.is_some_and(|(place, entries)| entries.edit(place, sizes, |large| large.patch(offset, bytes)))
+    }
+
     /// Changes the object at a position. Returns `None` if the value is not an object.
     #[inline]
     pub(super) fn edit_object<R>(
@@ -271,7 +292,7 @@ impl Segment {
         edit: impl FnOnce(&mut dyn Object) -> R,
     ) -> Option<R> {
         let place = self.record(at).outside()?;
-        self.large_entries.as_mut()?.edit_object(place, sizes, edit)
+        self.large_entries.as_mut()?.edit(place, sizes, |large| large.object_mut().map(edit))
     }
 
     /// Updates the usage of the entry at a position with `update`. Returns `false`, and changes nothing, if the entry

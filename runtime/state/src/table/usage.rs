@@ -109,6 +109,7 @@ impl Usage {
     }
 
     /// Returns the usage after an access at `now`.
+    #[inline]
     pub(super) fn after_access(self, track: Tracking, rng: &mut Rng, now: WallTime) -> Self {
         match track {
             Tracking::Recency => Self(second(now)),
@@ -124,6 +125,7 @@ impl Usage {
 
     /// Returns the seconds since the last use, modulo 194 days. With `Tracking::Frequency`, the result has a resolution of
     /// one minute and wraps after 45 days.
+    #[inline]
     pub(super) const fn idle_seconds(self, track: Tracking, now: WallTime) -> u32 {
         match track {
             Tracking::Recency => second(now).wrapping_sub(self.0) & SECONDS,
@@ -141,6 +143,7 @@ impl Usage {
     }
 
     /// Returns the second of the last use, modulo 2^32.
+    #[inline]
     pub(super) const fn used_second(self, track: Tracking, now: WallTime) -> u32 {
         ((now.micros() / 1_000_000) as u32).wrapping_sub(self.idle_seconds(track, now))
     }
@@ -160,6 +163,7 @@ impl Usage {
         self.0 >> ACCESSES_SHIFT
     }
 
+    #[inline]
     const fn idle_ticks(self, now: WallTime) -> u32 {
         let seconds = second(now).wrapping_sub(self.0) & WEIGHTED_SECONDS;
         (seconds * TICKS_PER_SECOND + tick(now) % TICKS_PER_SECOND)

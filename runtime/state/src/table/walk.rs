@@ -75,6 +75,9 @@ impl Table {
         let Ok(from) = u32::try_from(cursor) else { return 0 };
         let Some(id) = self.directory.find(slot, from) else { return 0 };
         let segment = &self.segments[id];
+        if point(slot, from) == segment.span.first() {
+            segment.prefetch_keys();
+        }
         // The cursor points into the middle of a segment only after a merge. Only then must the keys be hashed again to skip those already
         // visited, and that is rare enough to be cheap.
         let is_at_start = from == 0 || point(slot, from) == segment.span.first();
@@ -84,6 +87,33 @@ impl Table {
             .for_each(|at| visit(segment.entry(at, self.track, now)));
         let end = segment.span.end();
         if end < Span::of_slot(slot).end() { end - point(slot, 0) } else { 0 }
+    }
+
+    /// Visits the entries whose keys `is_wanted` accepts, even expired ones, in the order of a scan. Returns false as soon as `visit` does.
+    #[doc(hidden)]
+    pub fn select(
+        &self,
+        is_wanted: impl Fn(&[u8]) -> bool,
+        mut visit: impl FnMut(&Entry<'_>) -> bool,
+    ) -> bool {
+        let segment_at = |point| self.segment_at_point(point).map(|id| &self.segments[id]);
+        let mut next = segment_at(0);
+        let mut found = Vec::new();
+        while let Some(segment) = next {
+            next = segment_at(segment.span.end());
+            if let Some(next) = next {
+                next.prefetch_keys();
+                segment_at(next.span.end()).inspect(|after| after.prefetch());
+            }
+            found.extend(
+                (0..segment.len()).filter(|at| is_wanted(segment.key(*at))).map(|at| (segment.slot(at), at)),
+            );
+            found.sort_unstable();
+            if !found.drain(..).all(|(_, at)| visit(&segment.entry(at, self.track, WallTime::default()))) {
+                return false;
+            }
+        }
+        true
     }
 
     /// Visits the unexpired entries that have the slot and hash of `location`. There is more than one such entry only if the hashes of two

@@ -12,6 +12,10 @@ use crate::table::usage::Usage;
 /// A segment is compacted once this share of its memory is unused, in addition to one step of a chunk's growth.
 const UNUSED_SHARE: usize = 8;
 
+/// A record that grows by at most this many bytes, as it does when it gets a deadline, stays in its place. If such records were moved, each
+/// would leave a hole that is too small for the next one, and every third change would compact the segment.
+const WIDENING_MAX: usize = 16;
+
 impl Segment {
     /// Appends a position, for which the caller must write a record.
     pub(super) fn add_position(&mut self, slot: Slot, tag: u8) -> usize {
@@ -47,7 +51,7 @@ impl Segment {
     }
 
     /// Writes `draft` as the record for position `at`. If the draft fits into the `old` bytes of the previous record, it overwrites that
-    /// record. Otherwise the draft is written after the last record. Returns how many entries moved.
+    /// record. A much longer draft is written after the last record. Returns how many entries moved.
     pub(super) fn write_draft(&mut self, at: usize, draft: &Draft<'_>, old: usize) -> usize {
         let size = draft.size();
         let mut moved = 0;
@@ -59,14 +63,62 @@ impl Segment {
             return self.maybe_compact();
         }
         if old > 0 {
+            if let Some(moved) = self.widen(self.offsets[at], old, size - old) {
+                draft.write(self.chunks.at_mut(self.offsets[at]));
+                return moved;
+            }
             moved = self.release(self.offsets[at], old);
         }
-        if !self.chunks.has_room(size) && usize::from(self.hole_bytes) >= STEP {
+        if self.must_compact_for(size) {
             moved = self.compact(Some(at), size);
         }
         self.offsets[at] = self.chunks.take(size, 0);
         draft.write(self.chunks.at_mut(self.offsets[at]));
         moved
+    }
+
+    /// Whether the holes must be reclaimed, instead of allocating more memory, before `size` bytes are appended.
+    fn must_compact_for(&self, size: usize) -> bool {
+        !self.chunks.has_room(size) && usize::from(self.hole_bytes) >= STEP
+    }
+
+    /// Tries to free `extra` bytes after the record of `size` bytes at `offset`, by shifting the rest of its chunk. Returns how many entries
+    /// moved.
+    fn widen(&mut self, offset: u16, size: usize, extra: usize) -> Option<usize> {
+        let (end, evicted) = match self.chunks.end_of_closed(offset) {
+            _ if extra > WIDENING_MAX => return None,
+            Some(limit) => self.free_end_of_chunk(offset, limit, extra)?,
+            None if self.must_compact_for(extra) => return None,
+            None => (self.chunks.extend(extra)?, 0),
+        };
+        self.chunks.at_mut(offset).copy_within(size..usize::from(end - offset), size + extra);
+        let mut shifted = 0;
+        for other in &mut self.offsets[..usize::from(self.len)] {
+            let is_shifted = u16::from((offset < *other) & (*other < end));
+            *other += is_shifted * extra as u16;
+            shifted += is_shifted;
+        }
+        Some(usize::from(shifted) + evicted)
+    }
+
+    /// Claims `extra` bytes after the records of the chunk that ends at `limit`. If necessary, the last of those records moves to another
+    /// chunk, unless its offset is `kept`. Returns the offset of the claimed bytes, and how many entries moved.
+    fn free_end_of_chunk(&mut self, kept: u16, limit: u16, extra: usize) -> Option<(u16, usize)> {
+        let offsets = &self.offsets[..usize::from(self.len)];
+        let last = offsets.iter().fold(0, |last, offset| last.max(if *offset < limit { *offset } else { 0 }));
+        let size = Record::at(self.chunks.at(last)).size();
+        if size + extra <= usize::from(limit - last) {
+            self.hole_bytes = self.hole_bytes.saturating_sub(extra as u16);
+            return Some((last + size as u16, 0));
+        }
+        let at = offsets.iter().position(|offset| *offset == last)?;
+        if last == kept || size < extra || self.must_compact_for(size) {
+            return None;
+        }
+        self.offsets[at] = self.chunks.take(size, 0);
+        self.chunks.copy(last, self.offsets[at], size);
+        self.hole_bytes += (size - extra) as u16;
+        Some((last, 1))
     }
 
     /// Releases the `size` bytes of an old record, by moving the last record there if it fits. Returns how many entries moved.
