@@ -105,7 +105,7 @@ pub(crate) fn error(lua: &Lua, message: impl Display) -> Error {
 }
 
 /// Returns the name that Lua's `type` gives a value.
-pub(crate) fn type_name(value: &Value) -> &'static str {
+fn type_name(value: &Value) -> &'static str {
     match value.type_name() {
         "integer" => "number",
         "lightuserdata" | "error" | "other" => "userdata",

@@ -96,7 +96,27 @@ pub(crate) enum Item<'s> {
     Number(f64),
     String(&'s [u8]),
     Table(TableItem<'s>),
-    Other,
+    /// The null pointer, which scripts know as `cjson.null`.
+    Null,
+    Function,
+    Thread,
+    UserData,
+}
+
+impl Item<'_> {
+    /// Returns the name that Lua's `type` gives the value.
+    pub(crate) fn type_name(self) -> &'static str {
+        match self {
+            Self::Nil => "nil",
+            Self::Boolean(_) => "boolean",
+            Self::Number(_) => "number",
+            Self::String(_) => "string",
+            Self::Table(_) => "table",
+            Self::Function => "function",
+            Self::Thread => "thread",
+            Self::Null | Self::UserData => "userdata",
+        }
+    }
 }
 
 /// A table on the stack. Its methods ignore metatables. Their callbacks must not change the table.
@@ -193,7 +213,10 @@ impl<'l> Stack<'l> {
                 ffi::LUA_TTABLE => Item::Table(TableItem { stack: self, position }),
                 ffi::LUA_TBOOLEAN => Item::Boolean(ffi::lua_toboolean(state, position) != 0),
                 ffi::LUA_TNIL => Item::Nil,
-                _ => Item::Other,
+                ffi::LUA_TLIGHTUSERDATA if ffi::lua_touserdata(state, position).is_null() => Item::Null,
+                ffi::LUA_TFUNCTION => Item::Function,
+                ffi::LUA_TTHREAD => Item::Thread,
+                _ => Item::UserData,
             }
         }
     }
@@ -203,19 +226,40 @@ impl<'l> Stack<'l> {
     fn reserve(&self) -> Result<c_int> {
         let top = self.top();
         if top + 2 > self.capacity.get() {
-            let limit = self.lua.set_memory_limit(0)?;
-            // SAFETY: without a memory limit, this call raises no error.
-            let has_grown = unsafe { ffi::lua_checkstack(self.state, FREE_SLOTS) } != 0;
-            self.lua.set_memory_limit(limit)?;
-            has_grown
-                .then(|| self.capacity.set(top + FREE_SLOTS))
-                .ok_or_else(|| Error::runtime("stack overflow"))?;
+            self.grow(top)?;
         }
         Ok(top)
+    }
+
+    #[cold]
+    fn grow(&self, top: c_int) -> Result<()> {
+        let limit = self.lua.set_memory_limit(0)?;
+        // SAFETY: without a memory limit, this call raises no error.
+        let has_grown = unsafe { ffi::lua_checkstack(self.state, FREE_SLOTS) } != 0;
+        self.lua.set_memory_limit(limit)?;
+        has_grown.then(|| self.capacity.set(top + FREE_SLOTS)).ok_or_else(|| Error::runtime("stack overflow"))
     }
 }
 
 impl TableItem<'_> {
+    /// Returns the result of Lua's `#`.
+    pub(crate) fn len(self) -> usize {
+        // SAFETY: the position holds a table.
+        unsafe { ffi::lua_objlen(self.stack.state, self.position) }
+    }
+
+    /// Calls `body` with the metatable, if there is one.
+    pub(crate) fn with_metatable<R>(
+        self,
+        body: impl FnOnce(TableItem<'_>) -> Result<R>,
+    ) -> Result<Option<R>> {
+        let Self { stack, position } = self;
+        let restore = Restore(stack.state, stack.reserve()?);
+        // SAFETY: there is room for the metatable.
+        let is_pushed = unsafe { ffi::lua_getmetatable(stack.state, position) } != 0;
+        is_pushed.then(|| body(TableItem { stack, position: restore.1 + 1 })).transpose()
+    }
+
     /// Calls `body` with the value at an index.
     #[inline]
     pub(crate) fn with_element<R>(self, index: c_int, body: impl FnOnce(Item<'_>) -> Result<R>) -> Result<R> {
@@ -256,6 +300,8 @@ pub(crate) enum Step<'a> {
     String(&'a [u8]),
     /// Pushes an array of strings.
     Strings(&'a [&'a [u8]]),
+    /// Pushes an array of strings, numbers and booleans.
+    Array(&'a [Step<'a>]),
     /// Pushes an empty table. The first field is its capacity for array elements, and the second is its capacity for other entries.
     Table(usize, usize),
     /// Pushes the value that is stored in Lua's registry under this key.
@@ -371,6 +417,19 @@ unsafe extern "C-unwind" fn execute(state: *mut ffi::lua_State) -> c_int {
                     ffi::lua_createtable(state, size(strings.len()), 0);
                     for (index, bytes) in strings.iter().enumerate() {
                         ffi::lua_pushlstring_(state, bytes.as_ptr().cast(), bytes.len());
+                        ffi::lua_rawseti_(state, -2, size(index + 1));
+                    }
+                }
+                Step::Array(elements) => {
+                    ffi::lua_createtable(state, size(elements.len()), 0);
+                    for (index, element) in elements.iter().enumerate() {
+                        match *element {
+                            Step::String(bytes) => {
+                                ffi::lua_pushlstring_(state, bytes.as_ptr().cast(), bytes.len())
+                            }
+                            Step::Number(number) => ffi::lua_pushnumber(state, number),
+                            other => ffi::lua_pushboolean(state, matches!(other, Step::Boolean(true)).into()),
+                        }
                         ffi::lua_rawseti_(state, -2, size(index + 1));
                     }
                 }

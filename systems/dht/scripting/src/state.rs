@@ -15,6 +15,7 @@ use crate::program::{Failure, Function};
 use crate::stack::{self, Stack, Step};
 use mlua::{Error, HookTriggers, Lua, LuaOptions, RegistryKey, StdLib, VmState};
 use std::borrow::Cow;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use wire::resp::Version;
 
 /// The maximum length of source code, in bytes. The limit protects Lua's lexer, in which an integer would overflow on a
@@ -51,7 +52,7 @@ pub(crate) struct State {
     kind: Kind,
     pub(crate) memory_max: usize,
     /// The bytes in use after the last full collection.
-    live_bytes: usize,
+    live_bytes: AtomicUsize,
 }
 
 impl State {
@@ -68,7 +69,7 @@ impl State {
             lua.gc_collect()?;
             mlua::Result::Ok(Self {
                 entry,
-                live_bytes: lua.used_memory(),
+                live_bytes: lua.used_memory().into(),
                 lua,
                 json_settings,
                 kind,
@@ -85,8 +86,8 @@ impl State {
     /// Collects all garbage, if the heap is so small that this takes well under a millisecond.
     pub(crate) fn collect_if_small(&self) {
         const SMALL_MAX: usize = 256 * 1024;
-        if self.memory() <= SMALL_MAX {
-            let _ = self.lua.gc_collect();
+        if self.memory() <= SMALL_MAX && self.memory() != self.live_bytes.load(Relaxed) {
+            self.collect();
         }
     }
 
@@ -223,13 +224,17 @@ impl State {
     /// Lua 5.1 does not run its collector when an allocation fails, nor while no code is executing. Without a full
     /// collection, the garbage of one script could stay for a long time and make later scripts fail.
     fn collect_if_needed(&mut self, is_out_of_memory: bool) {
-        let threshold =
-            (4 * self.live_bytes + GARBAGE_BYTES_MIN).min(self.live_bytes.midpoint(self.memory_max));
+        let threshold = (4 * self.live_bytes.load(Relaxed) + GARBAGE_BYTES_MIN)
+            .min(self.live_bytes.load(Relaxed).midpoint(self.memory_max));
         if is_out_of_memory || self.memory() > threshold {
-            // Only a finalizer could fail, and scripts cannot create any.
-            let _ = self.lua.gc_collect();
-            self.live_bytes = self.memory();
+            self.collect();
         }
+    }
+
+    fn collect(&self) {
+        // Only a finalizer could fail, and scripts cannot create any.
+        let _ = self.lua.gc_collect();
+        self.live_bytes.store(self.memory(), Relaxed);
     }
 }
 

@@ -7,8 +7,9 @@ use smallvec::SmallVec;
 use wire::Outcome;
 use wire::resp::{Replies, Reply, ReplyLimits, Version};
 
-/// An array with at most this many elements bypasses the general parser, if all of its elements are strings, integers or nulls.
-const SHORT_ARRAY_MAX: usize = 32;
+/// An array with at most this many elements bypasses the general parser, if all of its elements are strings, integers or nulls. The limit
+/// bounds the list of the elements, which Lua's memory limit does not cover.
+const FLAT_ARRAY_MAX: usize = 1 << 16;
 
 /// Converts a command's reply to a Lua value and pushes it onto the Lua stack. `version` is the RESP version of the reply. An
 /// error reply becomes an [`ErrorReply`].
@@ -22,18 +23,12 @@ pub(crate) fn push_reply(stack: &Stack<'_>, bytes: &[u8], version: Version) -> R
     }
     let mut rest = bytes;
     if let Some((b'*', count @ 0..)) = take_header(&mut rest)
-        && count as usize <= SHORT_ARRAY_MAX
+        && count as usize <= FLAT_ARRAY_MAX
     {
-        let mut elements = SmallVec::<[Step<'_>; SHORT_ARRAY_MAX]>::new();
+        let mut elements = SmallVec::<[Step<'_>; 32]>::with_capacity(count as usize);
         elements.extend((0..count).map_while(|_| take_scalar(&mut rest)));
         if elements.len() == count as usize {
-            return stack.build(|builder| {
-                builder.add(Step::Table(elements.len(), 0))?;
-                elements.iter().zip(1..).try_for_each(|(element, index)| {
-                    builder.add(*element)?;
-                    builder.add(Step::SetElement(index))
-                })
-            });
+            return stack.push(Step::Array(&elements));
         }
     }
     push_any_reply(stack, bytes, version)
@@ -42,6 +37,10 @@ pub(crate) fn push_reply(stack: &Stack<'_>, bytes: &[u8], version: Version) -> R
 /// Removes a line with a type byte and an integer from the front of `rest`.
 #[inline]
 fn take_header(rest: &mut &[u8]) -> Option<(u8, i64)> {
+    if let [kind, digit @ b'0'..=b'9', b'\r', _, ref after @ ..] = **rest {
+        *rest = after;
+        return Some((kind, i64::from(digit - b'0')));
+    }
     let kind = *rest.split_off_first()?;
     let length = rest.iter().position(|byte| *byte == b'\r')?;
     Some((kind, wire::resp::integer(&rest.split_off(..length + 2)?[..length])?))

@@ -65,7 +65,12 @@ impl Encoder<'_> {
                 Shape { tag: Some(tag), .. } => self.write_tagged(table, tag, depth)?,
                 Shape { length, .. } => self.write_array(table, length, depth)?,
             },
-            Item::Boolean(false) | Item::Nil | Item::Other => self.writer().null(),
+            Item::Boolean(false)
+            | Item::Nil
+            | Item::Null
+            | Item::Function
+            | Item::Thread
+            | Item::UserData => self.writer().null(),
         }
         if self.out.len() > self.end_max {
             return Err(Error::runtime("the reply is too long"));

@@ -1,6 +1,6 @@
 -- Restricts a Lua state to the globals of Redis, makes them read-only, and returns the function that starts runs.
 --
--- Redis patches Lua to get read-only tables. Our patch only fixes bugs, so scripts see empty views of the shared tables, and the
+-- Redis patches Lua to get read-only tables. Our patch does not, so scripts see empty views of the shared tables, and the
 -- affected standard functions are wrapped. Each wrapper keeps the original in a local variable of the same name,
 -- because Lua names that variable in messages about bad arguments.
 
@@ -10,8 +10,6 @@ local GLOBAL_NAMES = [[
   _VERSION assert bit cjson cmsgpack collectgarbage coroutine error gcinfo getmetatable ipairs load loadstring math next os pairs pcall
   rawequal rawget rawset redis select setmetatable string struct table tonumber tostring type unpack xpcall]]
 
--- The matcher recurses for each quantifier of a pattern, and has no limit of its own.
-local QUANTIFIERS_MAX = 1000
 -- Each coroutine counts its instructions from zero, so a short one would never reach the hook. Its creation counts instead.
 local COROUTINE_INSTRUCTIONS = 1000
 -- The collector visits about a kilobyte in the time of this many instructions.
@@ -37,7 +35,7 @@ local function freeze(shared)
       shared[key] = freeze(value)
     end
   end
-  local metatable = { __index = shared, __newindex = support.reject_write, __metatable = false }
+  local metatable = { __index = shared, __newindex = support.reject_write, __metatable = false, ["read-only view"] = true }
   local view = setmetatable({}, metatable)
   contents[view] = shared
   return view, metatable
@@ -49,7 +47,7 @@ local function strict(shared)
 end
 
 do
-  local pairs, rawget, rawset, setmetatable, insert = pairs, rawget, rawset, setmetatable, table.insert
+  local pairs, rawget, rawset, setmetatable = pairs, rawget, rawset, setmetatable
   local READ_ONLY = "Attempt to modify a readonly table"
 
   local function next_in_view(t, key)
@@ -74,11 +72,6 @@ do
   function globals.setmetatable(t, ...)
     if contents[t] then error(READ_ONLY, 0) end
     return setmetatable(t, ...)
-  end
-
-  function table.insert(t, ...)
-    if contents[t] then error(READ_ONLY, 0) end
-    insert(t, ...)
   end
 end
 
@@ -171,37 +164,10 @@ end
 -- Arguments that would crash Lua
 
 do
-  local find, gmatch, gsub, match, has_stack_left = string.find, string.gmatch, string.gsub, string.match, support.has_stack_left
-
-  local function check_pattern(pattern)
-    if type(pattern) == "string" and #pattern > QUANTIFIERS_MAX then
-      local _, quantifiers = gsub(pattern, "[*+?-]", "", QUANTIFIERS_MAX + 1)
-      if quantifiers > QUANTIFIERS_MAX then error("pattern too complex") end
-    end
-  end
-
-  function string.find(...)
-    local _, pattern, _, is_plain = ...
-    if not is_plain then check_pattern(pattern) end
-    return find(...)
-  end
-
-  function string.match(...)
-    local _, pattern = ...
-    check_pattern(pattern)
-    return match(...)
-  end
-
-  function string.gmatch(...)
-    local _, pattern = ...
-    check_pattern(pattern)
-    return gmatch(...)
-  end
-  string.gfind = string.gmatch
+  local gsub, has_stack_left = string.gsub, support.has_stack_left
 
   function string.gsub(...)
-    local _, pattern, replacement = ...
-    check_pattern(pattern)
+    local _, _, replacement = ...
     if type(replacement) ~= "string" and not has_stack_left() then error("C stack overflow") end
     return gsub(...)
   end

@@ -21,12 +21,13 @@ pub(super) fn create(lua: &Lua, settings: &SharedSettings) -> Result<Table> {
     let library = lua.create_table_from([("_NAME", "cjson"), ("_VERSION", "2.1.0")])?;
     library.raw_set("null", Value::NULL)?;
     let shared = settings.clone();
-    register(lua, &library, "encode", move |call| {
-        encode::encode(call.lua, shared.get(), only_argument(&call)?)
+    register_on_stack(lua, &library, "encode", move |call, stack| {
+        check_one_argument(&call)?;
+        encode::encode(stack, shared.get())
     })?;
     let shared = settings.clone();
     register_on_stack(lua, &library, "decode", move |call, stack| {
-        only_argument(&call)?;
+        check_one_argument(&call)?;
         decode::decode(stack, shared.get(), &call.bytes(1)?)
     })?;
     register(lua, &library, "new", |call| {
@@ -37,9 +38,9 @@ pub(super) fn create(lua: &Lua, settings: &SharedSettings) -> Result<Table> {
     Ok(library)
 }
 
-fn only_argument<'a>(call: &'a Call<'_>) -> Result<&'a Value> {
+fn check_one_argument(call: &Call<'_>) -> Result<()> {
     if call.arguments.len() != 1 {
         return Err(call.bad_argument(1, "expected 1 argument"));
     }
-    Ok(&call.arguments[0])
+    Ok(())
 }

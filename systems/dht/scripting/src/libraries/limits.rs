@@ -3,10 +3,11 @@
 
 use crate::call::error;
 use crate::current_run;
-use mlua::{Lua, LuaString, Result};
+use crate::stack::{Built, Stack, Step};
+use mlua::{Lua, Result};
 
 /// The deepest nesting of tables that is encoded or decoded. The limit bounds the recursion of the JSON encoder. It also bounds the number
-/// of references that an encoder holds, because `mlua` allows only about 8,000. This value is also the default depth limit of `cjson`,
+/// of stack slots that an encoder uses, because Lua allows only 8,000. This value is also the default depth limit of `cjson`,
 /// which a script can lower but not raise.
 pub(super) const NESTING_MAX: usize = 1000;
 
@@ -89,8 +90,9 @@ impl<'a> Output<'a> {
         charge_bytes(self.lua, len - std::mem::replace(&mut self.checked_len, len))
     }
 
-    pub(super) fn finish(self) -> Result<LuaString> {
+    /// Pushes the output as a string.
+    pub(super) fn finish(self, stack: &Stack<'_>) -> Result<Built> {
         charge_bytes(self.lua, self.bytes.len() - self.checked_len)?;
-        self.lua.create_string(&self.bytes)
+        stack.push(Step::String(&self.bytes))
     }
 }

@@ -3,12 +3,12 @@
 mod decode;
 mod encode;
 
-use crate::call::{register, register_on_stack};
+use crate::call::register_on_stack;
 use mlua::{Lua, Result, Table};
 
 pub(super) fn create(lua: &Lua) -> Result<Table> {
     let library = lua.create_table_from([("_NAME", "cmsgpack"), ("_VERSION", "lua-cmsgpack 0.4.0")])?;
-    register(lua, &library, "pack", encode::pack)?;
+    register_on_stack(lua, &library, "pack", encode::pack)?;
     register_on_stack(lua, &library, "unpack", |call, stack| decode::unpack(&call, stack, 0, 0))?;
     register_on_stack(lua, &library, "unpack_one", |call, stack| {
         decode::unpack(&call, stack, 1, call.integer_or(2, 0)?)

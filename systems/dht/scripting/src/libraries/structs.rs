@@ -12,17 +12,18 @@
 //! | `x` | a byte of padding |
 
 use super::limits::{Output, RESULTS_MAX, charge_bytes, charge_values};
-use crate::call::{Call, error, register};
+use crate::call::{Call, error, register, register_on_stack};
 use crate::conversion::truncate;
 use crate::errors::until_zero;
-use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
+use crate::stack::{Built, Stack};
+use mlua::{Lua, MultiValue, Result, Table, Value};
 
 /// The largest size of an integer. Only its low 8 bytes are significant.
 const INTEGER_BYTES_MAX: usize = 32;
 
 pub(super) fn create(lua: &Lua) -> Result<Table> {
     let library = lua.create_table()?;
-    register(lua, &library, "pack", pack)?;
+    register_on_stack(lua, &library, "pack", pack)?;
     register(lua, &library, "unpack", unpack)?;
     register(lua, &library, "size", size)?;
     Ok(library)
@@ -175,7 +176,7 @@ fn to_unsigned(number: f64) -> u64 {
 }
 
 /// `struct.pack(format, ...)`
-fn pack(mut call: Call<'_>) -> Result<LuaString> {
+fn pack(mut call: Call<'_>, stack: &Stack<'_>) -> Result<Built> {
     let text = call.bytes(1)?;
     // If an argument is missing, Redis's error says "got nil" instead of "got no value". Append a nil to get the same message.
     call.arguments.push_back(Value::Nil);
@@ -203,7 +204,7 @@ fn pack(mut call: Call<'_>) -> Result<LuaString> {
             Item::Setting(option) => format.configure(option)?,
         }
     }
-    output.finish()
+    output.finish(stack)
 }
 
 /// `struct.unpack(format, data, start = 1)` returns the values, and then the position of the first unread byte.

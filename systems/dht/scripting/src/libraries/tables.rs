@@ -1,41 +1,48 @@
-//! Inspects tables for the encoders.
-//!
-//! The encoders iterate with `Table::pairs` and must not use `Table::for_each`. The latter makes a protected call, and Lua
-//! allows only 200 nested protected calls, which is too few for deeply nested tables.
+//! Inspects tables and numbers for the encoders.
 
 use super::limits::charge_values;
-use mlua::{Lua, Result, Table, Value};
+use crate::stack::{Item, TableItem};
+use mlua::{Lua, Result};
 
-/// The number of keys and the highest key of a table whose keys are all positive 32-bit integers.
-pub(super) struct Indexes {
+/// A summary of a table's keys.
+pub(super) struct Keys {
     pub(super) count: usize,
-    /// Zero for an empty table.
-    pub(super) highest: usize,
+    /// The highest key, if all keys are positive 32-bit integers. It is zero for an empty table.
+    pub(super) highest_index: Option<usize>,
 }
 
-/// Returns a table's metatable. `Table::metatable` panics if mlua cannot grow its stack of references, so the memory limit is lifted for
-/// the call. That stack has at most 8,000 slots.
-pub(super) fn metatable(lua: &Lua, table: &Table) -> Result<Option<Table>> {
-    let limit = lua.set_memory_limit(0)?;
-    let metatable = table.metatable();
-    lua.set_memory_limit(limit)?;
-    Ok(metatable)
-}
-
-/// Returns `None` if the table has a key that is not an array index. For most such tables, it reads only the first key.
-pub(super) fn indexes(lua: &Lua, table: &Table) -> Result<Option<Indexes>> {
-    let mut indexes = Indexes { count: 0, highest: 0 };
-    let mut is_array = true;
-    // Only the keys are needed. The values are read as `bool`, because that conversion works for every value and creates no
-    // mlua reference.
-    for entry in table.pairs::<Value, bool>() {
-        let (Value::Integer(index @ 1..=0x7fff_ffff), _) = entry? else {
-            is_array = false;
-            break;
+#[inline(never)] // Keeps the frames of the encoders' recursion small.
+pub(super) fn keys(lua: &Lua, table: TableItem<'_>) -> Result<Keys> {
+    let mut highest_index = Some(0);
+    let count = table.for_each(|key, _| {
+        highest_index = match key {
+            Item::Number(index) if index >= 1.0 && f64::from(index as i32) == index => {
+                highest_index.map(|highest: usize| highest.max(index as usize))
+            }
+            _ => None,
         };
-        indexes.count += 1;
-        indexes.highest = indexes.highest.max(index as usize);
-    }
-    charge_values(lua, 1 + indexes.count)?;
-    Ok(is_array.then_some(indexes))
+        Ok(())
+    })?;
+    charge_values(lua, 1 + count)?;
+    Ok(Keys { count, highest_index })
+}
+
+/// Whether a table's metatable has a field `name` that is not false. It scans all keys, because a look-up would create a Lua string.
+pub(super) fn has_metafield(lua: &Lua, table: TableItem<'_>, name: &str) -> Result<bool> {
+    let mut is_set = false;
+    table.with_metatable(|metatable| {
+        let count = metatable.for_each(|key, value| {
+            is_set |= matches!(key, Item::String(key) if key == name.as_bytes())
+                && !matches!(value, Item::Boolean(false));
+            Ok(())
+        })?;
+        charge_values(lua, count)
+    })?;
+    Ok(is_set)
+}
+
+/// Converts a whole number in the range of `i64`, except for negative zero.
+pub(super) fn as_integer(number: f64) -> Option<i64> {
+    let integer = number as i64;
+    ((integer as f64).to_bits() == number.to_bits() && integer != i64::MAX).then_some(integer)
 }

@@ -1,19 +1,21 @@
 //! Encodes Lua values as JSON. Metamethods are ignored, and the keys of an object are in the order of Lua's `next`.
 //!
-//! The encoder uses recursion, because each iterator borrows its table, which makes an explicit stack of iterators
-//! impractical. The helper functions are not inlined, so that each level of nesting needs only a small stack frame.
+//! The encoder is recursive. Its helper functions are not inlined, so that each level of nesting needs only a small stack frame.
 
 use super::numbers;
 use super::settings::{ARRAY_MARKER, InvalidNumbers, Settings};
-use crate::call::{error, type_name};
+use crate::call::error;
 use crate::libraries::limits::{NESTING_MAX, Output, charge_values};
-use crate::libraries::tables::{Indexes, indexes, metatable};
-use mlua::{Error, Lua, LuaString, Result, Table, Value};
+use crate::libraries::tables::{Keys, as_integer, has_metafield, keys};
+use crate::stack::{Built, Item, Stack, TableItem};
+use mlua::{Error, Lua, Result};
 
-pub(super) fn encode(lua: &Lua, settings: Settings, value: &Value) -> Result<LuaString> {
+/// Encodes the argument of the native function.
+pub(super) fn encode(stack: &Stack<'_>, settings: Settings) -> Result<Built> {
+    let lua = stack.lua;
     let mut encoder = Encoder { lua, settings, output: Output::new(lua) };
-    encoder.write_value(value, 0)?;
-    encoder.output.finish()
+    stack.arguments().try_for_each(|value| encoder.write_value(value, 0))?;
+    encoder.output.finish(stack)
 }
 
 struct Encoder<'a> {
@@ -24,8 +26,8 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     #[inline(always)]
-    fn write_value(&mut self, value: &Value, depth: usize) -> Result<()> {
-        let Value::Table(table) = value else { return self.write_scalar(value) };
+    fn write_value(&mut self, value: Item<'_>, depth: usize) -> Result<()> {
+        let Item::Table(table) = value else { return self.write_scalar(value) };
         match self.array_len(table, depth + 1)? {
             Some(len) => self.write_array(table, len, depth + 1),
             None => self.write_object(table, depth + 1),
@@ -33,31 +35,29 @@ impl Encoder<'_> {
     }
 
     #[inline(never)]
-    fn write_scalar(&mut self, value: &Value) -> Result<()> {
+    fn write_scalar(&mut self, value: Item<'_>) -> Result<()> {
         charge_values(self.lua, 1)?;
         match value {
-            Value::String(string) => self.write_string(string),
-            Value::Integer(integer) => self.write_integer(*integer),
-            Value::Number(number) => self.write_number(*number),
-            Value::Boolean(boolean) => self.output.write(if *boolean { b"true" } else { b"false" }),
-            _ if value.is_nil() || value.is_null() => self.output.write(b"null"),
-            _ => Err(self.refuse(type_name(value), "type not supported")),
+            Item::String(string) => self.write_string(string),
+            Item::Number(number) if let Some(integer) = as_integer(number) => self.write_integer(integer),
+            Item::Number(number) => self.write_number(number),
+            Item::Boolean(boolean) => self.output.write(if boolean { b"true" } else { b"false" }),
+            Item::Nil | Item::Null => self.output.write(b"null"),
+            _ => Err(self.refuse(value.type_name(), "type not supported")),
         }
     }
 
     /// Checks that a table can be encoded, and returns its length if it is an array. Returns `None` if the table must be encoded as an
     /// object, which is also the case for an empty table.
     #[inline(never)]
-    fn array_len(&self, table: &Table, depth: usize) -> Result<Option<usize>> {
+    fn array_len(&self, table: TableItem<'_>, depth: usize) -> Result<Option<usize>> {
         if depth > self.settings.encode_depth_max.min(NESTING_MAX) {
             return Err(error(self.lua, format_args!("Cannot serialise, excessive nesting ({depth})")));
         }
-        if let Some(metatable) = metatable(self.lua, table)?
-            && metatable.raw_get(ARRAY_MARKER)?
-        {
-            return Ok(Some(table.raw_len()));
+        if has_metafield(self.lua, table, ARRAY_MARKER)? {
+            return Ok(Some(table.len()));
         }
-        let Some(Indexes { count: count @ 1.., highest }) = indexes(self.lua, table)? else {
+        let Keys { count: count @ 1.., highest_index: Some(highest) } = keys(self.lua, table)? else {
             return Ok(None);
         };
         let Settings { sparse_ratio, sparse_safe, converts_sparse, .. } = self.settings;
@@ -71,49 +71,48 @@ impl Encoder<'_> {
     }
 
     #[inline(never)]
-    fn write_array(&mut self, table: &Table, len: usize, depth: usize) -> Result<()> {
+    fn write_array(&mut self, table: TableItem<'_>, len: usize, depth: usize) -> Result<()> {
         self.output.write(b"[")?;
         for index in 1..=len {
             if index > 1 {
                 self.output.write(b",")?;
             }
-            self.write_value(&table.raw_get(index)?, depth)?;
+            table.with_element(index as i32, |value| self.write_value(value, depth))?;
         }
         self.output.write(b"]")
     }
 
     #[inline(never)]
-    fn write_object(&mut self, table: &Table, depth: usize) -> Result<()> {
+    fn write_object(&mut self, table: TableItem<'_>, depth: usize) -> Result<()> {
         self.output.write(b"{")?;
-        for (index, entry) in table.pairs().enumerate() {
-            let (key, value) = entry?;
-            if index > 0 {
+        let start = self.output.len();
+        table.for_each(|key, value| {
+            if self.output.len() > start {
                 self.output.write(b",")?;
             }
-            self.write_key(&key)?;
-            self.write_value(&value, depth)?;
-        }
+            self.write_key(key)?;
+            self.write_value(value, depth)
+        })?;
         self.output.write(b"}")
     }
 
     #[inline(never)]
-    fn write_key(&mut self, key: &Value) -> Result<()> {
+    fn write_key(&mut self, key: Item<'_>) -> Result<()> {
         match key {
-            Value::String(string) => {
+            Item::String(string) => {
                 self.write_string(string)?;
                 self.output.write(b":")
             }
-            Value::Integer(_) | Value::Number(_) => {
+            Item::Number(_) => {
                 self.output.write(b"\"")?;
                 self.write_scalar(key)?;
                 self.output.write(b"\":")
             }
-            _ => Err(self.refuse(type_name(key), "table key must be a number or string")),
+            _ => Err(self.refuse(key.type_name(), "table key must be a number or string")),
         }
     }
 
-    fn write_string(&mut self, string: &LuaString) -> Result<()> {
-        let mut rest = &*string.as_bytes();
+    fn write_string(&mut self, mut rest: &[u8]) -> Result<()> {
         self.output.write(b"\"")?;
         while let Some(plain_len) =
             rest.iter().position(|byte| matches!(byte, ..0x20 | b'"' | b'/' | b'\\' | 0x7f))

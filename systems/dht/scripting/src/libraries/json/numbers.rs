@@ -31,6 +31,14 @@ pub(super) fn is_nonstandard(text: &[u8]) -> bool {
 
 /// Parses the longest prefix of `text` that is a number. Returns its value and its length.
 pub(super) fn parse_prefix(lua: &Lua, text: &[u8]) -> Result<Option<(f64, usize)>> {
+    /// A double holds any integer with this many digits exactly.
+    const EXACT_DIGITS: usize = 15;
+    if let (digits @ [_, ..], [b',' | b']' | b'}', ..]) = text.split_at(count(text, u8::is_ascii_digit))
+        && digits.len() <= EXACT_DIGITS
+    {
+        let integer = digits.iter().fold(0, |integer, digit| 10 * integer + i64::from(digit - b'0'));
+        return Ok(Some((integer as f64, digits.len())));
+    }
     let sign_len = usize::from(matches!(text, [b'+' | b'-', ..]));
     let unsigned = &text[sign_len..];
     if let Some(len) = hexadecimal_len(unsigned).or_else(|| word_len(unsigned)) {

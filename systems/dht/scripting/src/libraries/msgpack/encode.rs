@@ -2,20 +2,21 @@
 
 use crate::call::Call;
 use crate::libraries::limits::{Output, charge_values};
-use crate::libraries::tables::indexes;
-use mlua::{Lua, LuaString, Result, Table, Value};
+use crate::libraries::tables::{Keys, as_integer, keys};
+use crate::stack::{Built, Item, Stack, TableItem};
+use mlua::{Lua, Result};
 
 /// As in Redis, a table that is nested more than this many levels deep is encoded as nil, so that cyclic tables can be packed.
 const TABLE_DEPTH_MAX: usize = 16;
 
 /// `cmsgpack.pack(...)` returns the concatenated encodings of its arguments.
-pub(super) fn pack(call: Call<'_>) -> Result<LuaString> {
+pub(super) fn pack(call: Call<'_>, stack: &Stack<'_>) -> Result<Built> {
     if call.arguments.is_empty() {
         return Err(call.bad_argument(0, "MessagePack pack needs input."));
     }
     let mut encoder = Encoder { lua: call.lua, output: Output::new(call.lua) };
-    call.arguments.iter().try_for_each(|value| encoder.write_value(value, 0))?;
-    encoder.output.finish()
+    stack.arguments().try_for_each(|value| encoder.write_value(value, 0))?;
+    encoder.output.finish(stack)
 }
 
 struct Encoder<'a> {
@@ -24,19 +25,18 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    fn write_value(&mut self, value: &Value, depth: usize) -> Result<()> {
+    fn write_value(&mut self, value: Item<'_>, depth: usize) -> Result<()> {
         charge_values(self.lua, 1)?;
         match value {
-            Value::Boolean(boolean) => self.output.write(&[0xc2 + u8::from(*boolean)]),
-            // `mlua` presents every whole number in the range of `i64` as an integer, except for negative zero.
-            Value::Integer(integer) => self.write_integer(*integer),
-            Value::Number(number) if *number == 0.0 => self.write_integer(0),
-            Value::Number(number) if f64::from(*number as f32) == *number => {
-                self.write_tagged(0xca, u64::from((*number as f32).to_bits()), 4)
+            Item::Boolean(boolean) => self.output.write(&[0xc2 + u8::from(boolean)]),
+            Item::Number(0.0) => self.write_integer(0),
+            Item::Number(number) if let Some(integer) = as_integer(number) => self.write_integer(integer),
+            Item::Number(number) if f64::from(number as f32) == number => {
+                self.write_tagged(0xca, u64::from((number as f32).to_bits()), 4)
             }
-            Value::Number(number) => self.write_tagged(0xcb, number.to_bits(), 8),
-            Value::String(string) => self.write_string(&string.as_bytes()),
-            Value::Table(table) if depth < TABLE_DEPTH_MAX => self.write_table(table, depth + 1),
+            Item::Number(number) => self.write_tagged(0xcb, number.to_bits(), 8),
+            Item::String(string) => self.write_string(string),
+            Item::Table(table) if depth < TABLE_DEPTH_MAX => self.write_table(table, depth + 1),
             _ => self.output.write(&[0xc0]),
         }
     }
@@ -68,17 +68,19 @@ impl Encoder<'_> {
     }
 
     /// Writes a table as an array if it is empty or its keys are exactly 1 to n. Any other table is written as a map.
-    fn write_table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        if let Some(indexes) = indexes(self.lua, table)?.filter(|indexes| indexes.count == indexes.highest) {
-            self.write_count(0x90, 0xdc, indexes.count)?;
-            return (1..=indexes.count).try_for_each(|index| self.write_value(&table.raw_get(index)?, depth));
+    fn write_table(&mut self, table: TableItem<'_>, depth: usize) -> Result<()> {
+        let Keys { count, highest_index } = keys(self.lua, table)?;
+        if highest_index == Some(count) {
+            self.write_count(0x90, 0xdc, count)?;
+            return (1..=count as i32)
+                .try_for_each(|index| table.with_element(index, |value| self.write_value(value, depth)));
         }
-        self.write_count(0x80, 0xde, table.pairs::<bool, bool>().count())?;
-        table.pairs().try_for_each(|entry| {
-            let (key, value) = entry?;
-            self.write_value(&key, depth)?;
-            self.write_value(&value, depth)
-        })
+        self.write_count(0x80, 0xde, count)?;
+        let entries = table.for_each(|key, value| {
+            self.write_value(key, depth)?;
+            self.write_value(value, depth)
+        });
+        entries.map(drop)
     }
 
     /// Writes the header of an array or a map. `tag_4` is the type's tag for a count that fits in 4 bits, and `tag_16` is
