@@ -1,5 +1,7 @@
 //! Formats the replies to INFO and MEMORY STATS.
 
+mod fields;
+
 use crate::node_config::Host;
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::stats::histogram::Histogram;
@@ -14,10 +16,14 @@ use dht_data::commands::table::COMMANDS;
 use dht_data::config::eviction_policy::PolicyChoice;
 use dht_data::config::{Durability, Limits, REDIS_VERSION};
 use dht_data::keyspace::store::StoreId;
+use fields::{hexadecimal, human, line};
 use machine::Instant;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use wire::resp::Writer;
+
+/// The default sections of INFO fit into this many bytes, unless the node has many cores.
+const USUAL_BYTES_MAX: usize = 8192;
 
 /// The process-wide values that INFO shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,14 +69,14 @@ pub(crate) struct SnapshotInfo {
 /// Returns the text of INFO, with a blank line between sections.
 pub(crate) fn text(sections: &InfoSections, info: &ServerInfo, mut cores: Vec<CoreStats>) -> String {
     cores.sort_unstable_by_key(|stats| stats.core);
-    let mut text = String::new();
+    let mut text = String::with_capacity(USUAL_BYTES_MAX);
     let mut section =
         |name: &str, title: &str, is_default: bool, write: fn(&mut String, &ServerInfo, &[CoreStats])| {
             if sections.has(name, is_default) {
                 if !text.is_empty() {
                     text.push_str("\r\n");
                 }
-                let _ = write!(text, "# {title}\r\n");
+                text.extend(["# ", title, "\r\n"]);
                 write(&mut text, info, &cores);
             }
         };
@@ -139,7 +145,7 @@ fn server(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
     line(text, "os", &info.host.os);
     line(text, "arch_bits", usize::BITS);
     line(text, "process_id", info.pid);
-    line(text, "run_id", info.host.run_id.map(|byte| format!("{byte:02x}")).concat());
+    line(text, "run_id", hexadecimal(&info.host.run_id));
     line(text, "tcp_port", info.port);
     if let Some(port) = info.tls_port {
         line(text, "tls_port", port);
@@ -456,19 +462,6 @@ pub(crate) fn write_memory(cores: &[CoreStats], into: &mut Writer<'_>) {
         into.bulk(name.as_bytes());
         into.integer(i64::try_from(value).unwrap_or(i64::MAX));
     }
-}
-
-/// Formats a size with a unit, such as `1.50M`.
-fn human(bytes: u64) -> String {
-    let units = [(30, "G"), (20, "M"), (10, "K")];
-    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
-        Some((shift, unit)) => format!("{:.2}{unit}", bytes as f64 / (1_u64 << shift) as f64),
-        None => format!("{bytes}B"),
-    }
-}
-
-fn line(text: &mut String, name: &str, value: impl core::fmt::Display) {
-    let _ = write!(text, "{name}:{value}\r\n");
 }
 
 #[cfg(test)]

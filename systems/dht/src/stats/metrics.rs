@@ -5,12 +5,19 @@ use crate::stats::replication;
 use dht_data::acl::denial::Reason;
 use dht_data::commands::table;
 use machine::Metrics;
+use std::sync::LazyLock;
+
+/// The name of the counter of each top-level command. The names are formatted once, because INFO collects the metrics too.
+static COMMAND_METRICS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    table::top_level()
+        .map(|entry| format!("ringwise_dht_commands_total{{command=\"{}\"}}", entry.name))
+        .collect()
+});
 
 /// Writes this core's metrics. Their names must not change, because dashboards use them.
 pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
-    for entry in table::top_level() {
-        let name = format!("ringwise_dht_commands_total{{command=\"{}\"}}", entry.name);
-        into.counter(name, "requests received, by command", stats.by_command[usize::from(entry.id)]);
+    for (entry, name) in table::top_level().zip(&*COMMAND_METRICS) {
+        into.counter(name.as_str(), "requests received, by command", stats.by_command[usize::from(entry.id)]);
     }
     let errors = stats.errors.iter().map(|(_, count)| count).sum();
     let (overfull, to_core, failures) =

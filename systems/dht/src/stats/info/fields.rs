@@ -1,0 +1,44 @@
+//! Formats the fields of INFO.
+
+/// Formats a size with a unit, such as `1.50M`.
+pub(super) fn human(bytes: u64) -> String {
+    let units = [(30, "G"), (20, "M"), (10, "K")];
+    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
+        Some((shift, unit)) => format!("{:.2}{unit}", bytes as f64 / (1_u64 << shift) as f64),
+        None => format!("{bytes}B"),
+    }
+}
+
+/// A value of INFO. Integers and strings bypass `core::fmt`, which would take most of the command's time.
+pub(super) trait Shown {
+    fn append_to(self, text: &mut String);
+}
+
+macro_rules! shown_as {
+    ($value:ident => $text:expr; $($type:ty),*) => {$(
+        impl Shown for $type {
+            fn append_to(self, text: &mut String) {
+                let $value = self;
+                text.push_str($text);
+            }
+        }
+    )*};
+}
+
+shown_as!(number => itoa::Buffer::new().format(number); u8, u16, u32, u64, usize, i32, i64);
+shown_as!(string => string.as_ref(); &str, &String, String);
+
+pub(super) fn line(text: &mut String, name: &str, value: impl Shown) {
+    text.push_str(name);
+    text.push(':');
+    value.append_to(text);
+    text.push_str("\r\n");
+}
+
+pub(super) fn hexadecimal(bytes: &[u8]) -> String {
+    bytes
+        .iter()
+        .flat_map(|byte| [byte >> 4, byte & 15])
+        .filter_map(|digit| char::from_digit(digit.into(), 16))
+        .collect()
+}
