@@ -423,7 +423,7 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn entry(&self, key: Key<'_>, place: Place) -> Entry<'_> {
         self.stores[usize::from(key.store)].databases.table(key.database).entry_at(place, self.now)
     }

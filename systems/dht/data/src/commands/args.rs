@@ -49,6 +49,7 @@ impl<'r> Args<'r> {
     }
 
     /// Looks up the word at `index` in `choices`, ignoring case, and returns the value that is paired with it.
+    #[inline]
     pub(super) fn choice<T: Copy>(&self, index: usize, choices: &[(&str, T)]) -> Option<T> {
         choices.iter().find(|(name, _)| self.is(index, name)).map(|(_, choice)| *choice)
     }
@@ -71,6 +72,7 @@ impl<'r> Args<'r> {
         }
     }
 
+    #[inline]
     pub(super) fn integer(&self, index: usize) -> Result<i64> {
         integer(self.at(index)).ok_or(Error::NOT_AN_INTEGER)
     }
@@ -111,6 +113,7 @@ impl<'r> Args<'r> {
     }
 
     /// Converts the number at `index` to Unix milliseconds.
+    #[inline]
     pub(super) fn time_ms(&self, index: usize, unit: TimeUnit, now_ms: i64) -> Result<i64> {
         let since_ms = if unit.is_absolute { 0 } else { now_ms };
         let span_ms = self.integer(index)?.checked_mul(unit.millis);

@@ -286,7 +286,7 @@ fn linsert(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
     let offset = args.choice(2, &[("BEFORE", 0), ("AFTER", 1)]).ok_or(Error::SYNTAX)?;
     keyspace.edit_list(args.key(1, keyspace), |list| {
         let wanted = Element::new(args.at(3));
-        let pivot = ListRef::Chunked(list.list()).iter().position(|element| element == wanted);
+        let pivot = ListRef::Chunked(list.list()).iter().position(|element| element.equals(wanted));
         match pivot {
             Some(pivot) => list.insert(pivot + offset, args.at(4)),
             None if list.len() > 0 => return reply.integer(-1),
@@ -330,7 +330,7 @@ fn lpos(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     let elements = list.iter_at(if rank < 0 { Back } else { Front }).take(or_unlimited(length_max));
     let wanted = Element::new(args.at(2));
     let indexes: Vec<usize> = (elements.enumerate())
-        .filter(|(_, element)| *element == wanted)
+        .filter(|(_, element)| element.equals(wanted))
         .map(|(step, _)| if rank < 0 { length - 1 - step } else { step })
         .skip(rank.unsigned_abs() as usize - 1)
         .take(count.map_or(1, or_unlimited))

@@ -10,6 +10,7 @@ use crate::protocol::glob_pattern;
 use crate::protocol::reply::Reply;
 use crate::values::Type;
 use state::Entry;
+use wire::resp::{Version, Writer};
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keyspace"], commands: &[
@@ -87,16 +88,33 @@ impl<'r> ScanOptions<'r> {
         reply.array(2);
         reply.bulk(itoa::Buffer::new().format(cursor).as_bytes());
     }
-
-    pub(super) fn write_page(cursor: u64, elements: &[impl AsRef<[u8]>], reply: &mut Reply<'_>) {
-        Self::write_cursor(cursor, reply);
-        write_all(elements, reply);
-    }
 }
 
 pub(super) fn write_all(elements: &[impl AsRef<[u8]>], reply: &mut Reply<'_>) {
     reply.array(elements.len());
     elements.iter().for_each(|element| reply.bulk(element.as_ref()));
+}
+
+/// The keys for an array whose length is not known in advance.
+#[derive(Default)]
+struct KeyList {
+    encoded: Vec<u8>,
+    count: usize,
+    /// The total length of the keys.
+    bytes: usize,
+}
+
+impl KeyList {
+    fn push(&mut self, key: &[u8]) {
+        Writer::new(&mut self.encoded, Version::Two).bulk(key);
+        self.count += 1;
+        self.bytes += key.len();
+    }
+
+    fn write(&self, reply: &mut Reply<'_>) {
+        reply.array(self.count);
+        reply.bytes_mut().extend_from_slice(&self.encoded);
+    }
 }
 
 /// The first call of a scan gets all stores, because clients expect it to complete the scan of a small database. Later calls stop only the
@@ -123,36 +141,32 @@ fn scan_with(
 ) -> Result {
     let cursor = parse_cursor(args.at(1))?;
     let options = ScanOptions::parse(args, 2)?;
-    let mut keys = Vec::new();
-    let (mut seen, mut bytes) = (0, 0);
+    let mut keys = KeyList::default();
+    let mut seen = 0;
     let next = walk(cursor, &mut |entry| {
         let has_type =
             options.type_name.is_none_or(|name| name.eq_ignore_ascii_case(Type::of(entry).name().as_bytes()));
         if has_type && options.matches(entry.key) {
-            bytes += entry.key.len();
-            keys.push(entry.key.to_vec());
+            keys.push(entry.key);
         }
         seen += 1;
-        seen < options.count && bytes <= PAGE_BYTES_MAX
+        seen < options.count && keys.bytes <= PAGE_BYTES_MAX
     });
-    ScanOptions::write_page(next.unwrap_or(0), &keys, reply);
+    ScanOptions::write_cursor(next.unwrap_or(0), reply);
+    keys.write(reply);
     Ok(())
 }
 
 fn keys(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    let mut keys = Vec::new();
-    let mut bytes = 0;
-    keyspace.scan(Cursor::default(), |entry| {
-        if glob_pattern::matches(args.at(1), entry.key) {
-            bytes += entry.key.len();
-            keys.push(entry.key.to_vec());
-        }
-        bytes <= args.limits.reply_max
+    let mut keys = KeyList::default();
+    keyspace.select(args.at(1), |entry| {
+        keys.push(entry.key);
+        keys.bytes <= args.limits.reply_max
     });
-    if bytes > args.limits.reply_max {
+    if keys.bytes > args.limits.reply_max {
         return Err(Error::REPLY_TOO_LONG);
     }
-    write_all(&keys, reply);
+    keys.write(reply);
     Ok(())
 }
 

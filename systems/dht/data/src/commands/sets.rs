@@ -13,7 +13,7 @@ use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::element::Element;
 use crate::values::set::{Set, SetRef};
-use crate::values::set_algebra::{difference, intersect, intersection, union};
+use crate::values::set_algebra::{Combined, difference, intersect, intersection, union};
 use core::ops::{ControlFlow, Range};
 use machine::Rng;
 use smallvec::SmallVec;
@@ -46,7 +46,7 @@ pub(super) const FAMILY: Family = Family { group: "set", categories: &["set"], c
 ]};
 
 /// Computes a new set from several sets. The second argument is the hash seed of the new set.
-type Operation = fn(&mut [SetRef<'_>], u64) -> Set;
+type Operation = for<'a> fn(&mut [SetRef<'a>], u64) -> Combined<'a>;
 
 #[inline]
 fn write_member(member: Element<'_>, reply: &mut Reply<'_>) {
@@ -243,7 +243,10 @@ fn combine(
     operation: Operation,
 ) -> Result {
     let seed = keyspace.set_seed();
-    write_set(operation(&mut operands(args, 1..args.len(), keyspace)?, seed).as_ref(), reply);
+    match operation(&mut operands(args, 1..args.len(), keyspace)?, seed) {
+        Combined::Set(set) => write_set(set.as_ref(), reply),
+        Combined::Members(members) => write_members(&members, |reply, count| reply.resp().set(count), reply),
+    }
     Ok(())
 }
 
@@ -255,7 +258,7 @@ fn store(
     event: &str,
 ) -> Result {
     let seed = keyspace.set_seed();
-    let result = operation(&mut operands(args, 2..args.len(), keyspace)?, seed);
+    let result = operation(&mut operands(args, 2..args.len(), keyspace)?, seed).into_set(seed);
     reply.count(result.as_ref().len());
     let key = args.key(1, keyspace);
     keyspace.overwrite(key, Class::SET, event, |keyspace| keyspace.store_set(key, result))

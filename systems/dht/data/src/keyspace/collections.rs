@@ -4,7 +4,7 @@ use super::{Key, Keyspace};
 use crate::config::keyspace_events::Class;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::journal::Journal;
-use crate::keyspace::saved_keys::Part;
+use crate::keyspace::saved_keys::{Inverse, Part, Revert, Saved};
 use crate::protocol::errors::{Error, Result};
 use crate::values::{Collection, Type, downcast_mut};
 use machine::WallTime;
@@ -14,6 +14,9 @@ use state::table::Content;
 /// A collection that has shrunk to this many bytes is converted back to its packed form, a byte string in the table entry. This threshold
 /// is well below the size at which a packed collection becomes a separate object, so a collection does not switch back and forth.
 const REPACK_BYTES_MAX: usize = 512;
+
+/// After this many changes of one collection by a script, a copy is saved instead of further inverses.
+const INVERSES_MAX: usize = 128;
 
 /// Records the effects on one collection.
 #[derive(Debug)]
@@ -27,6 +30,51 @@ pub(super) struct KeyJournal<'a> {
 }
 
 impl KeyJournal<'_> {
+    /// Must be called before each change of a hash, list, set or sorted set, so that a script can be [rolled back](super::undo). `prepare`
+    /// returns the function that reverts the change. If it returns `None`, a copy of the collection is saved.
+    #[inline(always)]
+    pub(super) fn save_inverse<C: Collection, F: Revert<C>>(
+        &mut self,
+        collection: &C,
+        prepare: impl FnOnce(&C) -> Option<F>,
+    ) {
+        if self.journal.undo.is_some() {
+            self.push_inverse(collection, prepare);
+        }
+    }
+
+    /// Like [`save_inverse`](Self::save_inverse), for a change that has no cheap inverse.
+    pub(super) fn save_copy<C: Collection>(&mut self, collection: &C) {
+        self.save_inverse(collection, |_| None::<fn(&mut C)>);
+    }
+
+    #[inline(never)]
+    fn push_inverse<C: Collection, F: Revert<C>>(
+        &mut self,
+        collection: &C,
+        prepare: impl FnOnce(&C) -> Option<F>,
+    ) {
+        let saved = self.saved();
+        if saved.entry.is_some() || saved.has_copy {
+            return;
+        }
+        let revert = prepare(collection).filter(|_| saved.inverses.len() < INVERSES_MAX);
+        saved.has_copy = revert.is_none();
+        saved.inverses.push(Inverse(match revert {
+            Some(revert) => Box::new(|object| revert(downcast_mut(object))),
+            None => {
+                let mut copy = collection.duplicate();
+                Box::new(move |object| core::mem::swap::<C>(downcast_mut(object), downcast_mut(&mut *copy)))
+            }
+        }));
+    }
+
+    fn saved(&mut self) -> &mut Saved {
+        self.journal.saved.get_or_insert_with(self.key.database, self.key.name, || {
+            unreachable!("an edit saves its key first")
+        })
+    }
+
     /// Publishes a keyspace notification if the collection has changed.
     #[inline]
     pub(super) fn notify(&mut self, class: Class, event: &str) {
@@ -65,20 +113,9 @@ impl Keyspace<'_> {
         key: Key<'_>,
         edit: impl FnOnce(&mut C, &mut KeyJournal<'_>) -> R,
     ) -> Result<R> {
-        self.edit_part(key, Part::Whole, edit)
-    }
-
-    /// Like [`edit`](Self::edit), but `edit` must change only `part`.
-    #[inline]
-    pub(super) fn edit_part<C: Collection, R>(
-        &mut self,
-        key: Key<'_>,
-        part: Part<'_>,
-        edit: impl FnOnce(&mut C, &mut KeyJournal<'_>) -> R,
-    ) -> Result<R> {
         let place = self.find_and_touch(key);
         if self.journal.undo.is_some() {
-            self.save_part(key, part);
+            self.save_part(key, if C::TYPE == Type::Stream { Part::Whole } else { Part::Elements });
         }
         let store = &mut self.stores[usize::from(key.store)];
         store.preserve(key.database, key.location);
@@ -110,6 +147,11 @@ impl Keyspace<'_> {
                         .map(<[u8]>::to_vec);
                     outcome
                 });
+                let outcome @ (_, is_empty, _) = outcome.expect("the value is an object");
+                if journal.journal.undo.is_some() && (is_empty || packed.is_some()) {
+                    // The object is about to be dropped, but the inverses need it.
+                    journal.saved().entry.get_or_insert_with(|| Some(table.duplicate(place)));
+                }
                 if let Some(bytes) = &packed {
                     let content = Content::bytes(C::TYPE as u8, Value::Bytes(bytes));
                     table.put(
@@ -120,7 +162,7 @@ impl Keyspace<'_> {
                         WallTime::from_millis(self.clock_ms),
                     );
                 }
-                outcome.expect("the value is an object")
+                outcome
             }
             _ => {
                 let expiry = entry.and_then(|entry| entry.expiry);

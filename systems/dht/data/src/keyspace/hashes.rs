@@ -5,6 +5,7 @@ use super::{Key, Keyspace};
 use crate::config::keyspace_events::Class;
 use crate::keyspace::collections::KeyJournal;
 use crate::keyspace::effect::Effect;
+use crate::keyspace::saved_keys::short_copy;
 use crate::protocol::errors::{Error, Result};
 use crate::values::ValueRef;
 use crate::values::hash::{Field, Hash, HashRef};
@@ -33,11 +34,13 @@ impl HashEditor<'_, '_> {
     #[inline]
     pub(crate) fn set(&mut self, field: Field<'_>) -> bool {
         self.journal.record(&Effect::SetField(field));
+        self.save(field.name);
         self.hash.set(field, self.seed)
     }
 
     /// Returns whether the field existed.
     pub fn remove(&mut self, name: &[u8]) -> bool {
+        self.save(name);
         let existed = self.hash.remove(name);
         if existed {
             self.journal.record(&Effect::RemoveField(name));
@@ -47,9 +50,27 @@ impl HashEditor<'_, '_> {
 
     /// Sets or removes the expiry of a field, if the field exists.
     pub(crate) fn set_expiry(&mut self, name: &[u8], expiry: Option<u64>) {
+        self.save(name);
         if self.hash.set_expiry(name, expiry, self.seed) {
             self.journal.record(&Effect::FieldExpiry { name, expiry });
         }
+    }
+
+    /// Saves a field for a rollback.
+    #[inline]
+    fn save(&mut self, name: &[u8]) {
+        let seed = self.seed;
+        self.journal.save_inverse(self.hash, |hash| {
+            let name = short_copy(name)?;
+            let old = match hash.as_ref().get(&name) {
+                Some(field) => Some((field.value.with_bytes(short_copy)?, field.expiry)),
+                None => None,
+            };
+            Some(move |hash: &mut Hash| match old {
+                Some((value, expiry)) => _ = hash.set(Field::new(&name, &value, expiry), seed),
+                None => _ = hash.remove(&name),
+            })
+        });
     }
 }
 
@@ -96,6 +117,7 @@ impl Keyspace<'_> {
         let mut expired = 0;
         self.as_expiry(key, |keyspace| {
             keyspace.edit(key, |hash: &mut Hash, journal| {
+                journal.save_copy(hash);
                 hash.remove_expired(now_ms, segments_max, |name| {
                     journal.record(&Effect::RemoveField(name));
                     expired += 1;

@@ -4,6 +4,7 @@ use super::{Key, Keyspace};
 use crate::config::keyspace_events::Class;
 use crate::keyspace::collections::KeyJournal;
 use crate::keyspace::effect::Effect;
+use crate::keyspace::saved_keys::short_copy;
 use crate::protocol::errors::{Error, Result};
 use crate::values::ValueRef;
 use crate::values::element::Element;
@@ -36,6 +37,7 @@ impl ListEditor<'_, '_> {
     #[inline]
     pub(crate) fn push(&mut self, end: End, element: &[u8]) {
         self.journal.record(&Effect::Push(end, element));
+        self.journal.save_inverse(self.list, |_| Some(move |list: &mut List| list.trim(end, 1)));
         self.list.push(end, element);
     }
 
@@ -45,6 +47,7 @@ impl ListEditor<'_, '_> {
         let count = count.min(self.len());
         if count > 0 {
             self.journal.record(&Effect::Trim(end, count as u64));
+            self.save_end(end, |_| count == 1);
             self.list.trim(end, count);
         }
     }
@@ -61,6 +64,7 @@ impl ListEditor<'_, '_> {
         let is_in_range = index < self.len();
         if is_in_range {
             self.journal.record(&Effect::SetElement(index as u64, element));
+            self.journal.save_copy(self.list);
             self.list.set(index, element);
         }
         is_in_range
@@ -70,16 +74,28 @@ impl ListEditor<'_, '_> {
     pub(crate) fn insert(&mut self, index: usize, element: &[u8]) {
         let index = index.min(self.len());
         self.journal.record(&Effect::InsertElement(index as u64, element));
+        self.journal.save_copy(self.list);
         self.list.insert(index, element);
     }
 
     /// Removes up to `count_max` elements that equal `element`, searching from `end`. Returns the number of removed elements.
     pub(crate) fn remove_equal(&mut self, end: End, count_max: usize, element: &[u8]) -> usize {
+        self.save_end(end, |outermost| count_max == 1 && outermost == Element::new(element));
         let count = self.list.remove_equal(end, count_max, element);
         if count > 0 {
             self.journal.record(&Effect::RemoveEqual(end, count as u64, element));
         }
         count
+    }
+
+    /// Prepares the rollback of a removal. `is_only_removed` returns whether exactly the element at `end` will be removed.
+    #[inline]
+    fn save_end(&mut self, end: End, is_only_removed: impl FnOnce(Element<'_>) -> bool) {
+        self.journal.save_inverse(self.list, |list| {
+            let element =
+                list.peek(end).filter(|element| is_only_removed(*element))?.with_bytes(short_copy)?;
+            Some(move |list: &mut List| list.push(end, &element))
+        });
     }
 }
 

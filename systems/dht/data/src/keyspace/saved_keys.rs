@@ -1,10 +1,11 @@
 //! The earlier states of the keys that a script has changed. A [rollback](super::undo) restores the keys to these states.
 
 use crate::keyspace::watches::KeyWatch;
-use crate::values::sorted_set::Element;
+use core::fmt;
 use core::ops::Range;
+use core::panic::{RefUnwindSafe, UnwindSafe};
 use smallvec::SmallVec;
-use state::table::Detached;
+use state::table::{Detached, Object};
 use std::collections::BTreeMap;
 
 /// Up to this many saved keys are kept in a vector and searched linearly. Further keys go into a map, but most scripts change fewer keys.
@@ -13,11 +14,36 @@ const LISTED_MAX: usize = 16;
 pub(super) type Name = SmallVec<[u8; 48]>;
 
 /// The part of a key that is about to change.
-pub(super) enum Part<'a> {
+pub(super) enum Part {
     Whole,
     Bytes(Range<usize>),
-    /// These members are added to a sorted set, or get new scores.
-    Scores(&'a [Element<'a>]),
+    /// Elements of a collection, whose editor saves the [`Inverse`] of each change.
+    Elements,
+}
+
+/// Reverts one change of a collection.
+pub(super) struct Inverse(
+    pub(super) Box<dyn FnOnce(&mut dyn Object) + Send + Sync + UnwindSafe + RefUnwindSafe>,
+);
+
+impl fmt::Debug for Inverse {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Inverse")
+    }
+}
+
+/// A function from which an [`Inverse`] can be made.
+pub(super) trait Revert<C>:
+    FnOnce(&mut C) + Send + Sync + UnwindSafe + RefUnwindSafe + 'static
+{
+}
+
+impl<C, F: FnOnce(&mut C) + Send + Sync + UnwindSafe + RefUnwindSafe + 'static> Revert<C> for F {}
+
+/// Copies an element for an inverse, unless it is so long that sharing it with a copy of the collection is cheaper.
+pub(super) fn short_copy(bytes: &[u8]) -> Option<Name> {
+    const BYTES_MAX: usize = 4096;
+    (bytes.len() <= BYTES_MAX).then(|| Name::from_slice(bytes))
 }
 
 /// The earlier state of a changed key.
@@ -28,8 +54,10 @@ pub(super) struct Saved {
     /// The overwritten parts of a long string with their offsets, oldest first. `length` is the string's original length.
     pub(super) parts: Vec<(usize, Box<[u8]>)>,
     pub(super) length: Option<usize>,
-    /// Members of a large sorted set with their earlier scores, oldest first. The score is `None` for a member that did not exist before.
-    pub(super) scores: Vec<(Name, Option<f64>)>,
+    /// The inverses of the changes of a large collection, oldest first.
+    pub(super) inverses: Vec<Inverse>,
+    /// Whether the last inverse restores a copy of the collection, so that later changes need no inverses.
+    pub(super) has_copy: bool,
     pub(super) watches: Vec<KeyWatch>,
 }
 

@@ -2,6 +2,7 @@
 
 use super::Keyspace;
 use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
+use crate::protocol::glob_pattern;
 use state::{Entry, Slot};
 
 /// The maximum number of keys that RANDOMKEY draws. If all of them have expired, it scans for a key that has not.
@@ -43,6 +44,14 @@ impl Keyspace<'_> {
     /// Returns the next cursor, or `None` at the end. A key that exists from the start to the end of a scan is visited exactly once.
     pub(crate) fn scan(&mut self, cursor: Cursor, visit: impl FnMut(&Entry<'_>) -> bool) -> Option<Cursor> {
         self.visit_live(visit, |keyspace, visit| keyspace.scan_stored(cursor, visit))
+    }
+
+    /// Calls `visit` with each key that matches a glob pattern, until `visit` returns false.
+    pub(crate) fn select(&mut self, pattern: &[u8], visit: impl FnMut(&Entry<'_>) -> bool) {
+        self.visit_live(visit, |keyspace, visit| {
+            let mut tables = keyspace.visible_stores().map(|store| store.databases.table(keyspace.database));
+            tables.all(|table| table.select(|key| glob_pattern::matches(pattern, key), &mut *visit))
+        });
     }
 
     /// Passes the live keys that `walk` finds to `visit`. The expired keys are removed, so that they cannot return if the clock is set back.
@@ -104,9 +113,12 @@ impl Keyspace<'_> {
                 random.below(tables().map(|table| table.len() as u64).sum::<u64>().max(1)) as usize;
             let table =
                 tables().find(|table| index.checked_sub(table.len()).map(|rest| index = rest).is_none())?;
-            if let Some(name) = table.sample(&mut random).map(|(_, entry)| entry.key.to_vec())
-                && self.peek_for_read(self.key(&name)).is_some()
+            let (slot, entry) = table.sample(&mut random)?;
+            let name = entry.key.to_vec();
+            if entry.expiry.is_none_or(|expiry| expiry > self.now)
+                || self.peek_for_read(self.key(&name)).is_some()
             {
+                self.journal.observe(slot);
                 return Some(name);
             }
         }

@@ -5,6 +5,7 @@ use crate::config::keyspace_events::Class;
 use crate::keyspace::collections::KeyJournal;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::effect::sets::{SetEffect, recreate};
+use crate::keyspace::saved_keys::short_copy;
 use crate::protocol::errors::{Error, Result};
 use crate::values::element::Element;
 use crate::values::set::{Set, SetRef};
@@ -37,6 +38,7 @@ impl SetEditor<'_, '_> {
     /// Adds a member, and returns whether it is new.
     #[inline]
     pub(crate) fn insert(&mut self, member: &[u8]) -> bool {
+        self.save(member);
         let is_new = self.set.insert(Element::Text(member), self.seed);
         if is_new {
             self.journal.record(&Effect::OnSet(SetEffect::Add(member)));
@@ -57,11 +59,26 @@ impl SetEditor<'_, '_> {
 
     /// Returns whether the member existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
+        self.save(member);
         let existed = self.set.remove(Element::Text(member));
         if existed {
             self.journal.record(&Effect::OnSet(SetEffect::Remove(member)));
         }
         existed
+    }
+
+    /// Saves for a rollback whether the set has a member.
+    #[inline]
+    fn save(&mut self, member: &[u8]) {
+        let seed = self.seed;
+        self.journal.save_inverse(self.set, |set| {
+            let member = short_copy(member)?;
+            let existed = set.as_ref().contains(&member);
+            Some(move |set: &mut Set| {
+                let member = Element::Text(&member);
+                _ = if existed { set.insert(member, seed) } else { set.remove(member) };
+            })
+        });
     }
 }
 
@@ -105,7 +122,7 @@ impl Keyspace<'_> {
         self.edit(key, |set: &mut Set, journal| edit(&mut SetEditor { set, journal, seed }))
     }
 
-    /// The hash seed for a set that a command builds outside the keyspace.
+    /// The hash seed for a set or a sorted set that a command builds outside the keyspace.
     pub(crate) fn set_seed(&self) -> u64 {
         self.stores[0].hash_seed
     }
@@ -178,7 +195,7 @@ mod tests {
                 };
                 keyspace.edit_set(key, change).unwrap();
             }
-            let common = intersection(&mut keyspace.sets(&keys[..2]).unwrap(), seed);
+            let common = intersection(&mut keyspace.sets(&keys[..2]).unwrap(), seed).into_set(seed);
             keyspace.store_set(keys[2], common).unwrap();
             apply(&journal.take_batch().1, &mut replayed).unwrap();
             assert!(contents(&mut stores) == contents(&mut replayed), "seed {seed}");

@@ -5,12 +5,15 @@ use crate::config::keyspace_events::Class;
 use crate::keyspace::collections::KeyJournal;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::effect::sorted_sets::SortedSetEffect;
-use crate::keyspace::saved_keys::Part;
+use crate::keyspace::saved_keys::short_copy;
 use crate::protocol::errors::{Error, Result};
 use crate::values::ValueRef;
 use crate::values::set::SetRef;
 use crate::values::sorted_set::{Element, SortedSet, SortedSetRef};
 use core::ops::Range;
+
+/// Before a script removes a longer range, the whole set is saved instead of the elements.
+const SAVED_RANGE_MAX: usize = 16;
 
 /// A sorted set whose changes are recorded.
 #[derive(Debug)]
@@ -35,6 +38,7 @@ impl SortedSetEditor<'_, '_> {
     /// Sets the score of a member, and returns its previous score. Panics if the score is NaN.
     #[inline]
     pub(crate) fn insert(&mut self, element: Element<'_>) -> Option<f64> {
+        self.save(element.member);
         let previous = self.set.insert(element, self.seed);
         if previous != Some(element.score) {
             self.journal.record(&Effect::OnSortedSet(SortedSetEffect::Insert(element)));
@@ -44,6 +48,7 @@ impl SortedSetEditor<'_, '_> {
 
     /// Returns whether the member existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
+        self.save(member);
         let existed = self.set.remove(member);
         if existed {
             self.journal.record(&Effect::OnSortedSet(SortedSetEffect::Remove(member)));
@@ -57,23 +62,33 @@ impl SortedSetEditor<'_, '_> {
             let effect =
                 SortedSetEffect::RemoveRange { first: ranks.start as u64, count: ranks.len() as u64 };
             self.journal.record(&Effect::OnSortedSet(effect));
+            let seed = self.seed;
+            self.journal.save_inverse(self.set, |set| {
+                let removed = (ranks.len() <= SAVED_RANGE_MAX).then(|| set.as_ref().range(ranks.clone()))?;
+                let removed: Vec<_> =
+                    removed.map(|old| Some((old.score, short_copy(old.member)?))).collect::<Option<_>>()?;
+                Some(move |set: &mut SortedSet| {
+                    removed
+                        .iter()
+                        .for_each(|(score, member)| _ = set.insert(Element { score: *score, member }, seed));
+                })
+            });
             self.set.remove_range(ranks);
         }
     }
-}
 
-/// A new sorted set that is not stored under a key yet. It does not borrow the keyspace, so a command can fill it while reading other
-/// values.
-#[derive(Debug)]
-pub(crate) struct SortedSetBuilder {
-    set: SortedSet,
-    seed: u64,
-}
-
-impl SortedSetBuilder {
-    /// Sets the score of a member, and returns its previous score. Panics if the score is NaN.
-    pub(crate) fn insert(&mut self, element: Element<'_>) -> Option<f64> {
-        self.set.insert(element, self.seed)
+    /// Saves the score of a member for a rollback.
+    #[inline]
+    fn save(&mut self, member: &[u8]) {
+        let seed = self.seed;
+        self.journal.save_inverse(self.set, |set| {
+            let member = short_copy(member)?;
+            let old = set.as_ref().score(&member);
+            Some(move |set: &mut SortedSet| match old {
+                Some(score) => _ = set.insert(Element { score, member: &member }, seed),
+                None => _ = set.remove(&member),
+            })
+        });
     }
 }
 
@@ -124,34 +139,17 @@ impl Keyspace<'_> {
         self.edit(key, |set: &mut SortedSet, journal| edit(&mut SortedSetEditor { set, journal, seed }))
     }
 
-    /// Like [`edit_sorted_set`](Self::edit_sorted_set), but `edit` may only insert the members of `elements`, with any scores.
-    #[inline]
-    pub(crate) fn edit_scores<R>(
-        &mut self,
-        key: Key<'_>,
-        elements: &[Element<'_>],
-        edit: impl FnOnce(&mut SortedSetEditor<'_, '_>) -> R,
-    ) -> Result<R> {
-        let seed = self.store(key).hash_seed;
-        self.edit_part(key, Part::Scores(elements), |set, journal| {
-            edit(&mut SortedSetEditor { set, journal, seed })
-        })
-    }
-
-    pub(crate) fn sorted_set_builder(&self) -> SortedSetBuilder {
-        SortedSetBuilder { set: SortedSet::default(), seed: self.stores[0].hash_seed }
-    }
-
     /// Stores a sorted set under a key, and discards the key's previous value and expiry. An empty set removes the key. Returns the number
     /// of elements. `event` is the name of the keyspace notification.
-    pub(crate) fn store_sorted_set(&mut self, key: Key<'_>, new: SortedSetBuilder, event: &str) -> usize {
+    pub(crate) fn store_sorted_set(&mut self, key: Key<'_>, new: SortedSet, event: &str) -> usize {
         self.overwrite(key, Class::SORTED_SET, event, |keyspace| keyspace.replace_sorted_set(key, new))
     }
 
-    fn replace_sorted_set(&mut self, key: Key<'_>, new: SortedSetBuilder) -> usize {
+    /// Like [`store_sorted_set`](Self::store_sorted_set), without a notification.
+    pub(crate) fn replace_sorted_set(&mut self, key: Key<'_>, new: SortedSet) -> usize {
         self.remove(key);
         self.edit(key, |set: &mut SortedSet, journal| {
-            *set = new.set;
+            *set = new;
             for element in set.as_ref().iter() {
                 journal.record(&Effect::OnSortedSet(SortedSetEffect::Insert(element)));
             }

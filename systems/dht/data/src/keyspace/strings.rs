@@ -4,6 +4,7 @@ use super::{Key, Keyspace};
 use crate::keyspace::effect::Effect;
 use crate::protocol::errors::{Error, Result};
 use crate::values::{Type, ValueRef};
+use core::ops::Range;
 use machine::Blob;
 use machine::blob::BLOB_MIN;
 use state::table::{Content, Place};
@@ -55,9 +56,7 @@ impl Keyspace<'_> {
     pub(crate) fn rewrite_string(&mut self, key: Key<'_>, new: &[u8]) {
         match self.string_for_update(key) {
             Ok(Some(old)) if old.len() <= new.len() => {
-                let differs = |index: &usize| old.get(*index) != Some(&new[*index]);
-                let end = (0..new.len()).rfind(differs).map_or(0, |last| last + 1);
-                let start = (0..end).find(differs).unwrap_or(0);
+                let Range { start, end } = changed_range(old, new);
                 self.patch_string(key, start, &new[start..end]);
             }
             _ => self.set_string(key, Value::Bytes(new), Expiry::Keep),
@@ -89,27 +88,17 @@ impl Keyspace<'_> {
         let place = self.find_and_touch(key);
         self.record(key, &Effect::Patch { offset: offset as u64, bytes });
         self.notify_if_new(key, place);
-        let range = offset..offset + bytes.len();
-        let in_place = place.and_then(|place| self.table_mut(key).bytes_mut(place));
-        if let Some(part) = in_place.and_then(|value| value.get_mut(range.clone())) {
-            return part.copy_from_slice(bytes);
+        if place.is_some_and(|place| self.table_mut(key).patch(place, offset, bytes)) {
+            return;
         }
+        let range = offset..offset + bytes.len();
         let old = place.map(|place| self.entry(key, place));
         let expiry = old.and_then(|old| old.expiry);
-        let mut value = match old.map(|old| old.value) {
-            Some(View::Blob(blob)) => {
-                // Storing an empty string drops the table's reference to the blob, which usually leaves the clone as the only reference.
-                // `into_vec` then reuses the allocation, so repeated appends do not each copy the whole value.
-                let blob = blob.clone();
-                self.put_string(key, place, Value::Bytes(b""), expiry);
-                blob.into_vec()
-            }
-            Some(View::Bytes(bytes)) => bytes.to_vec(),
-            // The allocator provides zeroed pages without touching them, which keeps this fast when recovery creates a long string by
-            // writing its last part first.
-            None => vec![0; range.end],
-        };
-        value.resize(value.len().max(range.end), 0);
+        // The allocator provides zeroed pages without touching them, which keeps this fast when recovery creates a long string by writing
+        // its last part first.
+        let old = old.map_or(&[][..], |old| old.as_bytes());
+        let mut value = vec![0; range.end.max(old.len())];
+        value[..old.len()].copy_from_slice(old);
         value[range].copy_from_slice(bytes);
         let value =
             if value.len() < BLOB_MIN { Value::Bytes(&value) } else { Value::Blob(Blob::from(value)) };
@@ -128,4 +117,19 @@ impl Keyspace<'_> {
         let content = Content::bytes(Type::String as u8, value);
         self.table_mut(key).put((key.location, key.name), place, content, expiry, now);
     }
+}
+
+/// Returns the range from the first to the last byte of `new` that `old` does not have. `old` must not be longer than `new`.
+fn changed_range(old: &[u8], new: &[u8]) -> Range<usize> {
+    /// Equal bytes are skipped in blocks of this size.
+    const BLOCK: usize = 32;
+    let differs = |index: &usize| old.get(*index) != Some(&new[*index]);
+    let is_equal = |(one, other): &(&[u8; BLOCK], &[u8; BLOCK])| one == other;
+    let mut end = new.len();
+    if old.len() == end {
+        end -= BLOCK * old.as_rchunks().1.iter().zip(new.as_rchunks().1).rev().take_while(is_equal).count();
+    }
+    let end = (0..end).rfind(differs).map_or(0, |last| last + 1);
+    let start = BLOCK * old.as_chunks().0.iter().zip(new[..end].as_chunks().0).take_while(is_equal).count();
+    (start..end).find(differs).unwrap_or(0)..end
 }

@@ -1,19 +1,14 @@
 //! Rolls back the changes of a script that has reached its time limit, or that must run again with the stores of all cores or on a pool
 //! thread (see `Retry`).
 //!
-//! Each key is saved before its first change. Saving a large collection is cheap, because the copy shares the original's chunks of memory.
-//! A long string has no chunks, so when part of it changes, only the overwritten bytes are saved. Likewise, ZADD on a large sorted set
-//! saves only the earlier scores. If the whole set were saved, ZADD would have to duplicate the shared parts that it changes: a path in the
-//! set's tree and a segment of its hash map.
+//! Each key is saved before its first change. When part of a long string changes, only the overwritten bytes are saved. A copy of a large
+//! collection shares the original's chunks of memory, but the next change must then duplicate a chunk and its directory. The editors of
+//! collections therefore save the inverse of each simple change instead.
 
 use super::{Key, Keyspace};
-use crate::keyspace::saved_keys::{Name, Part, Saved};
-use crate::values::sorted_set::{Element, SortedSet, SortedSetRef};
-use crate::values::{ValueRef, downcast_mut};
+use crate::keyspace::saved_keys::{Inverse, Part, Saved};
+use crate::values::ValueRef;
 use state::{Value, View};
-
-/// At most this many individual scores are saved for one key. If more scores change, the whole sorted set is saved.
-const SCORES_MAX: usize = 16;
 
 impl Keyspace<'_> {
     /// Begins to save keys before they change. [`commit`](Self::commit) or [`roll_back`](Self::roll_back) must follow. In between, no
@@ -52,7 +47,7 @@ impl Keyspace<'_> {
 
     /// Like [`save`](Self::save), but for a change that affects only `part`. `begin_undo` must have been called.
     #[inline(never)]
-    pub(super) fn save_part(&mut self, key: Key<'_>, part: Part<'_>) {
+    pub(super) fn save_part(&mut self, key: Key<'_>, part: Part) {
         let store = &self.stores[usize::from(key.store)];
         let saved = self.journal.saved.get_or_insert_with(key.database, key.name, || Saved {
             watches: store.watches.copy(key.database, key.name),
@@ -70,20 +65,12 @@ impl Keyspace<'_> {
             let overwritten = &blob[range.start.min(blob.len())..range.end.min(blob.len())];
             saved.length.get_or_insert(blob.len());
             saved.parts.extend((!overwritten.is_empty()).then(|| (range.start, overwritten.into())));
-        } else if let Part::Scores(elements) = part
-            && saved.scores.len() + elements.len() <= SCORES_MAX
-            && let Some(ValueRef::SortedSet(set @ SortedSetRef::Large(_))) =
-                entry().as_ref().map(ValueRef::of)
-        {
-            saved
-                .scores
-                .extend(elements.iter().map(|new| (Name::from_slice(new.member), set.score(new.member))));
-        } else {
+        } else if !matches!(part, Part::Elements) || entry().is_none_or(|entry| entry.object().is_none()) {
             saved.entry = Some(place.map(|place| table.duplicate(place)));
         }
     }
 
-    fn restore(&mut self, key: Key<'_>, Saved { entry, parts, length, scores, watches }: Saved) {
+    fn restore(&mut self, key: Key<'_>, Saved { entry, parts, length, inverses, watches, .. }: Saved) {
         let store = self.store(key);
         store.watches.reset(key.database, key.name, watches);
         if let Some(entry) = entry {
@@ -94,18 +81,17 @@ impl Keyspace<'_> {
                 store.attach(key.database, key.location, key.name, entry);
             }
         }
-        // Individual scores and bytes are saved only until the whole entry is saved. The entry restored above therefore still contains
+        // Inverses and overwritten bytes are saved only until the whole entry is saved. The entry restored above therefore still contains
         // those earlier changes. Undo them now, newest first.
-        for (member, score) in scores.iter().rev() {
-            let place = self.find_stored(key).expect("the sorted set exists again");
-            let seed = self.store(key).hash_seed;
+        if !inverses.is_empty() {
+            let place = self.find_stored(key).expect("the collection exists again");
             self.table_mut(key).edit_object(place, |object| {
-                let set: &mut SortedSet = downcast_mut(object);
-                match *score {
-                    Some(score) => _ = set.insert(Element { score, member }, seed),
-                    None => _ = set.remove(member),
-                }
+                inverses.into_iter().rev().for_each(|Inverse(revert)| revert(object))
             });
+            if let ValueRef::Hash(hash) = ValueRef::of(&self.entry(key, place)) {
+                let due = hash.next_expiry();
+                self.store(key).field_expiries[usize::from(key.database)].set(key.name, due);
+            }
         }
         if let Some(length) = length {
             let place = self.find_stored(key).expect("the patched string exists again");
@@ -125,48 +111,90 @@ mod tests {
     use super::*;
     use crate::keyspace::journal::Journal;
     use crate::keyspace::store::Store;
-    use machine::{Seed, WallTime};
+    use crate::values::hash::Field;
+    use crate::values::list::End;
+    use crate::values::sorted_set::Element;
+    use machine::{Rng, Seed, WallTime};
 
+    /// The name of a key selects its type.
     const KEYS: u8 = 24;
+    const MEMBERS: u64 = 200;
 
-    fn insert(keyspace: &mut Keyspace<'_>, name: u8, member: u64, score: f64) {
-        let member = format!("{member} ").repeat(1 + member as usize % 20);
-        let element = Element { score, member: member.as_bytes() };
-        keyspace.edit_scores(keyspace.key(&[name]), &[element], |set| set.insert(element)).unwrap();
+    /// Applies one of four kinds of change. Kind 0 adds an element, and kind 1 removes one.
+    fn change(keyspace: &mut Keyspace<'_>, name: u8, kind: u64, number: u64, random: &mut Rng) {
+        let member = &format!("{number} ").repeat(1 + number as usize % 20).into_bytes()[..];
+        let small = random.below(20);
+        let end = if small < 10 { End::Front } else { End::Back };
+        let bytes = [name];
+        let key = keyspace.key(&bytes);
+        let result = match name % 4 {
+            0 => keyspace.edit_sorted_set(key, |set| match kind {
+                1 => _ = set.remove(member),
+                2 => set.remove_range(0..set.as_ref().len().min(small as usize)),
+                _ => _ = set.insert(Element { score: small as f64, member }),
+            }),
+            1 => keyspace
+                .edit_set(key, |set| _ = if kind == 1 { set.remove(member) } else { set.insert(member) }),
+            2 => keyspace.edit_hash(key, |hash| match kind {
+                1 => _ = hash.remove(member),
+                2 => hash.set_expiry(member, Some(9 + small)),
+                _ => _ = hash.set(Field::new(member, &[small as u8], (small < 5).then_some(99))),
+            }),
+            _ => keyspace.edit_list(key, |list| match (kind, small % 4) {
+                (1, _) => list.trim(end, 1),
+                (2, 0) => list.trim(end, 3),
+                (2, 1) => _ = list.set(number as usize, member),
+                (2, 2) => list.insert(number as usize, member),
+                (2, _) => _ = list.remove_equal(end, 1, member),
+                _ => list.push(end, member),
+            }),
+        };
+        result.unwrap();
     }
 
-    fn contents(keyspace: &mut Keyspace<'_>) -> Vec<(u8, Vec<u8>, f64)> {
-        let mut all = Vec::new();
-        for name in 0..KEYS {
-            let set = keyspace.sorted_set(keyspace.key(&[name])).unwrap();
-            all.extend(set.iter().map(|element| (name, element.member.to_vec(), element.score)));
-        }
+    fn contents(keyspace: &mut Keyspace<'_>, name: u8) -> Vec<(Vec<u8>, String)> {
+        let mut all: Vec<_> = match keyspace.read(keyspace.key(&[name])) {
+            Some(ValueRef::SortedSet(set)) => {
+                set.iter().map(|one| (one.member.to_vec(), one.score.to_string())).collect()
+            }
+            Some(ValueRef::Set(set)) => set.iter().map(|member| (member.to_vec(), String::new())).collect(),
+            Some(ValueRef::Hash(hash)) => {
+                hash.iter().map(|one| (one.name.to_vec(), format!("{:?}", (one.value, one.expiry)))).collect()
+            }
+            Some(ValueRef::List(list)) => {
+                list.iter().zip(0..).map(|(one, index)| (one.to_vec(), format!("{index}"))).collect()
+            }
+            _ => Vec::new(),
+        };
+        all.sort();
         all
     }
 
     #[test]
-    fn rollback_restores_sorted_sets_from_scores_and_copies() {
-        let mut random = Seed::new(1).stream("changes");
+    fn rollback_restores_collections_from_inverses_and_copies() {
+        let random = &mut Seed::new(1).stream("changes");
         let mut stores = Store::whole(Seed::new(0)).into();
         let mut journal = Journal::default();
         let keyspace = &mut Keyspace::new(&mut stores, &mut journal, WallTime::from_millis(1));
+        for name in 0..KEYS {
+            (0..MEMBERS.min(u64::from(name) * 15))
+                .for_each(|number| change(keyspace, name, 0, number, random));
+        }
+        let before: Vec<_> = (0..KEYS).map(|name| contents(keyspace, name)).collect();
         for changes in (1..600).step_by(30) {
-            keyspace.begin_undo();
-            for name in 0..KEYS {
-                (0..u64::from(name) * 10).for_each(|member| insert(keyspace, name, member, changes.into()));
-            }
-            keyspace.commit();
-            let before = contents(keyspace);
             keyspace.begin_undo();
             for _ in 0..changes {
                 let name = random.below(KEYS.into()) as u8;
-                match random.below(20) {
+                match random.below(60) {
                     0 => _ = keyspace.remove(keyspace.key(&[name])),
-                    member => insert(keyspace, name, member * 17, random.below(9) as f64),
+                    1 => (0..MEMBERS).for_each(|number| change(keyspace, name, 1, number, random)),
+                    kind => change(keyspace, name, kind % 4, random.below(MEMBERS + 20), random),
                 }
             }
             assert!(keyspace.roll_back());
-            assert!(contents(keyspace) == before, "after {changes} changes");
+            for (name, before) in (0..).zip(&before) {
+                assert!(contents(keyspace, name) == *before, "key {name} after {changes} changes");
+            }
         }
     }
 }

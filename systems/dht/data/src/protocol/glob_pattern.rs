@@ -4,7 +4,15 @@
 //! backtracks only to the most recent `*`, which is sufficient because an earlier `*` never needs to match more than its minimum.
 
 /// Whether the pattern matches all of the text.
+#[inline]
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
+    // Most patterns begin with a literal prefix, which rules out most texts.
+    let mut prefix =
+        pattern.iter().zip(text).take_while(|(byte, _)| !matches!(byte, b'*' | b'?' | b'[' | b'\\'));
+    prefix.all(|(wanted, found)| wanted == found) && matches_with_wildcards(pattern, text)
+}
+
+fn matches_with_wildcards(pattern: &[u8], text: &[u8]) -> bool {
     if text.is_empty() {
         // As in Redis, a lone `*` matches everything, but no other nonempty pattern matches the empty text.
         return pattern.is_empty() || pattern == b"*";
@@ -15,6 +23,9 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     while text_at < text.len() {
         if pattern.get(pattern_at) == Some(&b'*') {
             pattern_at += 1;
+            if pattern_at == pattern.len() {
+                return true;
+            }
             retry = Some((pattern_at, text_at));
             continue;
         }

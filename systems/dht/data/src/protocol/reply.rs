@@ -96,6 +96,7 @@ impl<'a> Reply<'a> {
     }
 
     /// Fails if this reply has more than `length_max` bytes so far.
+    #[inline]
     pub fn check_length(&self, length_max: usize) -> Result {
         if self.buffer.len() - self.length_before > length_max { Err(Error::REPLY_TOO_LONG) } else { Ok(()) }
     }

@@ -18,7 +18,7 @@ const VALID: &str = "a stored element is valid";
 
 /// A byte string that may be stored as a number. An element is *canonical* if it is stored as a number whenever possible. Comparing two
 /// elements gives a meaningful result only if both are canonical or both are text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Element<'a> {
     Text(&'a [u8]),
     Integer(i64),
@@ -35,6 +35,16 @@ impl<'a> Element<'a> {
     #[inline]
     pub(super) fn canonical(self) -> Self {
         if let Self::Text(bytes) = self { Self::new(bytes) } else { self }
+    }
+
+    /// The same as `==`, but faster in a search. Elements often share their length and a prefix, so comparing the last byte first avoids
+    /// most calls of `memcmp`.
+    #[inline(always)]
+    pub(crate) fn equals(self, other: Element<'_>) -> bool {
+        match (self, other) {
+            (Self::Text(one), Element::Text(other)) => one.last() == other.last() && one == other,
+            _ => self == other,
+        }
     }
 
     /// Calls `visit` with the element as the client sent it.

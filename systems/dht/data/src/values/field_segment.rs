@@ -24,9 +24,9 @@ use std::sync::Arc;
 
 /// A segment with this many fields, or with this many bytes of records in its block, must be split.
 pub(super) const FIELDS_MAX: usize = 64;
-const RECORD_BYTES_MAX: usize = 3 * 1024;
+pub(super) const RECORD_BYTES_MAX: usize = 3 * 1024;
 /// The maximum length of a record in the block. A longer record is stored in [`LongRecords`].
-const INLINE_MAX: usize = u8::MAX as usize;
+pub(super) const INLINE_MAX: usize = u8::MAX as usize;
 /// The number of slots is a multiple of this.
 const GROUP: usize = 8;
 const CACHE_LINE: usize = 64;
@@ -85,14 +85,28 @@ impl Segment {
             Record::Long(..) => (len + 1, bytes),
         });
         segment.reallocate(len, record_bytes);
-        for record in records {
+        let (head_bytes, slots) = (segment.head_bytes(), usize::from(segment.slots));
+        let block = Arc::make_mut(&mut segment.block);
+        let mut end = 2 * slots;
+        for (index, record) in records.enumerate() {
             match record {
                 Record::Inline { tag, head, body } => {
-                    segment.push_inline(tag, head, body.len()).copy_from_slice(body)
+                    let length = head_bytes + body.len();
+                    block[index] = tag;
+                    block[slots + index] = length as u8;
+                    // If the head is shared, the body overwrites this byte.
+                    block[end] = head;
+                    block[end + head_bytes..end + length].copy_from_slice(body);
+                    end += length;
                 }
-                Record::Long(tag, bytes) => segment.push_long(tag, Arc::clone(bytes)),
+                Record::Long(tag, bytes) => {
+                    block[index] = tag;
+                    Arc::make_mut(segment.long.get_or_insert_default()).push(Arc::clone(bytes));
+                }
             }
         }
+        segment.len = len as u16;
+        segment.record_bytes = record_bytes as u16;
         segment
     }
 
@@ -158,9 +172,15 @@ impl Segment {
         }
         candidates.truncate(count);
         candidates.into_iter().filter_map(move |index| {
-            let name = self.field(self.slot(index.into())).name;
+            let name = self.nth(index.into()).name;
             other.find(self.block[usize::from(index)], name).map(|_| name)
         })
+    }
+
+    /// Returns the field in a slot that is in use.
+    #[inline]
+    pub(super) fn nth(&self, index: usize) -> Field<'_> {
+        self.field(self.slot(index))
     }
 
     /// `tag` must not be 0.

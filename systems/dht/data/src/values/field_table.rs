@@ -10,6 +10,10 @@
 //! cursor also contains a fingerprint of the hash seed. RENAME or a restart can replace the table with one that has another seed, and thus
 //! another order. The fingerprint then differs, and the scan starts again.
 
+mod builder;
+
+pub(super) use builder::TableBuilder;
+
 use crate::values::block_size::{ARC_OVERHEAD, BlockSize};
 use crate::values::field::{Field, Record};
 use crate::values::field_segment::{FIELDS_MAX, Segment};
@@ -326,7 +330,7 @@ impl FieldTable {
             let segment = pages[below(pages.len())].items.get(below(segments_max));
             let index = below(FIELDS_MAX.min(self.len()));
             if let Some(segment) = segment.filter(|segment| index < segment.len()) {
-                return segment.records().nth(index).expect("the index is in range").field();
+                return segment.nth(index);
             }
         }
     }

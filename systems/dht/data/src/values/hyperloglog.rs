@@ -10,7 +10,7 @@ mod tests;
 
 use crate::protocol::errors::{Error, Result};
 use sparse::Outcome;
-use wide::{u8x16, u32x4};
+use wide::{u8x16, u64x2};
 
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
@@ -120,10 +120,24 @@ fn read_group(bytes: &[u8]) -> u32 {
 /// Expands sixteen dense registers to one byte each.
 #[inline]
 fn expand(bytes: &[u8; 12]) -> u8x16 {
-    let groups = u32x4::from_array(core::array::from_fn(|group| read_group(&bytes[3 * group..])));
-    let place = |place: u32| (groups << (2 * place)) & u32x4::splat(63 << (8 * place));
-    let ranks = (place(0) | place(1) | place(2) | place(3)).to_array().map(u32::to_le_bytes);
-    u8x16::from_array(ranks.as_flattened().try_into().expect("four words have sixteen bytes"))
+    let word = |start: usize| u64::from_le_bytes(*bytes[start..].first_chunk().expect("eight bytes follow"));
+    // Each step moves the upper half of every group of registers away from the lower half.
+    let spread = |words: u64x2, lower: u64, bits: u32| {
+        (words & u64x2::splat(lower)) | ((words & u64x2::splat(lower << bits)) << (bits / 3))
+    };
+    let fours = spread(u64x2::from_array([word(0), word(4) >> 16]), 0xff_ffff, 24);
+    let pairs = spread(fours, 0x0fff_0000_0fff, 12);
+    let ranks = spread(pairs, 0x003f_003f_003f_003f, 6).to_array().map(u64::to_le_bytes);
+    u8x16::from_array(ranks.as_flattened().try_into().expect("two words have sixteen bytes"))
+}
+
+/// Packs eight registers of one byte each into their dense form.
+#[inline]
+fn pack(ranks: [u8; 8]) -> [u8; 6] {
+    let join = |word: u64, lower: u64, bits: u32| (word & lower) | ((word & !lower) >> (bits / 3));
+    let pairs = join(u64::from_le_bytes(ranks), 0x003f_003f_003f_003f, 6);
+    let [bytes @ .., _, _] = join(join(pairs, 0x0fff_0000_0fff, 12), 0xff_ffff, 24).to_le_bytes();
+    bytes
 }
 
 /// A copy of a HyperLogLog that can be changed.
@@ -190,9 +204,9 @@ impl HyperLogLog {
     fn set_dense(&mut self, union: &Union) {
         self.0.resize(DENSE_LENGTH, 0);
         self.0[ENCODING_AT] = DENSE;
-        for (bytes, ranks) in self.0[HEADER..].chunks_exact_mut(3).zip(union.registers.chunks_exact(4)) {
-            let group = ranks.iter().rfold(0, |group, rank| (group << 6) | u32::from(*rank));
-            bytes.copy_from_slice(&group.to_le_bytes()[..3]);
+        for (bytes, ranks) in self.0[HEADER..].as_chunks_mut().0.iter_mut().zip(union.registers.as_chunks().0)
+        {
+            *bytes = pack(*ranks);
         }
     }
 }
@@ -231,12 +245,20 @@ impl Union {
     }
 
     pub(crate) fn count(&self) -> i64 {
-        // Neighbouring registers often have the same rank. With one histogram, each increment would wait for the previous one.
-        let mut histograms = [[0; 64]; 4];
-        for ranks in self.registers.as_chunks::<4>().0 {
-            histograms.iter_mut().zip(ranks).for_each(|(counts, rank)| counts[usize::from(rank & 63)] += 1);
+        // Counting pairs of registers halves the increments, and an increment seldom waits for an earlier one of the same counter.
+        let mut pairs = [[0_u16; 64]; 64];
+        for ranks in self.registers.as_chunks().0 {
+            let word = u64::from_le_bytes(*ranks);
+            let indexes = (word & 0x003f_003f_003f_003f) | ((word >> 2) & 0x0fc0_0fc0_0fc0_0fc0);
+            for shift in [0, 16, 32, 48] {
+                pairs.as_flattened_mut()[usize::from((indexes >> shift) as u16)] += 1;
+            }
         }
-        estimate(&core::array::from_fn(|rank| histograms.iter().map(|counts| counts[rank]).sum()))
+        let mut histogram: [u16; 64] = pairs.each_ref().map(|row| row.iter().sum());
+        for row in &pairs {
+            histogram.iter_mut().zip(row).for_each(|(total, count)| *total += count);
+        }
+        estimate(&histogram.map(usize::from))
     }
 }
 

@@ -1,192 +1,29 @@
 //! Lists: a queue of copy-on-write chunks. A short list is packed, which means that it is stored as the bytes of one chunk.
-//!
-//! A chunk holds the bodies of its [`Element`]s, with a one-byte *link* between neighbours and at both ends. Each element has a one-byte
-//! mark, which is needed to decode its body. A link is the XOR of the marks of the two elements next to it, where a missing element at
-//! either end counts as 0. A reader that knows one mark can compute the next, so one byte per element suffices to read a chunk from either
-//! end.
 
-use crate::values::block_size::{ARC_OVERHEAD, BlockSize, size_class};
+mod chunk;
+
+use crate::values::block_size::BlockSize;
 use crate::values::element::Element;
 use crate::values::{Collection, Type};
+use chunk::{CAPACITY_STEP, CHUNK_BYTES_MAX, Chunk, Elements, encoded_length};
 use state::table::{Object, Relocator};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// The maximum size of a packed list, in bytes. The limit is low because every change copies the whole packed list.
 const PACKED_BYTES_MAX: usize = 1024;
-/// The maximum size of a chunk, in bytes. A longer element has a chunk of its own.
-const CHUNK_BYTES_MAX: usize = 4096;
-/// The smallest step by which the buffer of a chunk grows, in bytes.
-const CAPACITY_STEP: usize = 64;
 /// In a list with fewer chunks than this, a chunk's buffer grows in small steps. In a longer list the unused bytes hardly matter, so a new
 /// chunk is allocated at its full size.
 const GROWING_CHUNKS_MAX: usize = 8;
 /// A chunk that grows in small steps takes no more short elements once it has this many bytes. Above this size, the allocator's size
 /// classes are so far apart that rounding up wastes more memory than starting another chunk.
 const GROWING_BYTES_MAX: usize = 2048;
-/// The bytes that a chunk costs besides its buffer.
-const CHUNK_OVERHEAD: usize = size_of::<Arc<Chunk>>() + ARC_OVERHEAD + size_of::<Chunk>();
-
-const VALID: &str = "a stored element is valid";
 
 /// One of the two ends of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     Front,
     Back,
-}
-
-/// Iterates over encoded elements.
-#[derive(Clone, Debug)]
-struct Elements<'a> {
-    /// The remaining bodies, with the links between and around them.
-    bytes: &'a [u8],
-    /// The marks of the elements before and after `bytes`.
-    before: u8,
-    after: u8,
-}
-
-impl<'a> Elements<'a> {
-    #[inline]
-    fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, before: 0, after: 0 }
-    }
-}
-
-impl<'a> Iterator for Elements<'a> {
-    type Item = Element<'a>;
-
-    #[inline(always)]
-    fn next(&mut self) -> Option<Element<'a>> {
-        let (link, rest) = self.bytes.split_first().filter(|(_, rest)| !rest.is_empty())?;
-        self.bytes = rest;
-        self.before ^= link;
-        Some(Element::take_first(self.before, &mut self.bytes))
-    }
-}
-
-impl DoubleEndedIterator for Elements<'_> {
-    #[inline]
-    fn next_back(&mut self) -> Option<Self::Item> {
-        let (link, rest) = self.bytes.split_last().filter(|(_, rest)| !rest.is_empty())?;
-        self.bytes = rest;
-        self.after ^= link;
-        Some(Element::take_last(self.after, &mut self.bytes))
-    }
-}
-
-/// Some consecutive elements, which occupy `buffer[start..end]`.
-#[derive(Clone, Debug, Default)]
-struct Chunk {
-    buffer: Box<[u8]>,
-    start: u32,
-    end: u32,
-    len: usize,
-}
-
-/// The bytes that an element adds to a chunk: its body and one link.
-#[inline]
-fn encoded_length(element: Element<'_>) -> usize {
-    element.measure().1 + 1
-}
-
-impl Chunk {
-    #[inline]
-    fn elements(&self) -> Elements<'_> {
-        Elements::new(&self.buffer[self.start as usize..self.end as usize])
-    }
-
-    /// The used bytes. They include the first link, even if the chunk has no buffer yet.
-    #[inline]
-    fn size(&self) -> usize {
-        (self.end - self.start).max(1) as usize
-    }
-
-    fn cost(&self) -> usize {
-        self.buffer.len() + CHUNK_OVERHEAD
-    }
-
-    #[inline]
-    fn has_room(&self, element: Element<'_>, size_max: usize) -> bool {
-        self.len == 0 || self.size() + encoded_length(element) <= size_max
-    }
-
-    #[inline]
-    fn push(&mut self, end: End, element: Element<'_>) {
-        let length = encoded_length(element);
-        let free =
-            if end == End::Front { self.start as usize } else { self.buffer.len() - self.end as usize };
-        if free < length {
-            self.make_room(end, length);
-        }
-        let (body, inner_link, outer_link) = match end {
-            End::Front => {
-                self.start -= length as u32;
-                let start = self.start as usize;
-                (start + 1, start + length, start)
-            }
-            End::Back => {
-                let old_end = self.end as usize;
-                self.end += length as u32;
-                (old_end, old_end - 1, old_end + length - 1)
-            }
-        };
-        let (mark, body_length) = element.measure();
-        self.buffer[inner_link] ^= mark;
-        self.buffer[outer_link] = mark;
-        element.write_body(&mut self.buffer[body..body + body_length]);
-        self.len += 1;
-    }
-
-    /// Moves the elements to a new buffer that has at least `length` free bytes at `end`.
-    fn make_room(&mut self, end: End, length: usize) {
-        let needed = self.size() + length;
-        let capacity = if needed > CHUNK_BYTES_MAX {
-            needed
-        } else {
-            size_class(needed.next_multiple_of(CAPACITY_STEP))
-        };
-        self.resize(end, capacity);
-    }
-
-    /// Moves the elements to a new buffer whose free bytes are at `end`.
-    fn resize(&mut self, end: End, capacity: usize) {
-        assert!(u32::try_from(capacity).is_ok(), "an element is shorter than 4 GiB");
-        let used = self.size();
-        let start = if end == End::Front { capacity - used } else { 0 };
-        let mut buffer = vec![0; capacity].into_boxed_slice();
-        let bytes = self.elements().bytes;
-        buffer[start..start + bytes.len()].copy_from_slice(bytes);
-        *self = Self { buffer, start: start as u32, end: (start + used) as u32, len: self.len };
-    }
-
-    /// Returns a chunk with the elements of two chunks, neither of which is empty.
-    fn followed_by(&self, other: &Self) -> Self {
-        let (first, second) = (self.elements().bytes, other.elements().bytes);
-        // The last link of this chunk and the first link of the other become one link.
-        let (link, used) = (first.len() - 1, first.len() + second.len() - 1);
-        let mut buffer = vec![0; size_class(used)].into_boxed_slice();
-        buffer[..first.len()].copy_from_slice(first);
-        buffer[link..used].copy_from_slice(second);
-        buffer[link] ^= first[link];
-        Self { buffer, start: 0, end: used as u32, len: self.len + other.len }
-    }
-
-    fn remove(&mut self, end: End, count: usize) {
-        let mut elements = self.elements();
-        if end == End::Front {
-            elements.nth(count - 1).expect(VALID);
-            let Elements { bytes, before, .. } = elements;
-            self.start = self.end - bytes.len() as u32;
-            self.buffer[self.start as usize] ^= before;
-        } else {
-            elements.nth_back(count - 1).expect(VALID);
-            let Elements { bytes, after, .. } = elements;
-            self.end = self.start + bytes.len() as u32;
-            self.buffer[self.end as usize - 1] ^= after;
-        }
-        self.len -= count;
-    }
 }
 
 /// A list that is borrowed for reading.
@@ -366,21 +203,11 @@ impl List {
         for step in 0..chunks.len() {
             let number = if end == End::Front { step } else { chunks.len() - 1 - step };
             let chunk = &mut chunks[number];
-            let matches = chunk.elements().filter(|other| *other == element).count();
-            let removed = matches.min(left);
-            if removed > 0 {
-                let doomed = if end == End::Front { 0..removed } else { matches - removed..matches };
-                let mut ordinals = 0..;
-                let mut kept = Chunk::default();
-                for other in chunk.elements() {
-                    if other != element || !ordinals.next().is_some_and(|ordinal| doomed.contains(&ordinal)) {
-                        kept.push(End::Back, other);
-                    }
-                }
+            if let Some(kept) = chunk.without(end, left, element) {
+                left -= chunk.len - kept.len;
                 self.bytes = self.bytes - chunk.cost() + if kept.len > 0 { kept.cost() } else { 0 };
                 emptied.extend((kept.len == 0).then_some(number));
                 *chunk = Arc::new(kept);
-                left -= removed;
             }
             if left == 0 {
                 break;
@@ -402,18 +229,7 @@ impl List {
         let element = Element::new(element);
         let (number, offset) = self.locate(index);
         let old = Arc::clone(&self.chunks[number]);
-        let elements =
-            old.elements().take(offset).chain([element]).chain(old.elements().skip(offset + removed));
-        // A chunk that overflows is split evenly, so that repeated insertions do not leave a trail of tiny chunks.
-        let is_split = !old.has_room(element, CHUNK_BYTES_MAX) && removed == 0;
-        let mut new = vec![Chunk::default()];
-        for (position, element) in elements.enumerate() {
-            let is_middle = is_split && position == old.len.div_ceil(2);
-            if is_middle || new.last().is_some_and(|last| !last.has_room(element, CHUNK_BYTES_MAX)) {
-                new.push(Chunk::default());
-            }
-            new.last_mut().expect("there is a chunk").push(End::Back, element);
-        }
+        let new = old.spliced_or_split(offset, removed, element);
         self.len = self.len + 1 - removed;
         self.bytes = self.bytes - old.cost() + new.iter().map(Chunk::cost).sum::<usize>();
         let chunks = Arc::make_mut(&mut self.chunks);

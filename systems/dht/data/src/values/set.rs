@@ -9,7 +9,7 @@
 
 use crate::values::element::Element;
 use crate::values::field::Field;
-use crate::values::field_table::{FieldSearch, FieldTable};
+use crate::values::field_table::{FieldSearch, FieldTable, TableBuilder};
 use crate::values::sorted_integers::{self, SortedIntegers};
 use crate::values::{Collection, Type};
 use core::ops::Range;
@@ -161,7 +161,16 @@ impl<'a> SetRef<'a> {
     /// Calls `visit` with the bytes of each member.
     #[inline]
     pub(crate) fn for_each(self, mut visit: impl FnMut(&[u8])) {
-        self.iter().for_each(|member| member.with_bytes(&mut visit));
+        self.for_each_element(|member| member.with_bytes(&mut visit));
+    }
+
+    /// The same as iterating, but the representation is examined only once.
+    #[inline]
+    pub(crate) fn for_each_element(self, mut visit: impl FnMut(Element<'a>)) {
+        match self {
+            Self::Packed(_) => self.iter().for_each(visit),
+            Self::Table(table) => table.iter().for_each(|field| visit(Element::Text(field.name))),
+        }
     }
 
     /// Visits about `count` members, or all members of a packed set. Returns the next cursor, or 0 at the end.
@@ -194,13 +203,7 @@ fn find(mut sequence: Sequence<'_>, wanted: Element<'_>) -> Option<Range<usize>>
     let length = sequence.members.len();
     loop {
         let start = length - sequence.members.len();
-        let member = sequence.next()?;
-        let is_equal = match (member, wanted) {
-            // Members often share their length and a prefix, so comparing the last byte first avoids most calls of `memcmp`.
-            (Element::Text(one), Element::Text(other)) => one.last() == other.last() && one == other,
-            _ => member == wanted,
-        };
-        if is_equal {
+        if sequence.next()?.equals(wanted) {
             return Some(start..length - sequence.members.len());
         }
     }
@@ -248,6 +251,11 @@ fn insert_in_table(table: &mut FieldTable, member: Element<'_>) -> bool {
     member.with_bytes(|name| table.set(Field::new(name, b"", None)))
 }
 
+/// Whether any member is not an integer.
+pub(super) fn has_text(members: &[Element<'_>]) -> bool {
+    members.iter().any(|member| matches!(member.canonical(), Element::Text(_)))
+}
+
 /// A set that can be changed.
 #[derive(Clone, Debug)]
 pub(crate) enum Set {
@@ -266,6 +274,18 @@ impl Set {
     /// Returns an empty set that keeps its members in insertion order, even if they are all integers.
     pub(crate) fn sequence() -> Self {
         Self::unpack(EMPTY_SEQUENCE)
+    }
+
+    /// Whether these distinct members are too many for a packed set.
+    pub(crate) fn needs_table(members: &[Element<'_>]) -> bool {
+        members.len() > INTEGERS_MAX || (members.len() > SEQUENCE_MAX && has_text(members))
+    }
+
+    /// Returns a large set of distinct members.
+    pub(crate) fn table_of(members: &[Element<'_>], seed: u64) -> Self {
+        let mut table = TableBuilder::new(seed, members.len());
+        members.iter().for_each(|member| member.with_bytes(|name| table.push(Field::new(name, b"", None))));
+        Self::Table(Arc::new(table.finish()))
     }
 
     #[inline]

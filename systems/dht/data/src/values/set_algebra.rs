@@ -4,8 +4,35 @@
 //! packed.
 
 use crate::values::element::Element;
-use crate::values::set::{BATCH_MAX, Batch, Set, SetRef};
+use crate::values::set::{BATCH_MAX, Batch, Set, SetRef, has_text};
+use ahash::RandomState;
 use core::ops::ControlFlow;
+use std::collections::HashSet;
+
+/// The result of an operation.
+pub(crate) enum Combined<'a> {
+    Set(Set),
+    /// The distinct members of a large result, which need no table unless they are stored.
+    Members(Vec<Element<'a>>),
+}
+
+impl<'a> Combined<'a> {
+    /// `members` must be distinct. If there are few, they are inserted into `empty` in their order.
+    pub(crate) fn of(members: Vec<Element<'a>>, empty: Set, seed: u64) -> Self {
+        if Set::needs_table(&members) {
+            Self::Members(members)
+        } else {
+            Self::Set(extended(empty, members.into_iter(), seed))
+        }
+    }
+
+    pub(crate) fn into_set(self, seed: u64) -> Set {
+        match self {
+            Self::Set(set) => set,
+            Self::Members(members) => Set::table_of(&members, seed),
+        }
+    }
+}
 
 /// Visits the members that all sets have, a few at a time. If the smallest set is packed, the members are visited in the order in which
 /// that set stores them.
@@ -44,22 +71,29 @@ fn visit_shared<'a>(
     }
 }
 
-pub(crate) fn intersection(sets: &mut [SetRef<'_>], seed: u64) -> Set {
+pub(crate) fn intersection<'a>(sets: &mut [SetRef<'a>], seed: u64) -> Combined<'a> {
     let mut members = Vec::new();
     intersect(sets, |batch| {
         members.extend_from_slice(batch);
         ControlFlow::Continue(())
     });
-    let has_text = members.iter().any(|member| matches!(member.canonical(), Element::Text(_)));
-    extended(if has_text { Set::sequence() } else { Set::default() }, members.into_iter(), seed)
+    let empty = if has_text(&members) { Set::sequence() } else { Set::default() };
+    Combined::of(members, empty, seed)
 }
 
-pub(crate) fn union(sets: &mut [SetRef<'_>], seed: u64) -> Set {
-    extended(Set::default(), sets.iter().flat_map(|set| set.iter()), seed)
+pub(crate) fn union<'a>(sets: &mut [SetRef<'a>], seed: u64) -> Combined<'a> {
+    let capacity = 2 * sets.iter().map(|set| set.len()).max().unwrap_or(0);
+    let hasher = RandomState::with_seeds(seed, !seed, seed.rotate_left(21), seed.rotate_left(42));
+    let mut seen = HashSet::with_capacity_and_hasher(capacity, hasher);
+    let mut members = Vec::with_capacity(capacity);
+    for set in sets {
+        set.for_each_element(|member| members.extend(seen.insert(member.canonical()).then_some(member)));
+    }
+    Combined::of(members, Set::default(), seed)
 }
 
 /// Returns the members of the first set that no other set has.
-pub(crate) fn difference(sets: &mut [SetRef<'_>], seed: u64) -> Set {
+pub(crate) fn difference<'a>(sets: &mut [SetRef<'a>], seed: u64) -> Combined<'a> {
     let first = sets[0];
     let others: Vec<SetRef<'_>> = sets[1..].iter().copied().filter(|set| set.len() > 0).collect();
     // There are two methods. One method searches all other sets for each member of the first set, which takes quadratic time if there are
@@ -67,13 +101,13 @@ pub(crate) fn difference(sets: &mut [SetRef<'_>], seed: u64) -> Set {
     let look_ups = first.len().saturating_mul(1 + others.len());
     if look_ups / 2 <= sets.iter().map(|set| set.len()).sum() {
         let kept = first.iter().filter(|member| !others.iter().any(|other| other.contains_element(*member)));
-        return extended(Set::default(), kept, seed);
+        return Combined::of(kept.collect(), Set::default(), seed);
     }
-    let mut result = extended(Set::default(), first.iter(), seed);
+    let mut result = Combined::of(first.iter().collect(), Set::default(), seed).into_set(seed);
     for member in others.iter().flat_map(|other| other.iter()) {
         result.remove(member);
     }
-    result
+    Combined::Set(result)
 }
 
 fn extended<'a>(mut set: Set, members: impl Iterator<Item = Element<'a>>, seed: u64) -> Set {
@@ -88,7 +122,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn an_intersection_of_large_sets_matches_a_model() {
+    fn operations_on_large_sets_match_a_model() {
         sim::for_seeds(8, |seed| {
             let mut random = Seed::new(seed).stream("members");
             // The largest sets need several pages in the directory of their `FieldTable`. Some sets get a different hash seed, so that
@@ -106,8 +140,20 @@ mod tests {
             let sets = [0, 1, 2].map(|index| {
                 let has_own_seed = seed / 4 % 2 == 1 && index == seed as usize % 3;
                 let members = models[index].iter().map(|member| Element::Text(member));
-                extended(Set::default(), members, has_own_seed.into())
+                match index {
+                    1 => Set::table_of(&members.collect::<Vec<_>>(), has_own_seed.into()),
+                    _ => extended(Set::default(), members, has_own_seed.into()),
+                }
             });
+            let mut pair = [sets[0].as_ref(), sets[1].as_ref()];
+            for (result, model) in [
+                (union(&mut pair, seed), &models[0] | &models[1]),
+                (difference(&mut pair, seed), &models[0] - &models[1]),
+            ] {
+                let mut set = result.into_set(seed);
+                assert!(model.iter().all(|member| set.remove(Element::Text(member))), "seed {seed}");
+                assert_eq!(set.as_ref().len(), 0, "seed {seed}");
+            }
             for count in [2, 3] {
                 let mut found = Vec::new();
                 intersect(&mut sets.each_ref().map(Set::as_ref)[..count], |members| {

@@ -211,6 +211,20 @@ impl Default for SortedSet {
 }
 
 impl SortedSet {
+    /// Builds a set from elements in any order. A member may be repeated only with the same score. Panics if a score is NaN.
+    pub(crate) fn of(mut elements: Vec<Element<'_>>, seed: u64) -> Self {
+        assert!(!elements.iter().any(|element| element.score.is_nan()), "a score is a number");
+        elements.sort_by(|one, other| one.partial_cmp(other).expect("a score is a number"));
+        elements.dedup();
+        if elements.len() <= PACKED_LEN_MAX {
+            let run = packed_run::encode(&elements, PACKED_BYTES_MAX);
+            if Run::new(&run).len() == elements.len() {
+                return Self::Packed(run);
+            }
+        }
+        Self::Large(Arc::new(Large::from_ascending(&elements, seed)))
+    }
+
     #[inline]
     pub(crate) fn as_ref(&self) -> SortedSetRef<'_> {
         match self {
@@ -243,8 +257,9 @@ impl SortedSet {
             bytes.resize(size, 0);
             packed_run::insert(bytes, rank, &score, element.member);
         } else {
-            let mut large = Large::new(seed);
-            SortedSetRef::Packed(bytes).iter().chain([element]).for_each(|element| _ = large.insert(element));
+            let mut large =
+                Large::from_ascending(&SortedSetRef::Packed(bytes).iter().collect::<Vec<_>>(), seed);
+            large.insert(element);
             *self = Self::Large(Arc::new(large));
         }
         found.map(|(_, score)| score)

@@ -7,7 +7,7 @@ use crate::keyspace::Keyspace;
 use crate::protocol::errors::Result;
 use crate::protocol::reply::Reply;
 use crate::values::geohash::{Area, Position};
-use crate::values::sorted_set::{Element, SortedSetRef};
+use crate::values::sorted_set::{Element, SortedSet, SortedSetRef};
 
 #[derive(Clone, Copy, Debug)]
 struct Match<'a> {
@@ -23,7 +23,7 @@ pub(super) fn search(
     reply: &mut Reply<'_>,
     syntax: Syntax,
 ) -> Result {
-    let mut result = keyspace.sorted_set_builder();
+    let seed = keyspace.set_seed();
     let set = keyspace.sorted_set(args.key(if syntax == Syntax::SearchStore { 2 } else { 1 }, keyspace))?;
     let (area, options) = query::parse(args, syntax, set)?;
     let matches = find(set, &area, &options);
@@ -31,10 +31,11 @@ pub(super) fn search(
         write_matches(&matches, area.unit_m, &options, reply);
         return Ok(());
     };
-    for Match { element, distance_m, .. } in matches {
+    let elements = matches.into_iter().map(|Match { element, distance_m, .. }| {
         let score = if options.stores_distance { distance_m / area.unit_m } else { element.score };
-        result.insert(Element { score, ..element });
-    }
+        Element { score, ..element }
+    });
+    let result = SortedSet::of(elements.collect(), seed);
     let event = if args.is(0, "GEOSEARCHSTORE") { "geosearchstore" } else { "georadiusstore" };
     reply.count(keyspace.store_sorted_set(args.key(destination, keyspace), result, event));
     Ok(())

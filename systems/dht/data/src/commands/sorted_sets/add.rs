@@ -47,7 +47,7 @@ pub(crate) fn add_elements(
     options: AddOptions,
     elements: &[Element<'_>],
 ) -> Result<usize> {
-    keyspace.edit_scores(key, elements, |set| {
+    keyspace.edit_sorted_set(key, |set| {
         let mut count = 0;
         for element in elements {
             if !options.is_conditional() || options.allows(set.as_ref().score(element.member), element.score)
@@ -115,7 +115,7 @@ fn increment(
     options: AddOptions,
     by: Element<'_>,
 ) -> Result<Option<f64>> {
-    keyspace.edit_scores(key, &[by], |set| {
+    keyspace.edit_sorted_set(key, |set| {
         let old = set.as_ref().score(by.member);
         let score = old.map_or(by.score, |old| old + by.score);
         if !options.allows(old, score) {

@@ -8,7 +8,7 @@ use crate::keyspace::{Key, Keyspace};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::element;
-use crate::values::sorted_set::Element;
+use crate::values::sorted_set::{Element, SortedSet};
 use ahash::RandomState;
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
@@ -197,14 +197,15 @@ impl<'a> Job<'a> {
             Operation::Intersection => self.intersection().collect(),
             Operation::Difference => self.difference(),
         };
-        result.sort_unstable_by(|one, other| one.partial_cmp(other).expect("a score is a number"));
+        // The stable sort takes advantage of the ascending runs that the inputs leave.
+        result.sort_by(|one, other| one.partial_cmp(other).expect("a score is a number"));
         result
     }
 
     fn union(&self) -> Vec<Scored<'a>> {
-        let largest = self.inputs.last().map_or(0, |input| input.len());
-        let mut indexes = HashMap::with_capacity_and_hasher(largest, self.hasher.clone());
-        let mut result: Vec<Scored<'a>> = Vec::with_capacity(largest);
+        let capacity = self.inputs.iter().rev().take(2).map(|input| input.len()).sum();
+        let mut indexes = HashMap::with_capacity_and_hasher(capacity, self.hasher.clone());
+        let mut result: Vec<Scored<'a>> = Vec::with_capacity(capacity);
         for (score, member) in self.inputs.iter().flat_map(|input| input.iter()) {
             let index = *indexes.entry(member.clone()).or_insert(result.len());
             match result.get_mut(index) {
@@ -263,10 +264,9 @@ pub(super) fn store(
     reply: &mut Reply<'_>,
     operation: Operation,
 ) -> Result {
-    let mut result = keyspace.sorted_set_builder();
-    for scored in Job::parse(args, keyspace, operation, Output::Store)?.run(operation) {
-        result.insert(as_element(&scored));
-    }
+    let seed = keyspace.set_seed();
+    let scored = Job::parse(args, keyspace, operation, Output::Store)?.run(operation);
+    let result = SortedSet::of(scored.iter().map(as_element).collect(), seed);
     let event = match operation {
         Operation::Union => "zunionstore",
         Operation::Intersection => "zinterstore",

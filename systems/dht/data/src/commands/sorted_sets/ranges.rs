@@ -113,11 +113,10 @@ pub(super) fn zrange(
 
 pub(super) fn zrangestore(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let query = Query::parse(args, 3, None, None)?;
-    let mut result = keyspace.sorted_set_builder();
+    let seed = keyspace.set_seed();
     let set = keyspace.sorted_set(args.key(2, keyspace))?;
-    for element in set.range(query.order.mirror(query.positions(set), set.len())) {
-        result.insert(element);
-    }
+    let result =
+        SortedSet::of(set.range(query.order.mirror(query.positions(set), set.len())).collect(), seed);
     reply.count(keyspace.store_sorted_set(args.key(1, keyspace), result, "zrangestore"));
     Ok(())
 }

@@ -20,8 +20,14 @@ pub struct Large {
 }
 
 impl Large {
-    pub(super) fn new(seed: u64) -> Self {
-        Self { members: Members::new(seed), tree: Tree::default() }
+    /// `elements` must be in ascending order, and must have distinct members.
+    pub(super) fn from_ascending(elements: &[Element<'_>], seed: u64) -> Self {
+        let (members, aliases) = Members::of(elements, seed);
+        let stored = elements
+            .iter()
+            .zip(&aliases)
+            .map(|(element, alias)| Element { member: alias.as_bytes(), ..*element });
+        Self { tree: Tree::from_ascending(&stored.collect::<Vec<_>>(), &members), members }
     }
 
     /// Begins to prefetch the memory that a look-up of this member will read in the map.

@@ -12,6 +12,8 @@ use std::sync::Arc;
 pub(super) const LEAF_BYTES_MAX: usize = 1024 - ARC_OVERHEAD - 64;
 /// The allocation of a leaf is a multiple of this size, which matches the allocator's size classes.
 const LEAF_STEP: usize = 128;
+/// The leaves of a tree that is built at once are filled to this size, which leaves room for insertions.
+pub(super) const FILLED_LEAF_BYTES: usize = 6 * LEAF_STEP - ARC_OVERHEAD;
 const CACHE_LINE: usize = 64;
 
 /// Prefetches all cache lines of a leaf at once, so that a binary search waits for memory only once.

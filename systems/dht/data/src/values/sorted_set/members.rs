@@ -9,7 +9,7 @@ use super::packed_run::Element;
 use super::score::{self, EncodedScore};
 use crate::values::element;
 use crate::values::field::Field;
-use crate::values::field_table::{FieldSearch, FieldTable};
+use crate::values::field_table::{FieldSearch, FieldTable, TableBuilder};
 use ahash::RandomState;
 
 /// A member of up to this many bytes is its own alias. The limit is high enough for UUIDs and for SHA-1 digests in hexadecimal.
@@ -71,6 +71,24 @@ impl Members {
     pub(super) fn new(seed: u64) -> Self {
         let hasher = RandomState::with_seeds(!seed, seed.rotate_left(29), seed, seed.rotate_left(11));
         Self { table: FieldTable::new(seed), hasher, displacement_max: 0 }
+    }
+
+    /// Returns the map of distinct elements, and the alias of each.
+    pub(super) fn of<'m>(elements: &[Element<'m>], seed: u64) -> (Self, Vec<Alias<'m>>) {
+        let mut table = TableBuilder::new(seed, elements.len());
+        for Element { score, member } in elements.iter().filter(|element| is_short(element.member)) {
+            table.push(Field::new(member, EncodedScore::new(*score).as_bytes(), None));
+        }
+        let mut members = Self { table: table.finish(), ..Self::new(seed) };
+        let aliases = elements.iter().map(|&Element { score, member }| {
+            let alias = members.new_alias(member);
+            if let Alias::Handle(_) = alias {
+                members.set(alias, &EncodedScore::new(score), member);
+            }
+            alias
+        });
+        let aliases = aliases.collect();
+        (members, aliases)
     }
 
     /// Returns the alias and the score of a member.

@@ -98,6 +98,25 @@ pub(super) fn partition_point(len: usize, is_before: impl Fn(usize) -> bool) -> 
     low
 }
 
+/// Encodes as many of the ascending `elements` as fit into a run of `size_max` bytes.
+pub(super) fn encode(elements: &[Element<'_>], size_max: usize) -> Vec<u8> {
+    let mut run = Vec::with_capacity(size_max);
+    let mut bodies = Vec::with_capacity(size_max);
+    run.extend_from_slice(EMPTY);
+    for Element { score, member } in elements.iter().take(u8::MAX.into()) {
+        let score = EncodedScore::new(*score);
+        if run.len() + OFFSET + bodies.len() + score.as_bytes().len() + member.len() > size_max {
+            break;
+        }
+        bodies.extend_from_slice(score.as_bytes());
+        bodies.extend_from_slice(member);
+        run.extend_from_slice(&(bodies.len() as u16).to_le_bytes());
+        run[0] += 1;
+    }
+    run.append(&mut bodies);
+    run
+}
+
 /// Inserts an element into a run whose buffer has at least [`Run::size_with`] bytes.
 #[inline]
 pub(super) fn insert(bytes: &mut [u8], index: usize, score: &EncodedScore, member: &[u8]) {

@@ -77,6 +77,12 @@ fn a_sorted_set_matches_a_model_and_its_copies_do_not_change() {
         let mut set = SortedSet::default();
         let mut model = Model::new();
         for round in (0..6).chain(0..6) {
+            if round == 2 {
+                set = SortedSet::of(
+                    model.iter().map(|(member, &score)| Element { score, member }).collect(),
+                    seed,
+                );
+            }
             let copy = (set.clone(), model.clone());
             for _ in 0..members / 2 {
                 let member = member(&mut random, members);

@@ -5,6 +5,8 @@
 //! root therefore finds the rank of an element. Leaves are not linked, because linked leaves could not be shared between copies of the
 //! tree.
 
+mod builder;
+
 use super::leaf::{LEAF_BYTES_MAX, new_leaf, prefetched, remove_from_leaf, resize_leaf};
 use super::members::Members;
 use super::packed_run::{self, Element, Run};
