@@ -238,7 +238,10 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context<Message = Message>) {
         self.core.on_event(cx, |core, cx| {
             if !core.metrics_server.on_metrics(ticket, cores, cx) {
-                core.on_query_result(ticket.0, Answer::Runtime(RuntimeStats::read(cores)), cx);
+                let runtime = RuntimeStats::read(cores);
+                for id in core.queries.next_collection(cx) {
+                    core.on_query_result(id, Answer::Runtime(runtime.clone()), cx);
+                }
             }
         });
     }

@@ -114,8 +114,6 @@ impl Stats {
     ) -> CoreStats {
         let before = &self.before_reset;
         CoreStats {
-            nanos: self.times.nanos.clone(),
-            histograms: self.times.histograms.clone(),
             keys,
             stores,
             bytes,
@@ -133,6 +131,12 @@ impl Stats {
             programs,
             ..self.counters.clone()
         }
+    }
+
+    /// Adds the times of all commands to a report. They are large, and few queries need them.
+    pub(crate) fn report_times(&self, stats: &mut CoreStats) {
+        stats.nanos = self.times.nanos.clone();
+        stats.histograms = self.times.histograms.clone();
     }
 
     #[inline]

@@ -67,7 +67,11 @@ impl DhtCore {
         match query {
             Query::Info(_) | Query::MemoryStats | Query::Histograms(_) | Query::Role => {
                 self.engine.data.stores.iter().for_each(|store| store.programs.interpreter.collect_garbage());
-                return QueryResult::Stats(Box::new(self.core_stats()));
+                let mut report = Box::new(self.core_stats());
+                if !matches!(query, Query::Info(sections) if !sections.need_command_times()) {
+                    self.engine.stats.report_times(&mut report);
+                }
+                return QueryResult::Stats(report);
             }
             Query::ListClients(filter) => return QueryResult::Text(self.clients.list(filter, cx.now())),
             Query::KillClients { filter, .. } => {

@@ -37,6 +37,10 @@ const REPEATS_MAX: u16 = 1000;
 #[derive(Debug, Default)]
 pub(super) struct Queries {
     pending: Slab<PendingQuery>,
+    /// The queries for which the runtime's counters are being collected.
+    collecting: Vec<u64>,
+    /// The queries that have arrived since that collection began. They share the next one.
+    uncollected: Vec<u64>,
 }
 
 pub(super) enum Answer<'a> {
@@ -125,8 +129,19 @@ impl Queries {
             engine.outbox.send_in_order(core, &message, cx);
         }
         if needs_runtime {
-            cx.collect_metrics(Ticket(id));
+            self.uncollected.push(id);
+            if self.collecting.is_empty() {
+                self.next_collection(cx);
+            }
         }
+    }
+
+    /// Begins to collect the runtime's counters if a query needs them. Returns the queries of the previous collection.
+    pub(super) fn next_collection(&mut self, cx: &mut impl DhtContext) -> Vec<u64> {
+        if let Some(id) = self.uncollected.first() {
+            cx.collect_metrics(Ticket(*id));
+        }
+        core::mem::replace(&mut self.collecting, core::mem::take(&mut self.uncollected))
     }
 
     /// Passes a request to the replica on core 0. The replica answers with JSON, as it does for REPLICATION STATUS.

@@ -368,6 +368,10 @@ impl InfoSections {
         }
     }
 
+    pub fn need_command_times(&self) -> bool {
+        ["commandstats", "latencystats"].iter().any(|section| self.has(section, false))
+    }
+
     /// Whether any requested section needs the runtime's counters.
     pub fn need_runtime(&self) -> bool {
         ["memory", "stats", "cpu", "cores"].iter().any(|section| self.has(section, true))
