@@ -240,6 +240,11 @@ impl DhtCore {
             Handler::Keys(_) | Handler::Blocking(_) if self.engine.can_execute_on(&slots) => {
                 self.execute_here(session, request, None)
             }
+            Handler::Stores(..)
+                if session.port.store().is_none() && self.engine.begin_read_of_all_keys(command) =>
+            {
+                self.execute_here(session, request, None)
+            }
             Handler::Keys(_) | Handler::Blocking(_) | Handler::Stores(..) => {
                 // This command may change a script, a function or a user. The client's next request may run on another shard, so it must
                 // wait until the change is complete.

@@ -4,7 +4,7 @@
 //! carried out on this core afterwards, in their order, while the reply is put together.
 
 use super::node::Node;
-use super::submission::{NO_CLIENT, end_reply, refuse, submit, tell_owner};
+use super::submission::{NO_CLIENT, end_reply, hold_reply, refuse, submit, tell_owner};
 use crate::clients::Clients;
 use crate::clients::exec::{Deferred, Multi};
 use crate::clients::relay::WatchState;
@@ -14,7 +14,7 @@ use crate::execution::transaction::{Transaction, WatchedKeys};
 use dht_data::commands::request::{Request, RequestTracking};
 use dht_data::commands::row::{DENYOOM, Handler, NO_MULTI, WRITE};
 use dht_data::commands::server_command::ServerCommand;
-use dht_data::commands::table::id_of;
+use dht_data::commands::table::{COMMANDS, id_of};
 use dht_data::protocol::buffer::Buffer;
 use dht_data::protocol::errors::{Error, Result};
 use dht_data::protocol::reply::{ReplyFormat, ReplyTo};
@@ -162,16 +162,17 @@ pub(super) fn execute(session: &mut Session, multi: Multi, clients: &mut Clients
     let Multi { queued, deferred, needs_transaction, epoch, .. } = multi;
     let is_pipelined = session.is_pipelining();
     let has_own_keys = !needs_transaction && epoch == engine.cluster.epoch();
-    if has_own_keys && session.exec.watched.is_empty() && engine.can_execute_on(&[]) {
+    let watched = core::mem::take(&mut session.exec.watched);
+    let is_own = |slot| engine.cluster.is_own(slot) && engine.slots().serves(slot);
+    if has_own_keys && engine.can_execute_on(&[]) && watched.iter().all(|(_, key)| is_own(Slot::of(key))) {
         let buffer = &mut clients.writer.buffer;
         let start = buffer.end();
-        let must_wait = engine.execute_queued(&queued, session.format(), is_pipelined, buffer);
+        let must_wait = engine.execute_queued(&queued, &watched, session.reply_to(), is_pipelined, buffer);
         return end_reply(session, must_wait, queued.flags & WRITE != 0, start, clients, engine);
     }
     let reply_to = if deferred.is_empty() { session.reserve_reply() } else { session.reply_to() };
     session.exec.deferred =
         (!deferred.is_empty()).then(|| Box::new(Deferred { requests: deferred, ..Deferred::default() }));
-    let watched = core::mem::take(&mut session.exec.watched);
     let router = engine.router(session.port.store());
     submit(session, Transaction::for_exec(reply_to, queued, watched, is_pipelined, router), engine);
 }
@@ -187,8 +188,7 @@ pub(super) fn watch(session: &mut Session, keys: &[&[u8]], engine: &mut Engine) 
     }
     for key in keys {
         if session.exec.watched.insert((session.database, (*key).into())) {
-            let reply_to = session.reserve_reply_as(ReplyFormat::Silent);
-            tell_owner(WATCH_KEY, reply_to, session.database, key, engine);
+            change_watch(WATCH_KEY, session, session.database, key, engine);
         }
     }
     Ok(())
@@ -197,7 +197,21 @@ pub(super) fn watch(session: &mut Session, keys: &[&[u8]], engine: &mut Engine) 
 pub(super) fn unwatch(session: &mut Session, engine: &mut Engine) {
     session.routing.watch = WatchState::None;
     for (database, key) in core::mem::take(&mut session.exec.watched) {
-        tell_owner(UNWATCH_KEY, session.reserve_reply_as(ReplyFormat::Silent), database, &key, engine);
+        change_watch(UNWATCH_KEY, session, database, &key, engine);
+    }
+}
+
+/// Executes an internal command on a watched key, at once if this core can.
+fn change_watch(command: usize, session: &mut Session, database: u8, key: &[u8], engine: &mut Engine) {
+    let format = ReplyFormat::Silent;
+    let words = [b"", key];
+    let request = Request::internal(&COMMANDS[command], &words, ReplyTo { format, ..session.reply_to() });
+    let request = Request { database, slot: Slot::of(key), ..request };
+    let mut no_reply = Buffer::default();
+    if !engine.can_execute(&request) {
+        engine.forward(&Request { reply_to: session.reserve_reply_as(format), ..request });
+    } else if engine.execute(&request, None, &mut no_reply) {
+        hold_reply(session, format, false, no_reply.end(), &mut no_reply, engine);
     }
 }
 

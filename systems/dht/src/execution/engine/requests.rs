@@ -10,10 +10,10 @@ use crate::execution::transaction::{Admission, Queued, Retry, WatchedKeys};
 use crate::message::LogState;
 use dht_data::acl::user::User;
 use dht_data::commands::request::{self, Request};
-use dht_data::commands::row::{DENYOOM, ProgramName, READONLY, WRITE};
+use dht_data::commands::row::{Command, DENYOOM, INTERNAL, ProgramName, READONLY, WRITE};
 use dht_data::protocol::buffer::{Buffer, Mark};
 use dht_data::protocol::errors::Result;
-use dht_data::protocol::reply::{Reply, ReplyFormat, ReplyTo};
+use dht_data::protocol::reply::{Reply, ReplyTo};
 use state::Slot;
 use state::table::EntryLocation;
 
@@ -70,14 +70,28 @@ impl Engine {
         self.end_direct_execution()
     }
 
-    /// Executes the queued data commands of a client that watches no key. All keys of those commands must be on this core and unlocked. The
-    /// commands need no `Transaction` and no locks, because nothing else runs on this core meanwhile.
+    /// Whether a client's command only reads the whole key space, and this core can execute it now without a `Transaction`. If so, the
+    /// next reply waits for all earlier writes, and the caller must [`execute`](Self::execute) the command.
+    pub(crate) fn begin_read_of_all_keys(&mut self, command: &Command) -> bool {
+        let is_possible = command.flags & (READONLY | INTERNAL) == READONLY
+            && command.keys.is_empty()
+            && self.cluster.arrangement().data_cores == 1
+            && self.can_execute_on(&[]);
+        if is_possible {
+            self.data.journal.observe_all();
+        }
+        is_possible
+    }
+
+    /// Ends a client's watches, and executes its queued data commands. All keys of both must be on this core and unlocked. The commands
+    /// need no `Transaction` and no locks, because nothing else runs on this core meanwhile.
     ///
     /// Returns whether the reply must be [held](Self::hold) until the log is durable.
     pub(crate) fn execute_queued(
         &mut self,
         queued: &Queued,
-        format: ReplyFormat,
+        watched: &WatchedKeys,
+        ReplyTo { conn, format, .. }: ReplyTo,
         is_pipelined: bool,
         into: &mut Buffer,
     ) -> bool {
@@ -88,11 +102,14 @@ impl Engine {
             Ok(())
         };
         let mut keyspace = self.data.keyspace();
+        keyspace.client = conn.to_bits();
+        let mut is_allowed = false;
         let opening = Reply::write(into, format, |reply| {
-            exec::open(queued.count, &WatchedKeys::new(), admission, &mut keyspace, reply).map(drop)
+            is_allowed = exec::open(queued.count, watched, admission, &mut keyspace, reply)?;
+            Ok(())
         });
-        if let Err(error) = opening {
-            self.stats.error(&error);
+        opening.err().inspect(|error| self.stats.error(error));
+        if !is_allowed {
             return self.end_direct_execution();
         }
         let length_max = into.charged_len() + EXEC_REPLY_MAX;
