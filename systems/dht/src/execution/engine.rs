@@ -220,6 +220,9 @@ impl Engine {
     pub(crate) fn check_invariants(&self) {
         let (arrangement, core) = (self.cluster.arrangement(), self.shard.core);
         self.data.stores.check_invariants();
+        assert_eq!(self.data.is_holder(), arrangement.is_holder(core), "the data follow the arrangement");
+        let term = self.role.replicated().map_or(0, |state| state.term());
+        assert_eq!(self.data.journal.term, term, "effects are logged with the term of the role");
         if let Some(first) = self.data.stores.first() {
             let end = StoreId(first.id.0 + self.data.stores.len() as u16);
             let expected = (arrangement.first_store(core), arrangement.first_store(CoreId(core.0 + 1)));
