@@ -155,14 +155,11 @@ impl DhtCore {
     }
 
     pub(super) fn end_due_key_transfers(&mut self, cx: &mut impl DhtContext) {
-        let Some(due) = self.key_transfers.take_due(&self.clients, &self.engine, cx) else { return };
-        for (link, transfer) in due {
-            cx.abort(link);
+        for transfer in self.key_transfers.take_due(&self.clients, &self.engine, cx) {
             if !key_transfers::end(&transfer, &mut self.clients, &mut self.engine, cx) {
                 self.deliver_own_shipments(cx);
             }
         }
-        self.key_transfers.schedule(cx);
     }
 
     pub(super) fn begin_shutdown(&mut self, by: Instant, cx: &mut impl DhtContext) {

@@ -74,22 +74,25 @@ impl KeyTransfers {
         cx.abort(link);
     }
 
-    /// Removes the transfers that are due to end. The caller must [`end`] each, and then call [`schedule`](Self::schedule). Returns `None`
-    /// if no transfer may end now.
+    /// Removes the transfers that may end now, and closes their connections. The caller must [`end`] each.
     pub(super) fn take_due(
         &mut self,
         clients: &Clients,
         engine: &Engine,
         cx: &mut impl DhtContext,
-    ) -> Option<Vec<(ConnId, RunningTransfer)>> {
+    ) -> Vec<RunningTransfer> {
         if !self.0.is_empty() && (engine.rearrangement.is_in_progress() || clients.pause.is_some()) {
             cx.set_timer(Timer::KeyTransfers.id(), RETRY_INTERVAL);
-            return None;
+            return Vec::new();
         }
-        Some(self.0.extract_if(.., |_, progress| progress.deadline <= cx.now()).collect())
+        let (links, due): (Vec<_>, _) =
+            self.0.extract_if(.., |_, progress| progress.deadline <= cx.now()).unzip();
+        links.into_iter().for_each(|link| cx.abort(link));
+        self.schedule(cx);
+        due
     }
 
-    pub(super) fn schedule(&self, cx: &mut impl DhtContext) {
+    fn schedule(&self, cx: &mut impl DhtContext) {
         let deadline = self.0.values().map(|progress| progress.deadline).min();
         cx.set_timer_at(Timer::KeyTransfers.id(), deadline);
     }

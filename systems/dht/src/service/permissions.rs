@@ -6,7 +6,7 @@
 use super::node::Node;
 use crate::clients::Clients;
 use crate::clients::session::Session;
-use crate::execution::outbox::{AclEvent, Outbox, Shipment};
+use crate::execution::outbox::{AclEvent, Outbox};
 use crate::failed_logins::LoginSource;
 use crate::message::DhtContext;
 use crate::stats::Stats;
@@ -82,7 +82,9 @@ impl Permissions<'_> {
             return Ok(());
         }
         self.state.failed_logins.record(source, cx.now());
-        self.node.shard.other_cores().for_each(|core| self.send(core, AclEvent::FailedLogin(source)));
+        for core in self.node.shard.other_cores() {
+            self.outbox.send_acl_event(core, AclEvent::FailedLogin(source));
+        }
         self.deny(session, Denial::new(Reason::Auth, command.as_bytes(), name), cx);
         Err(WRONGPASS.into())
     }
@@ -96,9 +98,7 @@ impl Permissions<'_> {
         words: &[&[u8]],
         cx: &impl DhtContext,
     ) -> Result {
-        let Some(user) = session.restricted_user() else {
-            return Ok(());
-        };
+        let Some(user) = session.restricted_user() else { return Ok(()) };
         permissions::check(user, command, words).map_err(|denial| self.deny(session, denial, cx))?;
         permissions::check_sort_patterns(user, command, words)
     }
@@ -156,17 +156,13 @@ impl Permissions<'_> {
         error
     }
 
-    fn send(&mut self, to: CoreId, event: AclEvent) {
-        self.outbox.ship(to, Shipment::Acl(Box::new(event)));
-    }
-
     fn record_denial(&mut self, denial: Denial, context: &str, client: &str, cx: &impl DhtContext) {
         self.stats.counters.denied[denial.reason as usize] += 1;
         let entry = AclLogEntry::new(denial, context, client, cx.wall_time().millis());
         if self.node.shard.core == LOG_CORE {
             self.state.log.add(entry, self.node.settings.acl_log_max as usize);
         } else {
-            self.send(LOG_CORE, AclEvent::Log(entry));
+            self.outbox.send_acl_event(LOG_CORE, AclEvent::Log(entry));
         }
     }
 }

@@ -85,7 +85,7 @@ impl Migration {
         cx: &mut impl DhtContext,
     ) -> StepOutcome {
         self.awaits_stores &= collected.is_none();
-        let map = core.replica.may_move_slots().then(|| core.replica.stored_map().cloned()).flatten();
+        let map = core.replica.stored_map().filter(|_| core.replica.may_move_slots()).cloned();
         let (Some(map), Some(own)) = (map, core.replica.own_shard()) else { return StepOutcome::default() };
         let mut step = Step::new(core, collected, &map, own, cx.now());
         self.advance(&mut step);
