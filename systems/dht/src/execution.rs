@@ -21,7 +21,6 @@ mod exec;
 mod executor;
 mod exports;
 pub(crate) mod following;
-pub(crate) mod inspection;
 mod job_reviews;
 mod locks;
 mod long_script;

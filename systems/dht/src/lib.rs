@@ -52,7 +52,7 @@ pub use dht_data::config::tls::{TlsAddress, TlsSetup};
 pub use dht_data::config::{Announce, Config, Durability, Limits, auth, nodes};
 pub use dht_data::protocol::framed_text;
 #[doc(hidden)]
-pub use execution::inspection::MoveStage;
+pub use execution::ownership::MoveStage;
 #[doc(hidden)]
 pub use log::import;
 pub use log::legacy::record::{LogEntry, LogReader};

@@ -24,13 +24,8 @@ const SPEED_UP_MAX: usize = 4;
 /// Identifies the `run_blocking` call in which a pool thread hashes large values.
 pub(super) const CHECK_WORK: Ticket = Ticket(1);
 
-#[derive(Debug, Default)]
-pub(super) struct Checks {
-    state: State,
-}
-
 #[derive(Clone, Copy, Debug, Default)]
-enum State {
+pub(super) enum Checks {
     #[default]
     Idle,
     /// The timer is set.
@@ -45,17 +40,17 @@ enum State {
 impl Checks {
     /// Whether a part of a checksum is outside its store.
     pub(super) fn is_hashing(&self) -> bool {
-        matches!(self.state, State::Hashing | State::Due(Some(_)))
+        matches!(*self, Self::Hashing | Self::Due(Some(_)))
     }
 
     /// At the end of a turn, schedules the next step of the check, or reports the results. The stores are checked one after the other.
     pub(super) fn end_turn(&mut self, data: &mut Dataset, cx: &mut impl DhtContext) {
-        let mut from_pool = match self.state {
-            State::Idle if data.stores.touched().any(|store| store.check.is_some()) => None,
-            State::Due(from_pool) if !data.has_lent_stores() => from_pool,
+        let mut from_pool = match *self {
+            Self::Idle if data.stores.touched().any(|store| store.check.is_some()) => None,
+            Self::Due(from_pool) if !data.has_lent_stores() => from_pool,
             _ => return,
         };
-        self.state = State::Idle;
+        *self = Self::Idle;
         let now = data.now();
         let pause = STEP_INTERVAL / data.stores.len().clamp(1, SPEED_UP_MAX) as u32;
         for store in data.stores.iter_mut() {
@@ -67,7 +62,7 @@ impl Checks {
             if now >= cutoff {
                 store.end_check();
             } else if let Some(hash_large) = check.output.take_large() {
-                self.state = State::Hashing;
+                *self = Self::Hashing;
                 return cx
                     .run_blocking(CHECK_WORK, Work::new(move || Parcel::new((cutoff, hash_large()), 0)));
             } else if check.has_scanned_all() {
@@ -75,14 +70,14 @@ impl Checks {
                 cx.send_to_core(SEQUENCER, Message::ToReplica(checksum));
                 store.end_check();
             } else {
-                self.state = State::Paused;
+                *self = Self::Paused;
                 return cx.set_timer(Timer::CheckStep.id(), pause);
             }
         }
     }
 
     pub(super) fn on_timer(&mut self, stores: &mut Stores) {
-        self.state = State::Due(None);
+        *self = Self::Due(None);
         if let Some(Store { check: Some(check), databases, .. }) =
             stores.find_mut(|store| store.check.is_some())
         {
@@ -91,7 +86,7 @@ impl Checks {
     }
 
     pub(super) fn on_work_done(&mut self, result: Parcel) {
-        self.state = State::Due(Some(result.open().expect("the work returns a cutoff and a sum")));
+        *self = Self::Due(Some(result.open().expect("the work returns a cutoff and a sum")));
     }
 }
 

@@ -9,7 +9,7 @@ use crate::execution::outbox::{Outbox, Shipment};
 use crate::execution::raft_state::RaftRole;
 use crate::execution::transaction::{Collected, Stop, Transaction};
 use crate::log::SEQUENCER;
-use crate::shard_map::topology::Topology;
+use crate::shard_map::Shard;
 use crate::stats::Stats;
 use crate::stats::core_stats::{CoreStats, StoreStats};
 use dht_data::config::Config;
@@ -21,7 +21,6 @@ use dht_data::keyspace::stores::Stores;
 use dht_data::sharding::slot_ranges::SlotRanges;
 use machine::{Seed, WallTime};
 use state::table::Object;
-use std::sync::Arc;
 
 /// Before the time goes back, at most this many steps of active expiry run at once. They examine about a million keys.
 const EXPIRY_STEPS_MAX: usize = 1024;
@@ -39,8 +38,8 @@ pub(crate) struct Dataset {
     lent_stats: StoreStats,
     /// The memory of this core's keys that transactions have borrowed.
     lent_bytes: u64,
-    /// CLIENT PAUSE is in effect.
-    is_client_paused: bool,
+    /// CLIENT PAUSE is in effect. A change needs a call of [`apply_role`](Self::apply_role).
+    pub(super) is_client_paused: bool,
 }
 
 impl Dataset {
@@ -106,11 +105,6 @@ impl Dataset {
         } else {
             self.stores[0].discard(object);
         }
-    }
-
-    /// Takes effect with the next call of [`apply_role`](Self::apply_role).
-    pub(super) fn set_client_paused(&mut self, is_paused: bool) {
-        self.is_client_paused = is_paused;
     }
 
     /// Allows or prevents changes of the data, according to the role.
@@ -207,16 +201,10 @@ impl Dataset {
 
     /// Estimates how much of this core's memory belongs to `slots`. Memory outside the entries, such as indexes, is divided in proportion
     /// to the entries. While the stores are lent, all slots of the shard are assumed to be equally large.
-    pub(crate) fn count_bytes_in(
-        &self,
-        slots: &SlotRanges,
-        cluster: &Cluster,
-        topology: Option<&Arc<Topology>>,
-    ) -> u64 {
-        let assigned = topology.and_then(|topology| topology.map.shard(topology.own));
+    pub(crate) fn count_bytes_in(&self, slots: &SlotRanges, cluster: &Cluster, shard: Option<&Shard>) -> u64 {
         let weigh = |slots: &SlotRanges| {
             if self.has_lent_stores() {
-                return assigned.map_or(0, |own| own.slots.intersection(slots).len());
+                return shard.map_or(0, |own| own.slots.intersection(slots).len());
             }
             let tables = |slot| {
                 self.stores.of_slot(slot).databases.iter().map(move |(_, table)| table.slot_bytes(slot))
@@ -228,16 +216,10 @@ impl Dataset {
 
     /// Returns the number of this core's keys in `slots`, which must belong to this shard. While a transaction has borrowed the stores, the
     /// result is an estimate.
-    pub(crate) fn count_keys_in(
-        &self,
-        slots: &SlotRanges,
-        cluster: &Cluster,
-        topology: Option<&Arc<Topology>>,
-    ) -> u64 {
+    pub(crate) fn count_keys_in(&self, slots: &SlotRanges, cluster: &Cluster, shard: Option<&Shard>) -> u64 {
         if self.has_lent_stores() {
-            let own = topology.and_then(|topology| topology.map.shard(topology.own));
             return self.lent_stats.keys * slots.len() as u64
-                / own.map_or(1, |own| own.slots.len().max(1) as u64);
+                / shard.map_or(1, |own| own.slots.len().max(1) as u64);
         }
         let tables = |slot| {
             self.stores.of_slot(slot).databases.iter().map(move |(_, table)| table.slot_len(slot) as u64)

@@ -18,25 +18,17 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(super) struct Directives {
     /// The directives that wait until no transaction uses this core's stores.
-    waiting: VecDeque<Directive>,
+    pub(super) waiting: VecDeque<Directive>,
     /// On core 0, the transactions that may begin strict order only after the pending directives have been sent. Directives are not sent
     /// during strict order, so a steady flow of reads could otherwise delay the directives forever.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
-    deferred: Vec<Box<Transaction>>,
+    pub(super) deferred: Vec<Box<Transaction>>,
     /// On core 0, the time of the latest log entry that was sent to only some of the cores. `distribute` later sends this time to all
     /// cores.
     unsent_time: Option<WallTime>,
 }
 
 impl Directives {
-    pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
-    }
-
-    pub(super) fn push(&mut self, directive: Directive) {
-        self.waiting.push_back(directive);
-    }
-
     /// Returns the next directive, if it can be carried out. `is_unlocked` is true if no transaction holds or awaits a lock.
     pub(super) fn pop(&mut self, is_unlocked: bool) -> Option<Directive> {
         self.waiting.pop_front_if(|directive| {
@@ -46,23 +38,12 @@ impl Directives {
         })
     }
 
-    pub(super) fn defer(&mut self, transaction: Box<Transaction>) {
-        self.deferred.push(transaction);
-    }
-
-    pub(super) fn take_deferred(&mut self) -> impl Iterator<Item = Box<Transaction>> + use<> {
-        core::mem::take(&mut self.deferred).into_iter()
-    }
-
     pub(super) fn distribute(&mut self, directive: &Directive, cluster: &Cluster, outbox: &mut Outbox) {
-        let owners = if let Directive::Apply { effects, .. } = directive {
-            other_owners(effects, cluster)
-        } else {
-            None
-        };
         let mut ship =
             |core, directive: &Directive| outbox.ship(core, Shipment::Directive(directive.clone()));
-        if let (Directive::Apply { time, .. }, Some(owners)) = (directive, owners) {
+        if let Directive::Apply { effects, time } = directive
+            && let Some(owners) = other_owners(effects, cluster)
+        {
             self.unsent_time = self.unsent_time.max(Some(*time));
             return owners.into_iter().for_each(|core| ship(core, directive));
         }

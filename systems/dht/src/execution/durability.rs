@@ -11,13 +11,12 @@ use crate::stats::core_stats::CoreStats;
 use dht_data::keyspace::journal::Journal;
 use dht_data::protocol::buffer::Buffer;
 use dht_data::protocol::errors::StorageError;
-use dht_data::protocol::reply::Reply;
 use machine::CoreId;
 use std::collections::VecDeque;
 
 #[derive(Debug, Default)]
 pub(crate) struct CoreLog {
-    state: LogState,
+    pub(super) state: LogState,
     /// The value of the journal's change counter when the last batch of effects was sent to the log.
     changes_sent: u64,
     /// Set if WAITAOF or REPLICAOF is waiting for the next batch of effects to become durable.
@@ -35,14 +34,6 @@ struct Held {
 }
 
 impl CoreLog {
-    pub(super) fn state(&self) -> LogState {
-        self.state
-    }
-
-    pub(super) fn set_state(&mut self, state: LogState) {
-        self.state = state;
-    }
-
     /// Returns the error that writes get, if the log refuses them.
     #[inline]
     pub(super) fn refusal(&self) -> Option<StorageError> {
@@ -76,10 +67,8 @@ impl CoreLog {
             let changes = journal.changes - core::mem::replace(&mut self.changes_sent, journal.changes);
             let is_awaited = core::mem::take(&mut self.is_batch_awaited);
             let term = journal.term;
-            outbox.ship(
-                SEQUENCER,
-                Shipment::Log(LogInput::Batch { number, effects, changes, is_awaited, term }),
-            );
+            let batch = LogInput::Batch { number, effects, changes, is_awaited, term };
+            outbox.ship(SEQUENCER, Shipment::Log(batch));
         }
     }
 
@@ -113,9 +102,7 @@ pub(super) fn fail_writes(held: &Buffer, error: StorageError) -> Buffer {
                 replies::write(header, &mut failed, |into| held.copy(entry.start, entry.end, into));
             }
             (Kind::Reply | Kind::BeginExec | Kind::EndWait, true) => {
-                let _ = replies::write(header, &mut failed, |into| {
-                    Reply::write(into, header.to.format, |_| Err(error.into()))
-                });
+                replies::write_error(header, &mut failed, error.into());
             }
             (Kind::ContinueExec, true) => {}
         }

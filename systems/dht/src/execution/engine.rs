@@ -175,14 +175,14 @@ impl Engine {
     #[inline]
     fn evictor(&mut self) -> Evictor<'_> {
         let Self { memory, data, scheduler, outbox, .. } = self;
-        Evictor { limit: memory, data, locks: scheduler.locks(), outbox }
+        Evictor { limit: memory, data, locks: &scheduler.locks, outbox }
     }
 
     pub(crate) fn router(&self, port: Option<StoreId>) -> Router<'_> {
         Router {
             cluster: &self.cluster,
             limits: self.settings.limits(),
-            undeclared: self.scheduler.undeclared(),
+            undeclared: &self.scheduler.undeclared,
             has_one_holder: self.cluster.arrangement().data_cores == 1 && !self.rearrangement.is_parking(),
             port,
         }
@@ -231,10 +231,10 @@ impl Engine {
             assert!(!self.data.journal.has_ready_keys(), "waiters are served within their event");
         }
         assert!(
-            !self.data.has_lent_stores() || !self.scheduler.locks().is_idle(),
+            !self.data.has_lent_stores() || !self.scheduler.locks.is_idle(),
             "a core is locked while its stores are lent"
         );
-        assert!(!self.scheduler.has_wakes(), "the transactions that serve waiters have been started");
+        assert!(self.scheduler.wakes.is_empty(), "the transactions that serve waiters have been started");
         assert!(!self.data.journal.is_undoable(), "no script is half executed");
         assert!(self.outbox.has_none_for_own_core(), "a core delivers its own shipments within their event");
     }

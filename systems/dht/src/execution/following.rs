@@ -45,9 +45,9 @@ pub(crate) struct Following {
     must_unblock_clients: bool,
     /// This field and those below it are used only on core 0. The receiver handles the connection to the primary, and is created when
     /// it is first needed.
-    receiver: Option<Box<Receiver>>,
+    pub(super) receiver: Option<Box<Receiver>>,
     configured: Option<Primary>,
-    applied: Option<Box<Batch>>,
+    pub(super) applied: Option<Box<Batch>>,
     last_turn_at: Instant,
 }
 
@@ -159,15 +159,6 @@ impl Following {
 
     pub(crate) fn is_applying_primary_batch(&self) -> bool {
         self.receiver.as_ref().is_some_and(|receiver| receiver.is_applying)
-    }
-
-    #[inline]
-    pub(super) fn has_receiver(&self) -> bool {
-        self.receiver.is_some()
-    }
-
-    pub(super) fn has_applied_batch(&self) -> bool {
-        self.applied.is_some()
     }
 
     /// Lets the receiver work, and returns the next batch to apply. The batch that was applied last is durable once `log_batch` is.

@@ -36,18 +36,8 @@ impl JobReviews {
     }
 
     /// Like expiry, a review must not happen on a follower, during a leadership handover or during CLIENT PAUSE.
-    fn may_review(data: &Dataset, log: &CoreLog) -> bool {
+    pub(super) fn may_review(data: &Dataset, log: &CoreLog) -> bool {
         !data.stores.is_empty() && !data.journal.are_removals_suspended && log.refusal().is_none()
-    }
-
-    /// Must be called when stores have moved to this core, because they may have missed the first review of the term on their way.
-    /// Returns whether the jobs were reviewed.
-    pub(super) fn requeue_moved(data: &mut Dataset, log: &CoreLog, scheduler: &Scheduler) -> bool {
-        let is_due = data.has_job_queues() && Self::may_review(data, log);
-        if is_due {
-            data.keyspace().requeue_jobs(|slot| scheduler.locks().is_unheld(slot));
-        }
-        is_due
     }
 
     /// Returns whether the jobs were reviewed.
@@ -59,7 +49,7 @@ impl JobReviews {
         // Do not increment the age counters while the log is stalled, because the replies that deliver the jobs may still be held back.
         let has_progressed = data.journal.is_durable(self.batch);
         let mut keyspace = data.keyspace();
-        keyspace.requeue_jobs(|slot| scheduler.locks().is_unheld(slot));
+        keyspace.requeue_jobs(|slot| scheduler.locks.is_unheld(slot));
         if has_progressed {
             keyspace.age_jobs();
             self.batch = data.journal.last_batch();

@@ -89,7 +89,7 @@ impl LongScript {
         let limits = values.limits;
         let has_other_nodes = cluster.has_other_nodes();
         let names = names.clone();
-        let mut scripts = scripts.fork();
+        let mut scripts = Scripts::new(scripts.warn);
         let run = move || {
             let Job { collected, control, journal, stats, replies, .. } = &mut *job;
             let Collected { transaction, stores, .. } = collected;

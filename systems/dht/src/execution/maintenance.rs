@@ -23,7 +23,7 @@ const PURGE_WAIT: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct Maintenance {
     /// The time for which the timer is set.
-    due: Option<Instant>,
+    pub(super) due: Option<Instant>,
     /// The last step left work behind.
     has_backlog: bool,
     /// The time at which a step last freed a large amount of memory. It is cleared once the allocator has returned that memory.
@@ -76,10 +76,6 @@ impl Maintenance {
             self.due = Some(due);
             cx.set_timer_at(Timer::Maintenance.id(), due);
         }
-    }
-
-    pub(super) fn on_timer(&mut self) {
-        self.due = None;
     }
 
     /// Does one step of all work but eviction.

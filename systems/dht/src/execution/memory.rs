@@ -41,7 +41,7 @@ pub(crate) struct MemoryLimit {
     /// The number of cores that hold stores.
     holders: u64,
     shares: MemoryShares,
-    queued: QueuedMemory,
+    pub(super) queued: QueuedMemory,
     candidates: Candidates,
     random: Rng,
     published_at: WallTime,
@@ -188,12 +188,6 @@ impl MemoryLimit {
             _ if self.queued.total + bytes <= allowance as u64 => Ok(()),
             _ => Err(Error::OUT_OF_MEMORY),
         }
-    }
-
-    /// Whether the recorded size of the commands that this core's clients have queued is close enough to `bytes`.
-    #[inline]
-    pub(super) fn knows_queued_bytes(&self, bytes: u64) -> bool {
-        self.queued.is_current(self.shard.core, bytes)
     }
 
     /// Records the queued bytes of a core, and returns the bytes that this core should evict. Each holder evicts its share of a queue's

@@ -5,7 +5,6 @@
 //! as it applies the release, without waiting for admitted requests.
 
 use crate::execution::dataset::Dataset;
-use crate::execution::inspection::MoveStage;
 use crate::execution::outbox::{Outbox, Shipment};
 use crate::shard_map::topology::Topology;
 use dht_data::commands::request::{self, Request};
@@ -29,10 +28,25 @@ pub(crate) enum SlotState {
     Elsewhere,
 }
 
+/// The stages through which a batch of slots passes while it moves from a source shard to a target shard. Simulation tests
+/// inject faults at these stages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum MoveStage {
+    /// The target receives the keys.
+    Copying,
+    /// The target has nearly all the data, and waits for the source to release the slots.
+    Prepared,
+    /// The source admits no new requests for the slots.
+    Closed,
+    /// The source has logged that it gives up the slots, and the target has not yet confirmed taking them over.
+    Released,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct SlotStates {
-    /// The slots that admit no requests, because the leader is about to release them.
-    closed: SlotRanges,
+    /// The slots that admit no requests, because the leader is about to release them. A change needs a call of `update`.
+    pub(super) closed: SlotRanges,
     /// The slots that admit no requests, because they may have left the shard before its recovery.
     doubtful: SlotRanges,
     /// The shard has doubtful slots, or [is recovering](crate::shard_map::topology::Topology::is_recovering).
@@ -50,11 +64,6 @@ impl SlotStates {
         topology: Option<&'a Arc<Topology>>,
     ) -> Slots<'a> {
         Slots { states: self, logged, topology }
-    }
-
-    /// Takes effect with the next call of [`update`](Self::update).
-    pub(super) fn set_closed(&mut self, slots: SlotRanges) {
-        self.closed = slots;
     }
 
     /// Recomputes the states of the slots.

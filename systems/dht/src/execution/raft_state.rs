@@ -31,10 +31,10 @@ pub(crate) struct Replicated {
     were_users_outdated: bool,
     lease: Lease,
     /// The state of the log, as the replica has reported it. It applies only while this core leads.
-    log_state: LogState,
+    pub(super) reported_log_state: LogState,
     pub(super) directives: Directives,
     /// The role or the lease has changed, so clients that are waiting for a role or a lease should try again.
-    has_changed: bool,
+    pub(super) has_changed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,15 +120,10 @@ impl Replicated {
 
     /// The state of the log for the writes of this core.
     pub(super) fn log_state(&self) -> LogState {
-        if self.role == RaftRole::Following {
-            LogState::Refusing(StorageError::NotLeader)
-        } else {
-            self.log_state
+        match self.role {
+            RaftRole::Following => LogState::Refusing(StorageError::NotLeader),
+            _ => self.reported_log_state,
         }
-    }
-
-    pub(super) fn set_log_state(&mut self, state: LogState) {
-        self.log_state = state;
     }
 
     /// Returns whether this node has stopped being the leader.
@@ -169,11 +164,6 @@ impl Replicated {
             let cores = cluster.arrangement().active_cores.max(cluster.own_core().0 + 1);
             cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::RequestLease { cores }));
         }
-    }
-
-    /// Lets the clients that are waiting try again.
-    pub(super) fn mark_changed(&mut self) {
-        self.has_changed = true;
     }
 
     /// The term in which this core executes writes, or 0 on a follower.

@@ -102,11 +102,7 @@ impl Rearrangement {
     }
 
     /// Removes the parked transactions that can be refused.
-    pub(super) fn withdraw_refusable(&mut self) -> impl Iterator<Item = Box<Transaction>> + use<> {
-        let withdrawn = self
-            .parked
-            .iter_mut()
-            .flat_map(|parked| parked.extract_if(.., |transaction| transaction.can_be_refused()));
-        Vec::from_iter(withdrawn).into_iter()
+    pub(super) fn withdraw_refusable(&mut self) -> impl Iterator<Item = Box<Transaction>> {
+        self.parked.iter_mut().flat_map(|parked| parked.extract_if(.., |waiting| waiting.can_be_refused()))
     }
 }

@@ -2,7 +2,8 @@
 
 use dht_data::commands::request::field;
 use dht_data::protocol::buffer::{Buffer, Mark};
-use dht_data::protocol::reply::{ReplyFormat, ReplyTo};
+use dht_data::protocol::errors::Error;
+use dht_data::protocol::reply::{Reply, ReplyFormat, ReplyTo};
 use machine::{ConnId, Ticket};
 
 const HEADER: usize = 31;
@@ -67,6 +68,10 @@ pub(super) fn write<R>(header: Header, into: &mut Buffer, write: impl FnOnce(&mu
     let result = write(into);
     finish(start, into);
     result
+}
+
+pub(super) fn write_error(header: Header, into: &mut Buffer, error: Error) {
+    let _ = write(header, into, |into| Reply::write(into, header.to.format, |_| Err(error)));
 }
 
 #[inline]

@@ -2,14 +2,12 @@
 
 use crate::execution::migration::leader::Migration;
 use crate::execution::raft_state::Replicated;
-use crate::execution::transaction::Transaction;
 use crate::log::sequencer::{LogInput, Sequencer};
 use crate::membership::view::View;
 use crate::message::{DhtContext, ToSequencer};
 use crate::replication::Replica;
+use crate::shard_map::Shard;
 use crate::shard_map::topology::Topology;
-use crate::timer::Timer;
-use core::time::Duration;
 use machine::CoreId;
 use std::sync::Arc;
 
@@ -74,51 +72,22 @@ impl Role {
         matches!(self, Self::Replica { migration: Some(_), .. })
     }
 
-    pub(super) fn migration_mut(&mut self) -> Option<&mut Migration> {
-        if let Self::Replica { migration, .. } = self { migration.as_deref_mut() } else { None }
-    }
-
-    /// Ends the migration of an earlier term. Returns the attempt that the cores must end too, if there is one.
-    pub(super) fn end_outdated_migration(&mut self) -> Option<u64> {
-        let Self::Replica { replica, migration, .. } = self else { return None };
-        migration.take_if(|migration| Some(migration.term()) != replica.leadership_term())?.attempt()
-    }
-
-    /// If this node is the leader, schedules a step of its migration.
-    pub(super) fn wake_migration(&mut self, cx: &mut impl DhtContext) {
-        if let Self::Replica { replica, migration, .. } = self
-            && let Some(term) = replica.leadership_term()
-        {
-            migration.get_or_insert_with(|| Box::new(Migration::new(term)));
-            cx.set_timer(Timer::Migration.id(), Duration::ZERO);
-        }
-    }
-
     /// Returns the shards of the cluster, or `None` if this node is not replicated or is still joining.
     #[inline]
     pub(crate) fn topology(&self) -> Option<&Arc<Topology>> {
         self.replicated()?.topology()
     }
 
-    /// On core 0, keeps a transaction from beginning strict order while directives are pending. Returns the transaction if it may begin.
-    pub(super) fn defer_behind_directives(
-        &mut self,
-        transaction: Box<Transaction>,
-    ) -> Option<Box<Transaction>> {
-        match self {
-            Self::Replica { state, replica, .. } if !replica.directives.is_empty() => {
-                state.directives.defer(transaction)
-            }
-            _ => return Some(transaction),
-        }
-        None
+    /// Returns the entry of this node's shard in the shard map.
+    pub(crate) fn shard(&self) -> Option<&Shard> {
+        self.topology().and_then(|topology| topology.map.shard(topology.own))
     }
 
     pub(super) fn on_log_input(&mut self, from: CoreId, input: LogInput, cx: &mut impl DhtContext) {
         match self {
             Self::Replica { replica, migration, .. } => {
                 if let (Some(migration), LogInput::Batch { effects, .. }) = (migration, &input) {
-                    migration.on_effects(effects);
+                    migration.source.on_effects(effects);
                 }
                 replica.on_input(from, input, cx)
             }
@@ -135,13 +104,6 @@ impl Role {
         match self {
             Self::Replica { replica, .. } => replica.on_sequencer_message(from, message, cx),
             role => role.sequencer().on_message(from, message, cx),
-        }
-    }
-
-    pub(super) fn on_snapshot_credit_timer(&mut self, cx: &mut impl DhtContext) {
-        match self {
-            Self::Replica { replica, .. } => replica.on_credit_timer(cx),
-            role => role.sequencer().on_credit_timer(cx),
         }
     }
 

@@ -12,11 +12,10 @@ use crate::message::{DhtContext, LogState};
 use crate::stats::Stats;
 use crate::timer::Timer;
 use core::time::Duration;
-use dht_data::commands::request::{self, Request};
+use dht_data::commands::request;
 use dht_data::keyspace::journal::Journal;
 use dht_data::keyspace::stores::Stores;
 use dht_data::protocol::errors::Error;
-use dht_data::protocol::reply::Reply;
 use machine::CoreId;
 use machine::id::Key;
 use state::Slot;
@@ -30,8 +29,8 @@ const TURN_EFFECTS_MAX: usize = 8 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Scheduler {
-    locks: Locks<Box<Transaction>>,
-    pipelined_writes: PipelinedWrites,
+    pub(super) locks: Locks<Box<Transaction>>,
+    pub(super) pipelined_writes: PipelinedWrites,
     /// The number of running transactions that have turned pipelining off (`Order::Strict`). While the number is above 0, each client is
     /// limited to one outstanding request.
     strict_transactions: usize,
@@ -41,51 +40,17 @@ pub(crate) struct Scheduler {
     /// Transactions that will serve blocked clients (waiters). They are started once the current execution has put this core's stores back
     /// into its dataset.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
-    wakes: Vec<Box<Transaction>>,
-    undeclared: UndeclaredKeys,
+    pub(super) wakes: Vec<Box<Transaction>>,
+    pub(super) undeclared: UndeclaredKeys,
 }
 
 impl Scheduler {
-    pub(super) fn locks(&self) -> &Locks<Box<Transaction>> {
-        &self.locks
-    }
-
-    pub(super) fn undeclared(&self) -> &UndeclaredKeys {
-        &self.undeclared
-    }
-
     pub(super) fn is_order_strict(&self) -> bool {
         self.strict_transactions > 0
     }
 
     pub(super) fn end_strict_order(&mut self) {
         self.strict_transactions -= 1;
-    }
-
-    #[inline]
-    pub(super) fn record_pipelined_write(&mut self, request: &Request<'_>) {
-        self.pipelined_writes.record_keys(request);
-    }
-
-    pub(super) fn unlock(&mut self, lock: Key) {
-        self.locks.release(lock);
-    }
-
-    /// Removes the transactions that wait for the stores and can be refused.
-    pub(super) fn withdraw_refusable(&mut self) -> impl Iterator<Item = Box<Transaction>> + use<> {
-        self.locks.withdraw(|transaction| transaction.can_be_refused()).into_iter()
-    }
-
-    pub(super) fn add_wake(&mut self, wake: Box<Transaction>) {
-        self.wakes.push(wake);
-    }
-
-    pub(super) fn has_wakes(&self) -> bool {
-        !self.wakes.is_empty()
-    }
-
-    pub(super) fn take_wakes(&mut self) -> impl Iterator<Item = Box<Transaction>> + use<> {
-        core::mem::take(&mut self.wakes).into_iter()
     }
 
     /// Pauses all further commands if this turn has produced too many effects.
@@ -157,7 +122,6 @@ impl Stops<'_> {
             && !matches!(transaction.purpose, Purpose::Rearrange(_))
         {
             transaction.order = Order::Strict;
-
             self.outbox.ship(CoreId(0), Shipment::BeginStrictOrder(transaction));
         } else if transaction.stops[transaction.next_stop].core == self.cluster.own_core() {
             return Some(transaction);
@@ -282,9 +246,7 @@ impl Stops<'_> {
         request::for_each(&transaction.requests, |request| {
             self.stats.refused(Some(request.command), error);
             let header = Header { to: request.reply_to, kind, is_write: false };
-            let _ = replies::write(header, into, |into| {
-                Reply::write(into, header.to.format, |_| Err(error.clone()))
-            });
+            replies::write_error(header, into, error.clone());
         });
         if kind == Kind::Reply && transaction.blocks_client {
             let header = Header { to: transaction.client(), kind: Kind::Unblock, is_write: false };

@@ -10,18 +10,13 @@ use dht_data::protocol::buffer::Buffer;
 
 #[derive(Debug)]
 pub(super) struct Scripts {
-    warn: Option<fn(&str)>,
+    pub(super) warn: Option<fn(&str)>,
     call_reply: Buffer,
 }
 
 impl Scripts {
     pub(super) fn new(warn: Option<fn(&str)>) -> Self {
         Self { warn, call_reply: Buffer::default() }
-    }
-
-    /// Returns the state for a pool thread.
-    pub(super) fn fork(&self) -> Self {
-        Self::new(self.warn)
     }
 
     /// Returns the environment of a script that runs on a core, with all keys and a full budget.

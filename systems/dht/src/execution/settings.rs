@@ -9,7 +9,8 @@ use dht_data::keyspace::stores::Stores;
 
 #[derive(Debug)]
 pub(crate) struct CoreSettings {
-    node: Values,
+    /// A change takes effect with the next call of [`combine`](Self::combine).
+    pub(super) node: Values,
     current: Values,
     /// Set if the service's copy of the values in effect is outdated.
     pub(crate) has_changed: bool,
@@ -26,11 +27,6 @@ impl CoreSettings {
 
     pub(crate) fn limits(&self) -> &Limits {
         &self.current.limits
-    }
-
-    /// Takes effect with the next call of [`combine`](Self::combine).
-    pub(super) fn set_node_values(&mut self, node: Values) {
-        self.node = node;
     }
 
     /// Computes the values in effect, and returns them.

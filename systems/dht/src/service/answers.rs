@@ -96,14 +96,14 @@ impl DhtCore {
                 return QueryResult::Count(self.engine.data.count_keys_in(
                     slots,
                     &self.engine.cluster,
-                    self.engine.role.topology(),
+                    self.engine.role.shard(),
                 ));
             }
             Query::CountBytes(slots) => {
                 return QueryResult::Count(self.engine.data.count_bytes_in(
                     slots,
                     &self.engine.cluster,
-                    self.engine.role.topology(),
+                    self.engine.role.shard(),
                 ));
             }
             Query::KeySurvey => {

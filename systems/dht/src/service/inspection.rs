@@ -1,7 +1,7 @@
 //! The state of a core that simulations inspect.
 
 use super::DhtService;
-use crate::execution::inspection::MoveStage;
+use crate::execution::ownership::MoveStage;
 use crate::membership::view::View;
 use core::ops::RangeInclusive;
 use machine::Instant;

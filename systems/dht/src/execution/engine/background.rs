@@ -38,7 +38,7 @@ impl Engine {
 
     /// Suspends or resumes expiry and eviction for CLIENT PAUSE.
     pub(crate) fn suspend_removals(&mut self, is_suspended: bool) {
-        self.data.set_client_paused(is_suspended);
+        self.data.is_client_paused = is_suspended;
         self.apply_role();
     }
 
@@ -49,7 +49,7 @@ impl Engine {
     }
 
     pub(super) fn on_maintenance_timer(&mut self) {
-        self.maintenance.on_timer();
+        self.maintenance.due = None;
         if self.may_maintain() {
             self.maintenance.step(&mut self.data);
             self.evictor().evict_excess();
@@ -61,7 +61,7 @@ impl Engine {
     #[inline]
     pub(crate) fn set_queued_bytes(&mut self, bytes: usize) -> bool {
         let bytes = bytes as u64;
-        let has_changed = !self.memory.knows_queued_bytes(bytes);
+        let has_changed = !self.memory.queued.is_current(self.shard.core, bytes);
         if has_changed {
             self.outbox.ship_to_others(|| Shipment::QueuedBytes(bytes));
             self.on_queued_bytes(self.shard.core, bytes);
@@ -99,10 +99,10 @@ impl Engine {
         is_running: bool,
         cx: &mut impl DhtContext,
     ) {
-        if !self.following.has_receiver() {
+        if self.following.receiver.is_none() {
             return;
         }
-        let is_logged = self.following.has_applied_batch() && config.durability != Durability::Memory;
+        let is_logged = self.following.applied.is_some() && config.durability != Durability::Memory;
         let log_batch = if is_logged { self.log.request_durability(&mut self.data) } else { 0 };
         let node = Node {
             upstream: &self.common.upstream,
@@ -113,8 +113,7 @@ impl Engine {
             has_other_shards: self.role.topology().is_some_and(|topology| topology.has_several_shards()),
         };
         let raft = self.role.replicated_mut();
-        if let Some(batch) = self.following.advance(&node, log_batch, self.log.state(), raft, is_running, cx)
-        {
+        if let Some(batch) = self.following.advance(&node, log_batch, self.log.state, raft, is_running, cx) {
             self.collect_stores(Purpose::PrimaryBatch(batch));
         }
         // If the log refuses writes, the waiting answers become errors. A replicated node closes the connection instead, because the change

@@ -6,7 +6,6 @@
 use super::Engine;
 use crate::execution::outbox::Shipment;
 use crate::execution::ownership::dismiss_clients_of;
-use crate::execution::raft_state::Replicated;
 use crate::log::SEQUENCER;
 use dht_data::acl::table::UserTable;
 use dht_data::config::stored_settings::Values;
@@ -23,7 +22,7 @@ impl Engine {
 
     /// Sets the node's own values, and returns the values in effect.
     pub(crate) fn configure(&mut self, node: Values) -> Values {
-        self.settings.set_node_values(node);
+        self.settings.node = node;
         self.combine_settings();
         self.configure_stores();
         self.settings.has_changed = false;
@@ -95,6 +94,6 @@ impl Engine {
     /// Recomputes the states of the slots, and lets waiting clients try again.
     pub(super) fn update_slot_states(&mut self) {
         self.slot_states.update(&self.common.ownership, self.role.topology());
-        self.role.replicated_mut().into_iter().for_each(Replicated::mark_changed);
+        self.role.replicated_mut().into_iter().for_each(|state| state.has_changed = true);
     }
 }

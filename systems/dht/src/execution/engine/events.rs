@@ -25,11 +25,12 @@ impl Engine {
             Shipment::Transaction(transaction) => self.advance(transaction),
             Shipment::Common(common, source) => _ = self.adopt_common(*common, source),
             Shipment::Release(release) => self.on_release(*release, cx),
-            Shipment::BeginStrictOrder(transaction) => self
-                .role
-                .defer_behind_directives(transaction)
-                .into_iter()
-                .for_each(|transaction| self.begin_strict_order(transaction)),
+            Shipment::BeginStrictOrder(transaction) => match &mut self.role {
+                Role::Replica { state, replica, .. } if !replica.directives.is_empty() => {
+                    state.directives.deferred.push(transaction)
+                }
+                _ => self.begin_strict_order(transaction),
+            },
             Shipment::EndStrictOrder => self.scheduler.end_strict_order(),
             Shipment::Log(input) => self.role.on_log_input(from, input, cx),
             Shipment::CheckPoint { cutoff, term } => self
@@ -116,10 +117,10 @@ impl Engine {
     fn on_log_state(&mut self, state: LogState) {
         if let Some(raft) = self.role.replicated_mut() {
             // If the disk is full, writes that are already waiting for the log get no error, because they may still be committed.
-            raft.set_log_state(state);
+            raft.reported_log_state = state;
             return self.apply_role();
         }
-        self.log.set_state(state);
+        self.log.state = state;
         if let LogState::Refusing(error) = state {
             self.publisher.stop_waiting();
             self.log.fail_held(error, &mut self.outbox);
@@ -141,7 +142,10 @@ impl Engine {
             Timer::Maintenance => self.on_maintenance_timer(),
             Timer::Survey => self.surveys.on_timer(&self.data, cx),
             Timer::SnapshotStep => self.snapshot.on_timer(&mut self.data.stores),
-            Timer::SnapshotCredit => self.role.on_snapshot_credit_timer(cx),
+            Timer::SnapshotCredit => match &mut self.role {
+                Role::Replica { replica, .. } => replica.on_credit_timer(cx),
+                role => role.sequencer().on_credit_timer(cx),
+            },
             Timer::ExportStep => self.exports.on_timer(&mut self.data, &mut self.outbox, cx),
             Timer::CheckStep => self.checks.on_timer(&mut self.data.stores),
             Timer::Resume => {
@@ -219,7 +223,7 @@ impl Engine {
             let must_evict = self.memory.must_evict(&self.data);
             self.maintenance.schedule(&mut self.data, must_evict, cx);
         }
-        self.scheduler.end_turn(self.log.state(), cx);
+        self.scheduler.end_turn(self.log.state, cx);
         self.data.stores.end_review();
     }
 }

@@ -86,7 +86,7 @@ impl Engine {
         into: &mut Buffer,
     ) {
         let is_write = request.command.has(WRITE);
-        if !self.scheduler.locks().allows(request.slot, request.command.may_change_keys()) {
+        if !self.scheduler.locks.allows(request.slot, request.command.may_change_keys()) {
             return self.wait_for_lock(home, request);
         }
         self.stats.work_for_core(request, home);

@@ -38,7 +38,7 @@ impl Engine {
             transaction.admission = self.admit(needs_memory.then(|| transaction.requests.len()));
         }
         if self.following.follows_primary() {
-            self.following.admit(&mut transaction, self.log.state());
+            self.following.admit(&mut transaction, self.log.state);
         }
         self.count_for_inactive(transaction.home, 1);
         self.surveys.record_all(&transaction.requests);
@@ -121,7 +121,7 @@ impl Engine {
                 Err(interrupted) => return self.conclude(collected, Some(interrupted)),
             }
             is_pending = transaction.position != transaction.requests.end();
-            if is_pending && self.scheduler.has_wakes() {
+            if is_pending && !self.scheduler.wakes.is_empty() {
                 let next = transaction.position;
                 return self.conclude(collected, Some((Retry::AfterWaiters, next)));
             }
@@ -215,8 +215,8 @@ impl Engine {
             self.share_common(Source::ThisNode);
             self.run_instructions();
         }
-        self.scheduler.take_wakes().for_each(|wake| self.stops().hand_over(wake));
-        lock.into_iter().for_each(|lock| self.scheduler.unlock(lock));
+        core::mem::take(&mut self.scheduler.wakes).into_iter().for_each(|wake| self.stops().hand_over(wake));
+        lock.into_iter().for_each(|lock| self.scheduler.locks.release(lock));
         if let Some((retry, script)) = retry {
             transaction.escalate(retry, script, &self.cluster);
             self.continue_after_events(Deferred::Retry(transaction));

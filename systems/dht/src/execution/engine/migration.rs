@@ -10,6 +10,8 @@ use crate::execution::transaction::Purpose;
 use crate::message::DhtContext;
 use crate::replication::shards::ShardEvent;
 use crate::replication::shards::protocol::Channel;
+use crate::timer::Timer;
+use core::time::Duration;
 use dht_data::keyspace::common::Source;
 use dht_data::keyspace::stores::Stores;
 use machine::CoreId;
@@ -35,12 +37,18 @@ impl Engine {
     /// If this node is the leader, schedules a step, and returns the migration.
     fn wake_migration(&mut self, cx: &mut impl DhtContext) -> Option<&mut Migration> {
         self.end_outdated_migration();
-        self.role.wake_migration(cx);
-        self.role.migration_mut()
+        let Role::Replica { replica, migration, .. } = &mut self.role else { return None };
+        let term = replica.leadership_term()?;
+        cx.set_timer(Timer::Migration.id(), Duration::ZERO);
+        Some(migration.get_or_insert_with(|| Box::new(Migration::new(term))))
     }
 
+    /// Ends the migration of an earlier term, and its attempt on all cores.
     fn end_outdated_migration(&mut self) {
-        if let Some(attempt) = self.role.end_outdated_migration() {
+        if let Role::Replica { replica, migration, .. } = &mut self.role
+            && let Some(ended) = migration.take_if(|old| Some(old.term) != replica.leadership_term())
+            && let Some(attempt) = ended.source.attempt()
+        {
             self.instruct(Instruction::End { attempt });
         }
     }
@@ -63,7 +71,7 @@ impl Engine {
             memory: &self.memory,
             replica,
             topology: state.topology(),
-            log_state: self.log.state(),
+            log_state: self.log.state,
             cores: self.shard.cores,
         };
         let outcome = migration.step(resources, stores, cx);
@@ -83,7 +91,7 @@ impl Engine {
             MigrationShipment::Instruction(instruction) => self.instruct(instruction),
             MigrationShipment::Report { attempt, report } => {
                 if let Some(migration) = self.wake_migration(cx) {
-                    migration.on_report(attempt, report);
+                    migration.source.on_report(attempt, report);
                 }
             }
             MigrationShipment::Stores(mut collected) => {
@@ -100,7 +108,7 @@ impl Engine {
     }
 
     fn instruct(&mut self, instruction: Instruction) {
-        self.migration_work.enqueue(instruction);
+        self.migration_work.instructions.push_back(instruction);
         self.run_instructions();
     }
 
@@ -114,7 +122,7 @@ impl Engine {
                 Executed::Applied => self.on_effects_applied(Source::ThisNode),
                 Executed::Copied => {}
                 Executed::Closed(slots) => {
-                    self.slot_states.set_closed(slots);
+                    self.slot_states.closed = slots;
                     self.update_slot_states();
                 }
             }

@@ -63,16 +63,15 @@ impl Engine {
         let raft = self.role.replicated();
         self.data.apply_role(raft.map(Replicated::role), self.following.follows_primary());
         if let Some(raft) = raft {
-            self.log.set_state(raft.log_state());
+            self.log.state = raft.log_state();
         }
     }
 
     /// At the end of a turn, lets the replica work, and sends its directives to the cores.
     pub(super) fn end_replicated_turn(&mut self, cx: &mut impl DhtContext) {
-        self.role
-            .replica_mut()
-            .into_iter()
-            .for_each(|replica| replica.on_turn_end(self.settings.limits().snapshot_after, cx));
+        if let Some(replica) = self.role.replica_mut() {
+            replica.on_turn_end(self.settings.limits().snapshot_after, cx);
+        }
         if !self.is_order_strict() {
             while let Role::Replica { state, replica, .. } = &mut self.role
                 && let Some(directive) = replica.directives.pop()
@@ -81,7 +80,9 @@ impl Engine {
                 self.on_directive(directive, cx);
             }
             if let Some(state) = self.role.replicated_mut() {
-                state.directives.take_deferred().for_each(|transaction| self.begin_strict_order(transaction));
+                for transaction in core::mem::take(&mut state.directives.deferred) {
+                    self.begin_strict_order(transaction);
+                }
             }
         }
         self.run_directives(cx);
@@ -91,14 +92,15 @@ impl Engine {
     }
 
     pub(super) fn on_directive(&mut self, directive: Directive, cx: &mut impl DhtContext) {
-        self.role.replicated_mut().expect("only a replicated node has directives").directives.push(directive);
+        let state = self.role.replicated_mut().expect("only a replicated node has directives");
+        state.directives.waiting.push_back(directive);
         self.run_directives(cx);
     }
 
     fn run_directives(&mut self, cx: &mut impl DhtContext) {
         while !self.data.has_lent_stores()
             && let Some(state) = self.role.replicated_mut()
-            && let Some(directive) = state.directives.pop(self.scheduler.locks().is_idle())
+            && let Some(directive) = state.directives.pop(self.scheduler.locks.is_idle())
         {
             if self.shard.core == SEQUENCER {
                 relay(&directive, &self.cluster, &mut self.outbox);

@@ -28,12 +28,12 @@ impl Engine {
     #[inline]
     pub(crate) fn can_execute(&self, request: &Request<'_>) -> bool {
         self.cluster.is_own(request.slot)
-            && self.scheduler.locks().allows(request.slot, request.command.may_change_keys())
+            && self.scheduler.locks.allows(request.slot, request.command.may_change_keys())
     }
 
     /// Whether this core can execute a request on these slots now.
     pub(crate) fn can_execute_on(&self, slots: &[Slot]) -> bool {
-        self.scheduler.locks().is_idle()
+        self.scheduler.locks.is_idle()
             && !self.data.stores.is_empty()
             && slots.iter().all(|slot| self.cluster.is_own(*slot))
     }
@@ -53,7 +53,7 @@ impl Engine {
         let result = Reply::write(into, request.reply_to.format, |reply| {
             if command.has(WRITE | self.following.refused()) {
                 if request.is_pipelined {
-                    self.scheduler.record_pipelined_write(request);
+                    self.scheduler.pipelined_writes.record_keys(request);
                 }
                 self.admit_write(command.has(DENYOOM).then_some(|| request.bytes()))?;
             }
@@ -116,7 +116,7 @@ impl Engine {
         request::for_each(&queued.requests, |request| {
             self.surveys.record(request);
             if is_pipelined && request.command.has(WRITE) {
-                self.scheduler.record_pipelined_write(request);
+                self.scheduler.pipelined_writes.record_keys(request);
             }
             let result =
                 exec::execute_one(request, self.settings.limits(), &mut keyspace, format, length_max, into);
@@ -130,7 +130,7 @@ impl Engine {
         // With several holders, a pipelined script needs a transaction, because only a transaction records the slots of its pipelined writes.
         self.can_execute_on(slots)
             && (self.cluster.arrangement().data_cores == 1
-                || !(request.is_pipelined || self.scheduler.undeclared().contains(request)))
+                || !(request.is_pipelined || self.scheduler.undeclared.contains(request)))
     }
 
     /// Runs a script without a transaction, and appends its reply. The script can use any key that this core owns.
@@ -176,7 +176,7 @@ impl Engine {
     #[inline]
     pub(super) fn admit_write(&mut self, bytes: Option<impl FnOnce() -> usize>) -> Result {
         self.following.check(WRITE)?;
-        match (self.log.state(), bytes) {
+        match (self.log.state, bytes) {
             (LogState::Refusing(error), _) => Err(error.into()),
             (_, Some(bytes)) if self.memory.is_enabled() => self.evictor().make_room(bytes() as u64),
             _ => Ok(()),

@@ -108,8 +108,9 @@ impl Engine {
 
     /// Answers the queued and the parked requests with an error, as far as they can be refused.
     pub(super) fn refuse_waiting(&mut self, error: &Error) {
-        for transaction in self.scheduler.withdraw_refusable().chain(self.rearrangement.withdraw_refusable())
-        {
+        let mut waiting = self.scheduler.locks.withdraw(|transaction| transaction.can_be_refused());
+        waiting.extend(self.rearrangement.withdraw_refusable());
+        for transaction in waiting {
             self.stops().refuse(&transaction, error);
         }
     }
@@ -136,7 +137,7 @@ impl Engine {
             self.snapshot.begin(start, self.data.journal.changes);
         }
         wakes.into_iter().for_each(|wake| self.stops().hand_over(wake));
-        self.scheduler.unlock(stop.lock.expect("every stop but the last has a lock"));
+        self.scheduler.locks.release(stop.lock.expect("every stop but the last has a lock"));
         if returns_stores {
             self.continue_migration(cx);
         }
@@ -146,7 +147,7 @@ impl Engine {
     /// Whether this core keeps some progress for its stores that cannot move with them. A full disk counts too, because reads on the new
     /// holder would wait for the log.
     fn has_immovable_work(&self) -> bool {
-        self.role.replicated().is_some_and(|state| !state.directives.is_empty())
+        self.role.replicated().is_some_and(|state| !state.directives.waiting.is_empty())
             || self.checks.is_hashing()
             || self.data.stores.iter().any(|store| !store.exports.is_empty())
             || (self.role.is_replicated() && !self.data.journal.is_following && self.log.refusal().is_some())
@@ -185,8 +186,10 @@ impl Engine {
         self.memory.reset(plan.to, &memory);
         self.configure_stores();
         let parked = self.rearrangement.end();
-        lock.into_iter().for_each(|lock| self.scheduler.unlock(lock));
-        if JobReviews::requeue_moved(&mut self.data, &self.log, &self.scheduler) {
+        lock.into_iter().for_each(|lock| self.scheduler.locks.release(lock));
+        // The stores may have missed the first review of the term on their way to this core.
+        if self.data.has_job_queues() && JobReviews::may_review(&self.data, &self.log) {
+            self.data.keyspace().requeue_jobs(|slot| self.scheduler.locks.is_unheld(slot));
             self.end_direct_execution();
         }
         self.continue_migration(cx);

@@ -60,7 +60,7 @@ impl Engine {
         let mut admission = Ok(());
         if request.command.has(WRITE) {
             if request.is_pipelined {
-                self.scheduler.record_pipelined_write(request);
+                self.scheduler.pipelined_writes.record_keys(request);
             }
             admission = self.admit_write(request.command.has(DENYOOM).then_some(|| request.bytes()));
         }
@@ -111,13 +111,13 @@ impl Engine {
         self.serve_waiters(&mut stores, None);
         self.data.stores = stores;
         // Start these transactions now, so that they lock their keys before the next command can take an element.
-        for wake in self.scheduler.take_wakes() {
+        for wake in core::mem::take(&mut self.scheduler.wakes) {
             self.advance(wake);
         }
     }
 
     /// Serves the waiters of all ready keys. If this happens within a transaction, `holder` is that transaction. Afterwards, the caller
-    /// must start the transactions that `Scheduler::take_wakes` returns.
+    /// must start the transactions in `Scheduler::wakes`.
     pub(super) fn serve_waiters(&mut self, stores: &mut Stores, holder: Option<&Transaction>) {
         while let Some((database, name)) = self.data.keyspace_of(stores).take_ready_key() {
             let key = self.data.keyspace_of(stores).key(&name).in_database(database);
@@ -152,7 +152,7 @@ impl Engine {
         }
         let is_usable = |key: &[u8]| {
             let slot = Slot::of(key);
-            (self.cluster.is_own(slot) && self.scheduler.locks().is_unheld(slot))
+            (self.cluster.is_own(slot) && self.scheduler.locks.is_unheld(slot))
                 || holder.is_some_and(|holder| holder.holds(key, &self.cluster))
         };
         let destination = waiter.condition.destination.map(|index| request.words[index]);
@@ -160,7 +160,7 @@ impl Engine {
         if !is_usable(name) || !destination.is_none_or(is_usable) {
             if keyspace.begin_waking(keyspace.key(name).in_database(waiter.database)) {
                 let wake = Transaction::for_wake(waiter.database, name, destination, &self.cluster);
-                self.scheduler.add_wake(wake);
+                self.scheduler.wakes.push(wake);
             }
             return Wake::Deferred;
         }

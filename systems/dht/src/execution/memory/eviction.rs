@@ -1,7 +1,6 @@
 //! Evicts keys on this core, or asks another holder to do so.
 
-use super::MemoryLimit;
-use super::{EXCESS_SHARE, WRITE_OVERHEAD};
+use super::{EXCESS_SHARE, MemoryLimit, WRITE_OVERHEAD};
 use crate::execution::dataset::Dataset;
 use crate::execution::locks::Locks;
 use crate::execution::outbox::{Outbox, Shipment};

@@ -6,7 +6,7 @@ use machine::{CoreId, ShardInfo};
 const STEP_BYTES: u64 = 256 * 1024;
 
 #[derive(Debug, Default)]
-pub(super) struct QueuedMemory {
+pub(crate) struct QueuedMemory {
     by_core: Vec<u64>,
     pub(super) total: u64,
 }
@@ -16,8 +16,9 @@ impl QueuedMemory {
         Self { by_core: vec![0; shard.cores.into()], total: 0 }
     }
 
+    /// Whether the recorded size of a core is close enough to `bytes`.
     #[inline]
-    pub(super) fn is_current(&self, core: CoreId, bytes: u64) -> bool {
+    pub(crate) fn is_current(&self, core: CoreId, bytes: u64) -> bool {
         self.by_core[core.index()] == bytes - bytes % STEP_BYTES
     }
 

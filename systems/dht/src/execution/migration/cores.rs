@@ -32,7 +32,7 @@ pub(in crate::execution) enum Executed {
 #[derive(Debug, Default)]
 pub(in crate::execution) struct MigrationWork {
     /// The instructions that wait while the stores are lent to a transaction.
-    instructions: VecDeque<Instruction>,
+    pub(crate) instructions: VecDeque<Instruction>,
     /// Every transaction that begins on this core holds a reference to the current generation. `Close` starts a new generation, so the
     /// reference counts of earlier generations show whether older transactions are still running.
     generation: Arc<()>,
@@ -46,10 +46,6 @@ impl MigrationWork {
     #[inline]
     pub(crate) fn join_generation(&self, transaction: &mut Transaction) {
         transaction.generation.get_or_insert_with(|| self.generation.clone());
-    }
-
-    pub(crate) fn enqueue(&mut self, instruction: Instruction) {
-        self.instructions.push_back(instruction);
     }
 
     /// Carries out the next instruction, unless this core's stores are lent. Core 0 also passes the instruction on to the cores that it

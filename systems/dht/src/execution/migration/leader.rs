@@ -2,7 +2,7 @@
 
 use super::protocol::Message;
 use super::reconciliation::reconcile;
-use super::shipment::{Instruction, Report};
+use super::shipment::Instruction;
 use super::source::Source;
 use super::step::{Outgoing, Resources, Step};
 use super::target::Target;
@@ -20,8 +20,8 @@ const STEP_BYTES_MAX: usize = 32 * 1024;
 /// The state of core 0 during one term as the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Migration {
-    term: u64,
-    source: Source,
+    pub(crate) term: u64,
+    pub(crate) source: Source,
     target: Target,
     /// This queue and `outgoing` are bounded, because the source limits the bytes that it sends without an acknowledgement.
     inbox: VecDeque<(ShardId, Message)>,
@@ -45,19 +45,6 @@ impl Migration {
         Self { term, ..Self::default() }
     }
 
-    pub(crate) fn term(&self) -> u64 {
-        self.term
-    }
-
-    /// See [`Source::attempt`].
-    pub(crate) fn attempt(&self) -> Option<u64> {
-        self.source.attempt()
-    }
-
-    pub(crate) fn on_report(&mut self, attempt: u64, report: Report) {
-        self.source.on_report(attempt, report);
-    }
-
     /// Queues a message of another shard. An unreadable message is handled like the loss of its link.
     pub(crate) fn on_message(&mut self, from: ShardId, bytes: &[u8]) {
         match archive::decode(bytes) {
@@ -70,11 +57,6 @@ impl Migration {
         self.inbox.retain(|(from, _)| *from != shard);
         self.outgoing.retain(|outgoing| outgoing.to != shard);
         self.lost_links.insert(shard);
-    }
-
-    /// Must be called for every batch of effects, in the order of the log.
-    pub(crate) fn on_effects(&mut self, effects: &[u8]) {
-        self.source.on_effects(effects);
     }
 
     /// Runs a step, with the stores of all cores if they have been `collected`, and sends the messages that are due.

@@ -33,7 +33,7 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Source {
+pub(crate) struct Source {
     state: State,
     attempts: u32,
     pace: Pace,
@@ -78,7 +78,7 @@ enum State {
 
 impl Source {
     /// Returns the number of the attempt for which the cores still hold a copy or keep slots closed, if there is one.
-    pub(super) fn attempt(&self) -> Option<u64> {
+    pub(crate) fn attempt(&self) -> Option<u64> {
         match &self.state {
             State::Transferring(transfer) => Some(transfer.attempt),
             State::Committing { attempt, .. } => *attempt,
@@ -100,13 +100,14 @@ impl Source {
         }
     }
 
-    pub(super) fn on_effects(&mut self, effects: &[u8]) {
+    /// Must be called for every batch of effects, in the order of the log.
+    pub(crate) fn on_effects(&mut self, effects: &[u8]) {
         if let State::Transferring(transfer) = &mut self.state {
             transfer.on_effects(effects);
         }
     }
 
-    pub(super) fn on_report(&mut self, attempt: u64, report: Report) {
+    pub(crate) fn on_report(&mut self, attempt: u64, report: Report) {
         if let Some(transfer) = self.transfer_if(|transfer| transfer.attempt == attempt) {
             transfer.on_report(report);
         }

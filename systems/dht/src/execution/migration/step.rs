@@ -170,11 +170,8 @@ impl<'a> Step<'a> {
 
     /// Sends a message once everything that has been logged so far is committed.
     pub(super) fn send_after_commit(&mut self, to: ShardId, message: impl Into<Message>) {
-        self.outgoing.push(Outgoing {
-            to,
-            batch: self.core.data.journal.last_batch(),
-            message: message.into(),
-        });
+        let batch = self.core.data.journal.last_batch();
+        self.outgoing.push(Outgoing { to, batch, message: message.into() });
     }
 
     /// Logs a new entry, and sends a message once that entry is committed. The commit proves that this node was still the leader at the
