@@ -14,7 +14,7 @@ pub(crate) mod publications;
 mod stream;
 
 use crate::message::DhtContext;
-use crate::replication::Replica;
+use crate::replication::shards::Shards;
 use crate::replication::shards::protocol::Channel;
 use crate::shard_map::topology::Topology;
 use core::time::Duration;
@@ -105,11 +105,11 @@ impl Broadcaster {
         &mut self,
         from: ShardId,
         frame: &[u8],
-        replica: &mut Replica,
+        shards: &mut Shards,
         cx: &mut impl DhtContext,
     ) -> Option<Vec<u8>> {
         let (number, batch) = self.peers.get_mut(&from)?.publications.receive(frame)?;
-        replica.send_to_shard(from, Channel::Publications, &[&acknowledgement(number)], cx);
+        shards.send(from, Channel::Publications, &[&acknowledgement(number)], cx);
         Some(batch)
     }
 
@@ -125,7 +125,7 @@ impl Broadcaster {
         &mut self,
         core: CoreId,
         event: &Outbound,
-        replica: &mut Replica,
+        shards: &mut Shards,
         cx: &mut impl DhtContext,
     ) {
         self.has_work = true;
@@ -146,18 +146,18 @@ impl Broadcaster {
                 }
             }
             Outbound::JobDone(id) => {
-                self.jobs.finish(*id).into_iter().for_each(|job| self.on_job_done(&job, replica, cx))
+                self.jobs.finish(*id).into_iter().for_each(|job| self.on_job_done(&job, shards, cx))
             }
         }
     }
 
-    fn on_job_done(&mut self, job: &Job, replica: &mut Replica, cx: &mut impl DhtContext) {
+    fn on_job_done(&mut self, job: &Job, shards: &mut Shards, cx: &mut impl DhtContext) {
         match job.work {
             Work::Install { number, ref update } => {
                 if is_full_copy(update) {
-                    replica.on_definitions_merged(job.shard);
+                    shards.on_definitions_merged(job.shard);
                 }
-                replica.send_to_shard(job.shard, Channel::Definitions, &[&acknowledgement(number)], cx);
+                shards.send(job.shard, Channel::Definitions, &[&acknowledgement(number)], cx);
             }
             Work::Share => {
                 if let Some(peer) =
@@ -175,7 +175,7 @@ impl Broadcaster {
     }
 
     /// Sends as much as the links accept. Returns the time at which `flush` must be called again.
-    pub(crate) fn flush(&mut self, replica: &mut Replica, cx: &mut impl DhtContext) -> Option<Instant> {
+    pub(crate) fn flush(&mut self, shards: &mut Shards, cx: &mut impl DhtContext) -> Option<Instant> {
         self.has_work = false;
         if !self.batch.is_empty() {
             let batch = core::mem::take(&mut self.batch);
@@ -185,18 +185,18 @@ impl Broadcaster {
         if !self.new_events.is_empty() {
             self.waiting_events.push_back((self.last_number, core::mem::take(&mut self.new_events)));
         }
-        self.advance_full_copies(replica);
+        self.advance_full_copies(shards);
         let job_deadline = self.jobs.deadline(cx.now());
         self.peers
             .iter_mut()
-            .filter_map(|(shard, peer)| peer.flush(*shard, replica, cx))
+            .filter_map(|(shard, peer)| peer.flush(*shard, shards, cx))
             .chain(job_deadline)
             .min()
     }
 
     /// Each link to or from the coordinator must carry a full copy of the definitions. This function queues a job for each such link that
     /// still needs its copy. On the coordinator, it also allows the successor to take over once the successor has committed its copy.
-    fn advance_full_copies(&mut self, replica: &mut Replica) {
+    fn advance_full_copies(&mut self, shards: &mut Shards) {
         let Some((coordinator, successor)) = self.roles else { return };
         for (shard, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.is_linked) {
             match peer.full_copy {
@@ -211,7 +211,7 @@ impl Broadcaster {
                         && successor == Some(*shard)
                         && peer.definitions.oldest().is_none_or(|message| message.number > number) =>
                 {
-                    replica.confirm_successor(*shard)
+                    shards.confirm_successor(*shard)
                 }
                 FullCopy::Needed | FullCopy::Requested | FullCopy::Queued(_) => {}
             }
@@ -255,16 +255,16 @@ impl Broadcaster {
 
 impl Peer {
     /// Like [`Broadcaster::flush`], for one shard.
-    fn flush(&mut self, shard: ShardId, replica: &mut Replica, cx: &mut impl DhtContext) -> Option<Instant> {
+    fn flush(&mut self, shard: ShardId, shards: &mut Shards, cx: &mut impl DhtContext) -> Option<Instant> {
         if !self.is_linked {
             return self.publications.expire(cx.now());
         }
-        let link = replica.shard_link(shard)?;
+        let link = shards.link(shard)?;
         let flush = |(channel, stream): (Channel, &mut Stream)| {
             while cx.writable_bytes(link) > 0
                 && let Some((header, payload)) = stream.next_frame()
             {
-                replica.send_to_shard(shard, channel, &[&header, payload], cx);
+                shards.send(shard, channel, &[&header, payload], cx);
             }
             let deadline = stream.oldest()?.queued_at + ACKNOWLEDGEMENT_TIMEOUT;
             (deadline > cx.now()).then_some(deadline)

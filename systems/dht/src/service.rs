@@ -375,7 +375,7 @@ impl DhtCore {
             }
             ArchivedMessage::ChangeShards { id, request } => {
                 if let Some(replica) = self.engine.role.replica_mut() {
-                    replica.on_shard_request(from, id.to_native(), unarchive(request), cx);
+                    replica.shards.on_request(from, id.to_native(), unarchive(request), cx);
                 }
             }
             ArchivedMessage::FromSequencer(body) => self.on_sequencer_message(body, cx),

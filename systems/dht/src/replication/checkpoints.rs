@@ -11,13 +11,8 @@ use crate::log::snapshots::Snapshots;
 use crate::log::{record, replicated};
 use crate::message::DhtContext;
 
-#[derive(Debug, Default)]
-pub(super) struct Checkpoints {
-    point: SnapshotPoint,
-}
-
 #[derive(Clone, Copy, Debug, Default)]
-enum SnapshotPoint {
+pub(super) enum SnapshotPoint {
     #[default]
     None,
     /// A long log record arrives in pieces. A follower waits until it has read the last piece of the current record, so that the snapshot
@@ -29,36 +24,34 @@ enum SnapshotPoint {
     Unconfirmed { index: u64 },
 }
 
-impl Checkpoints {
+impl SnapshotPoint {
     /// Begins a snapshot. Returns true if the caller must start the transaction that fixes its point.
     pub(super) fn begin(&mut self, number: u64, is_urgent: bool, raft: &Raft) -> bool {
-        self.point = match raft.leadership() {
-            Some(leadership) if leadership.is_settled() => {
-                SnapshotPoint::Travelling { term: leadership.term() }
-            }
-            Some(_) | None => SnapshotPoint::Wanted { number, is_urgent },
+        *self = match raft.leadership() {
+            Some(leadership) if leadership.is_settled() => Self::Travelling { term: leadership.term },
+            Some(_) | None => Self::Wanted { number, is_urgent },
         };
-        matches!(self.point, SnapshotPoint::Travelling { .. })
+        matches!(*self, Self::Travelling { .. })
     }
 
     /// Handles the end of the leader's transaction. Returns the term in which it began, unless the snapshot has been abandoned.
     pub(super) fn on_leader_point(&mut self, number: u64, snapshots: &Snapshots) -> Option<u64> {
-        let SnapshotPoint::Travelling { term } = self.point else { return None };
+        let Self::Travelling { term } = *self else { return None };
         if snapshots.current() != Some(number) {
             return None;
         }
-        self.point = SnapshotPoint::None;
+        *self = Self::None;
         Some(term)
     }
 
     /// Holds the leader's snapshot back until the entries that it includes are committed.
     pub(super) fn await_commit(&mut self, raft: &Raft, snapshots: &mut Snapshots, cx: &mut impl DhtContext) {
         snapshots.set_confirmed(false, cx);
-        self.point = SnapshotPoint::Unconfirmed { index: raft.entries.membership.checkpoint.data_index };
+        *self = Self::Unconfirmed { index: raft.entries.membership.checkpoint.data_index };
     }
 
     pub(super) fn awaits_commit(&self) -> bool {
-        matches!(self.point, SnapshotPoint::Unconfirmed { .. })
+        matches!(*self, Self::Unconfirmed { .. })
     }
 
     /// Advances the current snapshot. If a follower's point must be written now, returns the snapshot's number and whether it is urgent.
@@ -69,25 +62,25 @@ impl Checkpoints {
         snapshots: &mut Snapshots,
         cx: &mut impl DhtContext,
     ) -> Option<(u64, bool)> {
-        match self.point {
-            SnapshotPoint::Wanted { number, is_urgent } => {
+        match *self {
+            Self::Wanted { number, is_urgent } => {
                 if snapshots.current() != Some(number) {
-                    self.point = SnapshotPoint::None;
+                    *self = Self::None;
                 } else if raft.leadership().is_some() || !may_begin {
-                    self.point = SnapshotPoint::None;
+                    *self = Self::None;
                     snapshots.interrupt(cx);
                 } else if !raft.entries.is_inside_record() || raft.group.role() == consensus::Role::Leader {
-                    self.point = SnapshotPoint::None;
+                    *self = Self::None;
                     return Some((number, is_urgent));
                 }
             }
             // If this node loses the leadership before the entries are committed, it restarts. The entries applied up to `index` are
             // therefore those in the snapshot, and not another leader's.
-            SnapshotPoint::Unconfirmed { index } if index <= raft.group.applied() => {
-                self.point = SnapshotPoint::None;
+            Self::Unconfirmed { index } if index <= raft.group.applied() => {
+                *self = Self::None;
                 snapshots.set_confirmed(true, cx);
             }
-            SnapshotPoint::None | SnapshotPoint::Travelling { .. } | SnapshotPoint::Unconfirmed { .. } => {}
+            Self::None | Self::Travelling { .. } | Self::Unconfirmed { .. } => {}
         }
         None
     }

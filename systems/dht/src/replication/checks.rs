@@ -27,22 +27,14 @@ pub(super) struct Checks {
     /// The check in progress: its cutoff, the total of the checksums reported so far, and the number of stores that they cover.
     partial: (u64, u64, u16),
     /// The cutoff that identifies the last complete check, and this node's checksum in that check.
-    result: Option<(u64, u64)>,
+    pub(super) result: Option<(u64, u64)>,
     /// The members whose checksum differed from this node's in the last check that both have completed.
-    different: BTreeSet<u16>,
+    pub(super) different: BTreeSet<u16>,
 }
 
 impl Checks {
     pub(super) fn new(interval: Duration, cores: u16) -> Self {
         Self { interval, cores, ..Self::default() }
-    }
-
-    pub(super) fn result(&self) -> Option<(u64, u64)> {
-        self.result
-    }
-
-    pub(super) fn has_different_data(&self, node: u16) -> bool {
-        self.different.contains(&node)
     }
 
     pub(super) fn tick(&mut self, raft: &Raft, links: &Links, reporter: &Reporter, cx: &mut impl DhtContext) {
@@ -53,10 +45,8 @@ impl Checks {
             && raft.member_list().members.len() > 1
         {
             self.last_at = Some(cx.now());
-            cx.send_to_core(
-                SEQUENCER,
-                Message::FromSequencer(FromSequencer::BeginCheck((cx.wall_time() + DURATION_MAX).micros())),
-            );
+            let cutoff = (cx.wall_time() + DURATION_MAX).micros();
+            cx.send_to_core(SEQUENCER, Message::FromSequencer(FromSequencer::BeginCheck(cutoff)));
         }
         self.compare_checksums(raft.member_list(), links, reporter);
     }
@@ -76,8 +66,7 @@ impl Checks {
         }
         (*total, *cores) = (total.wrapping_add(sum), *cores + 1);
         if *cores == self.cores {
-            let total = *total;
-            self.result = Some((check, total));
+            self.result = Some((check, *total));
             reporter.inform(&format!("the checksum of this node's data is {total:016x}"));
         }
     }
@@ -85,11 +74,8 @@ impl Checks {
     fn compare_checksums(&mut self, member_list: &MemberList, links: &Links, reporter: &Reporter) {
         let Some((check, ours)) = self.result else { return };
         for member in &member_list.members {
-            match links
-                .status_of(member.node)
-                .and_then(|status| status.checksum)
-                .filter(|(theirs, _)| *theirs == check)
-            {
+            let checksum = links.status_of(member.node).and_then(|status| status.checksum);
+            match checksum.filter(|(theirs, _)| *theirs == check) {
                 Some((_, theirs)) if theirs == ours => _ = self.different.remove(&member.node),
                 Some(_) if self.different.insert(member.node) => {
                     let sentence = format!(

@@ -12,28 +12,15 @@ const PROBE_TICKS: u64 = 50;
 
 #[derive(Debug)]
 pub(super) struct HealthMonitor {
-    is_disk_full: bool,
+    pub(super) is_disk_full: bool,
     /// The report that was last sent to the other members.
-    report: Health,
+    pub(super) report: Health,
 }
 
 impl HealthMonitor {
     pub(super) fn new() -> Self {
         let report = Health { is_syncing: true, links: Some(Vec::new()), ..Health::default() };
         Self { is_disk_full: false, report }
-    }
-
-    pub(super) fn report(&self) -> &Health {
-        &self.report
-    }
-
-    pub(super) fn is_disk_full(&self) -> bool {
-        self.is_disk_full
-    }
-
-    /// Returns whether the state has changed.
-    pub(super) fn set_disk_full(&mut self, is_full: bool) -> bool {
-        core::mem::replace(&mut self.is_disk_full, is_full) != is_full
     }
 
     pub(super) fn is_probe_due(&self, ticks: u64, raft: &Raft) -> bool {

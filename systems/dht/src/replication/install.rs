@@ -4,11 +4,10 @@
 //! at any moment leaves either the old state or the new one.
 
 use super::protocol::Control;
-use super::{Directive, Directives, Links, Raft, Reporter};
+use super::{Directive, Directives, Links, Raft};
 use crate::log::history::History;
 use crate::log::record::{self, Record, RecordReader};
 use crate::log::replicated::{self, Checkpoint, EntryReader, Membership, Placement};
-use crate::log::snapshots::Snapshots;
 use crate::message::DhtContext;
 use consensus::SnapshotPosition;
 use dht_data::protocol::archive;
@@ -16,18 +15,18 @@ use machine::{ConnId, LogPosition, NodeId, StorageEvent, WallTime};
 
 #[derive(Debug)]
 pub(super) struct Install {
-    leader: u16,
-    link: ConnId,
-    term: u64,
+    pub(super) leader: u16,
+    pub(super) link: ConnId,
+    pub(super) term: u64,
     /// The leader's number for the snapshot.
-    number: u64,
+    pub(super) number: u64,
     position: SnapshotPosition,
     checkpoint: Checkpoint,
     placement: Option<Placement>,
     history: History,
     records: RecordReader,
     /// The number of bytes of records that have been received. `reported` is how many of them have been acknowledged to the leader.
-    received: u64,
+    pub(super) received: u64,
     reported: u64,
     stage: Stage,
 }
@@ -44,13 +43,6 @@ enum Stage {
 pub(super) enum Written {
     Durable,
     Aborted,
-}
-
-/// A durable snapshot of which the Raft group has yet to learn.
-pub(super) struct Installed {
-    pub(super) leader: NodeId,
-    pub(super) position: SnapshotPosition,
-    pub(super) bytes: u64,
 }
 
 impl Install {
@@ -78,14 +70,6 @@ impl Install {
         }
     }
 
-    pub(super) fn term(&self) -> u64 {
-        self.term
-    }
-
-    pub(super) fn uses(&self, link: ConnId) -> bool {
-        self.link == link
-    }
-
     pub(super) fn is_receiving(&self, link: ConnId, number: u64) -> bool {
         self.link == link && self.number == number && !self.is_complete()
     }
@@ -106,14 +90,6 @@ impl Install {
             return false;
         }
         true
-    }
-
-    /// Starts the snapshot's file.
-    pub(super) fn begin(&self, snapshots: &mut Snapshots, reporter: &Reporter, cx: &mut impl DhtContext) {
-        snapshots.interrupt(cx);
-        cx.abort_snapshot();
-        cx.write_snapshot(&record::snapshot_start(snapshots.take_number()));
-        reporter.inform(&format!("receiving a snapshot from node {}", self.leader));
     }
 
     /// Returns `None` if the record is malformed.
@@ -184,18 +160,11 @@ impl Install {
         }
     }
 
-    /// Replaces the replicated state with that of the durable snapshot.
-    pub(super) fn finish(self, entries: &mut EntryReader) -> Installed {
+    /// Replaces the replicated state with that of the durable snapshot. Returns the position of which the Raft group has yet to learn.
+    pub(super) fn finish(self, entries: &mut EntryReader) -> SnapshotPosition {
         let membership = Membership { checkpoint: self.checkpoint, ..entries.membership };
         *entries = EntryReader::new(membership, self.placement, self.records);
         entries.history = self.history;
-        Installed { leader: NodeId(self.leader), position: self.position, bytes: self.received }
-    }
-
-    /// Abandons the snapshot, and returns a sentence for the operator.
-    pub(super) fn abort(self, why: &str, links: &mut Links, cx: &mut impl DhtContext) -> String {
-        cx.abort_snapshot();
-        links.send(self.link, &Control::SnapshotDeclined { number: self.number }, cx);
-        format!("the snapshot from node {} is incomplete, because {why}", self.leader)
+        self.position
     }
 }

@@ -32,7 +32,7 @@ const IF_LAST_COPY: &str = "if that cluster was created because nodes had lost t
 
 #[derive(Debug)]
 pub(super) struct Joining {
-    seeds: Seeds,
+    pub(super) seeds: Seeds,
     /// The newest member list received from another node of the cluster that this node belongs to or is joining.
     seen: MemberList,
     /// Whether the node has started with data. On a node without a cluster, they are from an earlier run without replication.
@@ -69,10 +69,6 @@ impl Joining {
         }
     }
 
-    pub(super) fn seeds(&self) -> &Seeds {
-        &self.seeds
-    }
-
     /// Counts a tick, and returns the number of ticks since this node's start.
     pub(super) fn tick(&mut self) -> u64 {
         self.ticks += 1;
@@ -85,7 +81,7 @@ impl Joining {
 
     pub(super) fn is_joining(&self, raft: &Raft, shards: &Shards) -> bool {
         raft.member_list().is_empty()
-            && (self.seeds.has_others() || !self.seen.is_empty() || shards.search().is_claimed())
+            && (self.seeds.has_others() || !self.seen.is_empty() || shards.search.is_claimed())
     }
 
     /// Whether this node asks the sender of `status` to admit it. The node asks only the cluster that it has chosen. Another shard may dial
@@ -141,9 +137,9 @@ impl Joining {
         let forming = obstacle.map(|obstacle| {
             format!("a new cluster forms only when all nodes in --join are running and at most one has keys (their link addresses are {seeds}), but {obstacle}")
         });
-        forming.or_else(|| shards.explain_search()).unwrap_or_else(|| {
+        forming.or_else(|| shards.search.explain(&shards.maps)).unwrap_or_else(|| {
             let version =
-                if shards.maps().are_seeds_members() { "" } else { ", or it runs a version without shards" };
+                if shards.maps.are_seeds_members() { "" } else { ", or it runs a version without shards" };
             format!(
                 "no node with a cluster answers at the link address of --join ({seeds}){version}; \
                  --join needs a node's --port, not the port that CLUSTER NODES lists"
@@ -155,7 +151,7 @@ impl Joining {
     fn has_seen_cluster_vanished(&self, links: &Links) -> bool {
         let seen = &self.seen;
         let is_gone = |member: &Member| {
-            member.endpoint == *links.endpoint()
+            member.endpoint == links.endpoint
                 || links
                     .statuses()
                     .any(|status| status.endpoint == member.endpoint && status.disk != member.disk)
@@ -184,9 +180,7 @@ impl Joining {
         let seen = &self.seen;
         // The nodes in --join take precedence over a cluster that dials this node.
         let is_wanted = match seen.is_empty() {
-            true if shards.search().group().is_some() => {
-                shards.search().group() == Some(status.member_list.cluster)
-            }
+            true if shards.search.group.is_some() => shards.search.group == Some(status.member_list.cluster),
             true => {
                 is_seed
                     || (status.expects_member
@@ -219,7 +213,7 @@ impl Joining {
         links: &Links,
     ) -> Result<Discovery, Exit> {
         if status.disk == raft.disk() {
-            if raft.member_list().member(raft.me()).is_some_and(|me| me.endpoint != *links.endpoint()) {
+            if raft.member_list().member(raft.me()).is_some_and(|me| me.endpoint != links.endpoint) {
                 let why = format!("the data directory is a copy of that of the node at {}", status.endpoint);
                 return Err(Exit::rejected(&why));
             }
@@ -261,7 +255,7 @@ impl Joining {
         // the old cluster stop, so `is_stray` requires a cluster with several members.
         let is_stray = status.member_list.members.len() > 1 && self.ticks >= FOUNDING_TICKS && is_isolated;
         // A node of another shard may dial this address in search of a former member.
-        let may_be_other_shard = !shards.maps().are_seeds_members();
+        let may_be_other_shard = !shards.maps.are_seeds_members();
         if is_expected && (is_alone || is_stray) && !may_be_other_shard {
             let why = format!("the data directory belongs to another cluster than that of the node at {at}");
             // A node that is alone may itself be the one that has lost its disk and created an empty cluster.

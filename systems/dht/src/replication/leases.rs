@@ -94,5 +94,5 @@ impl Leases {
 }
 
 fn leading_term(raft: &Raft) -> Option<u64> {
-    raft.leadership().map(|leadership| leadership.term())
+    raft.leadership().map(|leadership| leadership.term)
 }

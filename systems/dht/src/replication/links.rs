@@ -15,9 +15,10 @@ use wire::link_tls::{LinkTls, MemberSupport};
 #[derive(Debug)]
 pub(super) struct Links {
     pub(super) peers: Peers,
-    process: u64,
+    /// This node's [`process_id`].
+    pub(super) process: u64,
     /// This node's address.
-    endpoint: Endpoint,
+    pub(super) endpoint: Endpoint,
     /// The links that are up.
     up: BTreeMap<ConnId, Link>,
     configured_tls: LinkTls,
@@ -42,6 +43,12 @@ struct Link {
 /// process's random secret. It is therefore a hash of the secret.
 pub(super) fn process_id(config: &Replication) -> u64 {
     twox_hash::XxHash3_64::oneshot(&config.secret)
+}
+
+/// Returns the host from which the other node has dialled an accepted link.
+pub(super) fn source_host(peers: &Peers, conn: ConnId) -> Option<String> {
+    let (Address::Ip(from), false) = peers.address(conn)? else { return None };
+    Some(from.ip().to_canonical().to_string())
 }
 
 impl Links {
@@ -71,19 +78,6 @@ impl Links {
         }
     }
 
-    /// Returns this node's [`process_id`].
-    pub(super) fn process(&self) -> u64 {
-        self.process
-    }
-
-    pub(super) fn endpoint(&self) -> &Endpoint {
-        &self.endpoint
-    }
-
-    pub(super) fn set_host(&mut self, host: String) {
-        self.endpoint.host = host;
-    }
-
     pub(super) fn on_up(&mut self, conn: ConnId) {
         self.up.insert(conn, Link::default());
     }
@@ -109,12 +103,9 @@ impl Links {
             let is_dialled = self.peers.address(*conn).is_some_and(|(_, is_dialled)| is_dialled);
             link.is_preferred = link.node.is_some_and(|node| is_dialled == (me < node));
         }
-        self.update_tls(newest.members.iter().map(|member| member.node).filter(|node| *node != me).collect());
-    }
-
-    /// Records which of the other members use TLS, and applies the resulting mode to new links.
-    fn update_tls(&mut self, others: Vec<u16>) {
-        self.tls_support.set_members(others.into_iter());
+        // Record which of the other members use TLS, and apply the resulting mode to new links.
+        self.tls_support
+            .set_members(newest.members.iter().map(|member| member.node).filter(|node| *node != me));
         for (conn, node) in self.up.iter().filter_map(|(conn, link)| Some((*conn, link.node?))) {
             self.tls_support.record(node, self.peers.is_encrypted(conn));
         }

@@ -9,14 +9,10 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(super) struct ProgressRequests {
     /// The cores that wait for a report, each with the `Progress::sum` of the last report that the core received.
-    waiting: BTreeMap<CoreId, Option<u64>>,
+    pub(super) waiting: BTreeMap<CoreId, Option<u64>>,
 }
 
 impl ProgressRequests {
-    pub(super) fn add(&mut self, core: CoreId, known: Option<u64>) {
-        self.waiting.insert(core, known);
-    }
-
     /// Sends a report to each core that has requested one, if the progress has changed since that core's last report.
     pub(super) fn answer(&mut self, raft: &Raft, cx: &mut impl DhtContext) {
         // The commit index of a new leader includes all earlier writes only after `leadership` is set.

@@ -4,7 +4,7 @@ mod handover;
 mod leadership;
 
 use super::links::process_id;
-use super::{Directives, Exit, Links, Reporter};
+use super::{Directives, Exit, Links};
 use crate::log::record::{self, RecordReader};
 use crate::log::replicated::{self, Checkpoint, EntryReader, Membership, Placement, Stored};
 use crate::log::sequencer::acknowledge;
@@ -13,9 +13,8 @@ use crate::message::DhtContext;
 use crate::node_config::replication::Replication;
 use crate::shard_map::ShardMap;
 use consensus::{Effect, Group, Replay};
-use handover::{Abandoned, Handover};
 use leadership::Leadership;
-use machine::{CoreId, Instant, LogPosition, NodeId};
+use machine::{CoreId, LogPosition, NodeId};
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -26,7 +25,8 @@ pub(super) struct Raft {
     /// The state that this node keeps as the leader. It is set once the node has been elected and has applied all entries of earlier
     /// leaders, and is cleared when the node stops being the leader.
     leadership: Option<Leadership>,
-    new_cluster_id: u64,
+    /// The ID that a cluster gets if this run of the process creates it.
+    pub(super) new_cluster_id: u64,
     has_ended: bool,
 }
 
@@ -66,26 +66,14 @@ impl Raft {
         self.has_ended = true;
     }
 
-    /// Returns the ID that a cluster gets if this run of the process creates it.
-    pub(super) fn new_cluster_id(&self) -> u64 {
-        self.new_cluster_id
-    }
-
     pub(super) fn new_cluster(&self, predecessor: Option<u64>, endpoint: &Endpoint) -> Membership {
         // This run of the process may also have created `predecessor`, the cluster that is being replaced, whose ID must not be used again.
         let cluster = self.new_cluster_id.wrapping_add(predecessor.unwrap_or(0));
         let disk = self.entries.membership.disk;
         let member_list = MemberList::of_new_cluster(cluster, predecessor, disk, endpoint.clone());
-        Membership {
-            node: FOUNDER,
-            disk,
-            checkpoint: Checkpoint {
-                member_list,
-                data_index: 0,
-                incomplete_in: None,
-                ..self.entries.membership.checkpoint
-            },
-        }
+        let old = &self.entries.membership.checkpoint;
+        let checkpoint = Checkpoint { member_list, data_index: 0, incomplete_in: None, ..*old };
+        Membership { node: FOUNDER, disk, checkpoint }
     }
 
     /// Makes this node a member. The membership record is logged before all records of the Raft group, so the node never votes without
@@ -131,6 +119,11 @@ impl Raft {
         self.leadership.as_ref()
     }
 
+    /// Like [`leadership`](Self::leadership), but returns `None` once the node has [ended](Self::has_ended).
+    pub(super) fn active_leadership(&self) -> Option<&Leadership> {
+        self.leadership().filter(|_| !self.has_ended)
+    }
+
     pub(super) fn leadership_mut(&mut self) -> Option<&mut Leadership> {
         self.leadership.as_mut()
     }
@@ -146,7 +139,7 @@ impl Raft {
 
     /// Returns the leadership that a change of the role or the term has ended.
     pub(super) fn on_role(&mut self, role: consensus::Role, term: u64) -> Option<Leadership> {
-        self.leadership.take_if(|leadership| role != consensus::Role::Leader || leadership.term() != term)
+        self.leadership.take_if(|leadership| role != consensus::Role::Leader || leadership.term != term)
     }
 
     pub(super) fn on_batch(
@@ -159,7 +152,7 @@ impl Raft {
     ) -> Result<(), Exit> {
         match &mut self.leadership {
             _ if self.has_ended => {}
-            Some(leadership) if leadership.term() == term || effects.is_empty() => {
+            Some(leadership) if leadership.term == term || effects.is_empty() => {
                 leadership.add(from, number, effects, cx)
             }
             None if effects.is_empty() => acknowledge(vec![(from, number)], cx),
@@ -186,8 +179,9 @@ impl Raft {
 
     /// Whether this node is the leader, and neither a handover nor an earlier change of the member list or the shard map is in progress.
     pub(super) fn may_reconfigure(&self) -> bool {
-        let leadership = self.leadership.as_ref().filter(|_| !self.has_ended);
-        leadership.is_some_and(|leadership| leadership.may_reconfigure(self.group.applied()))
+        self.active_leadership().is_some_and(|leadership| {
+            leadership.handover.is_none() && leadership.configuration_index <= self.group.applied()
+        })
     }
 
     pub(super) fn propose_member_list(&mut self, mut member_list: MemberList, cx: &impl DhtContext) -> bool {
@@ -198,42 +192,10 @@ impl Raft {
     /// Proposes a member list or a shard map. Returns false if the group has refused the entry.
     pub(super) fn propose_configuration(&mut self, entry: Vec<u8>, cx: &impl DhtContext) -> bool {
         let is_proposed = self.group.propose(cx.now(), entry).is_ok();
-        self.leadership
-            .iter_mut()
-            .for_each(|leadership| leadership.on_configuration_proposed(self.group.last_index()));
-        is_proposed
-    }
-
-    /// Begins a handover to a member, or by default to the voter with the longest log. On failure, returns a message for the operator.
-    pub(super) fn begin_handover(
-        &mut self,
-        to: Option<u16>,
-        links: &Links,
-        directives: &mut Directives,
-        now: Instant,
-    ) -> Result<(), String> {
-        let handover = Handover::begin(to, self, links, now);
-        // The status names a newly elected leader before that node has committed its first entry and begun to lead. `dht cluster`
-        // repeats a request whose refusal ends with "try again".
-        let leadership = self.leadership.as_mut().ok_or("this node is not the leader: try again")?;
-        if leadership.handover().is_none() {
-            leadership.pause_cores(handover?, directives);
+        if let Some(leadership) = &mut self.leadership {
+            leadership.configuration_index = self.group.last_index();
         }
-        Ok(())
-    }
-
-    /// Advances the handover, if there is one.
-    pub(super) fn continue_handover(
-        &mut self,
-        links: &Links,
-        reporter: &Reporter,
-        now: Instant,
-    ) -> Result<(), Abandoned> {
-        let Some(leadership) = &mut self.leadership else { return Ok(()) };
-        let is_ready = leadership.is_settled() && leadership.uncommitted_bytes() == 0;
-        let Some(handover) = leadership.handover() else { return Ok(()) };
-        let members = &self.entries.membership.checkpoint.member_list;
-        handover.advance(is_ready, &mut self.group, members, links, reporter, now)
+        is_proposed
     }
 }
 
@@ -252,13 +214,8 @@ fn start_group(node: u16, replay: Replay, config: &Replication, cx: &impl DhtCon
         tail: u64::MAX,
         ..consensus::Config::default()
     };
-    let mut group = Group::resume(
-        NodeId(node),
-        replay,
-        settings,
-        cx.seed().derive("group", process_id(config)),
-        cx.now(),
-    );
+    let seed = cx.seed().derive("group", process_id(config));
+    let mut group = Group::resume(NodeId(node), replay, settings, seed, cx.now());
     group.enable_leases();
     group
 }

@@ -28,7 +28,7 @@ pub(super) fn next_member_list(
     member_list.members.retain(|member| !member.is_leaving || is_in(group, member.node));
     for member in &mut member_list.members {
         let endpoint = if member.node == raft.me() {
-            Some(links.endpoint())
+            Some(&links.endpoint)
         } else {
             links.status_of(member.node).map(|status| &status.endpoint)
         };
@@ -101,13 +101,8 @@ pub(super) fn next_change(group: &Members, raft: &mut Raft, links: &Links) -> Op
     let voters = group.voters.len();
     if voters > wanted {
         // An operator who shrinks a cluster usually removes the newest members, so those lose their votes first.
-        return group
-            .voters
-            .iter()
-            .filter(|node| **node != me)
-            .min_by_key(|node| (links.can_store(node.0), Reverse(node.0)))
-            .copied()
-            .map(Change::Learner);
+        let others = group.voters.iter().copied().filter(|node| *node != me);
+        return others.min_by_key(|node| (links.can_store(node.0), Reverse(node.0))).map(Change::Learner);
     }
     let needed = if voters % 2 == 1 && leaving.is_empty() { 2 } else { 1 };
     let ready = caught_up_learners(group, raft, links);
@@ -119,7 +114,7 @@ pub(super) fn next_change(group: &Members, raft: &mut Raft, links: &Links) -> Op
 fn caught_up_learners(group: &Members, raft: &mut Raft, links: &Links) -> Vec<NodeId> {
     let committed = raft.group.committed();
     let Some(leadership) = raft.leadership_mut() else { return Vec::new() };
-    let earlier = leadership.replace_earlier_commit(committed);
+    let earlier = core::mem::replace(&mut leadership.earlier_commit, committed);
     let is_ready = |(node, index): &(NodeId, u64)| {
         group.learners.contains(node) && earlier > 0 && *index >= earlier && links.can_store(node.0)
     };
@@ -139,18 +134,10 @@ pub(super) fn remove(
         return Err(BUSY.to_owned());
     }
     let mut member_list = raft.member_list().clone();
-    member_list
-        .members
-        .iter_mut()
-        .find(|member| member.node == node)
-        .ok_or_else(|| format!("the cluster has no node {node}"))?
-        .is_leaving = true;
-    let mut remaining = member_list
-        .members
-        .iter()
-        .filter(|member| !member.is_leaving)
-        .map(|member| NodeId(member.node))
-        .collect::<Vec<_>>();
+    let member = member_list.members.iter_mut().find(|member| member.node == node);
+    member.ok_or_else(|| format!("the cluster has no node {node}"))?.is_leaving = true;
+    let staying = member_list.members.iter().filter(|member| !member.is_leaving);
+    let mut remaining: Vec<_> = staying.map(|member| NodeId(member.node)).collect();
     if remaining.is_empty() {
         return Err(format!("node {node} is the last member"));
     }

@@ -7,7 +7,7 @@ mod reports;
 mod sharding;
 mod snapshots;
 
-use super::checkpoints::Checkpoints;
+use super::checkpoints::SnapshotPoint;
 use super::checks::Checks;
 use super::health::HealthMonitor;
 use super::install::Install;
@@ -43,11 +43,11 @@ pub(crate) struct Replica {
     raft: Raft,
     links: Links,
     joining: Joining,
-    shards: Shards,
+    pub(crate) shards: Shards,
     leases: Leases,
     pub(crate) directives: Directives,
     snapshots: Snapshots,
-    checkpoints: Checkpoints,
+    point: SnapshotPoint,
     transfers: Transfers,
     install: Option<Install>,
     checks: Checks,
@@ -83,7 +83,7 @@ impl Replica {
             leases: Leases::new(replication.election_timeout),
             directives: Directives::default(),
             snapshots: Snapshots::new(config, recovered),
-            checkpoints: Checkpoints::default(),
+            point: SnapshotPoint::default(),
             transfers: Transfers::default(),
             install: None,
             checks: Checks::new(replication.check_interval, cx.shard().cores),
@@ -113,7 +113,7 @@ impl Replica {
         is_open: bool,
     ) {
         let effective = Options::effective(&self.config, config, settings, is_open);
-        self.shards.set_options(&effective);
+        self.shards.states.set_options(&effective);
         self.options = Options::new(effective, stored);
     }
 
@@ -140,13 +140,13 @@ impl Replica {
     }
 
     pub(crate) fn owns(&self, conn: ConnId) -> bool {
-        self.links.peers.owns(conn) || self.shards.mesh().peers.owns(conn)
+        self.links.peers.owns(conn) || self.shards.mesh.peers.owns(conn)
     }
 
     pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
         self.has_work = true;
         self.claim_shard_link(conn, input.bytes(), cx);
-        if self.shards.mesh().peers.owns(conn) {
+        if self.shards.mesh.peers.owns(conn) {
             return self.on_shard_bytes(conn, input, cx);
         }
         while let Some(event) = self.links.peers.read(conn, input, cx) {
@@ -198,7 +198,7 @@ impl Replica {
     /// Closes a link, or cleans up after the other side has closed it.
     pub(crate) fn close_link(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         self.has_work = true;
-        if self.shards.mesh().peers.owns(conn) {
+        if self.shards.mesh.peers.owns(conn) {
             return self.close_shard_link(conn, cx);
         }
         if self.links.peers.awaits_proof(conn) {
@@ -236,8 +236,11 @@ impl Replica {
         match message {
             ToSequencer::Drained { .. } => {
                 self.drained += 1;
-                if self.drained == cx.shard().cores {
-                    self.stop(cx);
+                // A leader hands its leadership over to another member before the process exits.
+                if self.drained == cx.shard().cores
+                    && (self.raft.has_ended() || self.begin_handover(None, cx).is_err())
+                {
+                    self.end(cx);
                 }
             }
             other => self.snapshots.on_message(from, other, cx),
@@ -249,7 +252,9 @@ impl Replica {
         match message {
             ToReplica::Checksum { check, sum } => self.checks.on_checksum(check, sum, &self.reporter),
             ToReplica::RequestLease { cores } => self.leases.on_wanted(cores),
-            ToReplica::RequestProgress { core, known } => self.progress.add(CoreId(core), known),
+            ToReplica::RequestProgress { core, known } => {
+                _ = self.progress.waiting.insert(CoreId(core), known)
+            }
             ToReplica::Settled { round } => {
                 self.raft.leadership_mut().into_iter().for_each(|leadership| leadership.on_settled(round))
             }
@@ -283,7 +288,7 @@ impl Replica {
     }
 
     fn set_disk_full(&mut self, is_full: bool, cx: &mut impl DhtContext) {
-        if self.health.set_disk_full(is_full) {
+        if core::mem::replace(&mut self.health.is_disk_full, is_full) != is_full {
             self.send_status_to_all(cx);
         }
     }
@@ -318,7 +323,7 @@ impl Replica {
     /// Does the work that the events of this turn have caused. `snapshot_after` is the value of `Limits::snapshot_after`.
     #[inline]
     pub(crate) fn on_turn_end(&mut self, snapshot_after: u64, cx: &mut impl DhtContext) {
-        let has_work = core::mem::take(&mut self.has_work) | self.shards.events_mut().take_wakeup();
+        let has_work = core::mem::take(&mut self.has_work) | self.shards.events.take_wakeup();
         if !has_work || self.raft.has_ended() {
             return;
         }
@@ -344,17 +349,10 @@ impl Replica {
         {
             wake_at = wake_at.min(cx.now() + Duration::from_millis(1));
         }
-        if self.shards.events_mut().has_work() {
+        if self.shards.events.has_work() {
             wake_at = cx.now();
         }
         cx.set_timer_at(Timer::Replica.id(), wake_at);
-    }
-
-    /// Called when all cores have drained. A leader hands its leadership over to another member before the process exits.
-    fn stop(&mut self, cx: &mut impl DhtContext) {
-        if self.raft.has_ended() || self.begin_handover(None, cx).is_err() {
-            self.end(cx);
-        }
     }
 
     fn exit(&mut self, exit: Exit, cx: &mut impl DhtContext) {

@@ -38,8 +38,7 @@ use leaders::Leaders;
 use machine::{Address, ConnId, CoreId};
 use maps::Maps;
 use mesh::Mesh;
-use peers::Peers;
-use protocol::{Channel, LeaderMessage, NodeMessage, Relay};
+use protocol::{Channel, LeaderMessage, NodeMessage};
 use requests::Requests;
 use role::Role;
 use states::States;
@@ -49,16 +48,16 @@ use states::States;
 const VERSION_TICKS: u64 = 20;
 
 #[derive(Debug)]
-pub(super) struct Shards {
-    role: Role,
-    maps: Maps,
-    awareness: Awareness,
-    mesh: Mesh,
-    states: States,
-    search: Search,
+pub(crate) struct Shards {
+    pub(super) role: Role,
+    pub(crate) maps: Maps,
+    pub(super) awareness: Awareness,
+    pub(super) mesh: Mesh,
+    pub(super) states: States,
+    pub(super) search: Search,
     coordination: Coordination,
     requests: Requests,
-    events: Events,
+    pub(super) events: Events,
 }
 
 /// The consequence of a message from another shard for the rest of this node.
@@ -89,39 +88,15 @@ impl Shards {
         }
     }
 
-    pub(super) fn maps(&self) -> &Maps {
-        &self.maps
-    }
-
-    pub(super) fn role(&self) -> &Role {
-        &self.role
-    }
-
-    pub(super) fn search(&self) -> &Search {
-        &self.search
-    }
-
-    pub(super) fn mesh(&self) -> &Mesh {
-        &self.mesh
-    }
-
-    pub(super) fn peers_mut(&mut self) -> &mut Peers {
-        &mut self.mesh.peers
-    }
-
-    pub(super) fn events_mut(&mut self) -> &mut Events {
-        &mut self.events
-    }
-
     #[inline]
-    pub(super) fn next_event(&mut self) -> Option<ShardEvent> {
-        let event = self.events.pop()?;
+    pub(crate) fn next_event(&mut self) -> Option<ShardEvent> {
+        let event = self.events.queue.pop_front()?;
         // A link becomes usable only after the service has taken its `Up` event. This keeps a message that was meant for an earlier link
         // from being sent on the new one.
         if let ShardEvent::Up(shard) = event
-            && !self.events.has_down(shard)
+            && !self.events.queue.iter().any(|later| matches!(later, ShardEvent::Down(id) if *id == shard))
         {
-            self.mesh.announce(shard);
+            self.mesh.announced.insert(shard);
         }
         Some(event)
     }
@@ -139,22 +114,9 @@ impl Shards {
             && self.maps.given_name().is_none_or(|name| status.shard_name() == Some(name))
     }
 
-    /// Returns the reason why this node has not found the leader of its shard, if it is looking for one.
-    pub(super) fn explain_search(&self) -> Option<String> {
-        self.search.explain(&self.maps)
-    }
-
     /// See [`Search::replace_lost_shard`].
     pub(super) fn replace_lost_shard(&self, raft: &Raft) -> Option<Result<(Placement, u64), String>> {
         self.search.replace_lost_shard(&self.maps, &self.mesh, &self.states, &self.role, raft)
-    }
-
-    pub(super) fn set_options(&mut self, effective: &[(String, String)]) {
-        self.states.set_options(effective);
-    }
-
-    pub(super) fn on_member_status(&mut self, status: &Status) {
-        self.awareness.on_status(status);
     }
 
     /// Counts a tick, and returns the silent links, which the caller must close before `end_tick`.
@@ -162,7 +124,7 @@ impl Shards {
         // Use `reachable_leader` instead of the group's leader, because Raft never forgets the leader on a node that has not received its
         // first snapshot.
         self.role.tick(view.reachable_leader().is_none() && !raft.member_list().is_empty());
-        self.events.mark_stale();
+        self.events.is_stale = true;
         self.mesh.peers.tick(cx)
     }
 
@@ -175,7 +137,8 @@ impl Shards {
             self.mesh.send_map_version(|_| true, &self.maps, cx);
         }
         if self.role.has_led_for(peers::REDIAL_TICKS) {
-            Leaders::new(&self.maps, &self.mesh, &self.states).warn_of_unfinished_recovery(reporter);
+            let Self { maps, mesh, states, role, awareness, .. } = &*self;
+            Leaders { maps, mesh, states, role, awareness }.warn_of_unfinished_recovery(reporter);
         }
         self.maps.check_removal(now)
     }
@@ -185,54 +148,19 @@ impl Shards {
         self.role.is_leader() && self.maps.is_coordinator()
     }
 
-    pub(super) fn adopt_placement(
-        &mut self,
-        placement: Placement,
-        raft: &Raft,
-        seeds: &Seeds,
-        reporter: &mut Reporter,
-    ) -> Result<(), Exit> {
-        self.events.wake();
-        self.maps.adopt_placement(placement, self.role.now(), raft, seeds, reporter)
-    }
-
-    /// Handles a map that the log has delivered, after `adopt_placement`. The coordinator that has decided on the map distributes it.
+    /// Handles a map that the log has delivered, after `Maps::adopt_placement`. The coordinator that has decided on the map distributes it.
     pub(super) fn on_map_stored(&mut self, was_coordinating: bool, raft: &Raft, cx: &mut impl DhtContext) {
         self.awareness.on_map_stored(raft);
         if was_coordinating {
             self.mesh.send_map(&self.mesh.leader_links(), &self.maps, cx);
         }
-        self.maps.on_stored();
+        self.maps.has_stored_map = true;
     }
 
-    /// Handles a `Relay` from this shard's leader. Returns `None` if it is malformed.
-    pub(super) fn on_relay(
-        &mut self,
-        bytes: &[u8],
-        raft: &Raft,
-        seeds: &Seeds,
-        reporter: &mut Reporter,
-    ) -> Option<Result<(), Exit>> {
-        let Relay { term, placement, states } = archive::decode(bytes)?;
-        if !self.states.on_relay(term, states) {
-            return Some(Ok(()));
-        }
-        self.events.wake();
-        Some(placement.map_or(Ok(()), |placement| self.adopt_placement(placement, raft, seeds, reporter)))
-    }
-
-    pub(super) fn on_link_up(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
-        self.mesh.on_up(conn, self.role.now(), &self.maps, &mut self.events, cx);
-    }
-
-    pub(super) fn on_writable(&mut self, conn: ConnId) {
-        if self.mesh.leader_of(conn).is_some() {
+    pub(crate) fn on_writable(&mut self, conn: ConnId) {
+        if self.mesh.links.get(&conn).is_some_and(|link| link.leader_of.is_some()) {
             self.events.push(ShardEvent::Writable);
         }
-    }
-
-    pub(super) fn close_link(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
-        self.mesh.close(conn, &mut self.events, cx);
     }
 
     /// Returns `None` if the message is malformed.
@@ -268,11 +196,10 @@ impl Shards {
         cx: &mut impl DhtContext,
     ) -> Received {
         let mut received = Received::Nothing;
-        let process = self.mesh.process();
-        let Some(link) = self.mesh.link_mut(conn) else { return received };
+        let Some(link) = self.mesh.links.get_mut(&conn) else { return received };
         match message {
             NodeMessage::Greeting(greeting) => {
-                let is_this_node = greeting.process == process;
+                let is_this_node = greeting.process == self.mesh.process;
                 let host = greeting.seen_from.clone().filter(|_| !is_this_node);
                 received = Received::Answer { dialled: link.dialled.clone(), is_this_node, host };
                 if !is_this_node {
@@ -284,7 +211,7 @@ impl Shards {
                 link.version = Some(version);
                 // Every leader sends the version of its map to every other leader. A refresh for each of these messages would be costly, so
                 // the refresh is left to the next tick.
-                if self.mesh.leader_of(conn).is_some() {
+                if link.leader_of.is_some() {
                     return received;
                 }
             }
@@ -299,7 +226,7 @@ impl Shards {
                     received = Received::Fatal(exit);
                 }
             }
-            NodeMessage::Refusal(why) => self.search.on_refusal(why),
+            NodeMessage::Refusal(why) => self.search.refusal = Some(why),
         }
         self.events.wake();
         received
@@ -328,25 +255,55 @@ impl Shards {
         }
     }
 
-    pub(super) fn report_count(&mut self, number: u64, count: u64, cx: &mut impl DhtContext) {
+    /// Answers a [`Count`](ShardEvent::Count).
+    pub(crate) fn report_count(&mut self, number: u64, count: u64, cx: &mut impl DhtContext) {
         if let Some(map) = self.maps.newest() {
             self.send_to_leader(map.coordinator, LeaderMessage::Count { number, count }, cx);
         }
     }
 
-    pub(super) fn report_move(&mut self, progress: MoveProgress) {
+    /// Reports the progress of a move whose source is this leader's shard. The report is repeated until the coordinator has it.
+    pub(crate) fn report_move(&mut self, progress: MoveProgress) {
         if self.coordination.set_own_progress(progress) {
             self.events.wake();
         }
     }
 
-    /// Returns the coordinator's state for a change, and schedules the refresh that acts on the change.
-    pub(super) fn update_coordination(&mut self) -> &mut Coordination {
-        self.events.wake();
-        &mut self.coordination
+    /// Returns the link to the leader of another shard, if this node leads and has one.
+    pub(crate) fn link(&self, to: ShardId) -> Option<ConnId> {
+        self.mesh.leader_link(to).filter(|_| self.mesh.announced.contains(&to))
     }
 
-    pub(super) fn on_request(&mut self, core: CoreId, id: u64, body: ShardRequest, cx: &mut impl DhtContext) {
+    /// Sends the concatenation of `parts` to the leader of another shard. Returns false if there is no link.
+    ///
+    /// # Panics
+    /// Panics if the message is not shorter than [`peers::MESSAGE_MAX`].
+    pub(crate) fn send(
+        &mut self,
+        to: ShardId,
+        channel: Channel,
+        parts: &[&[u8]],
+        cx: &mut impl DhtContext,
+    ) -> bool {
+        let Some(conn) = self.link(to) else { return false };
+        self.mesh.peers.send(conn, &[&[&[channel as u8][..]], parts].concat(), cx);
+        true
+    }
+
+    /// Allows the coordinator to hand over its role to the shard that the map lists as its successor.
+    pub(crate) fn confirm_successor(&mut self, successor: ShardId) {
+        self.coordination.confirmed_successor = Some(successor);
+        self.events.wake();
+    }
+
+    /// Records that this shard's users and functions are at least as new as those of another shard.
+    pub(crate) fn on_definitions_merged(&mut self, from: ShardId) {
+        self.coordination.merged.insert(from);
+        self.events.wake();
+    }
+
+    /// Queues a request. Its answer is sent to `core` as the result of the query `id`.
+    pub(crate) fn on_request(&mut self, core: CoreId, id: u64, body: ShardRequest, cx: &mut impl DhtContext) {
         if self.requests.push((core, id), body, self.is_coordinating(), self.role.now(), cx) {
             self.events.wake();
         }

@@ -32,7 +32,8 @@ const TAIL_FACTOR_MAX: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
     transfers: Vec<Transfer>,
-    begun: u64,
+    /// The number of transfers since this node's start.
+    pub(super) begun: u64,
 }
 
 #[derive(Debug)]
@@ -65,11 +66,6 @@ enum Stage {
 }
 
 impl Transfers {
-    /// Returns the number of transfers since this node's start.
-    pub(super) fn begun(&self) -> u64 {
-        self.begun
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.transfers.is_empty()
     }
@@ -145,16 +141,13 @@ impl Transfers {
                 received: 0,
                 deadline: cx.now() + SILENCE_MAX,
             });
-            let part = SnapshotPart::Begin {
-                term: raft.group.term(),
-                position,
-                checkpoint: raft.entries.membership.checkpoint.clone(),
-            };
-            links.send(link, &Control::Snapshot { number, part }, cx);
-            if let Some(placement) = &raft.entries.placement {
-                let part = SnapshotPart::Record(placement.record());
-                links.send(link, &Control::Snapshot { number, part }, cx);
-            }
+            let mut send = |part| links.send(link, &Control::Snapshot { number, part }, cx);
+            let checkpoint = raft.entries.membership.checkpoint.clone();
+            send(SnapshotPart::Begin { term: raft.group.term(), position, checkpoint });
+            raft.entries
+                .placement
+                .iter()
+                .for_each(|placement| send(SnapshotPart::Record(placement.record())));
             // A release without histories reports no health either.
             if links.status_of(node).is_some_and(|status| status.health().links.is_some()) {
                 let part = SnapshotPart::Record(raft.entries.history.insert_into(vec![record::MEMBERSHIP]));

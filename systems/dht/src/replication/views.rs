@@ -7,22 +7,14 @@ use machine::NodeId;
 
 #[derive(Debug, Default)]
 pub(super) struct Views {
-    published: View,
-    elections: u64,
+    /// The view that was last sent to the cores.
+    pub(super) published: View,
+    /// The number of leaders that this node has known since its start.
+    pub(super) elections: u64,
     last_leader_term: u64,
 }
 
 impl Views {
-    /// Returns the view that was last sent to the cores.
-    pub(super) fn published(&self) -> &View {
-        &self.published
-    }
-
-    /// Returns the number of leaders that this node has known since its start.
-    pub(super) fn elections(&self) -> u64 {
-        self.elections
-    }
-
     pub(super) fn on_leader(&mut self, leader: Option<NodeId>, term: u64, me: u16, reporter: &Reporter) {
         if let Some(NodeId(leader)) = leader.filter(|_| term > self.last_leader_term) {
             (self.elections, self.last_leader_term) = (self.elections + 1, term);

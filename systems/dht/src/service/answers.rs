@@ -56,7 +56,7 @@ impl DhtCore {
             }
             Some(Finished::Coordinator { number, count }) => {
                 if let Some(replica) = self.engine.role.replica_mut() {
-                    replica.report_count(number, count, cx);
+                    replica.shards.report_count(number, count, cx);
                 }
             }
         }

@@ -34,12 +34,13 @@ impl Broadcasts<'_> {
             ShardEvent::Down(shard) => broadcaster.on_link_down(*shard),
             // Flush at once, so that the broadcaster can use the link's free buffer space before a migration of slots fills the buffer
             // again.
-            ShardEvent::Writable => _ = broadcaster.flush(replica, cx),
+            ShardEvent::Writable => _ = broadcaster.flush(&mut replica.shards, cx),
             ShardEvent::Message { from, channel: Channel::Definitions, bytes } => {
                 broadcaster.on_definitions(*from, bytes)
             }
             ShardEvent::Message { from, channel: Channel::Publications, bytes } => {
-                let batch = broadcaster.on_publications(*from, bytes, replica, cx).unwrap_or_default();
+                let batch =
+                    broadcaster.on_publications(*from, bytes, &mut replica.shards, cx).unwrap_or_default();
                 let mut rest = &batch[..];
                 while let Some((kind, channel, message)) = publications::read(&mut rest) {
                     self.engine.notifications().publish_from_shard(kind, channel, message);
@@ -53,14 +54,15 @@ impl Broadcasts<'_> {
     pub(super) fn on_outbound_event(&mut self, from: CoreId, event: &Outbound, cx: &mut impl DhtContext) {
         let replica =
             self.engine.role.replica_mut().expect("only core 0 of a replicated node gets these events");
-        self.broadcaster.on_event(from, event, replica, cx);
+        self.broadcaster.on_event(from, event, &mut replica.shards, cx);
     }
 
     /// Must be called at the end of every turn, until the broadcaster has no more work.
     pub(super) fn flush(&mut self, cx: &mut impl DhtContext) {
         self.submit_definitions_job(cx);
-        let deadline =
-            self.broadcaster.flush(self.engine.role.replica_mut().expect("only core 0 broadcasts"), cx);
+        let deadline = self
+            .broadcaster
+            .flush(&mut self.engine.role.replica_mut().expect("only core 0 broadcasts").shards, cx);
         cx.set_timer_at(Timer::Broadcast.id(), deadline);
         for (core, count) in self.broadcaster.take_delivered(cx.now()) {
             self.engine.outbox.ship(core, Shipment::Delivered(count));

@@ -47,7 +47,7 @@ impl DhtCore {
             self.clients.resume_all(cx);
         }
         self.exports.resume(conn, &self.clients, cx);
-        self.engine.role.replica_mut().into_iter().for_each(|replica| replica.on_writable(conn));
+        self.engine.role.replica_mut().into_iter().for_each(|replica| replica.shards.on_writable(conn));
     }
 
     pub(super) fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {

@@ -113,7 +113,7 @@ impl DhtCore {
 
     #[inline]
     fn handle_shard_events(&mut self, cx: &mut impl DhtContext) {
-        while let Some(event) = self.engine.role.replica_mut().and_then(|replica| replica.next_shard_event())
+        while let Some(event) = self.engine.role.replica_mut().and_then(|replica| replica.shards.next_event())
         {
             self.broadcasts().on_shard_event(&event, cx);
             self.engine.on_shard_event_for_migration(&event, cx);

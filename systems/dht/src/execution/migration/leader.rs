@@ -68,7 +68,9 @@ impl Migration {
     ) -> StepOutcome {
         self.awaits_stores &= collected.is_none();
         let map = core.replica.stored_map().filter(|_| core.replica.may_move_slots()).cloned();
-        let (Some(map), Some(own)) = (map, core.replica.own_shard()) else { return StepOutcome::default() };
+        let (Some(map), Some(own)) = (map, core.replica.shards.maps.own()) else {
+            return StepOutcome::default();
+        };
         let mut step = Step::new(core, collected, &map, own, cx.now());
         self.advance(&mut step);
         let Step { core, outgoing, instructions, wants_stores, next_wake, .. } = step;
@@ -77,7 +79,7 @@ impl Migration {
             let is_due = core.data.journal.is_durable(*batch);
             if is_due {
                 // A failure needs no handling here, because the loss of the link is reported as an event.
-                core.replica.send_to_shard(*to, Channel::Migration, &[&archive::encode(message)], cx);
+                core.replica.shards.send(*to, Channel::Migration, &[&archive::encode(message)], cx);
             }
             !is_due
         });

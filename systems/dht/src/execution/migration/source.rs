@@ -347,7 +347,7 @@ impl Source {
             obstacle: self.obstacle.map(String::from),
         };
         if self.reported.as_ref() != Some(&progress) {
-            step.core.replica.report_move(progress.clone());
+            step.core.replica.shards.report_move(progress.clone());
             self.reported = Some(progress);
         }
     }

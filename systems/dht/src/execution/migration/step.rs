@@ -73,7 +73,7 @@ impl<'a> Step<'a> {
             }
         }
         Self {
-            generation: core.replica.shard_generation(),
+            generation: core.replica.shards.maps.generation(),
             core,
             stores,
             map,
@@ -161,7 +161,7 @@ impl<'a> Step<'a> {
     }
 
     pub(super) fn has_link(&self, shard: ShardId) -> bool {
-        self.core.replica.shard_link(shard).is_some()
+        self.core.replica.shards.link(shard).is_some()
     }
 
     pub(super) fn send(&mut self, to: ShardId, message: impl Into<Message>) {

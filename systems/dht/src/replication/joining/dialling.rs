@@ -11,7 +11,7 @@ impl Joining {
     fn member_addresses(&self, raft: &Raft, links: &Links) -> Vec<Address> {
         let endpoints = self.newest_member_list(raft).members.iter().map(|member| &member.endpoint);
         endpoints
-            .filter(|endpoint| !endpoint.host.is_empty() && *endpoint != links.endpoint())
+            .filter(|endpoint| !endpoint.host.is_empty() && **endpoint != links.endpoint)
             .map(|endpoint| endpoint.link_address())
             .collect()
     }
@@ -30,23 +30,18 @@ impl Joining {
             && raft.member_list().members.len() > 1
             && let Some(me) = raft.member_list().member(raft.me())
             && !me.endpoint.host.is_empty()
-            && me.endpoint != *links.endpoint()
+            && me.endpoint != links.endpoint
         {
             let old = me.endpoint.link_address();
             return links.peers.set_addresses(&[old], cx);
         }
         // Until this node has a cluster, it keeps dialling the seeds that have led to itself, because a name may have been stale.
         let (seeds, is_new) = (&self.seeds, raft.member_list().is_empty());
-        let are_members = shards.maps().are_seeds_members() || (is_new && seeds.name_all_members());
+        let are_members = shards.maps.are_seeds_members() || (is_new && seeds.name_all_members());
         let seeds = seeds.all.iter().filter(|seed| are_members && (is_new || seeds.contains(seed)));
         let mut addresses = self.member_addresses(raft, links);
-        addresses.extend(seeds.chain(shards.search().member()).cloned());
+        addresses.extend(seeds.chain(&shards.search.member).cloned());
         links.peers.set_addresses(&addresses, cx);
-    }
-
-    /// Records whether a dialled address has led to this node itself.
-    pub(crate) fn on_answer(&mut self, dialled: &Address, is_this_node: bool, links: &Links) {
-        self.seeds.on_answer(dialled, is_this_node, &links.endpoint().link_address());
     }
 
     /// Returns the links whose host name should lead to a node that this node is missing, but has led to another node. This happens when

@@ -35,7 +35,7 @@ impl Joining {
         if seeds.own.len() > 1 {
             return Some("several of these addresses lead to this node".to_owned());
         }
-        let mut processes = BTreeSet::from([links.process()]);
+        let mut processes = BTreeSet::from([links.process]);
         seeds.others().find_map(|seed| {
             let Some((.., status)) = links.dialled().find(|(_, address, _)| *address == seed) else {
                 return Some(format!("{seed} does not answer"));
@@ -68,7 +68,7 @@ impl Joining {
         self.may_be_forming
             && raft.me() == FOUNDER
             && raft.member_list().predecessor.is_none()
-            && !shards.maps().has_grown()
+            && !shards.maps.has_grown()
             && raft.group.members().voters.len() < voters_wanted
     }
 }

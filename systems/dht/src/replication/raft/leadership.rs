@@ -1,13 +1,12 @@
 //! The leader's part of the log. It turns the batches of all cores into Raft entries, and reports which batches are committed.
 
-use super::handover::Handover;
 use crate::log::record::RecordWriter;
 use crate::log::replicated::{self, Checkpoint};
 use crate::log::sequencer::acknowledge;
 use crate::message::DhtContext;
 use crate::replication::{Directive, Directives, Exit, PIECE_MAX};
 use consensus::Group;
-use machine::CoreId;
+use machine::{CoreId, Instant};
 use std::collections::VecDeque;
 
 /// Once this many bytes have been proposed in one turn, the rest waits for the next turn, so that a large record does not delay heartbeats.
@@ -18,7 +17,7 @@ const STEP_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(in crate::replication) struct Leadership {
-    term: u64,
+    pub(crate) term: u64,
     cores: u16,
     /// The round number of the last `Lead` or `Pause` directive. `settled` is the number of cores that have answered that directive with
     /// `Settled`.
@@ -33,11 +32,17 @@ pub(in crate::replication) struct Leadership {
     /// The total size in bytes of the entries in `queued` and `proposed`.
     bytes: usize,
     /// The index of the last member list or shard map that was proposed.
-    configuration_index: u64,
-    handover: Option<Handover>,
+    pub(super) configuration_index: u64,
+    pub(super) handover: Option<Handover>,
     /// The commit index at the time when the learners were last considered for promotion. A learner must reach this index before it becomes
     /// a voter.
-    earlier_commit: u64,
+    pub(crate) earlier_commit: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Handover {
+    Settling { to: Option<u16>, until: Instant },
+    Transferring,
 }
 
 /// Identifies batches of effects, each by the core that sent it and that core's batch number.
@@ -53,10 +58,6 @@ struct Proposed {
 impl Leadership {
     pub(super) fn new(term: u64, cores: u16) -> Self {
         Self { term, cores, ..Self::default() }
-    }
-
-    pub(crate) fn term(&self) -> u64 {
-        self.term
     }
 
     /// The bytes of effects that have been executed, but not committed.
@@ -98,22 +99,6 @@ impl Leadership {
 
     pub(crate) fn on_settled(&mut self, round: u64) {
         self.settled += u16::from(self.round == round);
-    }
-
-    pub(super) fn handover(&mut self) -> Option<&mut Handover> {
-        self.handover.as_mut()
-    }
-
-    pub(super) fn may_reconfigure(&self, applied: u64) -> bool {
-        self.handover.is_none() && self.configuration_index <= applied
-    }
-
-    pub(super) fn on_configuration_proposed(&mut self, index: u64) {
-        self.configuration_index = index;
-    }
-
-    pub(crate) fn replace_earlier_commit(&mut self, committed: u64) -> u64 {
-        core::mem::replace(&mut self.earlier_commit, committed)
     }
 
     pub(super) fn add(&mut self, core: CoreId, number: u64, effects: &[u8], cx: &mut impl DhtContext) {

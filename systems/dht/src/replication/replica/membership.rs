@@ -2,6 +2,7 @@
 
 use super::Replica;
 use crate::log::replicated::{Membership, Placement};
+use crate::membership::member_list::Member;
 use crate::message::DhtContext;
 use crate::replication::joining::{CLAIM_TICKS, Discovery};
 use crate::replication::{Exit, RESOLVE_TICKS, Status, reconfiguration};
@@ -26,7 +27,7 @@ impl Replica {
         }
         match self.joining.advance(&self.raft, &self.links, &self.shards, &mut self.reporter) {
             Ok(true) => {
-                self.enter(self.raft.new_cluster(None, self.links.endpoint()), None, cx);
+                self.enter(self.raft.new_cluster(None, &self.links.endpoint), None, cx);
                 self.inform("created a cluster with this node as its only member");
             }
             Ok(false) => {}
@@ -80,7 +81,7 @@ impl Replica {
         cx: &mut impl DhtContext,
     ) {
         let Some(dialled) = dialled else { return };
-        self.joining.on_answer(dialled, is_this_node, &self.links);
+        self.joining.seeds.on_answer(dialled, is_this_node, &self.links.endpoint.link_address());
         if is_this_node {
             self.dial_members(cx);
         }
@@ -88,8 +89,8 @@ impl Replica {
 
     /// Sets this node's own host if it is still unknown, as it initially is on a node that listens on a wildcard address.
     pub(super) fn learn_host(&mut self, host: Option<String>, cx: &mut impl DhtContext) {
-        if let Some(host) = host.filter(|_| self.links.endpoint().host.is_empty()) {
-            self.links.set_host(host);
+        if let Some(host) = host.filter(|_| self.links.endpoint.host.is_empty()) {
+            self.links.endpoint.host = host;
             self.send_status_to_all(cx);
             self.publish_view(cx);
         }
@@ -97,7 +98,7 @@ impl Replica {
 
     pub(super) fn on_link_up(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         self.links.on_up(conn);
-        if self.links.endpoint().host.is_empty()
+        if self.links.endpoint.host.is_empty()
             && let Some(local) = cx.local_address(conn).filter(|_| self.links.dialled_address(conn).is_none())
         {
             return self.learn_host(Some(local.ip().to_canonical().to_string()), cx);
@@ -107,15 +108,15 @@ impl Replica {
 
     pub(super) fn on_status(&mut self, conn: ConnId, status: Status, cx: &mut impl DhtContext) {
         let dialled = self.links.dialled_address(conn).cloned();
-        let is_this_node = status.process == self.links.process();
+        let is_this_node = status.process == self.links.process;
         self.on_answer(dialled.as_ref(), is_this_node, cx);
         if is_this_node {
             return self.links.on_status(conn, status);
         }
         self.learn_host(status.seen_from.clone(), cx);
         self.links.outdated_by(&status).into_iter().for_each(|conn| self.close_link(conn, cx));
-        let is_seed = self.shards.maps().are_seeds_members()
-            && dialled.is_some_and(|address| self.joining.seeds().contains(&address));
+        let is_seed = self.shards.maps.are_seeds_members()
+            && dialled.is_some_and(|address| self.joining.seeds.contains(&address));
         let has_new_member = status.member_list.last_node > self.links.last_node_seen(conn);
         self.links.on_status(conn, status.clone());
         match self.route_status(conn, status, is_seed, cx) {
@@ -151,7 +152,7 @@ impl Replica {
         } else if self.raft.member_list().is_empty() {
             self.joining.on_status_without_cluster(status, is_seed, self.raft.disk(), &self.shards)
         } else if status.member_list.cluster != self.raft.member_list().cluster {
-            let is_isolated = self.views.elections() == 0 && self.links.to_members().next().is_none();
+            let is_isolated = self.views.elections == 0 && self.links.to_members().next().is_none();
             let Self { joining, raft, shards, reporter, .. } = self;
             joining.on_foreign_status(&status, is_seed, is_isolated, raft, shards, reporter)
         } else if self.has_diverged(conn, &status, cx) {
@@ -159,7 +160,7 @@ impl Replica {
         } else {
             self.leases.on_status(&status);
             self.options.compare(&status, &mut self.reporter);
-            self.shards.on_member_status(&status);
+            self.shards.awareness.on_status(&status);
             self.joining.on_member_status(status, &self.raft, &self.links)
         }
     }
@@ -247,22 +248,17 @@ impl Replica {
         if self.raft.group.leader().is_some() || self.raft.leadership().is_some() {
             return Err("the cluster has a leader, so it needs no recovery".to_owned());
         }
-        if self.is_suspended() || !self.has_data() || self.health.is_disk_full() {
+        if self.is_suspended() || !self.has_data() || self.health.is_disk_full {
             return Err("this node has no complete copy of the data, or its disk is full: recover on a node that has the data".to_owned());
         }
         let log_end = (self.raft.group.last_term(), self.raft.group.last_index());
-        if let Some(other) =
-            self.raft.member_list().members.iter().find(|member| {
-                self.links.status_of(member.node).is_some_and(|status| status.log_end > log_end)
-            })
-        {
-            return Err(format!(
-                "node {} at {} has more recent data: recover there",
-                other.node, other.endpoint
-            ));
+        for Member { node, endpoint, .. } in &self.raft.member_list().members {
+            if self.links.status_of(*node).is_some_and(|status| status.log_end > log_end) {
+                return Err(format!("node {node} at {endpoint} has more recent data: recover there"));
+            }
         }
-        let membership = self.raft.new_cluster(Some(self.raft.member_list().cluster), self.links.endpoint());
-        let placement = self.shards.maps().placement().map(|old| old.next_generation(cx.wall_time()));
+        let membership = self.raft.new_cluster(Some(self.raft.member_list().cluster), &self.links.endpoint);
+        let placement = self.shards.maps.placement().map(|old| old.next_generation(cx.wall_time()));
         let why = "the operator has requested a recovery, so the node starts a new cluster with its data";
         self.exit(Exit::Replace { record: membership.record(placement.as_ref()), why }, cx);
         Ok(())

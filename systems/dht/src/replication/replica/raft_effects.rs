@@ -21,7 +21,7 @@ impl Replica {
             // This node cannot store more entries now. Dropping the message is safe, because the leader resends the entries until they are
             // accepted.
             Ok(message)
-                if message.has_entries() && (self.health.is_disk_full() || self.directives.is_full()) =>
+                if message.has_entries() && (self.health.is_disk_full || self.directives.is_full()) =>
             {
                 Ok(())
             }
@@ -114,7 +114,7 @@ impl Replica {
             Some(_) | None => {}
         }
         self.transfers.abort(&mut self.links, cx);
-        if self.install.as_ref().is_some_and(|install| install.term() != term) {
+        if self.install.as_ref().is_some_and(|install| install.term != term) {
             self.abort_install("the leader has changed", cx);
         }
         self.views.on_leader(leader, term, self.raft.me(), &self.reporter);
@@ -123,7 +123,7 @@ impl Replica {
 
     /// Returns the term in which this node is the leader, if it is.
     pub(crate) fn leadership_term(&self) -> Option<u64> {
-        self.raft.leadership().filter(|_| !self.raft.has_ended()).map(|leadership| leadership.term())
+        self.raft.active_leadership().map(|leadership| leadership.term)
     }
 
     /// Whether the cores may get a lease. A new leader serves only when all its cores have applied the entries of its predecessors.
@@ -146,12 +146,8 @@ impl Replica {
     /// this check, so the leader's result is never compared.
     pub(crate) fn on_check_point(&mut self, cutoff: WallTime, term: u64, cx: &mut impl DhtContext) {
         self.has_work = true;
-        if self.raft.has_ended()
-            || self
-                .raft
-                .leadership()
-                .is_none_or(|leadership| leadership.term() != term || leadership.is_behind())
-        {
+        let leadership = self.raft.active_leadership();
+        if leadership.is_none_or(|leadership| leadership.term != term || leadership.is_behind()) {
             return;
         }
         self.propose_records(true, cx);
@@ -187,12 +183,12 @@ impl Replica {
         let limit = if self.log_state == LogState::Congested { CONGESTED_BYTES / 2 } else { CONGESTED_BYTES };
         let mut state = if uncommitted >= limit { LogState::Congested } else { LogState::Open };
         if self.raft.leadership().is_some()
-            && (self.health.is_disk_full() || self.links.statuses().any(|status| status.is_disk_full))
+            && (self.health.is_disk_full || self.links.statuses().any(|status| status.is_disk_full))
         {
             let voters = self.raft.group.members().voters;
             if 2 * self.health.count_storing(&voters, self.raft.me(), &self.links) <= voters.len() {
                 state = LogState::Refusing(StorageError::DiskFull);
-            } else if self.health.is_disk_full() {
+            } else if self.health.is_disk_full {
                 self.raft.group.step_down();
                 return self.drive(cx);
             }

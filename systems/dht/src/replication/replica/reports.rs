@@ -4,6 +4,7 @@ use super::Replica;
 use crate::membership::view::{MemberView, Standing, View};
 use crate::message::DhtContext;
 use crate::replication::Status;
+use crate::replication::links::source_host;
 use crate::replication::protocol::Control;
 use crate::stats::core_stats::CoreStats;
 use machine::{Address, ConnId, Metrics, NodeId};
@@ -22,10 +23,6 @@ impl Replica {
 
     pub(super) fn send_status(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         let dialled = self.links.dialled_address(conn);
-        let seen_from = match self.links.peers.address(conn) {
-            Some((Address::Ip(from), false)) => Some(from.ip().to_canonical().to_string()),
-            _ => None,
-        };
         let is_other_member = |address: &Address| {
             self.raft.member_list().members.iter().any(|member| {
                 member.node != self.raft.me()
@@ -35,27 +32,27 @@ impl Replica {
         };
         let theirs = self.links.status_on(conn);
         let state = Status::state_options(
-            self.health.report(),
+            &self.health.report,
             self.raft.entries.history.end(),
             self.links.has_diverged_on(conn),
             self.joining.offer_to_form(&self.raft, &self.shards),
         );
         let status = Status {
-            process: self.links.process(),
+            process: self.links.process,
             disk: self.raft.disk(),
-            endpoint: self.links.endpoint().clone(),
+            endpoint: self.links.endpoint.clone(),
             member_list: self.raft.member_list().clone(),
             is_joining: theirs
                 .is_some_and(|theirs| self.joining.applies_to(theirs, &self.raft, &self.shards)),
             last_node_seen: self.links.last_node_seen(conn),
             expects_member: dialled.is_some_and(is_other_member),
-            seen_from,
-            is_disk_full: self.health.is_disk_full(),
+            seen_from: source_host(&self.links.peers, conn),
+            is_disk_full: self.health.is_disk_full,
             election_timeout_us: self.config.election_timeout.as_micros() as u64,
             options: self.options.compared().chain(Status::own_options(&self.config)).chain(state).collect(),
             applied: self.raft.group.applied(),
             log_end: (self.raft.group.last_term(), self.raft.group.last_index()),
-            checksum: self.checks.result(),
+            checksum: self.checks.result,
         };
         self.links.send(conn, &Control::Status(Box::new(status)), cx);
     }
@@ -71,10 +68,10 @@ impl Replica {
         let members = all.iter().map(|member| {
             let is_me = member.node == self.raft.me();
             let status = self.links.status_of(member.node);
-            let known = self.views.published().member(member.node);
+            let known = self.views.published.member(member.node);
             let replicated = progress.iter().find(|(node, _)| node.0 == member.node).map(|(_, index)| *index);
             let health = if is_me {
-                self.health.report().clone()
+                self.health.report.clone()
             } else {
                 status.map(Status::health).unwrap_or_default()
             };
@@ -86,7 +83,7 @@ impl Replica {
                 disk: member.disk,
                 // Prefer the address that the member reports itself. If its address has changed, the member list may still have the old
                 // one.
-                endpoint: [is_me.then_some(self.links.endpoint()), status.map(|status| &status.endpoint)]
+                endpoint: [is_me.then_some(&self.links.endpoint), status.map(|status| &status.endpoint)]
                     .into_iter()
                     .flatten()
                     .find(|endpoint| !endpoint.host.is_empty())
@@ -106,7 +103,7 @@ impl Replica {
                     true => Standing::Voter,
                     false => Standing::Learner,
                 },
-                has_different_data: self.checks.has_different_data(member.node),
+                has_different_data: self.checks.different.contains(&member.node),
                 snapshot_bytes: self.transfers.transferred_bytes(member.node),
                 different_options: status.map(|status| self.options.differences(status)).unwrap_or_default(),
                 is_plain: self.links.is_plain(member.node),
@@ -117,7 +114,7 @@ impl Replica {
                 },
                 is_reachable: is_me || status.is_some(),
                 is_disk_full: if is_me {
-                    self.health.is_disk_full()
+                    self.health.is_disk_full
                 } else {
                     status.is_some_and(|status| status.is_disk_full)
                 },
@@ -137,8 +134,8 @@ impl Replica {
             node: self.raft.me(),
             term: self.raft.group.term(),
             leader: self.raft.group.leader().filter(|_| !self.raft.has_ended()).map(|node| node.0),
-            elections: self.views.elections(),
-            transfers: self.transfers.begun(),
+            elections: self.views.elections,
+            transfers: self.transfers.begun,
             requires_tls: self.links.tls_mode() == LinkTls::Required,
             lacks_data: !self.has_data(),
             committed: self.raft.group.committed(),
@@ -148,7 +145,7 @@ impl Replica {
 
     pub(super) fn publish_view(&mut self, cx: &mut impl DhtContext) {
         if self.views.publish(self.view(), cx) {
-            self.shards.events_mut().mark_stale();
+            self.shards.events.is_stale = true;
         }
     }
 

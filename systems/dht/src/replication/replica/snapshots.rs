@@ -1,36 +1,33 @@
 //! Keeps the Raft group in step with the snapshots that this node takes, sends and receives.
 
 use super::Replica;
+use crate::log::record;
 use crate::message::DhtContext;
-use crate::replication::install::{Install, Installed, Written};
+use crate::replication::install::{Install, Written};
 use crate::replication::protocol::{Control, SnapshotPart};
 use crate::replication::{Directive, Exit, checkpoints};
-use machine::{ConnId, StorageEvent};
+use machine::{ConnId, NodeId, StorageEvent};
 use std::sync::Arc;
 
 impl Replica {
     /// Begins a snapshot. Returns true if the caller must start the transaction that fixes its point.
     pub(crate) fn begin_snapshot(&mut self, number: u64, is_urgent: bool) -> bool {
         self.has_work = true;
-        self.checkpoints.begin(number, is_urgent, &self.raft)
+        self.point.begin(number, is_urgent, &self.raft)
     }
 
     pub(super) fn on_leader_point(&mut self, number: u64, cx: &mut impl DhtContext) {
-        let Some(term) = self.checkpoints.on_leader_point(number, &self.snapshots) else { return };
+        let Some(term) = self.point.on_leader_point(number, &self.snapshots) else { return };
         if self.raft.leadership().is_some_and(|leadership| !leadership.is_behind()) {
             self.propose_records(true, cx);
             self.drive(cx);
         }
-        if self.raft.has_ended()
-            || !self
-                .raft
-                .leadership()
-                .is_some_and(|leadership| leadership.term() == term && leadership.has_proposed_all())
-        {
+        let leadership = self.raft.active_leadership();
+        if !leadership.is_some_and(|leadership| leadership.term == term && leadership.has_proposed_all()) {
             return self.snapshots.interrupt(cx);
         }
         self.write_point(number, cx);
-        self.checkpoints.await_commit(&self.raft, &mut self.snapshots, cx);
+        self.point.await_commit(&self.raft, &mut self.snapshots, cx);
     }
 
     fn write_point(&mut self, number: u64, cx: &mut impl DhtContext) {
@@ -42,8 +39,8 @@ impl Replica {
         if self.raft.has_ended() {
             return;
         }
-        let may_begin = self.has_data() && !self.health.is_disk_full();
-        let point = self.checkpoints.advance(may_begin, &self.raft, &mut self.snapshots, cx);
+        let may_begin = self.has_data() && !self.health.is_disk_full;
+        let point = self.point.advance(may_begin, &self.raft, &mut self.snapshots, cx);
         if let Some((number, is_urgent)) = point {
             self.write_point(number, cx);
             self.directives.push(Directive::BeginSnapshot { number, is_urgent });
@@ -59,8 +56,8 @@ impl Replica {
     /// memory, is elected again, and sends a snapshot of the committed data.
     pub(super) fn step_down_if_stuck(&mut self, cx: &mut impl DhtContext) {
         let Some(leadership) = self.raft.leadership() else { return };
-        let awaits_commit = self.checkpoints.awaits_commit()
-            || (self.transfers.is_empty() && leadership.uncommitted_bytes() > 0);
+        let awaits_commit =
+            self.point.awaits_commit() || (self.transfers.is_empty() && leadership.uncommitted_bytes() > 0);
         let voters = self.raft.group.members().voters;
         let behind = self.raft.voters_needing_snapshots(&voters, &self.links).len();
         let reachable = self.health.count_storing(&voters, self.raft.me(), &self.links);
@@ -74,13 +71,13 @@ impl Replica {
     }
 
     pub(super) fn carries_snapshot(&self, conn: ConnId) -> bool {
-        self.transfers.uses(conn) || self.install.as_ref().is_some_and(|install| install.uses(conn))
+        self.transfers.uses(conn) || self.install.as_ref().is_some_and(|install| install.link == conn)
     }
 
     /// Abandons the snapshots that this node sends or receives on a link.
     pub(super) fn end_snapshots_on(&mut self, conn: ConnId, why: &str, cx: &mut impl DhtContext) {
         self.transfers.forget(conn);
-        if self.install.as_ref().is_some_and(|install| install.uses(conn)) {
+        if self.install.as_ref().is_some_and(|install| install.link == conn) {
             self.abort_install(why, cx);
         }
     }
@@ -123,13 +120,16 @@ impl Replica {
         }
         self.drive(cx);
         if !install.offer(&mut self.raft)
-            || self.health.is_disk_full()
+            || self.health.is_disk_full
             || self.snapshots.is_committing()
             || (self.has_data() && self.leases.may_be_in_use(cx.now()))
         {
             return false;
         }
-        install.begin(&mut self.snapshots, &self.reporter, cx);
+        self.snapshots.interrupt(cx);
+        cx.abort_snapshot();
+        cx.write_snapshot(&record::snapshot_start(self.snapshots.take_number()));
+        self.inform(&format!("receiving a snapshot from node {}", install.leader));
         self.directives.push(Directive::Clear);
         self.install = Some(install);
         self.publish_view(cx);
@@ -147,9 +147,10 @@ impl Replica {
 
     fn finish_install(&mut self, cx: &mut impl DhtContext) {
         let Some(install) = self.install.take() else { return };
-        let Installed { leader, position, bytes } = install.finish(&mut self.raft.entries);
+        let Install { leader, received: bytes, .. } = install;
+        let position = install.finish(&mut self.raft.entries);
         self.on_placement_stored(cx);
-        self.raft.group.restore_streamed(leader, position);
+        self.raft.group.restore_streamed(NodeId(leader), position);
         self.snapshots.on_installed(bytes);
         self.apply_effects(Arc::default());
         self.inform(&format!("received a snapshot of {bytes} bytes"));
@@ -160,7 +161,9 @@ impl Replica {
     /// Abandons the snapshot, unless all of it has arrived.
     pub(super) fn abort_install(&mut self, why: &str, cx: &mut impl DhtContext) {
         let Some(install) = self.install.take_if(|install| !install.is_complete()) else { return };
-        let sentence = install.abort(why, &mut self.links, cx);
+        cx.abort_snapshot();
+        self.links.send(install.link, &Control::SnapshotDeclined { number: install.number }, cx);
+        let sentence = format!("the snapshot from node {} is incomplete, because {why}", install.leader);
         // A node that has never had data has nothing to reload, and waits for the next snapshot.
         if self.raft.group.applied() > 0 {
             self.exit(Exit::Reload(sentence), cx)

@@ -9,11 +9,11 @@ use dht_data::sharding::ShardId;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
-pub(super) struct Awareness {
+pub(in crate::replication) struct Awareness {
     /// This node's `--shard`, which is empty if it has none.
     own_name: Box<str>,
     /// The `--shard` of each other member whose last status showed that it supports shards.
-    names: BTreeMap<u16, String>,
+    pub(super) names: BTreeMap<u16, String>,
     /// The newest shard in the stored map.
     last_shard: Option<ShardId>,
     /// Every log that reaches this index has a map with `last_shard`.
@@ -47,17 +47,13 @@ impl Awareness {
     }
 
     /// Records whether a member supports shards, its `--shard`, and how much of the log it has applied.
-    pub(super) fn on_status(&mut self, status: &Status) {
+    pub(crate) fn on_status(&mut self, status: &Status) {
         let Some(member) = status.member_list.member_with_disk(status.disk) else { return };
         self.applied.insert(member.node, status.applied);
         match status.shard_name() {
             Some(name) => self.names.insert(member.node, name.to_owned()),
             None => self.names.remove(&member.node),
         };
-    }
-
-    pub(super) fn members_with_shards(&self) -> impl Iterator<Item = &u16> {
-        self.names.keys()
     }
 
     /// Returns the `--shard` of a member, or `None` if the member is not known to support shards.

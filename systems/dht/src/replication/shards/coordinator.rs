@@ -6,8 +6,7 @@
 //! repeat their reports on every new link, so a new leader continues where its predecessor stopped.
 
 use super::protocol::Application;
-use super::{Awareness, Leaders, Maps, Mesh, Role, States};
-use crate::membership::member_list::Member;
+use super::{Leaders, Maps, Mesh};
 use crate::message::DhtContext;
 use crate::replication::Raft;
 use crate::shard_map::operation::MoveProgress;
@@ -28,16 +27,16 @@ const RECOVERY_EPOCHS: u64 = 1_000_000;
 
 /// The state that a leader keeps for one term.
 #[derive(Debug, Default)]
-pub(in crate::replication) struct Coordination {
+pub(super) struct Coordination {
     /// The last progress report of a move in which this shard gives slots away.
     own_progress: Option<MoveProgress>,
     /// The coordinator and the link to which `own_progress` was sent.
     reported_to: Option<(ShardId, Option<ConnId>)>,
     /// On the coordinator, the last report about the running move. It is kept until it has been recorded in the map.
     progress: Option<MoveProgress>,
-    confirmed_successor: Option<ShardId>,
+    pub(super) confirmed_successor: Option<ShardId>,
     /// The shards whose users and functions this leader has merged with its own.
-    merged: BTreeSet<ShardId>,
+    pub(super) merged: BTreeSet<ShardId>,
     /// The names of the shards that the operator has asked to remove during a recovery.
     removals: BTreeSet<String>,
     /// Changes that are not urgent are not recorded in the map before this tick.
@@ -50,14 +49,6 @@ impl Coordination {
         let has_changed = self.own_progress.replace(progress) != self.own_progress;
         self.reported_to.take_if(|_| has_changed);
         has_changed
-    }
-
-    pub(crate) fn confirm_successor(&mut self, successor: ShardId) {
-        self.confirmed_successor = Some(successor);
-    }
-
-    pub(crate) fn on_definitions_merged(&mut self, from: ShardId) {
-        self.merged.insert(from);
     }
 
     /// Returns the coordinator and this shard's progress report, unless the report has been sent over the current link.
@@ -82,14 +73,13 @@ impl Coordination {
     pub(super) fn propose(
         &mut self,
         mut map: ShardMap,
-        maps: &Maps,
-        now: u64,
+        leaders: &Leaders<'_>,
         raft: &mut Raft,
         cx: &impl DhtContext,
     ) -> bool {
         map.epoch += 1;
-        self.next_update = now + 1 + (map.shards.len() / SHARDS_PER_TICK) as u64;
-        maps.propose(Arc::new(map), raft, cx)
+        self.next_update = leaders.role.now() + 1 + (map.shards.len() / SHARDS_PER_TICK) as u64;
+        leaders.maps.propose(Arc::new(map), raft, cx)
     }
 
     /// Proposes the changes that are due. Returns the links of the nodes that may not create their shards now, each with the reason.
@@ -97,11 +87,10 @@ impl Coordination {
         &mut self,
         old: &ShardMap,
         leaders: &Leaders<'_>,
-        awareness: &Awareness,
-        role: &Role,
         raft: &mut Raft,
         cx: &impl DhtContext,
     ) -> Vec<(ConnId, String)> {
+        let Leaders { role, awareness, .. } = leaders;
         let mut refusals = Vec::new();
         let mut map = Cow::Borrowed(old);
         if leaders.maps.is_recovering(old) {
@@ -113,9 +102,8 @@ impl Coordination {
         progress.iter().for_each(|progress| map.to_mut().record_progress(progress));
         if is_due {
             leaders.record_members(&mut map);
-            let outdated = awareness.member_without_shards(raft);
             for (conn, since, application) in leaders.mesh.applications(&map) {
-                let result = register(application, since, outdated, leaders.states, role, &mut map);
+                let result = register(application, since, leaders, raft, &mut map);
                 refusals.extend(result.err().map(|why| (conn, why)));
             }
         }
@@ -124,9 +112,7 @@ impl Coordination {
             && awareness.proposed_name(raft).is_some()
             && awareness.member_without_shards(raft).is_none();
         let has_changed = matches!(&map, Cow::Owned(new) if *new != *old);
-        if (has_changed || must_store_name)
-            && !self.propose(map.into_owned(), leaders.maps, role.now(), raft, cx)
-        {
+        if (has_changed || must_store_name) && !self.propose(map.into_owned(), leaders, raft, cx) {
             progress.into_iter().for_each(|progress| self.on_move_progress(progress));
         }
         refusals
@@ -187,7 +173,7 @@ impl Coordination {
                 let candidates =
                     map.shards.iter().filter(|shard| !shard.slots.is_empty() && leaders.reaches(shard.id));
                 let robustness =
-                    |id: &ShardId| (leaders.states.current()[id].tolerated_failures(), Reverse(*id));
+                    |id: &ShardId| (leaders.states.current[id].tolerated_failures(), Reverse(*id));
                 map.to_mut().successor = candidates.map(|shard| shard.id).max_by_key(robustness);
             }
         }
@@ -199,21 +185,20 @@ impl Coordination {
 fn register(
     application: &Application,
     waits_since: u64,
-    member_without_shards: Option<&Member>,
-    states: &States,
-    role: &Role,
+    Leaders { states, role, awareness, .. }: &Leaders<'_>,
+    raft: &Raft,
     map: &mut Cow<'_, ShardMap>,
 ) -> Result<(), String> {
     let Application { name, group, founder } = application;
     if let Some(shard) = map.named(name) {
-        let is_abandoned = states.ticks_without_leader(shard.id, role).min(role.now() - waits_since)
-            >= role.abandoned_ticks();
+        let is_abandoned =
+            states.ticks_without_leader(shard.id, role).min(role.now() - waits_since) >= role.abandoned_ticks;
         if !is_abandoned || shard.usage != Usage::New || shard.group == *group {
             return Ok(());
         }
         map.to_mut().remove(name)?;
     }
-    if let Some(member) = member_without_shards {
+    if let Some(member) = awareness.member_without_shards(raft) {
         return Err(format!(
             "node {} at {} runs a version without shards, or is unreachable: upgrade, start or remove it",
             member.node, member.endpoint

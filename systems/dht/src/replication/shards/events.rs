@@ -26,7 +26,7 @@ pub(crate) enum ShardEvent {
     },
     /// Either this node has just become the leader, or it is the leader and its Raft group has committed a newer shard map.
     MapStored,
-    /// The service must send this query to all cores, and pass the total to `Replica::report_count`.
+    /// The service must send this query to all cores, and pass the total to `Shards::report_count`.
     Count {
         number: u64,
         query: Query,
@@ -35,8 +35,9 @@ pub(crate) enum ShardEvent {
 
 #[derive(Debug)]
 pub(in crate::replication) struct Events {
-    queue: VecDeque<ShardEvent>,
-    is_stale: bool,
+    pub(super) queue: VecDeque<ShardEvent>,
+    /// Whether the next refresh must update the derived state.
+    pub(crate) is_stale: bool,
     is_woken: bool,
 }
 
@@ -49,31 +50,13 @@ impl Events {
         self.queue.push_back(event);
     }
 
-    #[inline]
-    pub(super) fn pop(&mut self) -> Option<ShardEvent> {
-        self.queue.pop_front()
-    }
-
-    pub(super) fn has_down(&self, shard: ShardId) -> bool {
-        self.queue.iter().any(|event| matches!(event, ShardEvent::Down(id) if *id == shard))
-    }
-
     /// Whether another turn must follow at once.
     pub(crate) fn has_work(&self) -> bool {
         self.is_stale || !self.queue.is_empty()
     }
 
-    /// Makes the next refresh update the derived state.
-    pub(crate) fn mark_stale(&mut self) {
-        self.is_stale = true;
-    }
-
-    pub(super) fn take_stale(&mut self) -> bool {
-        core::mem::take(&mut self.is_stale)
-    }
-
     /// Marks the derived state as stale, and requests a refresh at the end of this turn.
-    pub(super) fn wake(&mut self) {
+    pub(crate) fn wake(&mut self) {
         (self.is_stale, self.is_woken) = (true, true);
     }
 

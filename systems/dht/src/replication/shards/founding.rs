@@ -25,11 +25,11 @@ pub(in crate::replication) struct Search {
     /// is used only if this node has neither a cluster nor `--join`.
     claimed_by: Option<String>,
     /// The Raft group that this node wants to join.
-    group: Option<u64>,
+    pub(crate) group: Option<u64>,
     /// The link address at which the search has found a member of this node's shard. The member list might not contain this address.
-    member: Option<Address>,
+    pub(crate) member: Option<Address>,
     /// The coordinator's last reason for not accepting this node as a founder.
-    refusal: Option<String>,
+    pub(super) refusal: Option<String>,
 }
 
 /// The result of one step of the search.
@@ -52,18 +52,6 @@ impl Search {
 
     pub(crate) fn is_claimed(&self) -> bool {
         self.claimed_by.is_some()
-    }
-
-    pub(crate) fn group(&self) -> Option<u64> {
-        self.group
-    }
-
-    pub(crate) fn member(&self) -> Option<&Address> {
-        self.member.as_ref()
-    }
-
-    pub(super) fn on_refusal(&mut self, why: String) {
-        self.refusal = Some(why);
     }
 
     fn wanted_name<'a>(&'a self, maps: &'a Maps) -> Option<&'a str> {
@@ -108,25 +96,24 @@ impl Search {
         let name = self.wanted_name(maps)?.to_owned();
         let may_found = raft.member_list().is_empty()
             && !self.has_data
-            && !links.endpoint().host.is_empty()
+            && !links.endpoint.host.is_empty()
             && self.wanted_nodes(maps, mesh).all(|node| !node.is_leader);
         let founder = ShardMember {
             node: FOUNDER,
             disk: raft.disk(),
-            endpoint: links.endpoint().clone(),
+            endpoint: links.endpoint.clone(),
             tls_address: config.tls_address.clone(),
             cluster_client_port: config.cluster_client_port.map(|at| at.port()),
             is_plain: config.link_tls == LinkTls::Off,
             is_voter: true,
         };
-        may_found.then(|| Application { name, group: raft.new_cluster_id(), founder })
+        may_found.then(|| Application { name, group: raft.new_cluster_id, founder })
     }
 
     /// Continues the search of a node that has no cluster.
     pub(super) fn find_shard(&mut self, maps: &Maps, mesh: &Mesh, raft: &Raft) -> Finding {
-        if let Some(placement) = self
-            .wanted_placement(maps)
-            .filter(|_| self.wanted_shard(maps).is_some_and(|shard| shard.group == raft.new_cluster_id()))
+        if self.wanted_shard(maps).is_some_and(|shard| shard.group == raft.new_cluster_id)
+            && let Some(placement) = self.wanted_placement(maps)
         {
             return Finding::Founder(placement);
         }
@@ -185,7 +172,7 @@ impl Search {
     }
 
     /// Returns the reason why this node has not found the leader of its shard, if it is looking for one.
-    pub(super) fn explain(&self, maps: &Maps) -> Option<String> {
+    pub(crate) fn explain(&self, maps: &Maps) -> Option<String> {
         let name = self.wanted_name(maps)?;
         let map = maps.newest()?;
         Some(match (self.wanted_shard(maps), &self.refusal) {
@@ -233,7 +220,7 @@ pub(super) fn check_foreign_links(
     reporter: &mut Reporter,
 ) -> Result<(), Exit> {
     let Some(map) = maps.newest().filter(|_| maps.own().is_some()) else { return Ok(()) };
-    let foreign = || mesh.links().filter(|link| link.version.is_some() && !link.is_in_cluster(map));
+    let foreign = || mesh.links.values().filter(|link| link.version.is_some() && !link.is_in_cluster(map));
     if let Some(name) = foreign().find_map(|link| link.greeting.expected.as_ref())
         && raft.me() == FOUNDER
         && !map.has_grown()

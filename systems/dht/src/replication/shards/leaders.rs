@@ -1,7 +1,7 @@
-//! A read-only view of the leaders of all shards, on which the leader of one shard bases its decisions.
+//! A read-only view of the leaders of all shards and of this node, on which the leader of one shard bases its decisions.
 
 use super::protocol::Identity;
-use super::{Maps, Mesh, States};
+use super::{Awareness, Maps, Mesh, Role, States};
 use crate::replication::Reporter;
 use crate::shard_map::{Shard, ShardMap};
 use dht_data::sharding::ShardId;
@@ -11,13 +11,11 @@ pub(super) struct Leaders<'a> {
     pub(super) maps: &'a Maps,
     pub(super) mesh: &'a Mesh,
     pub(super) states: &'a States,
+    pub(super) role: &'a Role,
+    pub(super) awareness: &'a Awareness,
 }
 
-impl<'a> Leaders<'a> {
-    pub(super) fn new(maps: &'a Maps, mesh: &'a Mesh, states: &'a States) -> Self {
-        Self { maps, mesh, states }
-    }
-
+impl Leaders<'_> {
     /// Whether this leader can send to the leader of a shard.
     pub(super) fn reaches(&self, shard: ShardId) -> bool {
         self.maps.own() == Some(shard) || self.mesh.leader_link(shard).is_some()
@@ -34,7 +32,7 @@ impl<'a> Leaders<'a> {
 
     /// Copies the members that the reachable leaders report into the map.
     pub(super) fn record_members(&self, map: &mut Cow<'_, ShardMap>) {
-        for (id, state) in self.states.current().iter().filter(|(id, _)| self.reaches(**id)) {
+        for (id, state) in self.states.current.iter().filter(|(id, _)| self.reaches(**id)) {
             if map
                 .shard(*id)
                 .is_some_and(|shard| shard.generation != state.generation || shard.members != state.members)

@@ -21,7 +21,7 @@ const REQUEST_TICKS: u64 = 5;
 const REMOVAL_TICKS: u64 = 4;
 
 #[derive(Debug, Default)]
-pub(in crate::replication) struct Maps {
+pub(crate) struct Maps {
     /// This node's `--shard`.
     given_name: Option<Box<str>>,
     /// This node's shard. A new member learns it from its leader.
@@ -34,7 +34,7 @@ pub(in crate::replication) struct Maps {
     /// The tick until which this node waits for a map that it has requested.
     awaits_map_until: u64,
     /// The log has committed a map that has not been reported to the service.
-    has_stored_map: bool,
+    pub(super) has_stored_map: bool,
     /// If this node's shard has been removed, the tick at which the node stops, and the error message that it then reports.
     removal: Option<(u64, String)>,
 }
@@ -125,7 +125,7 @@ impl Maps {
         ))
     }
 
-    pub(super) fn adopt_placement(
+    pub(in crate::replication) fn adopt_placement(
         &mut self,
         placement: Placement,
         now: u64,
@@ -240,15 +240,6 @@ impl Maps {
         let Some(shard) = self.own else { return false };
         let placement = Placement { shard, generation: self.generation, map };
         raft.propose_configuration(replicated::entry(cx.wall_time(), &placement.record()), cx)
-    }
-
-    pub(super) fn on_stored(&mut self) {
-        self.has_stored_map = true;
-    }
-
-    /// Returns whether the log has committed a map since the last call.
-    pub(super) fn take_stored(&mut self) -> bool {
-        core::mem::take(&mut self.has_stored_map)
     }
 }
 

@@ -7,7 +7,7 @@ use super::protocol::{self, Application, Greeting, Hello, Identity, MapVersion, 
 use super::{Events, Maps, ShardEvent};
 use crate::message::DhtContext;
 use crate::node_config::replication::Replication;
-use crate::replication::links::process_id;
+use crate::replication::links::{process_id, source_host};
 use crate::shard_map::ShardMap;
 use dht_data::protocol::archive;
 use dht_data::sharding::ShardId;
@@ -15,7 +15,6 @@ use machine::{Address, ConnId};
 use peers::Peers;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
-use wire::link_tls::LinkTls;
 
 /// For each shard, the link to the node with the most recent knowledge of that shard. That node is the shard's leader if this node has a
 /// link to the leader.
@@ -27,13 +26,13 @@ pub(super) type Addresses = BTreeMap<Address, Option<ShardId>>;
 #[derive(Debug)]
 pub(in crate::replication) struct Mesh {
     pub(in crate::replication) peers: Peers,
-    process: u64,
+    pub(super) process: u64,
     /// The links that are up.
-    links: BTreeMap<ConnId, ShardLink>,
+    pub(super) links: BTreeMap<ConnId, ShardLink>,
     /// The link on which this leader sends to the leader of each shard.
     leaders: BTreeMap<ShardId, ConnId>,
     /// The shards in `leaders` for which the service has already taken the `ShardEvent::Up` event.
-    announced: BTreeSet<ShardId>,
+    pub(super) announced: BTreeSet<ShardId>,
     /// The addresses that this node dials and keeps links to.
     dialled: Addresses,
     /// The description of this node that was last sent.
@@ -50,7 +49,7 @@ pub(super) struct ShardLink {
     pub(super) hello: Hello,
     pub(super) version: Option<MapVersion>,
     /// The other node's shard, while both nodes are the leaders of their shards.
-    leader_of: Option<ShardId>,
+    pub(super) leader_of: Option<ShardId>,
     /// A message was ignored because its sender was not known to lead, so the link can no longer promise delivery without gaps.
     has_gap: bool,
     has_sent_hello: bool,
@@ -90,25 +89,13 @@ impl Mesh {
         }
     }
 
-    pub(super) fn process(&self) -> u64 {
-        self.process
-    }
-
-    pub(super) fn links(&self) -> impl Iterator<Item = &ShardLink> {
-        self.links.values()
-    }
-
-    pub(super) fn link_mut(&mut self, conn: ConnId) -> Option<&mut ShardLink> {
-        self.links.get_mut(&conn)
-    }
-
     pub(super) fn identity_on(&self, conn: ConnId, map: &ShardMap) -> Option<&Identity> {
         self.links[&conn].identity(map)
     }
 
     /// Returns the name of a shard of which another node expects a member at this node's address.
     pub(super) fn expected_name(&self) -> Option<&str> {
-        self.links().find_map(|link| link.greeting.expected.as_deref())
+        self.links.values().find_map(|link| link.greeting.expected.as_deref())
     }
 
     /// Returns the nodes of this cluster that have a link to this node and have reported which shard they belong to.
@@ -125,24 +112,12 @@ impl Mesh {
         applications.collect()
     }
 
-    pub(super) fn leader_of(&self, conn: ConnId) -> Option<ShardId> {
-        self.links.get(&conn)?.leader_of
-    }
-
     pub(super) fn leader_link(&self, shard: ShardId) -> Option<ConnId> {
         self.leaders.get(&shard).copied()
     }
 
     pub(super) fn leader_links(&self) -> Vec<ConnId> {
         self.leaders.values().copied().collect()
-    }
-
-    pub(super) fn announce(&mut self, shard: ShardId) {
-        self.announced.insert(shard);
-    }
-
-    pub(crate) fn announced_link(&self, shard: ShardId) -> Option<ConnId> {
-        self.leader_link(shard).filter(|_| self.announced.contains(&shard))
     }
 
     pub(super) fn send(&mut self, conns: &[ConnId], message: &NodeMessage, cx: &mut impl DhtContext) {
@@ -202,7 +177,7 @@ impl Mesh {
             .is_some_and(|map| self.link_with_newer_map(maps, |link| link.is_in_cluster(map)).is_some())
     }
 
-    pub(super) fn on_up(
+    pub(crate) fn on_up(
         &mut self,
         conn: ConnId,
         now: u64,
@@ -216,10 +191,7 @@ impl Mesh {
             self.dialled.get(address).copied().flatten().filter(|_| is_dialled && maps.own().is_some());
         let greeting = Greeting {
             process: self.process,
-            seen_from: match address {
-                Address::Ip(from) if !is_dialled => Some(from.ip().to_canonical().to_string()),
-                _ => None,
-            },
+            seen_from: source_host(&self.peers, conn),
             expected: expected.zip(maps.newest()).map(|(id, map)| map.name_of(id).to_owned()),
         };
         self.links.insert(conn, ShardLink { dialled, since: now, ..ShardLink::default() });
@@ -243,7 +215,7 @@ impl Mesh {
 
     /// Closes a link, or cleans up after the other side has closed it. If the link connects two leaders, either of them may have lost
     /// messages on it, so all links between the two are closed together.
-    pub(super) fn close(&mut self, conn: ConnId, events: &mut Events, cx: &mut impl DhtContext) {
+    pub(crate) fn close(&mut self, conn: ConnId, events: &mut Events, cx: &mut impl DhtContext) {
         self.peers.close(conn, cx);
         let Some(link) = self.links.remove(&conn) else { return };
         if let Some(shard) = link.leader_of {
@@ -335,14 +307,7 @@ impl Mesh {
         link.leader_of
     }
 
-    pub(super) fn dial(
-        &mut self,
-        wanted: Addresses,
-        tls: LinkTls,
-        events: &mut Events,
-        cx: &mut impl DhtContext,
-    ) {
-        self.peers.set_tls(tls);
+    pub(super) fn dial(&mut self, wanted: Addresses, events: &mut Events, cx: &mut impl DhtContext) {
         if wanted != self.dialled {
             self.peers.set_addresses(&wanted.keys().cloned().collect::<Vec<_>>(), cx);
             self.dialled = wanted;

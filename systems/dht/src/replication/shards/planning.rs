@@ -3,7 +3,7 @@
 
 use super::Leaders;
 use super::protocol::{Identity, LeaderMessage};
-use crate::membership::member_list::Member;
+use crate::replication::Raft;
 use crate::shard_map::plan::{DEFAULT_RATE, Plan};
 use crate::shard_map::{ShardMap, Usage};
 use dht_data::sharding::ShardId;
@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Draft {
     plan: Plan,
     /// The messages that have not been sent yet, each with the shard whose leader must answer.
-    questions: Vec<(ShardId, LeaderMessage)>,
+    pub(super) questions: Vec<(ShardId, LeaderMessage)>,
     /// The unanswered messages, by their numbers.
     missing: BTreeMap<u64, Count>,
     /// The receiving shards that evict keys when they are full.
@@ -46,7 +46,7 @@ impl Draft {
         start: &Start,
         map: &ShardMap,
         leaders: &Leaders<'_>,
-        unaware_member: Option<&Member>,
+        raft: &Raft,
         last_count: &mut u64,
     ) -> Result<Self, String> {
         let moves = map.moves_for(&start.goal).map_err(|why| format!("ERR {why}"))?;
@@ -54,7 +54,7 @@ impl Draft {
         let is_new = |id| map.shard(id).is_some_and(|shard| shard.usage == Usage::New);
         if splits
             && moves.iter().any(|order| is_new(order.target))
-            && let Some(member) = unaware_member
+            && let Some(member) = leaders.awareness.unaware_member(raft)
         {
             return Err(format!(
                 "TRYAGAIN node {} at {} has not confirmed that it knows the new shard: start or remove that node",
@@ -105,10 +105,6 @@ impl Draft {
             ..Plan::default()
         };
         Ok(Self { plan, questions, missing, caches })
-    }
-
-    pub(super) fn take_questions(&mut self) -> Vec<(ShardId, LeaderMessage)> {
-        core::mem::take(&mut self.questions)
     }
 
     pub(super) fn on_count(&mut self, number: u64, count: u64) {

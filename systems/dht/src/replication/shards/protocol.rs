@@ -141,10 +141,10 @@ impl MapVersion {
 
 /// Carries the changed states of other shards to a follower. The follower's leader sends it over the link between the two members.
 #[derive(Archive, Serialize, Deserialize, Debug)]
-pub(super) struct Relay {
-    pub(super) term: u64,
+pub(crate) struct Relay {
+    pub(crate) term: u64,
     /// The shard map, for a follower that might not get it from the log soon. It is present in the first `Relay` on a link, and whenever
     /// the map changes while the follower needs a snapshot.
-    pub(super) placement: Option<Placement>,
-    pub(super) states: Vec<(ShardId, Arc<ShardState>)>,
+    pub(crate) placement: Option<Placement>,
+    pub(crate) states: Vec<(ShardId, Arc<ShardState>)>,
 }

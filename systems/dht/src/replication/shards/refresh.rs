@@ -21,12 +21,16 @@ const DIAL_DELAY_TICKS: u64 = 3;
 impl Shards {
     /// Returns `None` if nothing has changed, and otherwise whether this node has gained or lost the leadership.
     #[inline]
-    pub(crate) fn begin_refresh(&mut self, raft: &Raft, cx: &mut impl DhtContext) -> Option<bool> {
+    pub(in crate::replication) fn begin_refresh(
+        &mut self,
+        raft: &Raft,
+        cx: &mut impl DhtContext,
+    ) -> Option<bool> {
         let has_new_role = self.role.update(raft);
-        let is_stale = self.events.take_stale();
+        let is_stale = core::mem::take(&mut self.events.is_stale);
         if has_new_role {
             self.mesh.close_leader_links(&mut self.events, cx);
-            self.states.forget_followers();
+            self.states.followers.clear();
             self.coordination = Coordination::default();
             self.requests.refuse_all(cx);
         }
@@ -34,7 +38,7 @@ impl Shards {
     }
 
     /// Handles the nodes that expect a member of some shard at this node's address.
-    pub(crate) fn check_claims(
+    pub(in crate::replication) fn check_claims(
         &mut self,
         raft: &Raft,
         seeds: &Seeds,
@@ -49,7 +53,12 @@ impl Shards {
 
     /// Searches for this node's shard. A member without a leader searches for the other members, which may have new addresses. If it is
     /// stranded, for example because the shard was founded again, it joins as a new node instead.
-    pub(crate) fn continue_search(&mut self, view: &View, raft: &Raft, seeds: &Seeds) -> Finding {
+    pub(in crate::replication) fn continue_search(
+        &mut self,
+        view: &View,
+        raft: &Raft,
+        seeds: &Seeds,
+    ) -> Finding {
         if raft.member_list().is_empty() {
             self.search.find_shard(&self.maps, &self.mesh, raft)
         } else if view.reachable_leader().is_some() {
@@ -63,7 +72,7 @@ impl Shards {
         }
     }
 
-    pub(crate) fn finish_refresh(
+    pub(in crate::replication) fn finish_refresh(
         &mut self,
         has_new_role: bool,
         view: &View,
@@ -82,14 +91,15 @@ impl Shards {
         {
             self.events.push(ShardEvent::Topology(topology));
         }
-        if self.mesh.links().next().is_some() {
+        if !self.mesh.links.is_empty() {
             self.mesh.send_hellos(self.hello(config, raft, links), &self.maps, cx);
         }
         if self.role.is_leader() {
             self.mesh.link_leaders(&contacts, &self.maps, &mut self.events, cx);
         }
         let wanted = self.role.contacts_shards(raft).then(|| self.wanted_addresses(&contacts, links, seeds));
-        self.mesh.dial(wanted.unwrap_or_default(), links.tls_mode(), &mut self.events, cx);
+        self.mesh.peers.set_tls(links.tls_mode());
+        self.mesh.dial(wanted.unwrap_or_default(), &mut self.events, cx);
         self.request_newer_map(raft, seeds, cx);
         if self.role.is_leader() {
             self.lead(has_new_role, raft, links, cx);
@@ -97,7 +107,7 @@ impl Shards {
     }
 
     fn lead(&mut self, is_new_leader: bool, raft: &mut Raft, links: &mut Links, cx: &mut impl DhtContext) {
-        if self.maps.take_stored() || is_new_leader {
+        if core::mem::take(&mut self.maps.has_stored_map) || is_new_leader {
             self.events.push(ShardEvent::MapStored);
         }
         self.states.inform_followers(&self.maps, &self.awareness, raft, links, cx);
@@ -110,9 +120,9 @@ impl Shards {
 
     fn coordinate(&mut self, raft: &mut Raft, cx: &mut impl DhtContext) {
         loop {
-            let leaders = Leaders::new(&self.maps, &self.mesh, &self.states);
-            let now = self.role.now();
-            if !self.requests.advance(&mut self.coordination, &leaders, &self.awareness, now, raft, cx) {
+            let Self { maps, mesh, states, role, awareness, .. } = self;
+            let leaders = Leaders { maps, mesh, states, role, awareness };
+            if !self.requests.advance(&mut self.coordination, &leaders, raft, cx) {
                 break;
             }
             for (shard, message) in self.requests.take_questions() {
@@ -120,9 +130,9 @@ impl Shards {
             }
         }
         if let Some(map) = self.maps.changeable(raft).filter(|_| !self.requests.is_planning()) {
-            let leaders = Leaders::new(&self.maps, &self.mesh, &self.states);
-            for (conn, why) in self.coordination.revise(&map, &leaders, &self.awareness, &self.role, raft, cx)
-            {
+            let Self { maps, mesh, states, role, awareness, .. } = self;
+            let leaders = Leaders { maps, mesh, states, role, awareness };
+            for (conn, why) in self.coordination.revise(&map, &leaders, raft, cx) {
                 self.mesh.send_refusal(conn, why, cx);
             }
         }
@@ -148,7 +158,7 @@ impl Shards {
     fn wanted_addresses(&self, contacts: &Contacts, links: &Links, seeds: &Seeds) -> Addresses {
         let mut wanted = BTreeMap::new();
         let mut found = BTreeSet::new();
-        for link in self.mesh.links() {
+        for link in self.mesh.links.values() {
             if let Some(shard) = self.mesh.shard_led_by(link, contacts, &self.maps) {
                 found.insert(shard);
                 wanted.extend(link.dialled.clone().map(|address| (address, Some(shard))));
@@ -163,10 +173,10 @@ impl Shards {
                 continue;
             }
             needs_seeds = true;
-            let recent = self.states.current().get(&shard.id).into_iter().flat_map(|state| &state.members);
+            let recent = self.states.current.get(&shard.id).into_iter().flat_map(|state| &state.members);
             let endpoints = recent.chain(&shard.members).map(|member| &member.endpoint);
             let others =
-                endpoints.filter(|endpoint| !endpoint.host.is_empty() && *endpoint != links.endpoint());
+                endpoints.filter(|endpoint| !endpoint.host.is_empty() && **endpoint != links.endpoint);
             wanted.extend(others.map(|endpoint| (endpoint.link_address(), Some(shard.id))));
         }
         if needs_seeds && !self.maps.are_seeds_members() {

@@ -3,8 +3,7 @@
 
 use super::planning::Draft;
 use super::protocol::LeaderMessage;
-use super::{Awareness, Coordination, Leaders};
-use crate::membership::member_list::Member;
+use super::{Coordination, Leaders};
 use crate::message::{DhtContext, Message, QueryResult};
 use crate::replication::Raft;
 use crate::shard_map::ShardMap;
@@ -69,7 +68,8 @@ impl Requests {
 
     /// Returns the messages with which a new plan asks for counts.
     pub(super) fn take_questions(&mut self) -> Vec<(ShardId, LeaderMessage)> {
-        if let Stage::Counting(draft) = &mut self.stage { draft.take_questions() } else { Vec::new() }
+        let Stage::Counting(draft) = &mut self.stage else { return Vec::new() };
+        core::mem::take(&mut draft.questions)
     }
 
     fn finish(&mut self, result: QueryResult, cx: &mut impl DhtContext) {
@@ -97,10 +97,8 @@ impl Requests {
             self.queue.push_back(Request { asker: (core, id), body, deadline });
             return true;
         };
-        cx.send_to_core(
-            core,
-            Message::QueryDone { id, result: QueryResult::Error(error.to_owned()), stamp: None },
-        );
+        let result = QueryResult::Error(error.to_owned());
+        cx.send_to_core(core, Message::QueryDone { id, result, stamp: None });
         false
     }
 
@@ -117,13 +115,11 @@ impl Requests {
         &mut self,
         coordination: &mut Coordination,
         leaders: &Leaders<'_>,
-        awareness: &Awareness,
-        now: u64,
         raft: &mut Raft,
         cx: &mut impl DhtContext,
     ) -> bool {
         let Some(request) = self.queue.front() else { return false };
-        let is_late = now >= request.deadline;
+        let is_late = leaders.role.now() >= request.deadline;
         let body = request.body.clone();
         let maps = leaders.maps;
         let (step, old) = match (core::mem::take(&mut self.stage), maps.changeable(raft), &body) {
@@ -133,9 +129,7 @@ impl Requests {
                 self.finish(QueryResult::Text(reply.to_string()), cx);
                 return true;
             }
-            (Stage::Waiting, Some(map), _) => {
-                (self.begin(&body, &map, coordination, leaders, awareness.unaware_member(raft)), map)
-            }
+            (Stage::Waiting, Some(map), _) => (self.begin(&body, &map, coordination, leaders, raft), map),
             (Stage::Counting(draft), Some(map), ShardRequest::Start(start)) if draft.is_complete() => {
                 (carry_out(draft.finish(), start, &map), map)
             }
@@ -153,7 +147,7 @@ impl Requests {
             Ok(Step::Count(draft)) => self.stage = Stage::Counting(draft),
             Ok(Step::Commit(new, reply)) => {
                 let has_changed = new != *old;
-                if has_changed && !coordination.propose(new, maps, now, raft, cx) {
+                if has_changed && !coordination.propose(new, leaders, raft, cx) {
                     self.finish(QueryResult::Error(NOT_COORDINATING.to_owned()), cx);
                 } else {
                     self.stage = Stage::Committing { epoch: old.epoch + u64::from(has_changed), reply };
@@ -170,7 +164,7 @@ impl Requests {
         old: &ShardMap,
         coordination: &mut Coordination,
         leaders: &Leaders<'_>,
-        unaware_member: Option<&Member>,
+        raft: &Raft,
     ) -> Result<Step, String> {
         // The operator may remove a lost shard without slots, for which a recovered coordinator would otherwise wait forever.
         if leaders.maps.is_recovering(old) && !matches!(request, ShardRequest::Remove(_)) {
@@ -180,8 +174,7 @@ impl Requests {
         let mut map = old.clone();
         let reply = match request {
             ShardRequest::Start(start) if old.operation.is_none() => {
-                return Draft::new(start, old, leaders, unaware_member, &mut self.last_count)
-                    .map(Step::Count);
+                return Draft::new(start, old, leaders, raft, &mut self.last_count).map(Step::Count);
             }
             ShardRequest::Start(start) => attach(start, &mut map)?.json(old),
             ShardRequest::Cancel => json!({ "id": map.cancel_operation() }),

@@ -18,7 +18,8 @@ pub(in crate::replication) struct Role {
     /// The tick at which `leads_in` last changed.
     since: u64,
     leaderless_ticks: u64,
-    abandoned_ticks: u64,
+    /// The number of ticks without a leader after which a shard without keys counts as abandoned.
+    pub(super) abandoned_ticks: u64,
 }
 
 impl Role {
@@ -33,16 +34,16 @@ impl Role {
     }
 
     /// Returns the current tick.
-    pub(super) fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         self.ticks
     }
 
     /// Returns whether this node has gained or lost the leadership.
     #[inline]
     pub(super) fn update(&mut self, raft: &Raft) -> bool {
-        let leads_in = raft.leadership().and_then(|leadership| {
-            let has_begun = self.leads_in == Some(leadership.term()) || leadership.is_settled();
-            (has_begun && !raft.has_ended()).then_some(leadership.term())
+        let leads_in = raft.active_leadership().and_then(|leadership| {
+            let has_begun = self.leads_in == Some(leadership.term) || leadership.is_settled();
+            has_begun.then_some(leadership.term)
         });
         let has_changed = core::mem::replace(&mut self.leads_in, leads_in) != leads_in;
         if has_changed {
@@ -71,11 +72,6 @@ impl Role {
 
     pub(super) fn is_leaderless(&self) -> bool {
         self.leaderless_ticks >= LEADERLESS_TICKS
-    }
-
-    /// Returns the number of ticks without a leader after which a shard without keys counts as abandoned.
-    pub(super) fn abandoned_ticks(&self) -> u64 {
-        self.abandoned_ticks
     }
 
     pub(super) fn is_abandoned(&self) -> bool {

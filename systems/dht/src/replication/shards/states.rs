@@ -32,11 +32,11 @@ const SHARED_OPTIONS: [&str; 7] = [
 ];
 
 #[derive(Debug, Default)]
-pub(super) struct States {
+pub(in crate::replication) struct States {
     /// This node's values of the `SHARED_OPTIONS`.
     options: Vec<(String, String)>,
     /// The state of each shard in the map.
-    current: ShardStates,
+    pub(super) current: ShardStates,
     /// The states that this node's leader has relayed, and that leader's term.
     relayed: ShardStates,
     relayed_in: u64,
@@ -45,21 +45,13 @@ pub(super) struct States {
     /// The topology that was last sent to the cores.
     published: Option<Arc<Topology>>,
     /// The topology that was last relayed over each link to a follower.
-    followers: BTreeMap<ConnId, Arc<Topology>>,
+    pub(super) followers: BTreeMap<ConnId, Arc<Topology>>,
 }
 
 impl States {
-    pub(super) fn set_options(&mut self, effective: &[(String, String)]) {
+    pub(crate) fn set_options(&mut self, effective: &[(String, String)]) {
         self.options =
             effective.iter().filter(|(name, _)| SHARED_OPTIONS.contains(&name.as_str())).cloned().collect();
-    }
-
-    pub(super) fn current(&self) -> &ShardStates {
-        &self.current
-    }
-
-    pub(super) fn forget_followers(&mut self) {
-        self.followers.clear();
     }
 
     pub(super) fn identity(&self, is_leader: bool, maps: &Maps) -> Option<Identity> {
@@ -146,7 +138,7 @@ impl States {
             return;
         };
         let informed = core::mem::take(&mut self.followers);
-        for node in awareness.members_with_shards() {
+        for node in awareness.names.keys() {
             let Some(conn) = links.to(*node) else { continue };
             self.followers.insert(conn, topology.clone());
             let known = informed.get(&conn);
@@ -172,7 +164,7 @@ impl States {
     }
 
     /// Records the states that a leader has relayed. Returns false if a later leader has already relayed states.
-    pub(super) fn on_relay(&mut self, term: u64, states: Vec<(ShardId, Arc<ShardState>)>) -> bool {
+    pub(crate) fn on_relay(&mut self, term: u64, states: Vec<(ShardId, Arc<ShardState>)>) -> bool {
         let is_current = term >= self.relayed_in;
         if is_current {
             self.relayed_in = term;
@@ -185,18 +177,14 @@ impl States {
 /// Describes this node's shard to the other shards.
 pub(super) fn own_state(view: &View, config: &Replication, maps: &Maps, links: &Links) -> ShardState {
     let describe = |member| describe_member(member, view.node, config, maps, links);
+    let unreachable = view.members.iter().filter(|member| !member.is_reachable);
     ShardState {
         generation: maps.generation(),
         group: view.cluster,
         term: view.term,
         leader: view.reachable_leader().map(|leader| leader.node),
         members: view.members.iter().map(describe).collect(),
-        unreachable: view
-            .members
-            .iter()
-            .filter(|member| !member.is_reachable)
-            .map(|member| member.node)
-            .collect(),
+        unreachable: unreachable.map(|member| member.node).collect(),
     }
 }
 
@@ -207,7 +195,7 @@ fn describe_member(
     maps: &Maps,
     links: &Links,
 ) -> ShardMember {
-    let MemberView { node, disk, .. } = *member;
+    let MemberView { node, disk, is_plain, .. } = *member;
     let endpoint = member.endpoint.clone();
     let is_voter = member.standing == Standing::Voter;
     let cluster_client_port = if node == me {
@@ -220,15 +208,7 @@ fn describe_member(
         None
     };
     let tls_address = member.tls_address.clone();
-    ShardMember {
-        node,
-        disk,
-        endpoint,
-        tls_address,
-        cluster_client_port,
-        is_plain: member.is_plain,
-        is_voter,
-    }
+    ShardMember { node, disk, endpoint, tls_address, cluster_client_port, is_plain, is_voter }
 }
 
 fn last_description(disk: u64, maps: &Maps) -> Option<&ShardMember> {
