@@ -3,6 +3,10 @@
 
 #![allow(unsafe_code, reason = "an allocator cannot be written without it")]
 
+mod best_fit;
+
+#[doc(hidden)]
+pub use best_fit::use_best_fit;
 pub use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{c_int, c_long, c_void};
@@ -18,6 +22,8 @@ const MALLOC_ALIGNMENT: usize = 16;
 /// See `mi_option_t` in mimalloc.h.
 const PURGE_DELAY: c_int = 15;
 
+const HUGE_PAGE: usize = 2 << 20;
+
 unsafe extern "C" {
     fn mi_option_set_default(option: c_int, value: c_long);
     safe fn mi_malloc(size: usize) -> *mut c_void;
@@ -32,11 +38,16 @@ unsafe extern "C" {
 /// request that fills a size class exactly would get a block of the next class, which is up to a quarter larger.
 pub struct Unpadded;
 
-// SAFETY: every block comes from mimalloc, with at least the requested size and alignment. mimalloc frees and resizes a block in the same
-// way, no matter which mimalloc function allocated the block. None of these functions unwinds.
+// SAFETY: every block has at least the requested size and alignment, and is freed or resized by the heap that it came from. mimalloc does
+// so in the same way, no matter which mimalloc function allocated the block. None of these functions unwinds.
 unsafe impl GlobalAlloc for Unpadded {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if best_fit::applies_to(layout.size())
+            && let Some(block) = best_fit::alloc(layout)
+        {
+            return block;
+        }
         if layout.align() <= BLOCK_ALIGNMENT {
             return mi_malloc(layout.size()).cast();
         }
@@ -58,14 +69,22 @@ unsafe impl GlobalAlloc for Unpadded {
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: the caller passes a live block of this allocator, and thus of mimalloc.
+        if best_fit::owns(block, layout.size()) {
+            // SAFETY: the caller passes a live block with its layout.
+            return unsafe { best_fit::dealloc(block, layout) };
+        }
+        // SAFETY: the caller passes a live block that is not in the other heap, and thus belongs to mimalloc.
         unsafe { MiMalloc.dealloc(block, layout) }
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        if best_fit::applies_to(size.max(layout.size())) {
+            // SAFETY: the caller has the same obligations.
+            return unsafe { best_fit::realloc(self, block, layout, size) };
+        }
         if layout.align() <= BLOCK_ALIGNMENT {
-            // SAFETY: the caller passes a live block of this allocator, and thus of mimalloc.
+            // SAFETY: the caller passes a live block that is not in the other heap, and thus belongs to mimalloc.
             return unsafe { mi_realloc(block.cast(), size).cast() };
         }
         // SAFETY: the caller has the same obligations.
@@ -85,11 +104,40 @@ pub fn set_purge_delay_ms(delay_ms: c_long) {
 /// mimalloc asks for transparent huge pages, which speed up look-ups in a large heap. However, the first blocks of every size class and
 /// every thread lie far apart, so huge pages would make about 20 MB of unused memory resident.
 pub fn start_with_small_pages(bytes: usize) {
-    const HUGE_PAGE: usize = 2 << 20;
     let block = core::hint::black_box(Box::new(0_u8));
     let start = core::ptr::from_ref(&*block).map_addr(|address| address / HUGE_PAGE * HUGE_PAGE);
     // SAFETY: this advice changes the contents of no memory. If the call fails, the process only uses more memory.
     unsafe { libc::madvise(start.cast_mut().cast(), bytes, libc::MADV_NOHUGEPAGE) };
+}
+
+/// Releases the unused parts of the huge pages that mimalloc has touched before `main`, for its metadata and its first blocks. Call this
+/// function before [`start_with_small_pages`]. It does nothing if the process has several threads.
+#[doc(hidden)]
+pub fn split_first_huge_pages() {
+    const PAGE: usize = 4096;
+    let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
+    let mut mappings = maps.lines().filter_map(|line| {
+        let mut bounds = line.split(['-', ' ']).map(|bound| usize::from_str_radix(bound, 16).ok());
+        Some(bounds.next()??..bounds.next()??)
+    });
+    let Some(heap) = mappings.find(|mapping| mapping.contains(&maps.as_ptr().addr())) else { return };
+    // SAFETY: `sysconf` has no preconditions.
+    let has_usual_pages = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } == PAGE as c_long;
+    if !has_usual_pages || !std::fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() == 1) {
+        return;
+    }
+    let start = core::ptr::with_exposed_provenance_mut::<c_void>(heap.start);
+    let bytes = heap.len().min(2 * HUGE_PAGE);
+    // SAFETY: the pages are in the heap's private anonymous mapping, where a discarded page reads as zeros. Only pages of zeros are
+    // discarded, and no other thread can write to them in between.
+    unsafe {
+        libc::madvise(start, bytes, libc::MADV_NOHUGEPAGE);
+        for page in (0..bytes).step_by(PAGE).map(|offset| start.byte_add(offset)) {
+            if libc::memcmp(page, [0_u8; PAGE].as_ptr().cast(), PAGE) == 0 {
+                libc::madvise(page, PAGE, libc::MADV_DONTNEED);
+            }
+        }
+    }
 }
 
 /// Extends the small pages over the first blocks of many cores. With huge pages, each idle core would keep about 6 MiB resident.

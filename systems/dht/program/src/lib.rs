@@ -271,6 +271,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         None => common.cores(),
     };
     args.limits.limit_default_cores();
+    args.limits.choose_allocator();
     let count = reactor::core_count(&cores);
     doctor::before_start(count, args.limits.max_clients as usize)?;
     let announce = args.limits.cluster_announce;

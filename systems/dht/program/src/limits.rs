@@ -118,6 +118,16 @@ impl LimitOptions {
         }
     }
 
+    /// Selects the allocator that wastes less memory if the data or the container is small.
+    pub(crate) fn choose_allocator(&self) {
+        /// Above this size, the free blocks in mimalloc's size classes are a small share of the memory.
+        const SMALL_MAX: u64 = 512 << 20;
+        let container = reactor::cgroup::ContainerLimits::of_this_process().memory;
+        if (1..=SMALL_MAX).contains(&self.max_memory) || container.is_some_and(|bytes| bytes <= SMALL_MAX) {
+            cli::process::allocator::use_best_fit();
+        }
+    }
+
     /// Converts the options into the server's [`Limits`].
     #[must_use]
     pub fn limits(&self) -> Limits {
