@@ -92,6 +92,7 @@ impl SnapshotCopy {
                 store.end_snapshot();
                 continue;
             };
+            snapshot.catch_up();
             self.keys += core::mem::take(&mut snapshot.output.keys);
             self.keys_ahead += core::mem::take(&mut snapshot.keys_ahead);
             memory += snapshot.memory() as u64;

@@ -10,7 +10,7 @@ use crate::message::{DhtContext, FromSequencer, LogState, Message, ToSequencer};
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::timer::Timer;
 use core::time::Duration;
-use dht_data::config::{Config, Durability};
+use dht_data::config::{Config, Durability, Limits};
 use dht_data::protocol::errors::StorageError;
 use machine::{CoreId, LogPosition, StorageEvent};
 use std::collections::VecDeque;
@@ -22,6 +22,10 @@ const BATCH_TIME: Duration = Duration::from_millis(5);
 const BATCH_BYTES: usize = 1024 * 1024;
 /// The log becomes congested when this many bytes are not yet durable. It stays congested until the backlog is below half of this.
 pub(crate) const CONGESTED_BYTES: usize = 16 * 1024 * 1024;
+/// With a memory limit, `1 / BACKLOG_SHARE` of that limit is enough, because several buffers grow to the size of the backlog.
+const BACKLOG_SHARE: u64 = 64;
+/// Two batches fit into the smallest backlog, so that the cores can fill one while the disk writes the other.
+const BACKLOG_MIN: usize = 2 * BATCH_BYTES;
 
 /// The inputs of the sequencer that must be processed in the order in which they were sent.
 #[derive(Debug)]
@@ -55,6 +59,8 @@ pub(crate) struct Sequencer {
     appended: VecDeque<(LogPosition, Group)>,
     /// The total size in bytes of the records in `appended`.
     appended_bytes: usize,
+    /// The bytes of records and snapshot chunks at which the log becomes congested.
+    backlog_max: usize,
     has_timer: bool,
     state: LogState,
     snapshots: Snapshots,
@@ -79,6 +85,7 @@ impl Sequencer {
             pending: Group::default(),
             appended: VecDeque::new(),
             appended_bytes: 0,
+            backlog_max: backlog_max(&config.limits),
             has_timer: false,
             state: LogState::Open,
             snapshots: Snapshots::new(config, recovered),
@@ -115,11 +122,12 @@ impl Sequencer {
         self.snapshots.on_message(from, message, cx);
     }
 
-    /// Appends the effects of this turn, or holds them back so that they can be appended together with later effects. `snapshot_after` is
-    /// the value of `Limits::snapshot_after`.
+    /// Appends the effects of this turn, or holds them back so that they can be appended together with later effects.
     #[inline]
-    pub(crate) fn on_turn_end(&mut self, snapshot_after: u64, cx: &mut impl DhtContext) {
-        self.snapshots.begin_if_due(snapshot_after, cx);
+    pub(crate) fn on_turn_end(&mut self, limits: &Limits, cx: &mut impl DhtContext) {
+        self.backlog_max = backlog_max(limits);
+        self.check_congestion(cx);
+        self.snapshots.begin_if_due(limits.snapshot_after, cx);
         let is_empty = self.record.len() == 0;
         if (is_empty && self.pending.batches.is_empty()) || matches!(self.state, LogState::Refusing(_)) {
             return;
@@ -174,9 +182,7 @@ impl Sequencer {
         self.appended_bytes += group.bytes;
         self.snapshots.log_bytes += group.bytes as u64;
         self.appended.push_back((position, group));
-        if self.appended_bytes >= CONGESTED_BYTES {
-            self.set_state(LogState::Congested, cx);
-        }
+        self.check_congestion(cx);
         position
     }
 
@@ -193,9 +199,23 @@ impl Sequencer {
             self.groups[(changes.ilog2() as usize).min(LOG_GROUPS - 1)] += 1;
         }
         if matches!(self.state, LogState::Congested | LogState::Refusing(StorageError::DiskFull)) {
-            let is_congested = self.appended_bytes >= CONGESTED_BYTES / 2;
-            self.set_state(if is_congested { LogState::Congested } else { LogState::Open }, cx);
+            self.set_congested_at(self.backlog_max / 2, cx);
         }
+    }
+
+    #[inline]
+    fn check_congestion(&mut self, cx: &mut impl DhtContext) {
+        match self.state {
+            LogState::Open => self.set_congested_at(self.backlog_max, cx),
+            LogState::Congested => self.set_congested_at(self.backlog_max / 2, cx),
+            LogState::Refusing(_) => {}
+        }
+    }
+
+    #[inline]
+    fn set_congested_at(&mut self, backlog: usize, cx: &mut impl DhtContext) {
+        let is_congested = self.appended_bytes + self.snapshots.backlog() >= backlog;
+        self.set_state(if is_congested { LogState::Congested } else { LogState::Open }, cx);
     }
 
     fn set_state(&mut self, state: LogState, cx: &mut impl DhtContext) {
@@ -208,6 +228,14 @@ impl Sequencer {
         stats.log_runs = self.records;
         stats.log_groups = self.groups.to_vec();
         self.snapshots.report(stats);
+    }
+}
+
+#[inline]
+fn backlog_max(limits: &Limits) -> usize {
+    match limits.memory_max {
+        0 => CONGESTED_BYTES,
+        bytes => ((bytes / BACKLOG_SHARE) as usize).clamp(BACKLOG_MIN, CONGESTED_BYTES),
     }
 }
 

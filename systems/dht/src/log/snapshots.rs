@@ -69,6 +69,8 @@ struct Current {
     record: RecordWriter,
     /// The cores that have sent a chunk, and that get new credit once the disk can accept more.
     owed_credit: Vec<CoreId>,
+    /// The bytes of those chunks.
+    backlog: usize,
 }
 
 impl Snapshots {
@@ -207,6 +209,7 @@ impl Snapshots {
             self.commit_if_ready(cx);
         } else {
             current.owed_credit.push(from);
+            current.backlog += effects.len();
             self.grant_credit(cx);
         }
     }
@@ -216,6 +219,7 @@ impl Snapshots {
         if cx.snapshot_bytes_free() == 0 {
             return cx.set_timer(Timer::SnapshotCredit.id(), DISK_INTERVAL);
         }
+        current.backlog = 0;
         for core in current.owed_credit.drain(..) {
             cx.send_to_core(core, Message::FromSequencer(FromSequencer::SnapshotCredit(self.last_number)));
         }
@@ -287,6 +291,11 @@ impl Snapshots {
             (false, _) if self.is_scheduled => _ = self.begin(false, cx),
             (false, _) => {}
         }
+    }
+
+    /// The bytes of the chunks that have arrived while the disk was busy. Credit does not limit the chunks that writes force.
+    pub(crate) fn backlog(&self) -> usize {
+        self.current.as_ref().map_or(0, |current| current.backlog)
     }
 
     /// Returns the number of the snapshot in progress.

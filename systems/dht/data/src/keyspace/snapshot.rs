@@ -25,6 +25,9 @@ use std::sync::Arc;
 
 /// A value of at least this many bytes is written in steps.
 const LARGE_MIN: usize = 64 * 1024;
+/// [`Snapshot::catch_up`] leaves this many large values to the steps, and stops at this many bytes of output.
+const WAITING_MAX: usize = 2;
+const CATCH_UP_BYTES: usize = 4 << 20;
 
 /// A copy of a large value, which shares the memory of the stored value.
 #[derive(Debug)]
@@ -54,6 +57,11 @@ impl SharedValue {
         }
     }
 
+    /// Whether the value is a collection that takes too long to encode in one turn.
+    fn needs_steps(&self) -> bool {
+        matches!(self, Self::Collection(_, object) if object.bytes() > CATCH_UP_BYTES / 4)
+    }
+
     pub(super) fn into_object(self) -> Option<Box<dyn Object>> {
         if let Self::Collection(_, object) = self { Some(object) } else { None }
     }
@@ -66,6 +74,11 @@ pub trait Output {
 
     /// The number of encoded bytes that the caller has not taken yet.
     fn bytes(&self) -> usize;
+
+    /// Whether the scan should pause until large values have been written.
+    fn is_behind(&self) -> bool {
+        false
+    }
 
     /// Returns the copies of large collections that have not been written yet.
     fn into_objects(self) -> impl Iterator<Item = Box<dyn Object>>;
@@ -113,6 +126,7 @@ struct LargeValue {
     expiry: Option<WallTime>,
     /// The position of the next element. Its meaning depends on the type.
     cursor: u64,
+    needs_steps: bool,
 }
 
 impl<O: Output> Snapshot<O> {
@@ -221,7 +235,11 @@ impl<O: Output> Snapshot<O> {
     pub fn scan_some(&mut self, databases: &Databases, entries_max: usize, bytes_max: usize) {
         let length_max = self.output.bytes() + bytes_max;
         let mut seen = 0;
-        while seen < entries_max && self.output.bytes() < length_max && !self.has_scanned_all() {
+        while seen < entries_max
+            && self.output.bytes() < length_max
+            && !self.output.is_behind()
+            && !self.has_scanned_all()
+        {
             // Count one extra for each segment of the table, because even a segment with few entries costs a cache miss.
             seen += 1 + self.copy_segment(databases);
         }
@@ -280,6 +298,19 @@ impl Snapshot<Effects> {
         self.has_scanned_all() && self.output.large.is_empty()
     }
 
+    /// Writes waiting large values after a turn that has copied keys early. Clients can replace or evict such values faster than the
+    /// steps write them, and the snapshot would then keep most of the old data in memory.
+    pub fn catch_up(&mut self) {
+        let Effects { effects, large, .. } = &mut self.output;
+        while self.keys_ahead > 0
+            && large.len() > WAITING_MAX
+            && effects.len() < CATCH_UP_BYTES
+            && large.last().is_some_and(|value| !value.needs_steps)
+        {
+            large.pop_if(|value| value.write_some(CATCH_UP_BYTES, effects));
+        }
+    }
+
     /// If a large value is waiting to be written, writes a part of it. Otherwise continues the [scan](Self::scan_some). If this call
     /// finishes a collection, it returns the snapshot's copy of that collection. The caller must free the copy in steps. If the key has
     /// been deleted, the copy is the only owner of the elements, and freeing them all at once would stall the core.
@@ -299,6 +330,10 @@ impl Snapshot<Effects> {
 }
 
 impl Output for Effects {
+    fn is_behind(&self) -> bool {
+        self.large.len() >= WAITING_MAX
+    }
+
     fn bytes(&self) -> usize {
         self.effects.len()
     }
@@ -314,7 +349,13 @@ impl Output for Effects {
             Some(value) => {
                 let mut key = Vec::new();
                 key_effect.write(&mut key);
-                self.large.push(LargeValue { key, value, expiry: entry.expiry, cursor: 0 });
+                self.large.push(LargeValue {
+                    key,
+                    needs_steps: value.needs_steps(),
+                    value,
+                    expiry: entry.expiry,
+                    cursor: 0,
+                });
             }
             None => {
                 key_effect.write(&mut self.effects);

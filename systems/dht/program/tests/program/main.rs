@@ -1,6 +1,7 @@
 //! Tests the real `dht` process.
 
 mod guards;
+mod memory;
 mod operator;
 mod same_port;
 mod serving;

@@ -211,7 +211,7 @@ impl Engine {
         }
         match &mut self.role {
             Role::Worker => {}
-            Role::Sequencer(sequencer) => sequencer.on_turn_end(self.settings.limits().snapshot_after, cx),
+            Role::Sequencer(sequencer) => sequencer.on_turn_end(self.settings.limits(), cx),
             Role::ReplicatedWorker(_) | Role::Replica { .. } => self.end_replicated_turn(cx),
         }
         self.outbox.flush(cx);
