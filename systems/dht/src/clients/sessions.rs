@@ -16,7 +16,7 @@ pub(super) struct Sessions {
     entries: Vec<Option<Box<Session>>>,
     len: usize,
     waiting_bytes: usize,
-    /// The sum of [`Session::queued_bytes`], including a session that has been taken out.
+    /// The bytes that all sessions have queued for EXEC, including those of a session that has been taken out.
     pub(super) queued_bytes: usize,
     pub(super) subscribers: Subscribers,
     /// The watches of removed sessions, which have yet to be ended.
