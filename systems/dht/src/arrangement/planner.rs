@@ -17,6 +17,8 @@ pub(crate) const WINDOW: Duration = Duration::from_millis(50);
 /// A trial keeps the larger arrangement only if it raises the throughput by this share. A step that wakes cores can double the CPU time,
 /// which a smaller gain does not justify. A step that only moves stores to active cores needs half of the gain.
 const GAIN_MIN: f64 = 0.2;
+/// Beside a command that executes for this many seconds, the messages between cores cost almost nothing.
+const EXPENSIVE_SECONDS: f64 = 100e-6;
 /// Once a step has brought less than half of the required gain for this long, the smaller arrangement is tried again.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// After `PATIENCE`, the node gathers without a trial if all its cores together are less busy than this.
@@ -157,7 +159,7 @@ impl Planner {
             if has_shrunk { (after, before) } else { (before, after) };
         self.steps.iter_mut().for_each(|step| step.without_gain_since = None);
         let capacity = smaller_load.total().commands;
-        let gain_min = if larger.active_cores > smaller.active_cores { GAIN_MIN } else { GAIN_MIN / 2.0 };
+        let gain_min = required_gain(smaller_load, larger_load);
         let gain = larger_load.total().commands / capacity.max(1.0) - 1.0;
         if smaller_load.is_saturated() && gain >= gain_min {
             let workload = larger_load.workload();
@@ -233,6 +235,22 @@ impl Planner {
         }
         self.trial = Some(Trial { from: current, before: load.clone() });
         Some(steps[attempts % steps.len()])
+    }
+}
+
+/// Returns the share by which a step must raise the throughput.
+///
+/// If expensive commands keep the further cores busy, the step only must not be slower. It wastes no CPU time on messages, and a window
+/// has too few such commands to measure a small gain.
+fn required_gain(smaller: &Load, larger: &Load) -> f64 {
+    let before = smaller.total();
+    let is_expensive = before.executing >= before.commands * EXPENSIVE_SECONDS;
+    if is_expensive && larger.total().executing >= before.executing * (1.0 + GAIN_MIN) {
+        0.0
+    } else if larger.cores.len() > smaller.cores.len() {
+        GAIN_MIN
+    } else {
+        GAIN_MIN / 2.0
     }
 }
 

@@ -154,6 +154,14 @@ fn expensive_commands_reach_all_cores_within_a_second() {
 }
 
 #[test]
+fn expensive_commands_stay_spread_for_a_small_gain() {
+    let contended = Model { hidden_us: 200.0, ..EXPENSIVE };
+    let mut node = Node::new(0, 0);
+    node.run(contended, 30);
+    assert_eq!(node.current.data_cores, 2);
+}
+
+#[test]
 fn moderate_load_uses_only_the_cores_that_it_needs() {
     let mut node = Node::new(0, 5);
     node.run(Model { offered: 5000.0, ..EXPENSIVE }, 30);
