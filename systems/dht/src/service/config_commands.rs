@@ -87,13 +87,12 @@ impl DhtCore {
     }
 
     pub(super) fn config_get(&mut self, session: &mut Session, args: Args<'_>) -> Result {
+        let patterns: Vec<_> = args.from(1).map(|pattern| (pattern, pattern.to_ascii_lowercase())).collect();
         // An exact name is echoed in the client's spelling. A name that matches a pattern is shown in lower case.
         let shown_as = |name: &'static str| {
-            args.from(1).find_map(|pattern| {
-                let is_same = pattern.eq_ignore_ascii_case(name.as_bytes());
-                let matches = glob_pattern::matches(&pattern.to_ascii_lowercase(), name.as_bytes());
-                matches.then_some(if is_same { pattern } else { name.as_bytes() })
-            })
+            let (pattern, lowercase) =
+                patterns.iter().find(|(_, lowercase)| glob_pattern::matches(lowercase, name.as_bytes()))?;
+            Some(if lowercase == name.as_bytes() { *pattern } else { name.as_bytes() })
         };
         let view = self.engine.role.optional_view().map(|view| view.for_client(session.info.is_tls));
         let Node { config, settings, encoding, unix_socket, tls, acl, .. } = &self.node;

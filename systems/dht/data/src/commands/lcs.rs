@@ -90,13 +90,12 @@ fn common_runs(first: &[u8], second: &[u8]) -> Result<Vec<Run>> {
     // Because of `CELLS_MAX`, the shorter string has at most 8,192 bytes. The length of a common subsequence therefore fits into 16 bits.
     let mut lengths = vec![0_u16; cells];
     for (row, one) in first.iter().enumerate() {
-        for (column, other) in second.iter().enumerate() {
-            let diagonal = row * width + column;
-            lengths[diagonal + width + 1] = if one == other {
-                lengths[diagonal] + 1
-            } else {
-                lengths[diagonal + 1].max(lengths[diagonal + width])
-            };
+        let (above, current) = lengths[row * width..].split_at_mut(width);
+        let mut left = 0;
+        for ((cell, above), other) in current[1..].iter_mut().zip(above.windows(2)).zip(second) {
+            // Neighbouring cells differ by at most one, so a match gives the maximum.
+            left = left.max(above[1].max(above[0] + u16::from(one == other)));
+            *cell = left;
         }
     }
     let mut runs: Vec<Run> = Vec::new();

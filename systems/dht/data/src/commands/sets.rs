@@ -61,7 +61,7 @@ fn write_set(set: SetRef<'_>, reply: &mut Reply<'_>) {
 fn sadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let key = args.key(1, keyspace);
     keyspace.edit_set(key, |set| {
-        reply.count(args.from(2).filter(|member| set.insert(member)).count());
+        reply.count(set.insert_all(args.words[2..].iter().copied()));
         set.notify("sadd");
     })
 }

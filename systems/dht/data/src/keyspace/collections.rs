@@ -6,10 +6,13 @@ use crate::keyspace::effect::Effect;
 use crate::keyspace::journal::Journal;
 use crate::keyspace::saved_keys::{Inverse, Part, Revert, Saved};
 use crate::protocol::errors::{Error, Result};
+use crate::values::set_algebra::keyed_hasher;
 use crate::values::{Collection, Type, downcast_mut};
+use core::ops::RangeInclusive;
 use machine::WallTime;
 use state::Value;
 use state::table::Content;
+use std::collections::HashSet;
 
 /// A collection that has shrunk to this many bytes is converted back to its packed form, a byte string in the table entry. This threshold
 /// is well below the size at which a packed collection becomes a separate object, so a collection does not switch back and forth.
@@ -17,6 +20,16 @@ const REPACK_BYTES_MAX: usize = 512;
 
 /// After this many changes of one collection by a script, a copy is saved instead of further inverses.
 const INVERSES_MAX: usize = 128;
+
+/// Whether a new collection should be built from all of `members` at once, which requires them to be distinct. Fewer members may fit into
+/// a packed collection, and more would need too much temporary memory.
+pub(super) fn suits_bulk_build<'a>(mut members: impl ExactSizeIterator<Item = &'a [u8]>, seed: u64) -> bool {
+    const COUNTS: RangeInclusive<usize> = 129..=1 << 16;
+    COUNTS.contains(&members.len()) && {
+        let mut seen = HashSet::with_capacity_and_hasher(members.len(), keyed_hasher(seed));
+        members.all(|member| seen.insert(member))
+    }
+}
 
 /// Records the effects on one collection.
 #[derive(Debug)]

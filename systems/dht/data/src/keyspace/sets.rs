@@ -2,13 +2,14 @@
 
 use super::{Key, Keyspace};
 use crate::config::keyspace_events::Class;
-use crate::keyspace::collections::KeyJournal;
+use crate::keyspace::collections::{KeyJournal, suits_bulk_build};
 use crate::keyspace::effect::Effect;
 use crate::keyspace::effect::sets::{SetEffect, recreate};
 use crate::keyspace::saved_keys::short_copy;
 use crate::protocol::errors::{Error, Result};
 use crate::values::element::Element;
 use crate::values::set::{Set, SetRef};
+use crate::values::set_algebra::Combined;
 use crate::values::{Collection, ValueRef};
 use smallvec::SmallVec;
 
@@ -44,6 +45,21 @@ impl SetEditor<'_, '_> {
             self.journal.record(&Effect::OnSet(SetEffect::Add(member)));
         }
         is_new
+    }
+
+    /// Adds members, and returns how many were new.
+    #[inline]
+    pub(crate) fn insert_all<'m>(
+        &mut self,
+        members: impl ExactSizeIterator<Item = &'m [u8]> + Clone,
+    ) -> usize {
+        if !(self.set.is_empty() && suits_bulk_build(members.clone(), self.seed)) {
+            return members.filter(|member| self.insert(member)).count();
+        }
+        members.clone().for_each(|member| self.journal.record(&Effect::OnSet(SetEffect::Add(member))));
+        *self.set =
+            Combined::of(members.map(Element::Text).collect(), Set::default(), self.seed).into_set(self.seed);
+        self.set().len()
     }
 
     /// The same as [`insert`](Self::insert), but a set that this call creates keeps its members in insertion order, even if they are all

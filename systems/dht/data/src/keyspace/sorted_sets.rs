@@ -2,7 +2,7 @@
 
 use super::{Key, Keyspace};
 use crate::config::keyspace_events::Class;
-use crate::keyspace::collections::KeyJournal;
+use crate::keyspace::collections::{KeyJournal, suits_bulk_build};
 use crate::keyspace::effect::Effect;
 use crate::keyspace::effect::sorted_sets::SortedSetEffect;
 use crate::keyspace::saved_keys::short_copy;
@@ -44,6 +44,23 @@ impl SortedSetEditor<'_, '_> {
             self.journal.record(&Effect::OnSortedSet(SortedSetEffect::Insert(element)));
         }
         previous
+    }
+
+    /// Adds many distinct elements to an empty set at once. Returns false, and changes nothing, if they must be inserted one by one.
+    #[inline]
+    pub(crate) fn try_fill<'m>(
+        &mut self,
+        elements: impl ExactSizeIterator<Item = Element<'m>> + Clone,
+    ) -> bool {
+        let is_suitable = self.as_ref().len() == 0
+            && suits_bulk_build(elements.clone().map(|element| element.member), self.seed);
+        if is_suitable {
+            elements.clone().for_each(|element| {
+                self.journal.record(&Effect::OnSortedSet(SortedSetEffect::Insert(element)))
+            });
+            *self.set = SortedSet::of(elements.collect(), self.seed);
+        }
+        is_suitable
     }
 
     /// Returns whether the member existed.
@@ -145,8 +162,7 @@ impl Keyspace<'_> {
         self.overwrite(key, Class::SORTED_SET, event, |keyspace| keyspace.replace_sorted_set(key, new))
     }
 
-    /// Like [`store_sorted_set`](Self::store_sorted_set), without a notification.
-    pub(crate) fn replace_sorted_set(&mut self, key: Key<'_>, new: SortedSet) -> usize {
+    fn replace_sorted_set(&mut self, key: Key<'_>, new: SortedSet) -> usize {
         self.remove(key);
         self.edit(key, |set: &mut SortedSet, journal| {
             *set = new;

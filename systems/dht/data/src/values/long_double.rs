@@ -27,6 +27,8 @@ const TOP_MIN: i32 = -16_446;
 /// If the magnitude of a decimal exponent exceeds this limit, the number is out of range whatever its nonzero digits are, because an input
 /// has at most `TEXT_MAX` digits.
 const POWER_MAX: i64 = 20_000;
+/// 10^18 is below 2^60, so a quotient of 128 bits by such a scale has more bits than rounding needs.
+const SHORT_DIGITS: usize = 18;
 /// Digits written after the point.
 const DIGITS: u32 = 17;
 
@@ -132,13 +134,14 @@ impl LongDouble {
         // The product is below 2^121, so it is exact.
         let scaled = u128::from(self.mantissa) * 10_u128.pow(DIGITS);
         let rounded = rounded_right(scaled, self.exponent.unsigned_abs());
-        let digits = format!("{rounded:0>width$}", width = DIGITS as usize + 1);
-        let (whole, fraction) = digits.split_at(digits.len() - DIGITS as usize);
-        let fraction = fraction.trim_end_matches('0');
-        match (whole, fraction) {
+        let one = 10_u128.pow(DIGITS);
+        let [mut whole, mut fraction] = [itoa::Buffer::new(); 2];
+        // Adding `one` keeps the leading zeros of the fraction.
+        let fraction = fraction.format((one + rounded % one) as u64)[1..].trim_end_matches('0');
+        match (whole.format((rounded / one) as u64), fraction) {
             ("0", "") => "0".into(),
-            (whole, "") => format!("{sign}{whole}"),
-            (whole, fraction) => format!("{sign}{whole}.{fraction}"),
+            (whole, "") => [sign, whole].concat(),
+            (whole, fraction) => [sign, whole, ".", fraction].concat(),
         }
     }
 
@@ -230,6 +233,9 @@ fn power(text: &[u8]) -> Option<i64> {
 
 fn decimal(text: &[u8]) -> Option<LongDouble> {
     let Parts { whole, fraction, power } = parts(text, u8::is_ascii_digit, b'e')?;
+    if power == 0 && whole.len() <= SHORT_DIGITS && fraction.len() <= SHORT_DIGITS {
+        return short_decimal(whole, fraction);
+    }
     let mut digits = BigNatural::default();
     whole.iter().chain(fraction).for_each(|digit| digits.push_digit(u32::from(digit - b'0'), 10));
     if digits.is_zero() {
@@ -250,6 +256,17 @@ fn decimal(text: &[u8]) -> Option<LongDouble> {
     }
     let (bits, exponent) = digits.divided(&scale);
     LongDouble::rounded(bits, exponent)
+}
+
+/// Converts at most [`SHORT_DIGITS`] digits on each side of the point.
+fn short_decimal(whole: &[u8], fraction: &[u8]) -> Option<LongDouble> {
+    let digits = whole.iter().chain(fraction).fold(0, |number, digit| 10 * number + u128::from(digit - b'0'));
+    if digits == 0 {
+        return Some(LongDouble::ZERO);
+    }
+    let shift = digits.leading_zeros();
+    let (dividend, scale) = (digits << shift, u128::from(10_u64.pow(fraction.len() as u32)));
+    LongDouble::rounded((dividend / scale) | u128::from(!dividend.is_multiple_of(scale)), -(shift as i32))
 }
 
 fn hexadecimal(text: &[u8]) -> Option<LongDouble> {

@@ -9,6 +9,11 @@ use ahash::RandomState;
 use core::ops::ControlFlow;
 use std::collections::HashSet;
 
+/// Returns the hasher for a temporary table of members. `seed` must be unknown to clients.
+pub(crate) fn keyed_hasher(seed: u64) -> RandomState {
+    RandomState::with_seeds(seed, !seed, seed.rotate_left(21), seed.rotate_left(42))
+}
+
 /// The result of an operation.
 pub(crate) enum Combined<'a> {
     Set(Set),
@@ -83,8 +88,7 @@ pub(crate) fn intersection<'a>(sets: &mut [SetRef<'a>], seed: u64) -> Combined<'
 
 pub(crate) fn union<'a>(sets: &mut [SetRef<'a>], seed: u64) -> Combined<'a> {
     let capacity = 2 * sets.iter().map(|set| set.len()).max().unwrap_or(0);
-    let hasher = RandomState::with_seeds(seed, !seed, seed.rotate_left(21), seed.rotate_left(42));
-    let mut seen = HashSet::with_capacity_and_hasher(capacity, hasher);
+    let mut seen = HashSet::with_capacity_and_hasher(capacity, keyed_hasher(seed));
     let mut members = Vec::with_capacity(capacity);
     for set in sets {
         set.for_each_element(|member| members.extend(seen.insert(member.canonical()).then_some(member)));

@@ -51,12 +51,23 @@ pub(super) fn bitop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     let mut result = Vec::new();
     // For ONE, the bits that were found in more than one source.
     let mut repeated = Vec::new();
+    // A long last source is not copied, but read together with the next one.
+    let mut last = None;
     // The first source is processed last, so that DIFF, DIFF1 and ANDOR can combine it with the union of the others.
     for index in (3..args.len()).rev() {
         let source = keyspace.string(args.key(index, keyspace))?.unwrap_or(View::Bytes(b""));
+        if let (And | Or | Xor, View::Blob(blob), 4..) = (operation, source, index)
+            && index + 1 == args.len()
+        {
+            last = Some(blob.clone());
+            continue;
+        }
         let source = source.as_bytes();
         match operation {
             _ if index + 1 == args.len() => result = source.to_vec(),
+            And if let Some(last) = last.take() => result = combined(&last, source, |one, other| one & other),
+            Or if let Some(last) = last.take() => result = combined(&last, source, |one, other| one | other),
+            Xor if let Some(last) = last.take() => result = combined(&last, source, |one, other| one ^ other),
             And => combine(&mut result, source, |others, byte| others & byte),
             Xor => combine(&mut result, source, |others, byte| others ^ byte),
             Diff if index == 3 => combine(&mut result, source, |others, first| first & !others),
@@ -95,4 +106,13 @@ fn combine(result: &mut Vec<u8>, source: &[u8], function: impl Fn(u8, u8) -> u8)
     let (common, rest) = result.split_at_mut(source.len());
     common.iter_mut().zip(source).for_each(|(byte, other)| *byte = function(*byte, *other));
     rest.iter_mut().for_each(|byte| *byte = function(*byte, 0));
+}
+
+/// Like [`combine`], but returns a new vector. `function` must be commutative.
+fn combined(one: &[u8], other: &[u8], function: impl Fn(u8, u8) -> u8) -> Vec<u8> {
+    let longer = if one.len() > other.len() { one } else { other };
+    let mut result = Vec::with_capacity(longer.len());
+    result.extend(one.iter().zip(other).map(|(one, other)| function(*one, *other)));
+    result.extend(longer[result.len()..].iter().map(|byte| function(*byte, 0)));
+    result
 }

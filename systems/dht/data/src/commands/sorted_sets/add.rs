@@ -48,6 +48,10 @@ pub(crate) fn add_elements(
     elements: &[Element<'_>],
 ) -> Result<usize> {
     keyspace.edit_sorted_set(key, |set| {
+        if !options.is_conditional() && set.try_fill(elements.iter().copied()) {
+            set.notify("zadd");
+            return elements.len();
+        }
         let mut count = 0;
         for element in elements {
             if !options.is_conditional() || options.allows(set.as_ref().score(element.member), element.score)

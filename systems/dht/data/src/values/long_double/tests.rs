@@ -66,3 +66,15 @@ fn long_inputs_round_to_the_nearest_number() {
     check("36893488147419103234.1", "0", "36893488147419103236");
     check("36893488147419103235", "0", "36893488147419103236");
 }
+
+#[test]
+fn short_decimals_are_rounded_like_long_ones() {
+    let mut random = machine::Seed::new(1).stream("digits");
+    for _ in 0..2000 {
+        let [whole, fraction] = [(); 2]
+            .map(|()| (0..random.between(1, 19)).map(|_| random.below(10).to_string()).collect::<String>());
+        let [short, long] = ["", "0000000000000000000"]
+            .map(|zeros| LongDouble::parse(format!("{whole}.{fraction}{zeros}").as_bytes()));
+        assert_eq!(short, long, "{whole}.{fraction}");
+    }
+}
