@@ -39,11 +39,16 @@ pub(crate) struct Cluster {
     holders: Box<[CoreId]>,
     /// The slots of the stores that this core holds.
     own_slots: SlotSet,
+    own_slot_count: usize,
     /// The *static nodes*: a fixed list from the configuration, among which the keys are divided. It is empty if this node has all keys.
     nodes: Vec<Node>,
     cache: ReplyCache,
     /// Present on a replicated node that answers CLUSTER.
     pub(crate) routes: Option<Routes>,
+}
+
+fn count_slots(slots: &SlotSet) -> usize {
+    Slot::all().filter(|slot| slots.contains(*slot)).count()
 }
 
 impl Cluster {
@@ -71,6 +76,7 @@ impl Cluster {
             arrangement: Arrangement::spread(shard.cores),
             epoch: 0,
             holders: shard.all_cores().collect(),
+            own_slot_count: count_slots(&own_slots),
             own_slots,
             nodes: config.nodes.clone(),
             cache: ReplyCache::default(),
@@ -104,6 +110,7 @@ impl Cluster {
         } else {
             SlotSet::from_ranges([])
         };
+        self.own_slot_count = count_slots(&self.own_slots);
     }
 
     /// This core.
@@ -163,7 +170,7 @@ impl Cluster {
     }
 
     pub(crate) fn own_slot_count(&self) -> usize {
-        Slot::all().filter(|slot| self.is_own(*slot)).count()
+        self.own_slot_count
     }
 
     /// Returns the reply to a CLUSTER command.
