@@ -35,3 +35,9 @@ def reference(request):
 def redis_7_4():
     """The program of the main reference."""
     return reference_for(PACKAGES[0]).program
+
+
+@pytest.fixture(scope="session")
+def redis_8_8():
+    """The program of the reference for newer commands."""
+    return reference_for(PACKAGES[1]).program

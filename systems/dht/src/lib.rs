@@ -43,6 +43,8 @@ pub use dht_data::config::access_control::{AccessControl, AclFile};
 pub use dht_data::config::eviction_policy::{EvictionPolicy, PolicyChoice};
 pub use dht_data::config::keyspace_events::KeyspaceEvents;
 pub use dht_data::config::memory_amount::MemoryShare;
+#[doc(hidden)]
+pub use dht_data::config::message_window::MessageWindow;
 pub use dht_data::config::output_limits::{OutputLimit, OutputLimits};
 #[doc(hidden)]
 pub use dht_data::config::renamed_commands::RenamedCommands;

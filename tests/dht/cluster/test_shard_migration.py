@@ -101,6 +101,8 @@ def test_all_types_arrive_with_the_changes_during_the_move_and_survive_a_restart
             assert decoded(source.ask("EVAL", FILL, 0, 1, count)) is None
             pipeline(source, f"PEXPIREAT {{t}}list {YEAR_2100_MS}", "XGROUP CREATE {t}stream group 0")
             pipeline(source, "XREADGROUP GROUP group first COUNT 2 STREAMS {t}stream >")
+        messages = [f"XADD {{t}}once IDMP producer {name} * f v" for name in ("before", "during")]
+        ids = pipeline(source, "XADD {t}once * f v", "XCFGSET {t}once IDMP-DURATION 5000", messages[0])[2:]
         begin_stalled_drain(shards)
         assert pipeline(target, "DBSIZE", "KEYS *", "RANDOMKEY", "FLUSHALL") == [0, [], None, b"OK"]
 
@@ -110,9 +112,11 @@ def test_all_types_arrive_with_the_changes_during_the_move_and_survive_a_restart
         await_import(shards, TARGET_REPLICA)
         assert decoded(source.ask("EVAL", FILL, 0, 1601, 1700)) is None
         pipeline(source, "LPOP {t}list 7", "SPOP {t}set 7", "XREADGROUP GROUP group second COUNT 2 STREAMS {t}stream >")
+        ids += pipeline(source, messages[1])
         expected = contents(source)
         finish_drain(shards)
         assert contents(target) == expected
+        assert pipeline(target, "SELECT 0", *messages)[1:] == ids
         assert pipeline(source, "DBSIZE") == [0]
 
         def has_everything(node: int) -> bool:

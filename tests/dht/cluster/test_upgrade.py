@@ -10,6 +10,7 @@ from dht.cluster.rolling import lead, resume, under_load
 # A node that misses this many of these values has missed more than the backlog holds, and needs a snapshot.
 FILLER = b"x" * 300_000
 FILLERS = 8
+ADD_ONCE = ["XADD", "stream", "IDMP", "producer", "message", "*", "f", "v"]
 
 
 def test_no_write_is_lost_in_a_rolling_upgrade(earlier_dht):
@@ -29,4 +30,9 @@ def test_no_write_is_lost_in_a_rolling_upgrade(earlier_dht):
                 lead(cluster, node)
                 # Whatever the reply is, the new leader must log nothing that would make an older follower exit.
                 cluster.ask(node, "CONFIG", "SET", "maxmemory", f"{node}gb")
+                cluster.ask(node, *ADD_ONCE)
                 lead(cluster, 3)
+            assert cluster.ask(3, "XCFGSET", "stream", "IDMP-DURATION", 5000) == b"OK"
+            entry = cluster.ask(3, *ADD_ONCE)
+            cluster.transfer(1)
+            assert cluster.ask(1, *ADD_ONCE) == entry

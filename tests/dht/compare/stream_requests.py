@@ -34,6 +34,7 @@ VALUES = [
 SIZES = [0, 1, 3, 3, 5, 8, 8, 12] * 3 + [101, 210]
 IDLE_MS, IDLE_MIN_MS = b"5000000", b"1000000"
 MILLISECONDS_APART_MAX = 2000
+PRODUCER_FIELDS = slice(14, 26)
 INTEGER = re.compile(rb"-?\d+")
 
 
@@ -125,9 +126,27 @@ def counted_ids(m):
     return ["IDS", b"%d" % len(ids) if m.chance(0.9) else count(m), *ids]
 
 
+def message(m):
+    return [m.one(*[b"p"] * 6, b"q", b""), m.one(*[b"a"] * 4, b"b", b"c", b"")]
+
+
+def idempotence(m):
+    return m.one(["IDMP", *message(m)], ["IDMP", *message(m)], ["IDMPAUTO", message(m)[0]])
+
+
+def add_once(m):
+    options = m.some("NOMKSTREAM", lambda: ["MAXLEN", count(m)], lambda: idempotence(m)) if m.chance(0.3) else []
+    new_id = b"*" if m.chance(0.9) else entry_id(m)
+    return [m.key(), *idempotence(m), *options, new_id, *m.one([b"f", b"v"], fields(m))]
+
+
 COMMANDS = {
     "xadd": lambda m: add(m, m.one(entry_id(m), b"%d-*" % m.random.randint(0, 200), b"200-*")),
     "xadd automatic": lambda m: add(m, b"*"),
+    "xadd idempotent": add_once,
+    "xcfgset": lambda m: [m.key(), *m.some(lambda: ["IDMP-DURATION", count(m)], lambda: ["IDMP-MAXSIZE", count(m)])],
+    # A message with an ID in the past would expire at different moments on the two servers.
+    "xidmprecord": lambda m: [m.key(), *message(m), m.one(*[FUTURE_ID[:-1] + b"%d" % n for n in (0, 0, 1)], b"+")],
     "xtrim": lambda m: [m.key(), *trimming(m), *(trimming(m) if m.chance(0.05) else [])],
     "xlen": lambda m: [m.key()],
     "xrange": lambda m: [m.key(), bound(m, b"-"), bound(m, b"+"), *counted(m)],
@@ -230,6 +249,11 @@ def same_but_for_times(theirs, ours, _):
             return abs(one - other) <= MILLISECONDS_APART_MAX and (one < 0) == (other < 0)
         return one == other or name == b"radix-tree-nodes"
 
+    if isinstance(theirs, list) and isinstance(ours, list) and b"idmp-duration" not in flattened(theirs):
+        # Redis 7.4 lacks the fields of XINFO STREAM that describe idempotent producers.
+        theirs, ours = flattened(theirs), list(flattened(ours))
+        if ours[PRODUCER_FIELDS][:1] == [b"idmp-duration"]:
+            del ours[PRODUCER_FIELDS]
     return is_same(theirs, ours, None)
 
 
@@ -275,15 +299,16 @@ CHANGED = [
     "xgroup|createconsumer",
     "xsetid",
 ]
+IN_FUTURE = ["xadd automatic", "xadd idempotent", "xidmprecord"]
 
 FAMILY = Family(
     COMMANDS,
     create=create,
     type_name=b"stream",
     read=read,
-    preceded_by={"xadd automatic": ["xadd", None, FUTURE_ID, b"f", b"v"]},
-    forms={"xadd automatic": "xadd", "xtrim with policy": "xdelex", **dict.fromkeys(CHANGED, "hexpire")},
-    never_spoilt=["xadd automatic"],
+    preceded_by={name: ["xadd", None, FUTURE_ID, b"f", b"v"] for name in IN_FUTURE},
+    forms={"xadd automatic": "xadd", "xadd idempotent": "xcfgset", "xtrim with policy": "xdelex", **dict.fromkeys(CHANGED, "hexpire")},
+    never_spoilt=IN_FUTURE,
     allowed=[
         (["xpending", "xinfo|consumers", "xinfo|stream"], same_but_for_times, "the clock, and there is no radix tree"),
     ],

@@ -48,8 +48,8 @@ const HANDLED: &str = "
     cluster-announce-hostname cluster-announce-ip cluster-announce-tls-port cluster-enabled databases include
     latency-monitor-threshold log-format masterauth masteruser maxmemory-clients notify-keyspace-events port
     protected-mode rename-command replicaof requirepass save sentinel slowlog-log-slower-than slowlog-max-len
-    tcp-keepalive timeout tls-auth-clients tls-port tls-protocols tls-replication tracking-table-max-keys unixsocket
-    unixsocketperm user";
+    stream-idmp-duration stream-idmp-maxsize tcp-keepalive timeout tls-auth-clients tls-port tls-protocols tls-replication
+    tracking-table-max-keys unixsocket unixsocketperm user";
 
 /// The classes of keyspace notifications that Redis 8.8 has and `dht` never publishes.
 const ABSENT_EVENTS: [char; 7] = ['a', 'c', 'o', 'I', 'S', 'T', 'V'];
@@ -87,7 +87,7 @@ const WITHOUT_OPTION: &str = "
     replica-lazy-flush replica-priority replica-read-only replica-serve-stale-data sanitize-dump-payload server-cpulist
     set-max-intset-entries set-max-listpack-entries set-max-listpack-value set-proc-title shutdown-on-sigint shutdown-on-sigterm
     shutdown-timeout slot-migration-max-failover-repl-bytes slowlog-entry-max-argc slowlog-entry-max-string-len socket-mark-id
-    stop-writes-on-bgsave-error stream-idmp-duration stream-idmp-maxsize stream-node-max-bytes stream-node-max-entries supervised
+    stop-writes-on-bgsave-error stream-node-max-bytes stream-node-max-entries supervised
     syslog-enabled syslog-facility syslog-ident tcp-backlog tls-auth-clients-user tls-auto-reload-interval tls-ciphers
     tls-ciphersuites tls-client-key-file-pass tls-cluster tls-dh-params-file tls-key-file-pass tls-prefer-server-ciphers
     tls-session-cache-size tls-session-cache-timeout tls-session-caching unixsocketgroup vset-force-single-threaded-execution

@@ -6,6 +6,7 @@ pub mod encoding_parameters;
 pub mod eviction_policy;
 pub mod keyspace_events;
 pub mod memory_amount;
+pub mod message_window;
 pub mod nodes;
 pub mod output_limits;
 pub mod parameters;

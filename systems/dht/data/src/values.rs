@@ -151,6 +151,36 @@ pub(crate) trait Collection: Object + Default {
     fn next_expiry(&self) -> Option<u64> {
         None
     }
+
+    /// Returns the collection's entry in the index of expiring parts, if it needs one.
+    fn part_expiry(&self) -> Option<PartExpiry> {
+        self.next_expiry().map(PartExpiry::Field)
+    }
+}
+
+/// A lower bound on the time at which the next part of a value expires, in Unix milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PartExpiry {
+    Field(u64),
+    /// A stream tracks idempotent producers. It has no time if it currently remembers no message.
+    Message(Option<u64>),
+}
+
+impl PartExpiry {
+    pub(crate) fn of(value: ValueRef<'_>) -> Option<Self> {
+        match value {
+            ValueRef::Hash(hash) => hash.next_expiry().map(Self::Field),
+            ValueRef::Stream(stream) => stream.part_expiry(),
+            ValueRef::String(_) | ValueRef::List(_) | ValueRef::Set(_) | ValueRef::SortedSet(_) => None,
+        }
+    }
+
+    pub(crate) fn time_ms(self) -> Option<u64> {
+        match self {
+            Self::Field(time_ms) => Some(time_ms),
+            Self::Message(time_ms) => time_ms,
+        }
+    }
 }
 
 /// Calls [`Collection::free_some`] for an object of any type.

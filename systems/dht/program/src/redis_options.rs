@@ -2,7 +2,7 @@
 
 use clap::{Args, value_parser};
 use cli::options::values::bytes;
-use dht::{KeyspaceEvents, Limits, RenamedCommands, Settings};
+use dht::{KeyspaceEvents, Limits, MessageWindow, RenamedCommands, Settings};
 use reactor::ExitError;
 use std::time::Duration;
 
@@ -52,6 +52,14 @@ pub(super) struct RedisOptions {
     /// them. 0 for no limit
     #[arg(long, env = "RINGWISE_TRACKING_TABLE_MAX_KEYS", default_value_t = 1_000_000, value_name = "KEYS")]
     tracking_table_max_keys: usize,
+    /// How long a new stream remembers a message of XADD with IDMP or IDMPAUTO, at most 86400
+    #[arg(long, env = "RINGWISE_STREAM_IDMP_DURATION", default_value_t = MessageWindow::STANDARD.duration_s, value_name = "SECONDS",
+          value_parser = value_parser!(u32).range(1..=i64::from(MessageWindow::MAX.duration_s)))]
+    stream_idmp_duration: u32,
+    /// Number of such messages that a new stream remembers for each producer, at most 10000
+    #[arg(long, env = "RINGWISE_STREAM_IDMP_MAXSIZE", default_value_t = MessageWindow::STANDARD.size_max, value_name = "COUNT",
+          value_parser = value_parser!(u32).range(1..=i64::from(MessageWindow::MAX.size_max)))]
+    stream_idmp_maxsize: u32,
     /// The settings of a redis.conf that determine where Redis keeps its data files, as lines of `NAME VALUE`
     #[arg(long, hide = true, value_name = "LINES")]
     pub(super) redis_files: Option<String>,
@@ -97,6 +105,8 @@ impl RedisOptions {
         settings.script_memory_max = self.script_memory_limit;
         settings.keyspace_events = self.notify_keyspace_events.unwrap_or_default();
         settings.tracked_keys_max = self.tracking_table_max_keys;
+        settings.message_window =
+            MessageWindow { duration_s: self.stream_idmp_duration, size_max: self.stream_idmp_maxsize };
         settings
     }
 }

@@ -17,6 +17,7 @@ use dht_data::keyspace::snapshot::Output as _;
 use dht_data::keyspace::snapshot::Snapshot;
 use dht_data::keyspace::store::Store;
 use dht_data::keyspace::stores::Stores;
+use dht_data::rdb::write::file::version_for;
 use dht_data::rdb::write::{LargeKeyWriter, encode_libraries, write_entry};
 
 /// The maximum number of exports that run at once. Each running export must copy a key before the first write to that key.
@@ -64,7 +65,7 @@ impl Exports {
             store.exports.push(Snapshot::new(Backlog::new(id, write_entry, backlog_max)));
         }
         ExportPart::Began {
-            has_field_expiries: stores.iter().any(|store| store.has_field_expiries()),
+            version: version_for(stores.iter().map(|store| &**store)),
             libraries,
             holders: transaction.stops.iter().map(|stop| stop.core).collect(),
         }

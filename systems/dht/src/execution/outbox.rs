@@ -158,7 +158,7 @@ pub(crate) enum LongScriptEvent {
 pub(crate) enum ExportPart {
     /// All cores have begun their copies.
     Began {
-        has_field_expiries: bool,
+        version: u16,
         /// The function libraries, in the RDB format.
         libraries: Vec<u8>,
         /// The cores that have the keys.

@@ -14,11 +14,18 @@ pub(crate) struct CoreSettings {
     current: Values,
     /// Set if the service's copy of the values in effect is outdated.
     pub(crate) has_changed: bool,
+    /// Set while a member of the shard is known to run a release without idempotent producers.
+    pub(super) refuses_producers: bool,
 }
 
 impl CoreSettings {
     pub(super) fn new(limits: Limits) -> Self {
-        Self { node: Values::default(), current: Values { limits, ..Values::default() }, has_changed: false }
+        Self {
+            node: Values::default(),
+            current: Values { limits, ..Values::default() },
+            has_changed: false,
+            refuses_producers: false,
+        }
     }
 
     pub(crate) fn current(&self) -> &Values {
@@ -41,6 +48,7 @@ impl CoreSettings {
             store.databases.track(settings.policy(limits.policy).tracking());
             store.hll_sparse_max = encoding.hll_sparse_max();
             store.stream_chunk_max = encoding.stream_chunk_max();
+            store.message_window = (!self.refuses_producers).then_some(settings.message_window);
             store.programs.interpreter.set_memory_max(settings.script_memory_max);
             store.users.context = rule_context(settings.grants_all_channels);
         }

@@ -13,7 +13,7 @@ use crate::log::replicated::Placement;
 use dht_data::keyspace::databases::visit_slot;
 use dht_data::keyspace::store::Store;
 use dht_data::keyspace::stores::Stores;
-use dht_data::rdb::write::file::FileWriter;
+use dht_data::rdb::write::file::{FileWriter, version_for};
 use dht_data::rdb::write::{encode_libraries, write_entry};
 use dht_data::values::ValueRef;
 use machine::{Recovered, Seed, WallTime};
@@ -148,7 +148,7 @@ impl Restored {
     ) -> Result<u64, E> {
         let mut file = FileWriter::default();
         let libraries = encode_libraries(&self.store[0].programs.libraries);
-        write(&file.begin(self.stores().any(Store::has_field_expiries), &libraries, now))?;
+        write(&file.begin(version_for(self.stores()), &libraries, now))?;
         let mut keys = Ok(0);
         let mut bytes = Vec::new();
         self.each_entry(|database, entry| {

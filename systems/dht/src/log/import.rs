@@ -19,6 +19,7 @@ use dht_data::commands::args::Args;
 use dht_data::commands::row::{CHANGES_USERS, Command, Handler};
 use dht_data::commands::table;
 use dht_data::config::Limits;
+use dht_data::config::message_window::MessageWindow;
 use dht_data::keyspace::databases::{BEFORE_ANY_EXPIRY, visit_slot};
 use dht_data::keyspace::journal::Journal;
 use dht_data::keyspace::store::Store;
@@ -51,6 +52,7 @@ pub struct Loader {
     limits: Limits,
     replies: Buffer,
     now: WallTime,
+    window: MessageWindow,
     /// The prefix that identifies placeholder values. It is `None` until the first placeholder is stored.
     placeholder: Option<String>,
 }
@@ -59,6 +61,13 @@ impl Loader {
     /// Returns a loader without keys. Relative times in commands count from `now`.
     #[must_use]
     pub fn new(now: WallTime) -> Self {
+        Self::with_window(now, MessageWindow::STANDARD)
+    }
+
+    /// Like [`new`](Self::new), with the window of the streams that commands create.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_window(now: WallTime, window: MessageWindow) -> Self {
         let limits = Limits {
             value_max: VALUE_MAX,
             reply_max: usize::MAX / 2,
@@ -72,6 +81,7 @@ impl Loader {
             limits,
             replies: Buffer::default(),
             now,
+            window,
             placeholder: None,
         };
         loader.select(0).expect("the first database is within the limit");
@@ -91,8 +101,11 @@ impl Loader {
             return Err(Failure::Unsupported(format!("the input uses more than {DATABASES_MAX} databases")));
         }
         // All stores get the same seed and thus hash keys alike, which lets `swap_tables` exchange their tables.
-        let new = || Store::whole(Seed::new(self.now.micros())).into();
-        self.stores.entry(database).or_insert_with(new);
+        self.stores.entry(database).or_insert_with(|| {
+            let mut store = Store::whole(Seed::new(self.now.micros()));
+            store.message_window = Some(self.window);
+            store.into()
+        });
         Ok(())
     }
 

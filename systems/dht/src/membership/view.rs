@@ -46,6 +46,8 @@ pub struct MemberView {
     pub is_plain: bool,
     /// Whether the member runs a version with stored settings. It is `None` until this node has had a link to the member.
     pub stores_settings: Option<bool>,
+    /// Whether the member ran a version without idempotent producers when this node last had a link to it.
+    pub lacks_producers: bool,
     pub is_disk_full: bool,
     pub is_disk_hung: bool,
     /// The member lacks data, or is still catching up with the leader.

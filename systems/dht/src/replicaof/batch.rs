@@ -36,7 +36,7 @@ const EFFECTS_MAX: usize = 4 << 20;
 const MODULE_DATA: &str =
     "the data that modules keep beside the keys, such as search indexes, are not copied";
 const UNTRACKED_STATE: &str =
-    "commands for state that dht does not have, such as the idempotent producers of streams, are skipped";
+    "commands for state that dht does not have, such as that of modules, are skipped";
 const OVER_MEMORY: &str = "the copy exceeds maxmemory, so keys will be evicted after REPLICAOF NO ONE";
 
 #[derive(Debug)]

@@ -122,6 +122,7 @@ impl Status {
     const SENTINEL_PORT: &str = "sentinel-port";
     const SHARD: &str = "shard";
     const STORED_SETTINGS: &str = "stored-settings";
+    const PRODUCERS: &str = "idempotent-producers";
 
     /// Returns the entries of `options` that describe only this node.
     pub(super) fn own_options(config: &Replication) -> impl Iterator<Item = (String, String)> {
@@ -132,6 +133,7 @@ impl Status {
             (Self::SENTINEL_PORT, config.sentinel_port.map(|at| at.port().to_string())),
             (Self::SHARD, Some(config.shard.as_deref().unwrap_or_default().to_owned())),
             (Self::STORED_SETTINGS, Some(String::new())),
+            (Self::PRODUCERS, Some(String::new())),
         ];
         parts.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
     }
@@ -201,6 +203,11 @@ impl Status {
     /// Whether the sender understands the log's records of stored settings.
     pub(super) fn stores_settings(&self) -> bool {
         self.option(Self::STORED_SETTINGS).is_some()
+    }
+
+    /// Whether the sender cannot apply the effects on the idempotent producers of streams.
+    pub(super) fn lacks_producers(&self) -> bool {
+        self.option(Self::PRODUCERS).is_none()
     }
 
     pub(super) fn sentinel_port(&self) -> Option<u16> {

@@ -17,7 +17,7 @@ use dht_data::commands::server_replication::NO_REPLICAS;
 use dht_data::keyspace::export::{Chunk, ExportId};
 use dht_data::protocol::errors::{Error, Result};
 use dht_data::protocol::reply::ReplyTo;
-use dht_data::rdb::write::file::FileWriter;
+use dht_data::rdb::write::file::{FileWriter, version_for};
 use machine::{ConnId, CoreId, Instant};
 use std::collections::VecDeque;
 
@@ -137,13 +137,13 @@ impl Exports {
                 return clients.reply_late(reply_to, |_| Err(TOO_MANY), cx);
             }
             ExportPart::Overflowed => return self.abort(index, Some(OVERFLOWED), clients, cx),
-            ExportPart::Began { has_field_expiries, libraries, holders } => {
+            ExportPart::Began { version, libraries, holders } => {
                 if !export.omits_keys {
                     export.cores = holders;
                 }
                 parts.push(format!("$EOF:{}\r\n", export.end_mark).into_bytes());
-                let has_field_expiries = has_field_expiries && !export.cores.is_empty();
-                parts.push(export.file.begin(has_field_expiries, &libraries, cx.wall_time()));
+                let version = if export.cores.is_empty() { version_for([]) } else { version };
+                parts.push(export.file.begin(version, &libraries, cx.wall_time()));
             }
             ExportPart::Keys { chunks, remaining } => {
                 for Chunk { database, bytes } in chunks {

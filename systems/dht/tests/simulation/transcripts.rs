@@ -31,4 +31,4 @@ macro_rules! transcripts {
 transcripts!(blocking scripts functions pause);
 transcripts!(sets sorted_sets streams bitmaps hyperloglog geo sort pubsub);
 transcripts!(strings hashes field_expiry lists keys parts expiry connection cluster server databases transactions frames watch);
-transcripts!(notifications tracking acl);
+transcripts!(notifications tracking acl idempotence);

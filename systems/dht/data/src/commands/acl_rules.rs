@@ -19,7 +19,7 @@ const ABSENT: &str = "\
     cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|slot-stats cluster|syncslots commandlog \
     commandlog|get commandlog|help commandlog|len commandlog|reset hotkeys hotkeys|get hotkeys|help hotkeys|reset hotkeys|start \
     hotkeys|stop module|load module|loadex module|unload restore-asking script|show trimslots vadd vcard vdim vemb vgetattr vinfo \
-    vismember vlinks vrandmember vrange vrem vsetattr vsim xcfgset xidmprecord";
+    vismember vlinks vrandmember vrange vrem vsetattr vsim";
 
 /// The commands of the modules that come with Redis 8 and Valkey begin with one of these words and a dot.
 const MODULE_PREFIXES: &str = "_ft bf cf cms ft json search tdigest timeseries topk ts";

@@ -3,6 +3,7 @@
 mod claims;
 mod entries;
 mod groups;
+mod idempotence;
 mod info;
 mod lag;
 mod parse;
@@ -25,6 +26,7 @@ pub(super) const FAMILY: Family = Family { group: "stream", categories: &["strea
     on_keys("xackdel", -6, WRITE | FAST, &[key(1, "RW update delete")], references::xackdel, "Acknowledges entries and deletes them."),
     on_keys("xadd", -5, WRITE | DENYOOM | FAST, UPDATES, entries::xadd, "Appends an entry to a stream, and optionally trims it."),
     on_keys("xautoclaim", -6, WRITE | FAST | COPIES, DELETES, claims::xautoclaim, "Finds idle pending entries and claims them."),
+    on_keys("xcfgset", -2, WRITE | FAST, UPDATES, idempotence::xcfgset, "Sets the limits within which XADD recognizes a repeated message."),
     on_keys("xclaim", -6, WRITE | FAST | COPIES, UPDATES, claims::xclaim, "Transfers pending entries to a consumer."),
     on_keys("xdel", -3, WRITE | FAST, DELETES, entries::xdel, "Deletes entries."),
     on_keys("xdelex", -5, WRITE | FAST, DELETES, references::xdelex, "Deletes entries, with regard to the groups that refer to them."),
@@ -35,6 +37,7 @@ pub(super) const FAMILY: Family = Family { group: "stream", categories: &["strea
     on_keys("xgroup|destroy", 4, WRITE, &[key(2, "RW delete")], groups::destroy, "Deletes a consumer group."),
     on_server("xgroup|help", 2, LOADING | STALE, |_| Ok(Help("xgroup")), "Lists the subcommands."),
     on_keys("xgroup|setid", -5, WRITE, &[key(2, "RW update")], groups::set_id, "Sets the last delivered ID of a consumer group."),
+    on_keys("xidmprecord", 5, WRITE | DENYOOM | FAST, UPDATES, idempotence::xidmprecord, "Records which message has added an entry."),
     container("xinfo", "Inspects a stream."),
     on_keys("xinfo|consumers", 4, READONLY, READS_SECOND, info::consumers, "Describes the consumers of a group."),
     on_keys("xinfo|groups", 3, READONLY, READS_SECOND, info::groups, "Describes the consumer groups of a stream."),

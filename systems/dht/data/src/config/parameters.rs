@@ -8,6 +8,7 @@ use crate::config::encoding_parameters::{self, EncodingParameters, Syntax};
 use crate::config::eviction_policy::{PolicyChoice, SAMPLES};
 use crate::config::keyspace_events::KeyspaceEvents;
 use crate::config::memory_amount::MemoryShare;
+use crate::config::message_window::MessageWindow;
 use crate::config::output_limits::OutputLimits;
 use crate::config::settings::Settings;
 use crate::config::tls::TlsSetup;
@@ -41,6 +42,8 @@ pub enum ConfigChange {
     PrimaryPassword(Vec<u8>),
     PrimaryTls(bool),
     Encoding { index: u8, value: i64 },
+    MessageDurationS(u32),
+    MessagesMax(u32),
 }
 
 impl ConfigChange {
@@ -87,6 +90,8 @@ impl ConfigChange {
             Self::PrimaryPassword(value) => settings.replica_of.password = value,
             Self::PrimaryTls(value) => settings.replica_of.uses_tls = value,
             Self::Encoding { index, value } => encoding.set(index, value),
+            Self::MessageDurationS(value) => settings.message_window.duration_s = value,
+            Self::MessagesMax(value) => settings.message_window.size_max = value,
         }
     }
 }
@@ -147,6 +152,8 @@ pub fn all(
         ("script-time-limit", settings.script_time_max.as_millis().to_string()),
         ("slowlog-log-slower-than", limits.slow_us.to_string()),
         ("slowlog-max-len", limits.slow_max.to_string()),
+        ("stream-idmp-duration", settings.message_window.duration_s.to_string()),
+        ("stream-idmp-maxsize", settings.message_window.size_max.to_string()),
         ("timeout", limits.idle_max_s.to_string()),
         ("tls-port", tls.port.unwrap_or(0).to_string()),
         ("tls-replication", yes_or_no(settings.replica_of.uses_tls)),
@@ -266,6 +273,12 @@ pub(super) fn parse_one(
                 return Err(out_of_range(name, min, i64::MAX as u64));
             }
             ConfigChange::ScriptMemoryMax(bytes)
+        }
+        "stream-idmp-duration" => {
+            ConfigChange::MessageDurationS(number(name, value, 1, MessageWindow::MAX.duration_s)?)
+        }
+        "stream-idmp-maxsize" => {
+            ConfigChange::MessagesMax(number(name, value, 1, MessageWindow::MAX.size_max)?)
         }
         "tracking-table-max-keys" => ConfigChange::TrackedKeysMax(number(name, value, 0, i64::MAX as u64)?),
         "notify-keyspace-events" => {

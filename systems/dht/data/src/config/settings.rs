@@ -3,6 +3,7 @@
 
 use crate::config::eviction_policy::{EvictionPolicy, PolicyChoice};
 use crate::config::keyspace_events::KeyspaceEvents;
+use crate::config::message_window::MessageWindow;
 use crate::config::replica_of::ReplicaOf;
 use core::time::Duration;
 
@@ -40,6 +41,9 @@ pub struct Settings {
     /// Turns [`EvictionPolicy::AllKeysLru`] into `allkeys-lrfu`, which keeps a key longer if it has been used repeatedly. Other policies
     /// ignore this field. The default is false.
     pub weighs_accesses: bool,
+    /// The window of new streams (`stream-idmp-duration` and `stream-idmp-maxsize`).
+    #[doc(hidden)]
+    pub message_window: MessageWindow,
 }
 
 impl Settings {
@@ -69,6 +73,7 @@ impl Default for Settings {
             failed_logins_max: 200,
             replica_of: ReplicaOf::default(),
             weighs_accesses: false,
+            message_window: MessageWindow::STANDARD,
         }
     }
 }

@@ -27,6 +27,8 @@ const STORED: &[&str] = &[
     "script-time-limit",
     "slowlog-log-slower-than",
     "slowlog-max-len",
+    "stream-idmp-duration",
+    "stream-idmp-maxsize",
     "timeout",
     "tracking-table-max-keys",
 ];

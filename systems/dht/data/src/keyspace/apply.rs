@@ -31,6 +31,7 @@ pub fn apply(effects: &[u8], stores: &mut Stores) -> Option<()> {
         let table = store.databases.table_mut(database);
         effect::slots_of(slots).for_each(|slot| _ = table.clear_slot(slot));
         table.free_some(usize::MAX);
+        store.reindex(database);
     })?;
     // Free the removed data, but do not rebuild the index of field expiries until recovery has ended. The index would otherwise be rebuilt
     // once for every batch of slots that has left the shard.

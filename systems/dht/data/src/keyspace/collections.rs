@@ -39,7 +39,7 @@ pub(super) struct KeyJournal<'a> {
     has_changed: bool,
     /// Whether the change aborts the transactions that watch the key.
     is_watched: bool,
-    is_new: bool,
+    pub(super) is_new: bool,
 }
 
 impl KeyJournal<'_> {
@@ -145,9 +145,9 @@ impl Keyspace<'_> {
             is_new: place.is_none(),
         };
         let edit = |collection: &mut C, journal: &mut KeyJournal<'_>| {
-            (edit(collection, journal), collection.is_empty(), collection.next_expiry())
+            (edit(collection, journal), collection.is_empty(), collection.part_expiry())
         };
-        let (result, is_empty, next_expiry) = match place.zip(entry) {
+        let (result, is_empty, part_expiry) = match place.zip(entry) {
             Some((place, entry)) if entry.object().is_some() => {
                 let expiry = entry.expiry;
                 let mut packed = None;
@@ -207,8 +207,9 @@ impl Keyspace<'_> {
                 store.remove(key.database, key.name, place);
                 self.notify(Class::GENERIC, "del", key);
             }
-            _ if C::TYPE == Type::Hash => {
-                store.field_expiries[usize::from(key.database)].set(key.name, next_expiry)
+            // Only a hash can leave the index through an edit.
+            _ if C::TYPE == Type::Hash || part_expiry.is_some() => {
+                store.field_expiries[usize::from(key.database)].set(key.name, part_expiry)
             }
             _ => {}
         }

@@ -71,7 +71,7 @@ impl Store {
             slots.slots().for_each(|slot| self.databases.table_mut(database).move_slot(slot, &mut dropped));
             if !dropped.is_empty() {
                 self.retire_slots(database, dropped);
-                self.garbage.add_index(take(&mut self.field_expiries[usize::from(database)]));
+                self.reindex(database);
             }
         }
         self.pending_jobs.remove_keys(|key| slots.contains_key(key));

@@ -1,9 +1,10 @@
 //! Work that no client asks for: active expiry, which is logged as a deletion, and the compaction of memory.
 
-use super::Keyspace;
+use super::{EXPIRY_MAX_MS, Keyspace};
 use crate::config::keyspace_events::Class;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::store::Store;
+use crate::values::Type;
 use machine::WallTime;
 use state::Table;
 
@@ -11,14 +12,16 @@ use state::Table;
 const EXPIRY_ENTRIES: usize = 1024;
 /// To find expired hash fields, one step examines at most this many segments of hashes in each database. A segment has at most 64 fields.
 const EXPIRY_SEGMENTS: usize = 32;
+/// Removing this many messages of idempotent producers counts as one segment.
+const EXPIRY_MESSAGES: u64 = 16;
 
 impl Store {
-    /// Returns a lower bound on the time at which the next key or hash field expires.
+    /// Returns a lower bound on the time at which the next key, hash field or message of a producer expires.
     pub fn next_expiry(&self) -> Option<WallTime> {
         let of_database = |(database, table): (u8, &Table)| {
             let of_keys = if table.expiring() > 0 { table.next_expiry() } else { None };
             let of_fields = self.field_expiries[usize::from(database)].first();
-            [of_keys, of_fields.map(|(due, _)| WallTime::from_millis(*due))]
+            [of_keys, of_fields.map(|(due, _)| WallTime::from_millis(EXPIRY_MAX_MS.min(*due)))]
         };
         self.databases.iter().flat_map(of_database).flatten().min()
     }
@@ -99,9 +102,20 @@ impl Keyspace<'_> {
             let first = self.stores[store].field_expiries[usize::from(database)].first();
             let Some((_, name)) = first.filter(|(due, _)| *due <= self.now.millis()).cloned() else { return };
             let key = self.key(&name).in_database(database);
-            if self.remove_expired_fields(key, 1).is_err() {
-                // The index entry is stale, and its key holds a value that is not a hash. This can happen because replaying a flush during
-                // recovery does not clear the index of field expiries.
+            let now_ms = self.now.millis();
+            let removed = match self.peek(key).as_ref().map(Type::of) {
+                Some(Type::Hash) => self.remove_expired_fields(key, 1).ok(),
+                Some(Type::Stream) => self
+                    .edit_stream(key, |editor| {
+                        editor.forget_expired(now_ms, EXPIRY_MESSAGES);
+                        editor.stream().producers().map(drop)
+                    })
+                    .ok()
+                    .flatten(),
+                _ => None,
+            };
+            if removed.is_none() {
+                // The key has expired or was replaced.
                 self.stores[store].field_expiries[usize::from(database)].set(&name, None);
             }
         }

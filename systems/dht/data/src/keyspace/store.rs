@@ -4,6 +4,7 @@
 use crate::config::DATABASES;
 use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::eviction_policy::EvictionPolicy;
+use crate::config::message_window::MessageWindow;
 use crate::config::stored_settings::StoredSettings;
 use crate::keyspace::checksum::Checksum;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
@@ -19,7 +20,7 @@ use crate::keyspace::user_store::UserStore;
 use crate::keyspace::waiters::Waiters;
 use crate::keyspace::watches::Watches;
 use crate::sharding::slot_ranges::SlotRanges;
-use crate::values::{self, ValueRef};
+use crate::values::{self, PartExpiry, ValueRef};
 use machine::{Rng, Seed, WallTime};
 use state::table::{Compactor, Detached, EntryLocation, Object, Place};
 use state::{Slot, SlotSet, Table};
@@ -86,6 +87,8 @@ pub struct Store {
     pub hll_sparse_max: usize,
     /// The value of `stream-node-max-entries`.
     pub stream_chunk_max: usize,
+    /// The window of new streams. It is `None` while another node runs a release that cannot apply the effects of idempotent producers.
+    pub message_window: Option<MessageWindow>,
     pub(super) garbage: Garbage,
 }
 
@@ -135,7 +138,7 @@ impl Garbage {
     }
 
     pub(super) fn add_index(&mut self, index: FieldExpiries) {
-        self.indexes.extend(index.first().is_some().then_some(index));
+        self.indexes.extend(index.any_key().is_some().then_some(index));
     }
 
     pub(super) fn append(&mut self, mut other: Self) {
@@ -181,6 +184,7 @@ impl Store {
             hash_seed: seed.stream("fields").next_u64(),
             hll_sparse_max: EncodingParameters::default().hll_sparse_max(),
             stream_chunk_max: EncodingParameters::default().stream_chunk_max(),
+            message_window: Some(MessageWindow::STANDARD),
             garbage: Garbage::default(),
         }
     }
@@ -230,8 +234,18 @@ impl Store {
     }
 
     /// Whether any hash in the store may have fields that expire.
-    pub fn has_field_expiries(&self) -> bool {
-        self.field_expiries.iter().chain(&self.garbage.indexes).any(|expiries| expiries.first().is_some())
+    pub(crate) fn has_field_expiries(&self) -> bool {
+        self.field_expiries.iter().chain(&self.garbage.indexes).any(FieldExpiries::has_hashes)
+    }
+
+    /// Whether any stream in the store may track idempotent producers.
+    pub(crate) fn has_producers(&self) -> bool {
+        self.field_expiries.iter().chain(&self.garbage.indexes).any(FieldExpiries::has_streams)
+    }
+
+    /// Begins to rebuild the index of field expiries, after keys were removed without updating it.
+    pub(super) fn reindex(&mut self, database: u8) {
+        self.garbage.add_index(core::mem::take(&mut self.field_expiries[usize::from(database)]));
     }
 
     /// Whether any hash in `database` may have expired fields. While the index of field expiries is being rebuilt, the result is always
@@ -268,9 +282,8 @@ impl Store {
         let table = self.databases.table_mut(database);
         table.attach(location, key, entry);
         let place = table.place_of(location, key).expect("the entry was just stored");
-        if let ValueRef::Hash(hash) = ValueRef::of(&table.entry_at(place, BEFORE_ANY_EXPIRY)) {
-            self.field_expiries[usize::from(database)].set(key, hash.next_expiry());
-        }
+        let expiry = PartExpiry::of(ValueRef::of(&table.entry_at(place, BEFORE_ANY_EXPIRY)));
+        self.field_expiries[usize::from(database)].set(key, expiry);
         place
     }
 
@@ -352,14 +365,14 @@ impl Store {
     fn reindex_some(&mut self) {
         for _ in 0..REINDEXED_KEYS {
             let Some(index) = self.garbage.indexes.last_mut() else { return };
-            let (_, key) = index.first().cloned().expect("an empty index is not kept");
+            let key = index.any_key().cloned().expect("an empty index is not kept");
             index.set(&key, None);
-            self.garbage.indexes.pop_if(|index| index.first().is_none());
+            self.garbage.indexes.pop_if(|index| index.any_key().is_none());
             for (database, table) in self.databases.iter() {
-                if let Some(ValueRef::Hash(hash)) =
+                if let Some(value) =
                     table.peek(Slot::of(&key), &key, BEFORE_ANY_EXPIRY).as_ref().map(ValueRef::of)
                 {
-                    self.field_expiries[usize::from(database)].set(&key, hash.next_expiry());
+                    self.field_expiries[usize::from(database)].set(&key, PartExpiry::of(value));
                 }
             }
         }

@@ -2,22 +2,26 @@
 
 use super::{Key, Keyspace};
 use crate::config::keyspace_events::Class;
+use crate::config::message_window::MessageWindow;
 use crate::keyspace::collections::KeyJournal;
+use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::effect::streams::{List, StreamEffect};
 use crate::protocol::errors::{Error, Result};
-use crate::values::ValueRef;
-use crate::values::stream::{Activity, Counters, Delivery, Id, Position, Stream};
+use crate::values::stream::{Activity, Counters, Delivery, Id, Message, Position, Stream, Totals};
+use crate::values::{Collection, ValueRef};
 
 /// A stream whose changes are recorded. A method returns `None`, and changes nothing, if its arguments are not valid for the stream.
 #[derive(Debug)]
 pub(crate) struct StreamEditor<'a, 'j> {
     stream: &'a mut Stream,
     journal: &'a mut KeyJournal<'j>,
-    /// The removed groups, which may be too large to be freed at once.
+    /// The removed groups and producers, which may be too large to be freed at once.
     garbage: &'a mut Vec<Stream>,
     /// The value of `stream-node-max-entries`.
     pub(crate) chunk_max: usize,
+    /// See `Store::message_window`.
+    default_window: Option<MessageWindow>,
 }
 
 impl StreamEditor<'_, '_> {
@@ -98,6 +102,60 @@ impl StreamEditor<'_, '_> {
         Some(count)
     }
 
+    /// Whether all nodes can apply the effects on windows, messages and totals. The methods that log them must not be called otherwise.
+    pub(crate) fn may_track_producers(&self) -> bool {
+        self.default_window.is_some() || self.stream.producers().is_some()
+    }
+
+    /// Gives the configured window to a stream that this editor has just created.
+    #[inline]
+    pub(crate) fn configure_if_new(&mut self) {
+        if self.journal.is_new
+            && let Some(window) = self.default_window
+            && window != MessageWindow::STANDARD
+        {
+            self.set_window(window);
+        }
+    }
+
+    /// Replaces the window, and forgets all messages.
+    pub(crate) fn set_window(&mut self, window: MessageWindow) {
+        self.garbage.push(self.stream.set_window(window));
+        self.record(StreamEffect::Window(window));
+    }
+
+    /// Remembers that a message has added the entry `id`.
+    pub(crate) fn remember(&mut self, message: Message<'_>, id: Id) {
+        self.stream.producers_mut().remember(message, id);
+        self.record(StreamEffect::Remember { message, id });
+    }
+
+    /// Forgets up to `count_max` expired messages.
+    pub(crate) fn forget_expired(&mut self, now_ms: u64, count_max: u64) {
+        for _ in 0..count_max {
+            if self.stream.next_expiry().is_none_or(|due| due > now_ms) {
+                break;
+            }
+            self.forget_oldest();
+        }
+    }
+
+    fn forget_oldest(&mut self) -> Option<()> {
+        self.stream.producers()?;
+        self.stream.producers_mut().forget_oldest()?;
+        self.record(StreamEffect::Forget)
+    }
+
+    pub(crate) fn count_duplicate(&mut self) {
+        let totals = self.stream.totals();
+        self.set_totals(Totals { duplicates: totals.duplicates.wrapping_add(1), ..totals });
+    }
+
+    pub(crate) fn set_totals(&mut self, totals: Totals) {
+        self.stream.producers_mut().totals = totals;
+        self.record(StreamEffect::Totals(totals));
+    }
+
     /// Logs an effect, and always returns `Some`. As in Redis, WATCH notices only changes of the entries.
     #[inline]
     fn record(&mut self, effect: StreamEffect<'_>) -> Option<()> {
@@ -112,28 +170,36 @@ impl StreamEditor<'_, '_> {
 
     fn apply(&mut self, effect: StreamEffect<'_>) -> Option<()> {
         match effect {
-            StreamEffect::Add { id, words } => self.add(id, &words.items()),
-            StreamEffect::Trim(count) => self.trim(count.try_into().ok()?),
-            StreamEffect::Delete(id) => self.delete(id),
-            StreamEffect::Counters(counters) => self.set_counters(counters),
-            StreamEffect::Group { group, position } => {
-                self.set_group(group, position);
-                Some(())
-            }
-            StreamEffect::RemoveGroup(group) => self.remove_group(group),
+            StreamEffect::Add { id, words } => self.add(id, &words.items())?,
+            StreamEffect::Trim(count) => self.trim(count.try_into().ok()?)?,
+            StreamEffect::Delete(id) => self.delete(id)?,
+            StreamEffect::Counters(counters) => self.set_counters(counters)?,
+            StreamEffect::Group { group, position } => self.set_group(group, position),
+            StreamEffect::RemoveGroup(group) => self.remove_group(group)?,
             StreamEffect::Consumer { group, consumer, activity } => {
-                self.set_consumer(group, consumer, activity)
+                self.set_consumer(group, consumer, activity)?
             }
-            StreamEffect::RemoveConsumer { group, consumer } => self.remove_consumer(group, consumer),
+            StreamEffect::RemoveConsumer { group, consumer } => self.remove_consumer(group, consumer)?,
             StreamEffect::Assign { group, consumer, deliveries } => {
-                self.assign(group, consumer, &deliveries.items())
+                self.assign(group, consumer, &deliveries.items())?
             }
-            StreamEffect::Acknowledge { group, ids } => self.acknowledge(group, &ids.items()).map(drop),
+            StreamEffect::Acknowledge { group, ids } => _ = self.acknowledge(group, &ids.items())?,
+            StreamEffect::Window(window) => self.set_window(window),
+            StreamEffect::Remember { message, id } => self.remember(message, id),
+            StreamEffect::Forget => self.forget_oldest()?,
+            StreamEffect::Totals(totals) => self.set_totals(totals),
         }
+        Some(())
     }
 }
 
 impl Keyspace<'_> {
+    /// Whether the command comes from an imported file or a REPLICAOF primary, which has already decided whether a message is a duplicate.
+    #[inline]
+    pub(crate) fn is_replay(&self) -> bool {
+        self.now == BEFORE_ANY_EXPIRY
+    }
+
     /// Returns a stream, if the key exists. The lookup is counted as a keyspace hit or miss.
     #[inline]
     pub(crate) fn stream(&mut self, key: Key<'_>) -> Result<Option<&Stream>> {
@@ -153,8 +219,9 @@ impl Keyspace<'_> {
     ) -> Result<R> {
         let mut garbage = Vec::new();
         let chunk_max = self.store(key).stream_chunk_max;
+        let default_window = self.store(key).message_window;
         let result = self.edit(key, |stream, journal| {
-            edit(&mut StreamEditor { stream, journal, garbage: &mut garbage, chunk_max })
+            edit(&mut StreamEditor { stream, journal, garbage: &mut garbage, chunk_max, default_window })
         });
         garbage.into_iter().for_each(|removed| self.store(key).garbage.add(Some(Box::new(removed))));
         result

@@ -7,7 +7,7 @@
 
 use super::{Key, Keyspace};
 use crate::keyspace::saved_keys::{Inverse, Part, Saved};
-use crate::values::ValueRef;
+use crate::values::{PartExpiry, ValueRef};
 use state::{Value, View};
 
 impl Keyspace<'_> {
@@ -90,7 +90,8 @@ impl Keyspace<'_> {
             });
             if let ValueRef::Hash(hash) = ValueRef::of(&self.entry(key, place)) {
                 let due = hash.next_expiry();
-                self.store(key).field_expiries[usize::from(key.database)].set(key.name, due);
+                self.store(key).field_expiries[usize::from(key.database)]
+                    .set(key.name, due.map(PartExpiry::Field));
             }
         }
         if let Some(length) = length {

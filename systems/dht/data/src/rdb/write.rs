@@ -17,7 +17,7 @@ use crate::values::hash::HashRef;
 use core::panic::AssertUnwindSafe;
 use core::pin::Pin;
 use encoder::{Encoder, StepOutput, run_step, write_at_once};
-use file::{FIELD_EXPIRY_VERSION, STREAM_VERSION};
+use file::{FIELD_EXPIRY_VERSION, PRODUCERS_VERSION, STREAM_VERSION};
 use machine::WallTime;
 use state::Entry;
 use std::sync::Arc;
@@ -118,6 +118,7 @@ fn encoding_of(value: ValueRef<'_>) -> (u8, u16) {
         ValueRef::Hash(hash) if hash.next_expiry().is_none() => (value_type::HASH, DUMP_VERSION),
         ValueRef::Hash(_) => (value_type::HASH_EXPIRING, FIELD_EXPIRY_VERSION),
         ValueRef::SortedSet(_) => (value_type::SORTED_SET, SORTED_SET_VERSION),
+        ValueRef::Stream(stream) if stream.producers().is_some() => (value_type::STREAM_4, PRODUCERS_VERSION),
         ValueRef::Stream(_) => (value_type::STREAM_2, STREAM_VERSION),
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! Even a small stream is stored as a heap object and never packed into one byte string, because every XADD would have to copy that string.
 //! Consecutive entries share a buffer, called a [chunk]. Copy-on-write [trees](tree) hold the chunks, the groups, the consumers of each
-//! group and the pending entries.
+//! group, the pending entries and the [producers](mod@producers).
 
 mod chunk;
 mod entries;
 mod group;
 mod id;
+mod producers;
 mod tree;
 mod word;
 
@@ -15,9 +16,11 @@ pub(crate) use chunk::Entry;
 pub(crate) use entries::{Entries, Threshold};
 pub(crate) use group::{Activity, Delivery, Group, NOBODY, Pending, Position};
 pub use id::Id;
+pub(crate) use producers::{Message, Producers, Totals};
 pub use word::Word;
 
-use crate::values::{Collection, Type};
+use crate::config::message_window::MessageWindow;
+use crate::values::{Collection, PartExpiry, Type};
 use state::table::{Object, Relocator};
 use tree::Tree;
 
@@ -40,6 +43,8 @@ pub struct Stream {
     entries: Entries,
     counters: Counters,
     groups: Tree<Group>,
+    /// `None` until the stream gets a window or an idempotent producer. Until then, earlier releases can read the stream.
+    producers: Option<Box<Producers>>,
 }
 
 impl Stream {
@@ -118,6 +123,33 @@ impl Stream {
         removed.groups.insert(self.groups.remove(name)?);
         Some(removed)
     }
+
+    pub fn producers(&self) -> Option<&Producers> {
+        self.producers.as_deref()
+    }
+
+    pub(crate) fn producers_mut(&mut self) -> &mut Producers {
+        self.producers.get_or_insert_default()
+    }
+
+    pub fn window(&self) -> MessageWindow {
+        self.producers().map_or(MessageWindow::STANDARD, Producers::window)
+    }
+
+    pub(crate) fn totals(&self) -> Totals {
+        self.producers().map(|producers| producers.totals).unwrap_or_default()
+    }
+
+    /// See [`Producers::entry_of`].
+    pub(crate) fn entry_of(&self, message: Message<'_>, now_ms: u64) -> Option<Id> {
+        self.producers()?.entry_of(message, now_ms)
+    }
+
+    /// Replaces the window, and removes all producers. They are returned in the same way as by [`remove_group`](Self::remove_group).
+    pub(crate) fn set_window(&mut self, window: MessageWindow) -> Self {
+        let emptied = Box::new(Producers::new(window, self.totals()));
+        Self { producers: self.producers.replace(emptied), ..Self::default() }
+    }
 }
 
 impl Collection for Stream {
@@ -137,14 +169,29 @@ impl Collection for Stream {
 
     fn free_some(&mut self) -> bool {
         let mut budget = FREE_ITEMS;
-        !(self.entries.free(&mut budget) && self.groups.free(&mut budget))
+        !(self.entries.free(&mut budget)
+            && self.groups.free(&mut budget)
+            && self.producers.as_mut().is_none_or(|producers| producers.free(&mut budget)))
+    }
+
+    #[inline]
+    fn next_expiry(&self) -> Option<u64> {
+        self.producers()?.next_expiry()
+    }
+
+    #[inline]
+    fn part_expiry(&self) -> Option<PartExpiry> {
+        self.producers().map(|producers| PartExpiry::Message(producers.next_expiry()))
     }
 }
 
 impl Object for Stream {
     #[inline]
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.entries.bytes() + self.groups.bytes()
+        size_of::<Self>()
+            + self.entries.bytes()
+            + self.groups.bytes()
+            + self.producers().map_or(0, Producers::bytes)
     }
 
     fn duplicate(&self) -> Box<dyn Object> {

@@ -75,7 +75,13 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
     let truncation_hint = (!options.allow_truncated).then_some("--allow-truncated imports the complete part");
     let source = input::open(&options.file)
         .and_then(|files| {
-            Source::verify(files, truncation_hint, &dht::RenamedCommands::default(), &mut report)
+            Source::verify(
+                files,
+                truncation_hint,
+                &dht::RenamedCommands::default(),
+                dht::MessageWindow::STANDARD,
+                &mut report,
+            )
         })
         .map_err(|error| ExitError::unreadable(format!("{}; nothing was imported", error.sentence)))?;
     if options.check {

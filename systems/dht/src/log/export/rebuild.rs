@@ -1,6 +1,6 @@
 //! Converts a value into the requests that rebuild it, as a rewrite of Redis's append-only file does.
 
-use super::stream_requests::StreamRequests;
+use super::stream_requests::{StreamRequests, text};
 use dht_data::values::ValueRef;
 use dht_data::values::element::Element;
 use dht_data::values::stream::{Id, Stream, Word};
@@ -88,6 +88,7 @@ fn add_stream(key: &[u8], stream: &Stream, visit: &mut Visit<'_>) -> bool {
         pair(counters.max_deleted_id),
         counters.entries_added,
     );
+    requests.set_window(stream.window());
     for group in stream.groups() {
         let consumers = group.consumers().map(|consumer| consumer.name.to_vec()).collect();
         let index = requests.add_group(
@@ -108,7 +109,16 @@ fn add_stream(key: &[u8], stream: &Stream, visit: &mut Visit<'_>) -> bool {
         });
         requests.write_entry(pair(entry.id), &borrowed(&fields.collect::<Vec<_>>()), visit)
     });
-    has_entries && requests.finish(visit)
+    // No command can recreate a message whose entry was deleted.
+    let producers = stream.producers().into_iter().flat_map(|producers| producers.iter());
+    let mut messages = producers
+        .flat_map(|producer| producer.messages())
+        .filter(|(_, id)| stream.entries().get(*id).is_some());
+    has_entries
+        && requests.finish(visit)
+        && messages.all(|(message, id)| {
+            visit(&[b"XIDMPRECORD", key, message.producer, message.name, &text(pair(id))])
+        })
 }
 
 fn word_of(element: Element<'_>) -> Cow<'_, [u8]> {

@@ -4,6 +4,7 @@
 //! ignores an ID without an entry. So a placeholder entry with that ID is added, and is removed again after the XCLAIM requests. No command
 //! can set the times at which a consumer was last seen, so after an import these times equal the time of the import.
 
+use dht_data::config::message_window::MessageWindow;
 use std::collections::BTreeSet;
 
 /// The time and the sequence number of an entry.
@@ -20,6 +21,7 @@ pub struct StreamRequests {
     last_id: Id,
     max_deleted_id: Id,
     entries_added: u64,
+    window: MessageWindow,
     groups: Vec<Group>,
     /// The pending IDs that are greater than the ID of the last written entry.
     unwritten: BTreeSet<Id>,
@@ -58,12 +60,19 @@ impl StreamRequests {
             last_id,
             max_deleted_id,
             entries_added,
+            window: MessageWindow::STANDARD,
             groups,
             unwritten,
             length: 0,
             trimmed: 0,
             deleted,
         }
+    }
+
+    /// Sets the limits for idempotent producers. The standard limits need no request, so servers without XCFGSET accept such a stream.
+    #[doc(hidden)]
+    pub fn set_window(&mut self, window: MessageWindow) {
+        self.window = window;
     }
 
     /// Adds a group with the names of its consumers. Returns the group's index.
@@ -127,6 +136,7 @@ impl StreamRequests {
         let max_deleted = text(self.max_deleted_id.min(self.last_id));
         (written > 0 || visit(&[b"XADD", key, b"MAXLEN", b"0", b"0-1", b"", b""]))
             && visit(&[b"XSETID", key, &text(self.last_id), b"ENTRIESADDED", added.as_bytes(), b"MAXDELETEDID", &max_deleted])
+            && (self.window == MessageWindow::STANDARD || write_window(key, self.window, visit))
             && self.groups.iter().all(|group| group.write(key, visit))
             && self.deleted.iter().all(|id| visit(&[b"XDEL", key, &text(*id)]))
             // Unlike XDEL, trimming does not change the greatest deleted ID.
@@ -148,6 +158,11 @@ impl StreamRequests {
         }
         true
     }
+}
+
+fn write_window(key: &[u8], window: MessageWindow, visit: &mut Visit<'_>) -> bool {
+    let [duration, size] = [window.duration_s, window.size_max].map(|limit| limit.to_string().into_bytes());
+    visit(&[b"XCFGSET", key, b"IDMP-DURATION", &duration, b"IDMP-MAXSIZE", &size])
 }
 
 /// Formats a counter. Commands accept only signed 64-bit numbers.
@@ -172,6 +187,6 @@ impl Group {
     }
 }
 
-fn text((ms, sequence): Id) -> Vec<u8> {
+pub(super) fn text((ms, sequence): Id) -> Vec<u8> {
     format!("{ms}-{sequence}").into_bytes()
 }

@@ -108,6 +108,13 @@ impl LoadedKey<'_> {
         matches!(self.value, ValueRef::Stream(stream) if stream.groups().next().is_some())
     }
 
+    /// Whether the key is a stream with idempotent producers. Only RESTORE can recreate the messages whose entries were deleted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_producers(&self) -> bool {
+        matches!(self.value, ValueRef::Stream(stream) if stream.producers().is_some_and(|all| all.iter().next().is_some()))
+    }
+
     /// Returns the value serialized as by DUMP.
     #[must_use]
     pub fn payload(&self) -> Vec<u8> {

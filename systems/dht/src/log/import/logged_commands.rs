@@ -34,14 +34,9 @@ pub(crate) fn translate<'a>(words: &'a [&'a [u8]]) -> Translation<'a> {
     let name = buffer.get_mut(..words[0].len()).unwrap_or_default();
     name.iter_mut().zip(words[0]).for_each(|(upper, letter)| *upper = letter.to_ascii_uppercase());
     match (&*name, &words[1..]) {
-        // XCFGSET and XIDMPRECORD concern idempotent producers, which dht does not track.
-        (
-            b"PING" | b"ECHO" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" | b"PFDEBUG" | b"XCFGSET"
-            | b"XIDMPRECORD",
-            _,
-        ) => Translation::Nothing,
+        (b"PING" | b"ECHO" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" | b"PFDEBUG", _) => Translation::Nothing,
         (b"RESTORE-ASKING", arguments) => Translation::Words([&[&b"RESTORE"[..]], arguments].concat()),
-        (b"XADD" | b"XTRIM", _) => without_newer_options(words),
+        (b"XADD" | b"XTRIM", _) => without_idle_limit(words),
         (b"HPEXPIREAT", [_, _, options @ ..]) => {
             with_one_condition(&words[..3], options).unwrap_or(Translation::Same)
         }
@@ -65,28 +60,22 @@ pub(crate) fn translate<'a>(words: &'a [&'a [u8]]) -> Translation<'a> {
     }
 }
 
-/// Removes these options from XADD or XTRIM: `IDMP producer message`, `IDMPAUTO producer`, and a `LIMIT`
-/// that has no effect.
-fn without_newer_options<'a>(words: &[&'a [u8]]) -> Translation<'a> {
+/// Removes a `LIMIT` that has no effect from XADD or XTRIM.
+fn without_idle_limit<'a>(words: &[&'a [u8]]) -> Translation<'a> {
     let mut kept = Vec::with_capacity(words.len());
     let (start, mut rest) = words.split_at(words.len().min(2));
     kept.extend(start);
-    let mut has_producer = false;
     while let Some(word) = rest.first() {
         let is = |keyword: &str| word.eq_ignore_ascii_case(keyword.as_bytes());
-        has_producer |= is("IDMP") || is("IDMPAUTO");
         let (length, is_kept) = match rest.get(1) {
-            _ if is("IDMP") => (3, false),
-            _ if is("IDMPAUTO") => (2, false),
+            _ if is("IDMP") => (3, true),
+            _ if is("IDMPAUTO") => (2, true),
             _ if is("NOMKSTREAM") || is("KEEPREF") || is("DELREF") || is("ACKED") => (1, true),
             Some(&(b"=" | b"~")) if is("MAXLEN") || is("MINID") => (3, true),
             _ if is("MAXLEN") || is("MINID") => (2, true),
             // Redis logs approximate trimming (`~`) as exact trimming (`=`), and ignores the LIMIT option when it replays the command.
             _ if is("LIMIT") && kept.contains(&&b"="[..]) => (2, false),
             _ if is("LIMIT") => (2, true),
-            // When Redis adds an entry, it logs the actual ID in place of `*`. A logged `*` after IDMP or IDMPAUTO therefore marks a
-            // duplicate message, which added nothing.
-            _ if has_producer && is("*") => return Translation::Nothing,
             _ => break,
         };
         let Some(option) = rest.split_off(..length) else { return Translation::Same };

@@ -112,6 +112,8 @@ impl Replica {
                     Some(status) => Some(status.stores_settings()),
                     None => known.and_then(|known| known.stores_settings),
                 },
+                lacks_producers: status
+                    .map_or(known.is_some_and(|known| known.lacks_producers), Status::lacks_producers),
                 is_reachable: is_me || status.is_some(),
                 is_disk_full: if is_me {
                     self.health.is_disk_full

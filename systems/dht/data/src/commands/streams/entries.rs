@@ -1,5 +1,6 @@
 //! The commands on the entries of one stream: XADD, XTRIM, XDEL, XSETID and XLEN.
 
+use super::idempotence::{self, Idempotence};
 use super::parse::{self, NewId, is_option};
 use super::references::{self, References};
 use super::replies::write_id;
@@ -12,6 +13,8 @@ use crate::values::stream::{Counters, Id, Stream, Threshold};
 
 /// The maximum total size of an entry's field names and values, in bytes. Redis cannot load a longer entry.
 const ENTRY_BYTES_MAX: usize = 1 << 30;
+/// An idempotent XADD removes up to this many expired messages, so that they do not pile up while active expiry is behind or suspended.
+const FORGOTTEN_MAX: u64 = 2;
 
 const ID_TOO_SMALL: Error =
     Error::new("ERR The ID specified in XADD is equal or smaller than the target stream top item");
@@ -110,16 +113,24 @@ fn default_limit(chunk_max: usize) -> usize {
 pub(super) fn xadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let mut trimming = Trimming::default();
     let mut must_exist = false;
+    let mut idempotence = None;
     let mut index = 2;
-    loop {
+    while args.get(index) != Some(b"*") {
         if args.is(index, "NOMKSTREAM") {
             must_exist = true;
             index += 1;
-        } else if !trimming.parse_option(args, &mut index)? {
+        } else if !trimming.parse_option(args, &mut index)?
+            && !Idempotence::parse_option(&mut idempotence, args, &mut index)?
+        {
             break;
         }
     }
     let wanted = args.get(index).map_or(Ok(NewId::Automatic), parse::new_id)?;
+    let is_automatic = matches!(wanted, NewId::Automatic);
+    let is_replay = keyspace.is_replay();
+    if idempotence.is_some() && !is_automatic && !is_replay {
+        return Err("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs".into());
+    }
     trimming.validate(false)?;
     let words = args.words.get(index + 1..).unwrap_or_default();
     if words.is_empty() || !words.len().is_multiple_of(2) {
@@ -135,16 +146,67 @@ pub(super) fn xadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
     }
     let now_ms = keyspace.clock_ms;
     keyspace.edit_stream(key, |editor| {
-        let id = choose_id(wanted, editor.stream().counters().last_id, now_ms)?;
-        if words.iter().map(|word| word.len()).sum::<usize>() > ENTRY_BYTES_MAX {
-            return Err("ERR Elements are too large to be stored".into());
-        }
-        editor.add(id, words).ok_or(ID_TOO_SMALL)?;
-        editor.notify("xadd");
-        trimming.apply(editor);
+        let addition = Addition { wanted, words, trimming, now_ms };
+        let id = match idempotence {
+            Some(idempotence) => addition.apply_once(idempotence, is_replay, editor)?,
+            None => addition.apply(editor)?,
+        };
         write_id(id, &mut reply.resp());
         Ok(())
     })?
+}
+
+/// The entry that XADD appends, and the trimming that follows.
+struct Addition<'r> {
+    wanted: NewId,
+    words: &'r [&'r [u8]],
+    trimming: Trimming,
+    now_ms: u64,
+}
+
+impl Addition<'_> {
+    #[inline]
+    fn apply(&self, editor: &mut StreamEditor<'_, '_>) -> Result<Id> {
+        let id = choose_id(self.wanted, editor.stream().counters().last_id, self.now_ms)?;
+        if self.words.iter().map(|word| word.len()).sum::<usize>() > ENTRY_BYTES_MAX {
+            return Err("ERR Elements are too large to be stored".into());
+        }
+        editor.add(id, self.words).ok_or(ID_TOO_SMALL)?;
+        editor.configure_if_new();
+        editor.notify("xadd");
+        self.trimming.apply(editor);
+        Ok(id)
+    }
+
+    /// Like `apply`, but returns the ID of the original entry if the message is a duplicate.
+    fn apply_once(
+        &self,
+        idempotence: Idempotence<'_>,
+        is_replay: bool,
+        editor: &mut StreamEditor<'_, '_>,
+    ) -> Result<Id> {
+        let is_tracked = idempotence::check_support(editor, is_replay)?;
+        let mut digest = [0; 16];
+        let message = idempotence.message(self.words, &mut digest);
+        let original = if is_replay {
+            // Redis logs the actual ID in place of `*`, unless the message was a duplicate. The reply of a replay is discarded.
+            matches!(self.wanted, NewId::Automatic).then_some(Id::MIN)
+        } else {
+            editor.stream().entry_of(message, self.now_ms)
+        };
+        if let Some(id) = original {
+            if editor.stream().producers().is_some() {
+                editor.count_duplicate();
+            }
+            return Ok(id);
+        }
+        let id = self.apply(editor)?;
+        if is_tracked {
+            editor.remember(message, id);
+            editor.forget_expired(self.now_ms, FORGOTTEN_MAX);
+        }
+        Ok(id)
+    }
 }
 
 #[inline]

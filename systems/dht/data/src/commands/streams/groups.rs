@@ -76,6 +76,7 @@ pub(super) fn create(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
             return Err("BUSYGROUP Consumer Group name already exists".into());
         }
         set_position(args, editor, last_id, entries_read);
+        editor.configure_if_new();
         editor.notify("xgroup-create");
         reply.ok();
         Ok(())

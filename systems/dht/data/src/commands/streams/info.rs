@@ -7,7 +7,7 @@ use crate::commands::args::Args;
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
-use crate::values::stream::{Group, Id, NOBODY, Pending, Position, Stream};
+use crate::values::stream::{Group, Id, NOBODY, Pending, Position, Producers, Stream};
 use wire::resp::Writer;
 
 /// Without COUNT, XINFO STREAM FULL returns at most this many items in each list of entries or of pending entries.
@@ -84,7 +84,7 @@ pub(super) fn stream(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     let (entries, counters) = (stream.entries(), stream.counters());
     let extent = Extent::of(stream);
     let into = &mut reply.resp();
-    into.map(if full_count.is_some() { 9 } else { 10 });
+    into.map(if full_count.is_some() { 15 } else { 16 });
     field("length", into).integer(stream.len() as i64);
     field("radix-tree-keys", into).integer(entries.chunk_count() as i64);
     // This server stores a stream in chunks of entries, without the radix tree that Redis has. The reported number of nodes is that of a
@@ -94,6 +94,7 @@ pub(super) fn stream(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     write_id(counters.max_deleted_id, field("max-deleted-entry-id", into));
     field("entries-added", into).integer(counters.entries_added as i64);
     write_id(extent.first_id, field("recorded-first-entry-id", into));
+    write_producers(stream, into);
     if let Some(count) = full_count {
         check_owners(stream.groups().flat_map(|group| group.pending_from(Id::MIN).take(count)), args)?;
         write_array(entries.iter().take(count), field("entries", into), write_entry);
@@ -110,6 +111,16 @@ pub(super) fn stream(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
         }
     }
     Ok(())
+}
+
+/// Writes the six map fields that describe the idempotent producers.
+fn write_producers(stream: &Stream, into: &mut Writer<'_>) {
+    field("idmp-duration", into).integer(stream.window().duration_s.into());
+    field("idmp-maxsize", into).integer(stream.window().size_max.into());
+    field("pids-tracked", into).integer(stream.producers().map_or(0, Producers::len) as i64);
+    field("iids-tracked", into).integer(stream.producers().map_or(0, Producers::message_count) as i64);
+    field("iids-added", into).integer(stream.totals().added as i64);
+    field("iids-duplicates", into).integer(stream.totals().duplicates as i64);
 }
 
 fn write_full_group(group: &Group, extent: &Extent, count: usize, into: &mut Writer<'_>) {

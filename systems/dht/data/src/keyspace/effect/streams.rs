@@ -4,7 +4,8 @@
 //! plus one, or as 0 if it is `None`. A list is the number of its items, followed by the items.
 
 use super::encoding::Reader;
-use crate::values::stream::{Activity, Counters, Delivery, Entry, Id, Position, Stream};
+use crate::config::message_window::MessageWindow;
+use crate::values::stream::{Activity, Counters, Delivery, Entry, Id, Message, Position, Stream, Totals};
 use crate::values::varint;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 /// A snapshot writes a stream's entries, and a consumer's pending entries, in batches of at most this many.
 const BATCH: usize = 128;
 
-/// A change to a stream. `Add`, `Counters` and `Group` create the stream if it does not exist.
+/// A change to a stream. `Add`, `Counters`, `Group` and `Window` create the stream if it does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamEffect<'a> {
     /// An entry with alternating names and values is appended. Its ID becomes the stream's last ID, and `entries_added` is incremented.
@@ -53,6 +54,16 @@ pub enum StreamEffect<'a> {
         group: &'a [u8],
         ids: List<'a, Id>,
     },
+    /// Replaces the window for idempotent producers, and forgets all their messages.
+    Window(MessageWindow),
+    /// A message has added the entry `id`. It is counted in the totals, and evicts its producer's first message if the window is full.
+    Remember {
+        message: Message<'a>,
+        id: Id,
+    },
+    /// Forgets the oldest among the first messages of all producers. The least name of a producer breaks a tie.
+    Forget,
+    Totals(Totals),
 }
 
 // These numbers are stored on disk, so they never change.
@@ -66,6 +77,10 @@ const CONSUMER: u8 = 38;
 const REMOVE_CONSUMER: u8 = 39;
 const ASSIGN: u8 = 40;
 const ACKNOWLEDGE: u8 = 41;
+const WINDOW: u8 = 42;
+const REMEMBER: u8 = 43;
+const FORGET: u8 = 44;
+const TOTALS: u8 = 45;
 
 /// A list within an effect. A command supplies a slice of items, whereas a list that is read from the log stays encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +111,12 @@ impl<'a> StreamEffect<'a> {
                 write(ASSIGN, ((group, consumer), deliveries), into)
             }
             Self::Acknowledge { group, ids } => write(ACKNOWLEDGE, (group, ids), into),
+            Self::Window(window) => {
+                write(WINDOW, (u64::from(window.duration_s), u64::from(window.size_max)), into)
+            }
+            Self::Remember { message, id } => write(REMEMBER, ((message.producer, message.name), id), into),
+            Self::Forget => into.push(FORGET),
+            Self::Totals(totals) => write(TOTALS, (totals.added, totals.duplicates), into),
         }
     }
 
@@ -123,6 +144,13 @@ impl<'a> StreamEffect<'a> {
             REMOVE_CONSUMER => Self::RemoveConsumer { group: read(bytes)?, consumer: read(bytes)? },
             ASSIGN => Self::Assign { group: read(bytes)?, consumer: read(bytes)?, deliveries: read(bytes)? },
             ACKNOWLEDGE => Self::Acknowledge { group: read(bytes)?, ids: read(bytes)? },
+            WINDOW => Self::Window(MessageWindow::new(read(bytes)?, read(bytes)?)?),
+            REMEMBER => Self::Remember {
+                message: Message { producer: read(bytes)?, name: read(bytes)? },
+                id: read(bytes)?,
+            },
+            FORGET => Self::Forget,
+            TOTALS => Self::Totals(Totals { added: read(bytes)?, duplicates: read(bytes)? }),
             _ => return None,
         })
     }
@@ -245,14 +273,13 @@ pub(super) fn write_all(stream: &Stream, into: &mut Vec<u8>) {
 }
 
 /// Writes a large stream to a snapshot in steps. `copy` is the snapshot's own copy of the stream. Each call appends effects until `into`
-/// has about `length_max` bytes. Returns whether the value is complete. It needs no cursor, because it removes the written entries and
-/// groups from the copy.
-pub(crate) fn write_some(
-    copy: &mut Stream,
-    _cursor: &mut u64,
-    length_max: usize,
-    into: &mut Vec<u8>,
-) -> bool {
+/// has about `length_max` bytes. Returns whether the value is complete. The written entries, groups and messages are removed from the
+/// copy, so the cursor only counts the calls.
+pub(crate) fn write_some(copy: &mut Stream, cursor: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {
+    if *cursor == 0 && copy.producers().is_some() {
+        StreamEffect::Window(copy.window()).write(into);
+    }
+    *cursor += 1;
     loop {
         if copy.len() > 0 {
             let mut count = 0;
@@ -264,7 +291,10 @@ pub(crate) fn write_some(
                 }
             }
             copy.trim(count);
-        } else if move_from_first_group(copy, into).is_none() {
+        } else if move_from_first_group(copy, into).or_else(|| move_message(copy, into)).is_none() {
+            if copy.producers().is_some() {
+                StreamEffect::Totals(copy.totals()).write(into);
+            }
             StreamEffect::Counters(copy.counters()).write(into);
             return true;
         }
@@ -279,6 +309,13 @@ fn write_entry(entry: Entry<'_>, into: &mut Vec<u8>) {
     let fields = entry.fields();
     write(ADD, (entry.id, 2 * fields.len() as u64), into);
     fields.flatten().for_each(|word| word.as_bytes(&mut itoa::Buffer::new()).write(into));
+}
+
+/// Writes the oldest message, and removes it from the copy. Returns `None` if there is no message.
+fn move_message(copy: &mut Stream, into: &mut Vec<u8>) -> Option<()> {
+    let (message, id) = copy.producers()?.oldest()?;
+    StreamEffect::Remember { message, id }.write(into);
+    copy.producers_mut().forget_oldest()
 }
 
 /// Writes the first group and a batch of its first consumer's pending entries, and removes the written entries from the copy. A consumer or

@@ -10,6 +10,7 @@ use crate::keyspace::ownership::Import;
 use crate::keyspace::store::StoreId;
 use crate::keyspace::stores::Stores;
 use crate::sharding::ShardId;
+use crate::values::PartExpiry;
 use crate::values::Type;
 use crate::values::hash::Field;
 use crate::values::list::End;
@@ -139,7 +140,7 @@ fn index_of_field_expiries_follows_the_served_slots() {
         let mut expected = FieldExpiries::default();
         for slot in slots() {
             visit_slot(stores[0].databases.table(0), slot, |entry| {
-                expected.set(entry.key, (Type::of(&entry) == Type::Hash).then_some(5))
+                expected.set(entry.key, (Type::of(&entry) == Type::Hash).then_some(PartExpiry::Field(5)))
             });
         }
         assert_eq!(stores[0].field_expiries[0].bytes(), expected.bytes());

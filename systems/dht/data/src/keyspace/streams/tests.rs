@@ -7,7 +7,7 @@ use crate::keyspace::effect::streams::write_some;
 use crate::keyspace::journal::Journal;
 use crate::keyspace::store::Store;
 use crate::keyspace::stores::Stores;
-use crate::values::stream::{Entry, Threshold};
+use crate::values::stream::{Entry, Producers, Threshold};
 use machine::{Rng, Seed, WallTime};
 use state::Slot;
 use std::collections::BTreeMap;
@@ -19,6 +19,9 @@ struct Model {
     entries: BTreeMap<Id, Vec<Bytes>>,
     counters: Counters,
     groups: BTreeMap<Bytes, GroupModel>,
+    window: MessageWindow,
+    producers: BTreeMap<Bytes, Vec<(Bytes, Id)>>,
+    totals: Totals,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -48,7 +51,20 @@ fn model_of(stream: &Stream) -> Model {
     }
     let entries: BTreeMap<_, _> = stream.entries().iter().map(|entry| (entry.id, words(entry))).collect();
     assert_eq!(entries.len(), stream.len());
-    Model { entries, counters: stream.counters(), groups }
+    let mut producers = BTreeMap::new();
+    for producer in stream.producers().into_iter().flat_map(Producers::iter) {
+        let messages = Vec::from_iter(producer.messages().map(|(message, id)| (message.name.to_vec(), id)));
+        producers.insert(producer.name.to_vec(), messages);
+    }
+    assert_eq!(producers.values().flatten().count(), stream.producers().map_or(0, Producers::message_count));
+    Model {
+        entries,
+        counters: stream.counters(),
+        groups,
+        window: stream.window(),
+        producers,
+        totals: stream.totals(),
+    }
 }
 
 fn new_store() -> Stores {
@@ -157,6 +173,38 @@ fn change_group(editor: &mut StreamEditor<'_, '_>, model: &mut Model, random: &m
     }
 }
 
+fn change_producers(editor: &mut StreamEditor<'_, '_>, model: &mut Model, random: &mut Rng) {
+    let message = Message { producer: &[random.below(6) as u8], name: &[random.below(20) as u8] };
+    let id = recent_id(model, random);
+    match random.below(100) {
+        0 => {
+            model.window = MessageWindow { duration_s: 1, size_max: 1 + random.below(9) as u32 };
+            model.producers.clear();
+            editor.set_window(model.window);
+        }
+        1..6 => {
+            editor.forget_expired(model.window.expiry_ms(id.ms), u64::MAX);
+            model.producers.retain(|_, queue| {
+                queue.drain(..queue.iter().take_while(|(_, entry)| entry.ms <= id.ms).count());
+                !queue.is_empty()
+            });
+        }
+        6..10 => {
+            editor.count_duplicate();
+            model.totals.duplicates += 1;
+        }
+        _ => {
+            let queue = model.producers.entry(message.producer.to_vec()).or_default();
+            let known = queue.extract_if(.., |(name, _)| name == message.name).next();
+            assert_eq!(editor.stream().entry_of(message, 0), known.map(|(_, id)| id));
+            editor.remember(message, id);
+            queue.push((message.name.to_vec(), id));
+            queue.drain(..queue.len().saturating_sub(model.window.size_max as usize));
+            model.totals.added += 1;
+        }
+    }
+}
+
 #[track_caller]
 fn check_range(stream: &Stream, model: &Model, one: Id, other: Id) {
     let (start, end) = (one.min(other), one.max(other));
@@ -176,8 +224,12 @@ fn a_stream_matches_a_model_and_so_do_its_copies_its_log_and_its_snapshot() {
         let key = keyspace.key(b"key");
         let mut model = Model::default();
         let mut copy = (Stream::default(), Model::default());
-        for step in 0..2000 {
-            let change = if random.below(4) == 0 { change_group } else { change_entries };
+        for step in 0..2500 {
+            let change = match random.below(5) {
+                0 => change_group,
+                1 => change_producers,
+                _ => change_entries,
+            };
             keyspace
                 .edit_stream(key, |editor| change(editor, &mut model, &mut random))
                 .expect("it is a stream");
@@ -189,7 +241,8 @@ fn a_stream_matches_a_model_and_so_do_its_copies_its_log_and_its_snapshot() {
             }
         }
         let mut snapshot = key_effect();
-        while !write_some(&mut copy.0, &mut 0, snapshot.len() + 500, &mut snapshot) {}
+        let mut cursor = 0;
+        while !write_some(&mut copy.0, &mut cursor, snapshot.len() + 50, &mut snapshot) {}
         assert_eq!(replay(&snapshot).as_ref(), Some(&model));
         assert_eq!(replay(&journal.take_batch().1), Some(model));
     });
@@ -205,12 +258,13 @@ fn a_damaged_effect_is_refused_or_applied_without_a_panic() {
         group.set_consumer(b"c", Activity::default());
         group.assign(b"c", &[Delivery { id, time_ms: 5, count: 1 }])
     });
+    stream.producers_mut().remember(Message { producer: b"p", name: b"m" }, id);
     let mut effects = key_effect();
     let start = effects.len();
     assert!(write_some(&mut stream, &mut 0, usize::MAX, &mut effects));
     assert!(replay(&effects).is_some() && replay(&effects[..effects.len() - 1]).is_none());
     for index in start..effects.len() {
-        for byte in [0, 1, 3, 33, 34, 37, 39, 41, 255] {
+        for byte in [0, 1, 3, 33, 34, 37, 39, 41, 42, 43, 44, 45, 255] {
             let mut damaged = effects.clone();
             damaged[index] = byte;
             replay(&damaged);

@@ -1,11 +1,13 @@
 //! Stores a decoded value through the ordinary methods of `Keyspace`, so that the change is logged and the value's memory is counted.
 
 use super::value::{Decoded, DecodedStream};
+use crate::config::message_window::MessageWindow;
 use crate::keyspace::streams::StreamEditor;
 use crate::keyspace::{Key, Keyspace};
 use crate::values::hash::Field;
 use crate::values::list::End;
 use crate::values::sorted_set::Element;
+use crate::values::stream::{Message, Totals};
 use machine::WallTime;
 use state::{Expiry, Value};
 
@@ -43,7 +45,11 @@ pub fn store(keyspace: &mut Keyspace<'_>, key: Key<'_>, value: &Decoded<'_>, exp
             }
         }),
         Decoded::Stream(decoded) => {
-            keyspace.edit_stream(key, |stream| fill_stream(stream, decoded).expect("the stream was checked"))
+            let now_ms = keyspace.clock_ms;
+            keyspace.edit_stream(key, |stream| {
+                fill_stream(stream, decoded).expect("the stream was checked");
+                fill_producers(stream, decoded, now_ms);
+            })
         }
         Decoded::Unsupported(_) => return,
     };
@@ -70,4 +76,20 @@ fn fill_stream(stream: &mut StreamEditor<'_, '_>, decoded: &DecodedStream) -> Op
         }
     }
     Some(())
+}
+
+/// Stores the window, the totals, and the messages that have not expired. A stream that never had a producer stays without that state.
+fn fill_producers(stream: &mut StreamEditor<'_, '_>, decoded: &DecodedStream, now_ms: u64) {
+    let DecodedStream { window, messages, message_ids, totals, .. } = decoded;
+    let is_unused =
+        *window == MessageWindow::STANDARD && message_ids.is_empty() && *totals == Totals::default();
+    if is_unused || !stream.may_track_producers() {
+        return;
+    }
+    stream.set_window(*window);
+    for (index, id) in message_ids.iter().enumerate().filter(|(_, id)| window.expiry_ms(id.ms) > now_ms) {
+        stream
+            .remember(Message { producer: messages.get(2 * index), name: messages.get(2 * index + 1) }, *id);
+    }
+    stream.set_totals(*totals);
 }

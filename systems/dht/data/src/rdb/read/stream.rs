@@ -6,9 +6,10 @@
 use super::input::{Input, Result, ensure, invalid};
 use super::packed::{Element, Packing};
 use super::value::{Consumer, Decoded, DecodedStream, Group, StreamEntry, Strings, has_duplicates};
+use crate::config::message_window::MessageWindow;
 use crate::rdb::format::value_type::{STREAM_2, STREAM_3, STREAM_4, STREAM_5};
 use crate::rdb::format::{ENTRY_DELETED, ENTRY_SAME_FIELDS};
-use crate::values::stream::{Activity, Counters, Delivery, Id, Position};
+use crate::values::stream::{Activity, Counters, Delivery, Id, Position, Totals};
 use core::ops::Range;
 use std::collections::BTreeMap;
 
@@ -56,7 +57,7 @@ pub(super) fn read_stream(input: &mut Input<'_>, value_type: u8) -> Result<Decod
         "a stream has the same group twice",
     )?;
     if value_type >= STREAM_4 {
-        skip_producers(input)?;
+        read_producers(input, &mut stream)?;
     }
     Ok(Decoded::Stream(stream))
 }
@@ -189,12 +190,24 @@ fn estimate_entries_read(stream: &DecodedStream, last_delivered: Id) -> Option<u
     }
 }
 
-/// Skips the state of idempotent producers: two settings, each producer with its recent messages, and two counters.
-fn skip_producers(input: &mut Input<'_>) -> Result {
-    input.skip_lengths(2)?;
+/// Reads the state of idempotent producers: the window, each producer with its recent messages, and the totals.
+fn read_producers(input: &mut Input<'_>, stream: &mut DecodedStream) -> Result {
+    let Some(window) = MessageWindow::new(input.length()?, input.length()?) else {
+        return invalid("a stream's limits for idempotent producers are out of range");
+    };
+    stream.window = window;
     input.each(|input| {
-        input.string()?;
-        input.each(|input| input.string().and_then(|_| input.skip_lengths(2)))
+        let producer = input.string()?;
+        input.each(|input| {
+            let name = input.string()?;
+            ensure(!producer.is_empty() && !name.is_empty(), "a producer or its message has no name")?;
+            // The log repeats the producer's name for each message.
+            input.expand(producer.len())?;
+            stream.messages.push(&producer);
+            stream.messages.push(&name);
+            read_id(input).map(|id| stream.message_ids.push(id))
+        })
     })?;
-    input.skip_lengths(2)
+    stream.totals = Totals { added: input.length()?, duplicates: input.length()? };
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! A value that has been decoded and checked, and is ready to be stored.
 
-use crate::values::stream::{Activity, Counters, Delivery, Id, Position};
+use crate::config::message_window::MessageWindow;
+use crate::values::stream::{Activity, Counters, Delivery, Id, Position, Totals};
 use core::ops::Range;
 use std::borrow::Cow;
 
@@ -50,7 +51,9 @@ impl Decoded<'_> {
             | Self::Set(strings)
             | Self::SortedSet(strings, _)
             | Self::Hash(strings, _) => longest(strings),
-            Self::Stream(stream) => longest(&stream.names).max(longest(&stream.values)),
+            Self::Stream(stream) => {
+                longest(&stream.names).max(longest(&stream.values)).max(longest(&stream.messages))
+            }
             Self::Unsupported(_) => 0,
         }
     }
@@ -91,6 +94,12 @@ pub struct DecodedStream {
     pub(super) values: Strings,
     pub(super) counters: Counters,
     pub(super) groups: Vec<Group>,
+    pub(super) window: MessageWindow,
+    /// Alternating names of producers and of their messages.
+    pub(super) messages: Strings,
+    /// The entry that each message has added.
+    pub(super) message_ids: Vec<Id>,
+    pub(super) totals: Totals,
 }
 
 #[derive(Debug)]

@@ -1,6 +1,7 @@
 //! Writes the framing of an RDB file: the header, the opcodes that select a database, and the checksum.
 
 use crate::config::REDIS_VERSION;
+use crate::keyspace::store::Store;
 use crate::rdb::format::{crc64, opcode};
 use crate::rdb::write::encoder::write_at_once;
 use machine::WallTime;
@@ -10,6 +11,18 @@ use machine::WallTime;
 pub(super) const STREAM_VERSION: u16 = 10;
 /// The RDB version of Redis 7.4, which is the first to have fields that expire. Valkey has another format for them.
 pub(super) const FIELD_EXPIRY_VERSION: u16 = 12;
+/// The RDB version of Redis 8.6, which is the first to have idempotent producers.
+pub(super) const PRODUCERS_VERSION: u16 = 13;
+
+/// Returns the oldest RDB version that can hold the keys of these stores.
+pub fn version_for<'a>(stores: impl IntoIterator<Item = &'a Store>) -> u16 {
+    let version_of = |store: &Store| match (store.has_producers(), store.has_field_expiries()) {
+        (true, _) => PRODUCERS_VERSION,
+        (false, true) => FIELD_EXPIRY_VERSION,
+        (false, false) => STREAM_VERSION,
+    };
+    stores.into_iter().map(version_of).fold(STREAM_VERSION, u16::max)
+}
 
 /// The state of a file that is being written.
 #[derive(Debug, Default)]
@@ -20,8 +33,7 @@ pub struct FileWriter {
 
 impl FileWriter {
     /// Returns the first bytes of the file, which end with the [encoded](super::encode_libraries) `libraries`.
-    pub fn begin(&mut self, has_field_expiries: bool, libraries: &[u8], now: WallTime) -> Vec<u8> {
-        let version = if has_field_expiries { FIELD_EXPIRY_VERSION } else { STREAM_VERSION };
+    pub fn begin(&mut self, version: u16, libraries: &[u8], now: WallTime) -> Vec<u8> {
         let mut header = format!("REDIS{version:04}").into_bytes();
         write_at_once(&mut header, async |encoder| {
             for (name, value) in [("redis-ver", REDIS_VERSION), ("ctime", &(now.millis() / 1000).to_string())]

@@ -1,12 +1,13 @@
 //! Writes a stream: its entries in blocks called nodes, its counters, and its consumer groups.
 //!
 //! The format is that of Redis 7.0, so that every later server reads it. That format lacks only the time of each consumer's last successful
-//! read. A server that loads the stream uses the time of the last attempted read instead.
+//! read. A server that loads the stream uses the time of the last attempted read instead. Only a stream with idempotent producers gets
+//! the format of Redis 8.6.
 
 use crate::rdb::format::ENTRY_SAME_FIELDS;
 use crate::rdb::write::encoder::Encoder;
 use crate::rdb::write::listpack::Listpack;
-use crate::values::stream::{Entry, Group, Id, Stream, Word};
+use crate::values::stream::{Entry, Group, Id, Producers, Stream, Word};
 use core::iter::Peekable;
 
 /// A node ends once it has `NODE_ENTRIES` entries or `NODE_BYTES` bytes. These are the default limits of Redis.
@@ -38,8 +39,27 @@ pub(super) async fn write(stream: &Stream, encoder: &mut Encoder<'_>) {
     encoder.number(counters.entries_added);
     encoder.count(stream.group_count());
     for group in stream.groups() {
-        write_group(group, encoder).await;
+        write_group(group, stream.producers().is_some(), encoder).await;
     }
+    if let Some(producers) = stream.producers() {
+        write_producers(producers, encoder).await;
+    }
+}
+
+async fn write_producers(producers: &Producers, encoder: &mut Encoder<'_>) {
+    encoder.number(producers.window().duration_s.into());
+    encoder.number(producers.window().size_max.into());
+    encoder.count(producers.len());
+    for producer in producers.iter() {
+        encoder.string(&producer.name).await;
+        encoder.count(producer.len());
+        for (message, id) in producer.messages() {
+            encoder.string(message.name).await;
+            write_id(id, encoder);
+        }
+    }
+    encoder.number(producers.totals.added);
+    encoder.number(producers.totals.duplicates);
 }
 
 /// Replaces the contents of `node` with the next entries. Returns their approximate size, or `None` if no entries are left.
@@ -91,7 +111,7 @@ fn pack(node: &[Entry<'_>]) -> Vec<u8> {
     listpack.finish()
 }
 
-async fn write_group(group: &Group, encoder: &mut Encoder<'_>) {
+async fn write_group(group: &Group, has_active_times: bool, encoder: &mut Encoder<'_>) {
     encoder.string(&group.name).await;
     write_id(group.position.last_id, encoder);
     encoder.number(group.position.entries_read.unwrap_or(u64::MAX));
@@ -106,6 +126,9 @@ async fn write_group(group: &Group, encoder: &mut Encoder<'_>) {
     for consumer in group.consumers() {
         encoder.string(&consumer.name).await;
         encoder.raw(&consumer.activity.seen_ms.to_le_bytes());
+        if has_active_times {
+            encoder.raw(&consumer.activity.active_ms.unwrap_or(u64::MAX).to_le_bytes());
+        }
         encoder.count(consumer.pending_count());
         for id in consumer.pending_ids(Id::MIN) {
             encoder.raw(&raw_id(id));

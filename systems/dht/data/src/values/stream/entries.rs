@@ -45,7 +45,7 @@ impl Entries {
         self.tail.as_ref()?.iter().last()
     }
 
-    pub(crate) fn get(&self, id: Id) -> Option<Entry<'_>> {
+    pub fn get(&self, id: Id) -> Option<Entry<'_>> {
         self.chunk_for(id)?.iter().find(|entry| entry.id >= id).filter(|entry| entry.id == id)
     }
 

@@ -5,6 +5,7 @@
 
 use super::source::{Replied, describe, integer, strings, time};
 use crate::exchange::connection::Connection;
+use dht::MessageWindow;
 use dht::export::{Reply, StreamRequests, write_request};
 use reactor::ExitError;
 
@@ -50,6 +51,10 @@ impl StreamReader {
         let max_deleted_id = field(outline, "max-deleted-entry-id").and_then(id).unwrap_or_default();
         let entries_added = field(outline, "entries-added").and_then(number).unwrap_or(0);
         let mut requests = StreamRequests::new(key, last_id, max_deleted_id, entries_added);
+        let limit = |name| field(outline, name).and_then(number).unwrap_or(0);
+        requests.set_window(
+            MessageWindow::new(limit("idmp-duration"), limit("idmp-maxsize")).unwrap_or_default(),
+        );
         let mut groups = Vec::new();
         for group in items(field(outline, "groups")?)? {
             let name = bytes(field(group, "name")?)?;

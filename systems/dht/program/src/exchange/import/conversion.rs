@@ -35,7 +35,13 @@ pub(super) fn convert(
     let mut report = Report::logged();
     let truncation_hint = (settings.flag("aof-load-truncated") == Some(false))
         .then_some("`aof-load-truncated yes` loads the complete part");
-    let source = Source::verify(open(file)?, truncation_hint, &config.renamed_commands, &mut report)?;
+    let source = Source::verify(
+        open(file)?,
+        truncation_hint,
+        &config.renamed_commands,
+        config.settings.message_window,
+        &mut report,
+    )?;
     write(source, path, snapshot, report, &config.base)
 }
 

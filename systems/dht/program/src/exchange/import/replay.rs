@@ -6,7 +6,6 @@
 use super::reader::{Record, Role};
 use super::report::{Report, shorten};
 use dht::import::{Failure, Loader};
-use machine::WallTime;
 use reactor::ExitError;
 
 pub(super) struct Replay {
@@ -16,8 +15,8 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    pub(super) fn new(now: WallTime) -> Self {
-        Self { loader: Loader::new(now), previous_key: Vec::new() }
+    pub(super) fn new(loader: Loader) -> Self {
+        Self { loader, previous_key: Vec::new() }
     }
 
     /// Applies a record of the file `name`.

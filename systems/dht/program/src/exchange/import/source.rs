@@ -5,8 +5,8 @@ use super::reader::{self, Record, Role, Stop};
 use super::replay::{Replay, load_library, unsupported};
 use super::report::Report;
 use crate::exchange::connection::now;
-use dht::RenamedCommands;
 use dht::import::{Loaded, LoadedLibrary, Loader};
+use dht::{MessageWindow, RenamedCommands};
 use reactor::ExitError;
 
 /// The input of an import.
@@ -26,6 +26,7 @@ impl Source {
         mut files: Vec<InputFile>,
         truncation_hint: Option<&str>,
         renamed: &RenamedCommands,
+        window: MessageWindow,
         report: &mut Report,
     ) -> Result<Self, ExitError> {
         let mut contents = Contents::default();
@@ -46,7 +47,7 @@ impl Source {
             }
         }
         if contents.has_logged_commands {
-            let mut replay = Replay::new(now());
+            let mut replay = Replay::new(Loader::with_window(now(), window));
             for file in &files {
                 reader::read(file, |record| {
                     replay.apply(with_original_name(record, renamed), &file.name, report)

@@ -82,7 +82,7 @@ impl Target {
         {
             let problem = if key.plural() == "strings" { "that are" } else { "with an element that is" };
             self.report.leave_out(key.name(), &format!("{} {problem} too long", key.plural()));
-        } else if !(key.has_groups() && self.restore(&key)?) {
+        } else if !((key.has_groups() || key.has_producers()) && self.restore(&key)?) {
             self.rebuild(&key)?;
         }
         Ok(())
@@ -102,7 +102,7 @@ impl Target {
         }
     }
 
-    /// Sends a stream with consumer groups as one RESTORE, if the server supports that command and the payload is not too long.
+    /// Sends a stream with groups or producers as one RESTORE, if the server supports that command and the payload is not too long.
     /// Returns whether the stream was sent this way.
     fn restore(&mut self, key: &LoadedKey<'_>) -> Result<bool, ExitError> {
         let payload = key.payload();
