@@ -27,6 +27,7 @@ mod long_script;
 mod maintenance;
 mod memory;
 mod migration;
+pub(crate) mod monitoring;
 mod notifications;
 pub(crate) mod outbox;
 pub(crate) mod ownership;

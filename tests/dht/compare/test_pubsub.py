@@ -83,9 +83,11 @@ def monitored(address):
             "EVAL redis.call('SET','a','1')redis.call('GET','b') 0",
             "MULTI",
             "MSET a 1 b 2",
+            "EVAL redis.call('GET','a')redis.call('GET','b') 1 a",
             "SELECT 4",
             "PUBLISH a b",
             "EXEC",
+            *["WATCH a", "SET a 1", "MULTI", "GET a", "EXEC"],
             "ECHO last",
         ]:
             client.ask(*request.split())

@@ -61,6 +61,7 @@ impl Executor<'_> {
         let mut words = Vec::with_capacity(USUAL_WORDS_MAX);
         let decoded = Decoded::next(&transaction.requests, &mut next, &mut words).expect("a request is left");
         let request = decoded.request(&words);
+        self.show_to_monitors(&request, transaction);
         let header = Header { to: request.reply_to, kind: Kind::Reply, is_write: transaction.may_write() };
         replies::write(header, into, |into| {
             match check_served(&request, &self.keyspace).and_then(|()| transaction.check_admission()) {
@@ -107,6 +108,7 @@ impl Executor<'_> {
         let mut words = Vec::new();
         while is_allowed && let Some(decoded) = Decoded::next(&transaction.requests, &mut next, &mut words) {
             let request = Request { reply_to: to, ..decoded.request(&words) };
+            self.show_to_monitors(&request, transaction);
             if matches!(request.command.handler, Handler::Server(_) | Handler::Container) {
                 replies::finish(entry, into);
                 entry = replies::begin(header(Kind::ContinueExec), into);
@@ -117,10 +119,20 @@ impl Executor<'_> {
             words.clear();
         }
         replies::finish(entry, into);
+        if let Some(monitored) = &transaction.monitored {
+            monitored.show_exec(&mut self.keyspace);
+        }
         if transaction.has_server_commands {
             replies::write(header(Kind::Unblock), into, |_| ());
         }
         Ok(transaction.requests.end())
+    }
+
+    #[inline]
+    fn show_to_monitors(&mut self, request: &Request<'_>, transaction: &Transaction) {
+        if let Some(monitored) = &transaction.monitored {
+            monitored.show(request, self.environment.names, self.environment.limits, &mut self.keyspace);
+        }
     }
 
     fn execute(

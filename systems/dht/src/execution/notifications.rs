@@ -2,9 +2,11 @@
 //! [events of commands](super::publishing). The state is in the journal, where commands consult it.
 
 use crate::execution::dataset::Dataset;
+use crate::execution::monitoring::Line;
 use crate::execution::outbox::{Outbox, Shipment, TrackingMessage};
 use dht_data::commands::names::CommandNames;
 use dht_data::commands::request::Request;
+use dht_data::config::Limits;
 use dht_data::keyspace::directory::{TopicChange, TopicKind};
 use dht_data::keyspace::events::Event;
 use machine::CoreId;
@@ -42,21 +44,15 @@ impl Notifications<'_> {
     }
 
     /// Sends a request to the clients that have run MONITOR. `source` is the address of the client that made the request.
-    pub(crate) fn monitor(&mut self, request: &Request<'_>, source: &str) {
-        if request.command.is_shown_to_monitors() {
-            // Credentials are recognized by the original name of their command.
-            let original = self
-                .names
-                .renamed
-                .original(request.words[0])
-                .map(|name| [&[name], &request.words[1..]].concat());
-            self.data.journal.events.monitor(
-                self.data.clock.now(),
-                request.database,
-                source,
-                original.as_deref().unwrap_or(request.words),
-            );
-        }
+    /// The line does not wait for the log, because the lines of the client's next script could then overtake it on another core.
+    pub(crate) fn monitor(&mut self, request: &Request<'_>, source: &str, limits: &Limits) {
+        let Some(Line { database, words }) = Line::of(request, self.names, limits) else { return };
+        let (event, cores) =
+            self.data.journal.events.for_monitors(self.data.clock.now(), database, source, &words);
+        let event = Arc::new(event);
+        cores
+            .into_iter()
+            .for_each(|core| self.outbox.ship_after_replies(core, Shipment::Event(event.clone())));
     }
 
     /// Ships the pending invalidations, and returns whether there were any.

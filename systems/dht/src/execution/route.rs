@@ -57,6 +57,7 @@ impl Transaction {
             now: Now::default(),
             saw_pending_write: false,
             generation: None,
+            monitored: None,
         })
     }
 
@@ -125,7 +126,7 @@ impl Transaction {
 
     pub(crate) fn for_exec(
         reply_to: ReplyTo,
-        Queued { requests, count, flags }: Queued,
+        Queued { requests, count, flags, monitored }: Queued,
         watched: WatchedKeys,
         is_pipelined: bool,
         router: Router<'_>,
@@ -136,6 +137,7 @@ impl Transaction {
         let access = if watched.is_empty() { Access::Shared } else { Access::Exclusive };
         let mut transaction = Self::new(Purpose::Exec { reply_to, count, watched }, access, router.cluster);
         transaction.route(requests, loans, is_pipelined, router);
+        transaction.monitored = monitored;
         if transaction.has_scripts() && flags & IRREVERSIBLE != 0 {
             transaction.escalate(Retry::OnThread, Mark::default(), router.cluster);
         }

@@ -10,6 +10,7 @@
 use crate::arrangement::Arrangement;
 use crate::cluster::Cluster;
 use crate::execution::locks::Access;
+use crate::execution::monitoring::Monitored;
 use crate::replicaof::batch::Batch;
 use dht_data::acl::user::User;
 use dht_data::commands::request::{self, Request};
@@ -39,6 +40,7 @@ pub(crate) struct Queued {
     pub(crate) count: usize,
     /// The union of the commands' flags.
     pub(crate) flags: Flags,
+    pub(crate) monitored: Option<Box<Monitored>>,
 }
 
 #[derive(Debug)]
@@ -77,6 +79,7 @@ pub(crate) struct Transaction {
     /// A scan continues in the next store only if that store's number is below this value.
     pub(super) scan_end: u16,
     pub(crate) is_from_cluster_client: bool,
+    pub(crate) monitored: Option<Box<Monitored>>,
     /// The most recent reading of the clocks among the cores that the transaction has visited.
     pub(super) now: Now,
     /// The transaction has borrowed a key with a change that was not durable yet.
@@ -281,10 +284,12 @@ impl Transaction {
     /// Finally, the further requests may depend on a connection command in the transaction, such as SELECT, or on a user that the
     /// transaction changes.
     pub(super) fn could_be_overtaken(&self) -> bool {
-        self.stops.len() > 1
-            || self.has_server_commands
-            || self.has_scripts()
-            || self.has(PUBSUB | CHANGES_USERS)
+        self.stops.len() > 1 || self.has_server_commands || self.may_publish() || self.has(CHANGES_USERS)
+    }
+
+    /// Whether the transaction may send messages to subscribers or monitors.
+    pub(super) fn may_publish(&self) -> bool {
+        self.has(PUBSUB) || self.has_scripts() || self.monitored.is_some()
     }
 
     /// Whether a command has any of these flags.

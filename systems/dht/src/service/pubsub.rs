@@ -3,7 +3,8 @@
 use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::execution::engine::Engine;
-use dht_data::commands::request::{self, Request};
+use crate::execution::monitoring::Monitored;
+use dht_data::commands::request::Request;
 use dht_data::commands::row::{Command, Handler, MAY_REPLICATE, NOSCRIPT, PUBSUB, READONLY, WRITE};
 use dht_data::config::Limits;
 use dht_data::keyspace::directory::TopicKind;
@@ -59,24 +60,19 @@ pub(super) fn begin_monitoring(session: &mut Session, clients: &mut Clients) -> 
     Ok(())
 }
 
-/// Shows a request to the monitors. The requests that a client has queued are shown before its EXEC.
+/// Shows a request to the monitors, unless [its transaction does so](crate::execution::monitoring).
 #[cold]
-pub(super) fn monitor(session: &Session, request: &Request<'_>, engine: &mut Engine, limits: &Limits) {
+pub(super) fn monitor(session: &mut Session, request: &Request<'_>, engine: &mut Engine, limits: &Limits) {
     let source = session.info.address.to_string();
-    let exec =
-        session.exec.multi.as_ref().filter(|multi| request.command.name == "exec" && !multi.has_failed);
-    if let Some(multi) = exec {
-        request::for_each(&multi.queued.requests, |queued| show_request(queued, &source, engine, limits));
+    match &mut session.exec.multi {
+        Some(multi) if request.command.name == "exec" && !multi.has_failed => {
+            let exec = Some((multi.database, request.words[0].into()));
+            multi.queued.monitored = Some(Box::new(Monitored { source, exec }));
+            multi.needs_transaction = true;
+        }
+        _ if matches!(request.command.handler, Handler::Script(_)) => {}
+        _ => engine.notifications().monitor(request, &source, limits),
     }
-    let database = exec.map_or(request.database, |multi| multi.database);
-    show_request(&Request { database, ..*request }, &source, engine, limits);
-}
-
-/// As in Redis, the line of a SELECT shows the new database.
-fn show_request(request: &Request<'_>, source: &str, engine: &mut Engine, limits: &Limits) {
-    let selected = (request.command.name == "select").then(|| request.args(limits, None).database(1).ok());
-    let database = selected.flatten().unwrap_or(request.database);
-    engine.notifications().monitor(&Request { database, ..*request }, source);
 }
 
 /// Fails if a subscriber or a monitor must not use a command.

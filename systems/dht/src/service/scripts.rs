@@ -8,6 +8,7 @@ use super::submission::{end_reply, submit};
 use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::execution::engine::Engine;
+use crate::execution::monitoring::Monitored;
 use crate::execution::transaction::{Retry, Transaction};
 use dht_data::commands::request::Request;
 use dht_data::commands::row::{Command, Handler, ProgramName, READONLY};
@@ -37,7 +38,7 @@ impl ScriptBatch {
         engine: &mut Engine,
     ) {
         let batch = self;
-        if batch.count == 0 && engine.can_execute_script(&request, slots) {
+        if batch.count == 0 && !engine.data.is_monitored() && engine.can_execute_script(&request, slots) {
             // The entry of the first key is loaded into the CPU cache while the interpreter starts.
             let first = slots
                 .first()
@@ -79,6 +80,11 @@ impl ScriptBatch {
     fn submit(&mut self, session: &mut Session, engine: &mut Engine) {
         let ScriptBatch { requests, is_pipelined, retry, .. } = core::mem::take(self);
         let router = engine.router(session.port.store());
-        submit(session, Transaction::for_scripts(requests, is_pipelined, retry, router), engine);
+        let mut transaction = Transaction::for_scripts(requests, is_pipelined, retry, router);
+        if engine.data.is_monitored() {
+            transaction.monitored =
+                Some(Box::new(Monitored { source: session.info.address.to_string(), exec: None }));
+        }
+        submit(session, transaction, engine);
     }
 }

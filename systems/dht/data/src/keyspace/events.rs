@@ -141,10 +141,15 @@ impl Events {
     #[cold]
     pub fn monitor(&mut self, now: WallTime, database: u8, source: &str, words: &[&[u8]]) {
         if !self.is_full() {
-            let cores =
-                self.directory.counts(TopicKind::Monitor, b"").iter().map(|(core, _)| *core).collect();
-            self.push(Event::Command(monitor_line::encode(now, database, source, words)), cores);
+            let (event, cores) = self.for_monitors(now, database, source, words);
+            self.push(event, cores);
         }
+    }
+
+    /// Returns the event that [`monitor`](Self::monitor) would queue, with the cores that have monitors.
+    pub fn for_monitors(&self, now: WallTime, database: u8, source: &str, words: &[&[u8]]) -> (Event, Cores) {
+        let cores = self.directory.counts(TopicKind::Monitor, b"").iter().map(|(core, _)| *core).collect();
+        (Event::Command(monitor_line::encode(now, database, source, words)), cores)
     }
 
     /// Queues an event. `cores` must be distinct.

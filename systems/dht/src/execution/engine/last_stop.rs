@@ -18,7 +18,7 @@ use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;
 use crate::message::DhtContext;
 use crate::replicaof::batch::{Batch, Outcome};
-use dht_data::commands::row::{CHANGES_USERS, DENYOOM, PUBSUB, WRITE};
+use dht_data::commands::row::{CHANGES_USERS, DENYOOM, WRITE};
 use dht_data::keyspace::common::Source;
 use dht_data::keyspace::stores::Stores;
 use dht_data::protocol::buffer::{Buffer, Mark};
@@ -128,9 +128,7 @@ impl Engine {
         }
         if transaction.blocks_client && !transaction.has_server_commands {
             let header = Header { to: transaction.client(), kind: Kind::Unblock, is_write: false };
-            if self.publisher.holds_events(&self.data)
-                && (transaction.has(PUBSUB) || transaction.has_scripts())
-            {
+            if self.publisher.holds_events(&self.data) && transaction.may_publish() {
                 // Keep the client blocked until the log is durable. Otherwise its next request could publish on another core, and overtake
                 // the messages that are waiting on this core.
                 replies::write(header, self.log.held_replies(&self.data.journal, transaction.home), |_| ());
