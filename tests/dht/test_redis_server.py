@@ -161,7 +161,7 @@ def test_login_by_certificate_is_refused_only_if_clients_would_gain_rights(link)
 def test_harmless_unsupported_values_only_warn(link):
     words = "--databases 64 --maxmemory-policy allkeys-lrm --notify-keyspace-events ExocS --loadmodule a.so b"
     with Running(link, *words.split()) as server:
-        expected = {"databases": "16", "maxmemory-policy": "allkeys-lru", "notify-keyspace-events": "xE"}
+        expected = {"databases": "16", "maxmemory-policy": "allkeys-lru", "notify-keyspace-events": "xocE"}
         assert server.settings(*expected) == expected
         assert all(name in server.process.logged() for name in [*expected, "loadmodule"])
 

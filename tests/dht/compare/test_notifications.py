@@ -5,6 +5,7 @@ import shlex
 import string
 
 import pytest
+from support.redis_server import Redis
 from support.resp import Wire, decoded, encoded
 
 ROUNDS = 6
@@ -72,11 +73,11 @@ def words_of(step, number, **more):
     return [word.encode() for word in shlex.split(string.Template(step).substitute(names | more))]
 
 
-def notifications(address, scenario, number):
+def notifications(address, scenario, number, classes="KEAnm"):
     """Yields each request with the notifications that it has caused."""
     with Wire(address) as writer, Wire(address) as subscriber:
         writer.ask("FLUSHALL")
-        writer.ask("CONFIG", "SET", "notify-keyspace-events", "KEAnm")
+        writer.ask("CONFIG", "SET", "notify-keyspace-events", classes)
         subscriber.ask("PSUBSCRIBE", "__key*")
         for step in scenario.split("; "):
             writer.ask(*words_of(step, number))
@@ -107,6 +108,17 @@ def invalidations(address, scenario, number):
 @pytest.mark.parametrize("scenario", WRITES, ids=range(len(WRITES)))
 def test_writes_cause_the_same_notifications(scenario, compare):
     compare(notifications, scenario, ROUNDS)
+
+
+def test_replaced_values_cause_the_same_notifications(redis_8_8, server):
+    replacements = (
+        "SADD $x a; SET $y 1; SUNIONSTORE $y $x; SET $y 2; INCR $y; COPY $x $y REPLACE; RENAME $x $y; SET $x 1; "
+        "BITOP NOT $y $x; MSET $x 1 $z 2; EVAL \"redis.call('RESTORE', '$y', 0, redis.call('DUMP', '$x'), 'REPLACE')\" 0"
+    )
+    with Redis(redis_8_8) as redis:
+        for scenario, classes in [(replacements, "EAoc"), *((scenario, "Eoc") for scenario in WRITES)]:
+            expected, found = (list(notifications(each.resp, scenario, 0, classes)) for each in (redis, server))
+            assert found == expected
 
 
 @pytest.mark.parametrize("scenario", TRACKING, ids=range(len(TRACKING)))

@@ -52,7 +52,7 @@ const HANDLED: &str = "
     tracking-table-max-keys unixsocket unixsocketperm user";
 
 /// The classes of keyspace notifications that Redis 8.8 has and `dht` never publishes.
-const ABSENT_EVENTS: [char; 7] = ['a', 'c', 'o', 'I', 'S', 'T', 'V'];
+const ABSENT_EVENTS: [char; 5] = ['a', 'I', 'S', 'T', 'V'];
 
 /// Settings of Redis that a TOML file and `dht serve` accept although they have no effect. In the names of these settings, Redis versions
 /// before 7 use `slave` instead of `replica`, and `ziplist` instead of `listpack`.

@@ -74,10 +74,12 @@ const MOVE_EVENTS: [&str; 2] = ["move_from", "move_to"];
 
 /// Moves a value to a different key, and publishes an event for each of the two keys. Returns whether `from` existed.
 fn transfer(keyspace: &mut Keyspace<'_>, from: Key<'_>, to: Key<'_>, events: [&str; 2]) -> bool {
+    let replaced = keyspace.replaced_type(to);
     let existed = keyspace.rename(from, to);
     if existed {
         keyspace.notify(Class::GENERIC, events[0], from);
         keyspace.notify(Class::GENERIC, events[1], to);
+        keyspace.notify_replaced(to, replaced);
     }
     existed
 }
@@ -127,9 +129,11 @@ fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     if from.is(to) {
         return Err(SAME_OBJECT);
     }
+    let replaced = keyspace.replaced_type(to);
     let is_copied = (replaces || !keyspace.exists(to)) && keyspace.copy(from, to);
     if is_copied {
         keyspace.notify(Class::GENERIC, "copy_to", to);
+        keyspace.notify_replaced(to, replaced);
     }
     reply.integer(is_copied);
     Ok(())

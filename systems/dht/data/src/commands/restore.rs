@@ -77,8 +77,10 @@ fn restore(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
     if expiry.is_some_and(|expiry| expiry <= keyspace.now) {
         keyspace.delete(key);
     } else {
+        let replaced = keyspace.replaced_type(key);
         store(keyspace, key, &value, expiry);
         keyspace.notify(Class::GENERIC, "restore", key);
+        keyspace.notify_replaced(key, replaced);
     }
     keyspace.set_usage(key, options.idle_seconds, options.frequency);
     reply.ok();

@@ -60,7 +60,9 @@ fn set(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> R
 /// Stores a string as SET does, and publishes the notifications of that command.
 #[inline(always)]
 fn store(keyspace: &mut Keyspace<'_>, key: Key<'_>, value: Value<'_>, expiry: Expiry) {
+    let replaced = keyspace.replaced_type(key);
     keyspace.set_string(key, value, expiry);
+    keyspace.notify_replaced(key, replaced);
     keyspace.notify(Class::STRING, "set", key);
     if matches!(expiry, Expiry::At(_)) {
         keyspace.notify(Class::GENERIC, "expire", key);

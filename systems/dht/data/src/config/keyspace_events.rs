@@ -31,9 +31,11 @@ impl KeyspaceEvents {
     /// Events are published on `__keyevent@<database>__:<event>`.
     pub(crate) const KEYEVENT: Self = Self(1 << 12);
     pub(crate) const KEY_MISS: Self = Self(1 << 13);
+    pub(crate) const OVERWRITTEN: Self = Self(1 << 14);
+    pub(crate) const TYPE_CHANGED: Self = Self(1 << 15);
 
     /// The letters in the order in which they are displayed.
-    const LETTERS: [(char, Self); 15] = [
+    const LETTERS: [(char, Self); 17] = [
         ('A', Self::ALL),
         ('g', Self::GENERIC),
         ('$', Self::STRING),
@@ -46,6 +48,8 @@ impl KeyspaceEvents {
         ('t', Self::STREAM),
         ('d', Self::MODULE),
         ('n', Self::NEW_KEY),
+        ('o', Self::OVERWRITTEN),
+        ('c', Self::TYPE_CHANGED),
         ('K', Self::KEYSPACE),
         ('E', Self::KEYEVENT),
         ('m', Self::KEY_MISS),
@@ -55,6 +59,11 @@ impl KeyspaceEvents {
     #[inline]
     pub(crate) fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0
+    }
+
+    #[inline]
+    pub(crate) fn reports_replacements(self) -> bool {
+        self.0 & (Self::OVERWRITTEN.0 | Self::TYPE_CHANGED.0) != 0
     }
 }
 
@@ -74,8 +83,8 @@ impl fmt::Display for KeyspaceEvents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut rest = *self;
         if rest.contains(Self::ALL) {
-            // Redis 7.4 does not display `n` together with `A`, although `A` does not include it.
-            rest.0 &= !Self::NEW_KEY.0;
+            // Redis does not display `n`, `o` and `c` together with `A`, although `A` does not include them.
+            rest.0 &= !(Self::NEW_KEY.0 | Self::OVERWRITTEN.0 | Self::TYPE_CHANGED.0);
         }
         for (letter, events) in Self::LETTERS {
             if rest.contains(events) {

@@ -5,6 +5,7 @@
 
 use super::{Key, Keyspace};
 use crate::config::keyspace_events::Class;
+use crate::values::Type;
 use machine::WallTime;
 use state::table::Place;
 
@@ -21,6 +22,31 @@ impl Keyspace<'_> {
         if self.journal.notifications.contains(Class::NEW_KEY) & place.is_none() {
             self.notify(Class::NEW_KEY, "new", key);
         }
+    }
+
+    /// Returns the argument for [`notify_replaced`](Self::notify_replaced): the type of a value that is about to be replaced, if anyone
+    /// needs it.
+    #[inline]
+    pub(crate) fn replaced_type(&mut self, key: Key<'_>) -> Option<Type> {
+        if self.journal.notifications.reports_replacements() { self.type_of(key) } else { None }
+    }
+
+    /// Publishes `overwritten` if a key had a value and has got another, and also `type_changed` if their types differ.
+    #[inline]
+    pub(crate) fn notify_replaced(&mut self, key: Key<'_>, old: Option<Type>) {
+        if let Some(old) = old
+            && let Some(new) = self.type_of(key)
+        {
+            self.notify(Class::OVERWRITTEN, "overwritten", key);
+            if new != old {
+                self.notify(Class::TYPE_CHANGED, "type_changed", key);
+            }
+        }
+    }
+
+    #[cold]
+    fn type_of(&mut self, key: Key<'_>) -> Option<Type> {
+        self.peek(key).as_ref().map(Type::of)
     }
 
     /// Like [`remove`](Self::remove), and publishes `del`.
@@ -57,9 +83,11 @@ impl Keyspace<'_> {
         store: impl FnOnce(&mut Self) -> R,
     ) -> R {
         let place = self.find(key);
+        let replaced = self.replaced_type(key);
         let result = self.without_notifications(store);
         if self.exists(key) {
             self.notify_if_new(key, place);
+            self.notify_replaced(key, replaced);
             self.notify(class, event, key);
         } else if place.is_some() {
             self.notify(Class::GENERIC, "del", key);

@@ -94,7 +94,9 @@ pub(super) fn bitop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     if result.is_empty() {
         keyspace.delete(destination);
     } else {
+        let replaced = keyspace.replaced_type(destination);
         keyspace.set_owned_string(destination, result);
+        keyspace.notify_replaced(destination, replaced);
         keyspace.notify(Class::STRING, "set", destination);
     }
     Ok(())
