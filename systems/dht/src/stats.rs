@@ -81,6 +81,8 @@ impl Stats {
         stats.hits += before.hits;
         stats.misses += before.misses;
         stats.expired += before.expired;
+        stats.expired_actively += before.expired_actively;
+        stats.flushed += before.flushed;
         stats.expired_fields += before.expired_fields;
         stats.evicted += before.evicted;
         stats.evicted_scripts += before.evicted_scripts;
@@ -109,7 +111,7 @@ impl Stats {
     /// Returns these counters combined with those of the stores and the journal. The caller adds the counters of the other components.
     pub(crate) fn report(
         &self,
-        StoreStats { stores, keys, bytes, bytes_peak, programs, tracking_keys, tracking_items }: StoreStats,
+        StoreStats { stores, keys, bytes, bytes_peak, garbage, programs, tracking_keys, tracking_items }: StoreStats,
         counters: Counters,
     ) -> CoreStats {
         let before = &self.before_reset;
@@ -123,6 +125,9 @@ impl Stats {
             hits: counters.hits - before.hits,
             misses: counters.misses - before.misses,
             expired: counters.expired - before.expired,
+            expired_actively: counters.expired_actively - before.expired_actively,
+            flushed: counters.flushed - before.flushed,
+            garbage,
             expired_fields: counters.expired_fields - before.expired_fields,
             evicted: counters.evicted - before.evicted,
             evicted_scripts: counters.evicted_scripts - before.evicted_scripts,
@@ -142,7 +147,13 @@ impl Stats {
     #[inline]
     pub(crate) fn command_read(&mut self, command: &Command) {
         self.counters.by_command[usize::from(command.parent)] += 1;
-        self.times.count(command.parent);
+        self.times.count(command.id);
+    }
+
+    /// Notes that another core will execute a request that was just read, and will add it to the histogram of its command.
+    #[inline]
+    pub(crate) fn command_forwarded(&mut self, command: &Command) {
+        self.times.forwarded[usize::from(command.id)] += 1;
     }
 
     /// Adds the commands and errors that a long script has counted on another thread.
@@ -179,6 +190,15 @@ impl Stats {
         self.error(error);
     }
 
+    /// Takes back the count of a command's error that a script passes on, because it will be counted as the script's error.
+    #[cold]
+    pub(crate) fn error_passed_on(&mut self, text: &str) {
+        let code = text.split(' ').next().unwrap_or_default();
+        if let Some((_, count)) = self.counters.errors.iter_mut().find(|(known, _)| known == code) {
+            *count = count.saturating_sub(1);
+        }
+    }
+
     /// Counts an error reply.
     pub(crate) fn error(&mut self, error: &Error) {
         self.counters.count_errors(error.text().split(' ').next().unwrap_or_default(), 1);
@@ -190,7 +210,7 @@ impl Stats {
     pub(crate) fn work_for_core(&mut self, request: &Request<'_>, from: CoreId) {
         // If the current event reads from a client, the request was already counted when it was read.
         if !matches!(self.slow_request.source, Some(Source::Client(_))) {
-            self.times.count(request.command.parent);
+            self.times.count(request.command.id);
             let weight = if matches!(request.command.handler, Handler::Stores(..)) {
                 ALL_KEYS
             } else {

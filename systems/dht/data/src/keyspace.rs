@@ -287,6 +287,7 @@ impl<'a> Keyspace<'a> {
             let count = store.databases.table(database).len();
             self.journal
                 .record_for_all(count, &Effect::Flush { database, slots: &effect::bitmap(&store.slots) });
+            self.journal.counters.flushed += count as u64;
             store.flush(database);
             store.waiters.signal_all(database, &mut self.journal.ready);
         }

@@ -197,25 +197,22 @@ impl Clients {
         encode: impl Fn(Version) -> Vec<u8>,
         cx: &mut impl Context,
     ) -> usize {
-        let Some(conns) = self.sessions.subscribers.topics[kind].get(name) else { return 0 };
         let mut encoded: [Option<Blob>; 2] = [None, None];
         let mut backlogged = Vec::new();
-        for conn in conns {
-            let Some(session) = self.sessions.get(*conn).filter(|session| !session.is_closing) else {
-                continue;
-            };
-            if !audience.includes(session) {
-                continue;
+        self.sessions.visit_subscribers(kind, name, |session| {
+            if session.is_closing || !audience.includes(session) {
+                return;
             }
             let version = session.version();
             let push =
                 encoded[usize::from(version == Version::Three)].get_or_insert_with(|| encode(version).into());
-            if session.has_sent_all_replies() && cx.writable_bytes(*conn) > 0 {
-                cx.write_piece(*conn, shared(push));
+            if session.has_sent_all_replies() && cx.writable_bytes(session.conn) > 0 {
+                session.waiting.sent_bytes += push.len() as u64;
+                cx.write_piece(session.conn, shared(push));
             } else {
-                backlogged.push((*conn, push.clone()));
+                backlogged.push((session.conn, push.clone()));
             }
-        }
+        });
         backlogged.into_iter().map(|(conn, push)| usize::from(!self.push_to(conn, shared(&push), cx))).sum()
     }
 

@@ -65,6 +65,7 @@ pub(crate) struct Session {
     pub(crate) sync_options: SyncOptions,
     pub(crate) last_request_at: Instant,
     pub(crate) last_command: Option<&'static Command>,
+    pub(crate) totals: Totals,
     /// Boxed, because ordinary requests do not access it.
     pub(crate) info: Box<ClientInfo>,
 }
@@ -117,6 +118,13 @@ pub(crate) enum Awaited {
     },
 }
 
+/// The input that has been read from a client since it connected.
+#[derive(Debug, Default)]
+pub(crate) struct Totals {
+    pub(crate) requests: u64,
+    bytes: u64,
+}
+
 impl Session {
     pub(super) fn new(conn: ConnId, info: ClientInfo, port: Port, limits: &Limits) -> Self {
         let (bulk_max, request_max) = (limits.value_max, limits.request_max);
@@ -157,6 +165,7 @@ impl Session {
             sync_options: SyncOptions::default(),
             last_request_at: info.connected_at,
             last_command: None,
+            totals: Totals::default(),
             info: Box::new(info),
         }
     }
@@ -330,6 +339,7 @@ impl Session {
             self.held.unserved_since = None;
         }
         self.forwarding.end_reading();
+        self.totals.bytes += (before - unread) as u64;
         self.pace.end_event(before - unread);
     }
 
@@ -458,7 +468,7 @@ impl Session {
         format!(
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} multi={} watch={} \
              qbuf={} qbuf-free=0 argv-mem=0 multi-mem={} obl={} oll={} omem={} tot-mem={} events=r cmd={last} user={} \
-             redir={redirect} resp={resp} lib-name={} lib-ver={} pipeline={} core={core}\n",
+             redir={redirect} resp={resp} lib-name={} lib-ver={} tot-net-in={} tot-net-out={} tot-cmds={} pipeline={} core={core}\n",
             info.id,
             info.address,
             info.listener.map_or_else(String::new, |at| at.to_string()),
@@ -480,6 +490,9 @@ impl Session {
             info.user.name,
             text(&info.library),
             text(&info.library_version),
+            self.totals.bytes,
+            self.waiting.sent_bytes,
+            self.totals.requests.saturating_sub(self.is_waiting().into()),
             self.replies.len(),
         )
     }

@@ -4,6 +4,7 @@ use crate::clients::session::{Awaited, Session};
 use crate::clients::subscribers::Subscribers;
 use crate::clients::tracking::Tracking;
 use crate::execution::transaction::WatchedKeys;
+use dht_data::keyspace::directory::TopicKind;
 use dht_data::keyspace::waiters::Waiter;
 use machine::{ConnId, Instant};
 use state::table::Object;
@@ -131,6 +132,23 @@ impl Sessions {
             self.awaiting_followers.remove(&session.conn);
         }
         self.ended_waits.extend(wait.waiter.filter(|waiter| !is_served || waiter.condition.keys.len() > 1));
+    }
+
+    /// Visits the subscribers of a topic. `visit` must not queue replies, because their bytes would not be counted.
+    #[inline]
+    pub(super) fn visit_subscribers(
+        &mut self,
+        kind: TopicKind,
+        name: &[u8],
+        mut visit: impl FnMut(&mut Session),
+    ) {
+        for conn in self.subscribers.topics[kind].get(name).into_iter().flatten() {
+            if let Some(Some(session)) = self.entries.get_mut(conn.index())
+                && session.conn == *conn
+            {
+                visit(session);
+            }
+        }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Session> {

@@ -17,11 +17,13 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// The most bytes that are copied to the runtime in one piece.
 const WRITE_MAX: usize = 1024 * 1024;
 
-/// The waiting replies of one connection. Both fields are `None` in the common case that nothing is waiting.
+/// The waiting replies of one connection. Both options are `None` in the common case that nothing is waiting.
 #[derive(Debug, Default)]
 pub(super) struct WaitingReplies {
     pieces: Option<Box<Pieces>>,
     long_replies: Option<Box<LongReplies>>,
+    /// The total of bytes that were passed to the connection.
+    pub(super) sent_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -85,6 +87,10 @@ impl WaitingReplies {
             Piece::Blob(_) => self.long_replies.is_some(),
         };
         if !needs_steps && self.is_empty() && cx.writable_bytes(conn) > 0 {
+            self.sent_bytes += match &piece {
+                Piece::Bytes(bytes) => bytes.len(),
+                Piece::Blob(blob) => blob.len(),
+            } as u64;
             return cx.write_piece(conn, piece);
         }
         self.pieces.get_or_insert_default().push(piece);
@@ -101,6 +107,7 @@ impl WaitingReplies {
             let piece = self.long_replies.as_mut().and_then(|long| long.write_some(pieces));
             let piece = piece.unwrap_or_else(|| pieces.pop());
             if !piece.is_empty() {
+                self.sent_bytes += piece.len() as u64;
                 cx.write_blob(conn, piece);
             }
             if pieces.bytes == 0 {

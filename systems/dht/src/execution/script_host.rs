@@ -9,6 +9,7 @@ use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Admission, Retry};
 use crate::stats::{Stats, info};
 use dht_data::acl::user::User;
+use dht_data::commands::acl_rules;
 use dht_data::commands::args::Args;
 use dht_data::commands::names::CommandNames;
 use dht_data::commands::request::Request;
@@ -155,7 +156,14 @@ impl Environment<'_> {
         keyspace.programs().interpreter = interpreter;
         let result = match result {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(Failure::Error(text))) => Err(text.into()),
+            Ok(Err(Failure::Error(text))) => {
+                if let [b'-', last_error @ .., b'\r', b'\n'] = &self.call_reply.bytes[..]
+                    && text.as_bytes().starts_with(last_error)
+                {
+                    self.stats.error_passed_on(&text);
+                }
+                Err(text.into())
+            }
             Ok(Err(Failure::Interrupted { location })) => {
                 Err(retry.map_or_else(|| self.abandon(&location, keyspace).into(), Stop::Retry))
             }
@@ -345,6 +353,8 @@ impl ScriptHost<'_, '_, '_> {
     }
 
     fn refuse(&mut self, command: Option<&Command>, error: Error, format: ReplyFormat) {
+        // INFO subtracts the refused calls from all calls.
+        command.inspect(|command| self.environment.stats.command_called(command));
         self.environment.stats.refused(command, &error);
         let _ = Reply::write(self.environment.call_reply, format, |_| Err(error));
     }
@@ -353,8 +363,16 @@ impl ScriptHost<'_, '_, '_> {
 fn resolve(names: &CommandNames, words: &[&[u8]]) -> Result<&'static Command> {
     let command = names.find(words[0]).ok_or(UNKNOWN_COMMAND)?;
     let is_unknown = |error: &Error| error.text().starts_with("ERR unknown");
-    table::resolve(command, words)
-        .map_err(|error| if is_unknown(&error) { UNKNOWN_COMMAND } else { WRONG_ARITY })
+    table::resolve(command, words).map_err(|error| match words {
+        _ if !is_unknown(&error) => WRONG_ARITY,
+        // The subcommands that only Redis has, such as CLUSTER RESET, concern the server.
+        [name, subcommand, ..]
+            if acl_rules::is_known(&[*name, subcommand].join(&b'|').to_ascii_lowercase()) =>
+        {
+            NOT_FROM_SCRIPT
+        }
+        _ => UNKNOWN_COMMAND,
+    })
 }
 
 impl Host for ScriptHost<'_, '_, '_> {
@@ -392,7 +410,7 @@ impl Host for ScriptHost<'_, '_, '_> {
             Ok(command) => {
                 Ok(self.environment.user.is_none_or(|user| permissions::check(user, command, words).is_ok()))
             }
-            Err(error) if error == UNKNOWN_COMMAND => Err("Invalid command passed to redis.acl_check_cmd()"),
+            Err(error) if error != WRONG_ARITY => Err("Invalid command passed to redis.acl_check_cmd()"),
             Err(_) => Err("Wrong number of args for redis.acl_check_cmd()"),
         }
     }

@@ -82,6 +82,7 @@ impl DhtCore {
     #[inline]
     pub(super) fn dispatch(&mut self, session: &mut Session, parsed: Parsed<'_>, cx: &mut impl DhtContext) {
         session.last_command = parsed.command;
+        session.totals.requests += 1;
         match parsed.command {
             Some(command) if self.may_take_fast_path(session, command, &parsed) => {
                 self.engine.stats.command_read(command);
@@ -157,10 +158,12 @@ impl DhtCore {
             self.engine.stats.counters.unknown_commands += u64::from(!session.is_closing);
             return if session.is_closing { Ok(()) } else { Err(table::unknown_command(words)) };
         };
-        self.engine.stats.command_read(command);
-        let command = table::resolve(command, words).map_err(|error| {
+        let resolved = table::resolve(command, words);
+        self.engine.stats.command_read(resolved.as_ref().unwrap_or(&command));
+        let command = resolved.map_err(|error| {
             self.node.replication.as_ref().and_then(|_| explain_administration(words)).unwrap_or(error)
         })?;
+        session.last_command = Some(command);
         if session.must_authenticate()
             && !command.has(NO_AUTH)
             && !sentinel::is_open(session, command, words, &self.node)
@@ -278,6 +281,7 @@ impl DhtCore {
         if self.engine.can_execute(&request) {
             return self.execute_here(session, request, location);
         }
+        self.engine.stats.command_forwarded(request.command);
         session.forwarding.on_request(request.command);
         self.engine
             .forward(&Request { reply_to: session.reserve_reply_as(request.reply_to.format), ..request });

@@ -123,6 +123,7 @@ impl DhtCore {
         }
         self.engine.stats.command_read(command);
         session.last_command = Some(command);
+        session.totals.requests += 1;
         self.permissions()
             .check(session, command, words, cx)
             .inspect_err(|error| self.engine.stats.refused(Some(command), error))?;

@@ -138,9 +138,10 @@ impl DhtCore {
             | ServerCommand::Help(_)
             | ServerCommand::Lolwut
             | ServerCommand::Time => {
-                let _ = clients.try_reply(session, |reply| {
+                let result = clients.try_reply(session, |reply| {
                     write_stateless(&command, &engine.names, cx.wall_time(), reply)
                 });
+                result.err().inspect(|error| engine.stats.error(error));
                 return Ok(());
             }
             ServerCommand::KillScript { is_function } => engine.long_script.kill(is_function)?,

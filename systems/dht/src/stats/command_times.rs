@@ -6,15 +6,19 @@
 
 use crate::stats::histogram::Histogram;
 use core::time::Duration;
-use dht_data::commands::table::COMMANDS;
+use dht_data::commands::table::{COMMANDS, id_of};
 
-/// Time by command.
+const RESETSTAT: usize = id_of("config|resetstat");
+
+/// Time by command. A subcommand has its own histogram, but its total time is added to that of its command.
 #[derive(Debug)]
 pub(super) struct CommandTimes {
     pub(super) nanos: Vec<u64>,
     pub(super) histograms: Vec<Histogram>,
     /// The number of requests per command in the current event, including those executed for other cores.
     in_event: Vec<(u16, u64)>,
+    /// For each command, the part of `in_event` that this core has only forwarded.
+    pub(super) forwarded: Vec<u64>,
 }
 
 impl CommandTimes {
@@ -22,6 +26,7 @@ impl CommandTimes {
         Self {
             nanos: vec![0; COMMANDS.len()],
             histograms: vec![Histogram::default(); COMMANDS.len()],
+            forwarded: vec![0; COMMANDS.len()],
             in_event: Vec::with_capacity(COMMANDS.len()),
         }
     }
@@ -29,7 +34,8 @@ impl CommandTimes {
     pub(super) fn reset(&mut self) {
         self.nanos.fill(0);
         self.histograms.fill(Histogram::default());
-        self.in_event.clear();
+        self.in_event.retain(|(command, _)| usize::from(*command) == RESETSTAT);
+        self.forwarded.fill(0);
     }
 
     /// Counts a command in the current event. A linear search suffices, because most events have only one kind of
@@ -48,12 +54,16 @@ impl CommandTimes {
     pub(super) fn end_event(&mut self, took: Duration) -> (u64, Option<usize>) {
         let nanos = took.as_nanos() as u64;
         let Some(&(last, _)) = self.in_event.last() else { return (0, None) };
-        let (last, count) = (usize::from(last), self.in_event.iter().map(|(_, count)| count).sum());
+        let parent = |command: u16| usize::from(COMMANDS[usize::from(command)].parent);
+        let (last, count) = (parent(last), self.in_event.iter().map(|(_, count)| count).sum());
         let each = nanos / count;
         self.nanos[last] += nanos - each * count;
         for (command, part) in self.in_event.drain(..) {
-            self.nanos[usize::from(command)] += each * part;
-            self.histograms[usize::from(command)].add(each, part);
+            self.nanos[parent(command)] += each * part;
+            let forwarded = core::mem::take(&mut self.forwarded[usize::from(command)]);
+            if part > forwarded {
+                self.histograms[usize::from(command)].add(each, part - forwarded);
+            }
         }
         (count, Some(last))
     }
@@ -62,7 +72,6 @@ impl CommandTimes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dht_data::commands::table::id_of;
 
     #[test]
     fn time_is_shared_by_the_commands_of_an_event() {

@@ -56,7 +56,12 @@ pub struct CoreStats {
     pub hits: u64,
     pub misses: u64,
     pub expired: u64,
+    pub expired_actively: u64,
     pub expired_fields: u64,
+    /// The keys that were removed by flushing a database.
+    pub flushed: u64,
+    /// The large collections and the tables that wait to be freed.
+    pub garbage: u64,
     /// Requests forwarded to other cores, requests forwarded to other nodes, and failed requests to other nodes.
     pub forwarded_to_core: u64,
     pub forwarded: u64,
@@ -149,6 +154,7 @@ pub(crate) struct StoreStats {
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
     pub(super) bytes_peak: u64,
+    pub(super) garbage: u64,
     pub(super) tracking_keys: u64,
     pub(super) tracking_items: u64,
     pub(super) programs: ProgramStats,
@@ -168,6 +174,7 @@ impl StoreStats {
         self.keys += store.databases.len() as u64;
         self.bytes += store.bytes() as u64;
         self.bytes_peak += store.bytes_peak.max(store.bytes() as u64);
+        self.garbage += store.garbage_count() as u64;
         self.tracking_keys += store.tracked.len() as u64;
         self.tracking_items += store.tracked.items() as u64;
         let (script_vm_bytes, function_vm_bytes) = store.programs.interpreter.memory();

@@ -193,6 +193,8 @@ fn memory_lines(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "maxmemory_per_core", memory_max / u64::from(info.cores.max(1)));
     line(text, "maxmemory_policy", info.policy.name());
     line(text, "mem_allocator", "mimalloc");
+    line(text, "lazyfree_pending_objects", sum(cores, |stats| stats.garbage));
+    line(text, "lazyfreed_objects", sum(cores, |stats| stats.flushed));
 }
 
 fn program_lines(text: &mut String, cores: &[CoreStats]) {
@@ -266,6 +268,7 @@ fn stats(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "instantaneous_output_kbps", kilobytes(bytes_out));
     line(text, "rejected_connections", sum(cores, |stats| stats.rejected));
     line(text, "expired_keys", sum(cores, |stats| stats.expired));
+    line(text, "expired_keys_active", sum(cores, |stats| stats.expired_actively));
     line(text, "expired_subkeys", sum(cores, |stats| stats.expired_fields));
     line(text, "evicted_keys", sum(cores, |stats| stats.evicted));
     line(text, "evicted_clients", 0);
@@ -405,10 +408,15 @@ fn latencies(text: &mut String, _: &ServerInfo, cores: &[CoreStats]) {
     }
 }
 
-/// Writes the reply to LATENCY HISTOGRAM.
+/// Writes the reply to LATENCY HISTOGRAM. The name of a command also selects its subcommands.
 pub(crate) fn write_histograms(cores: &[CoreStats], names: &[String], into: &mut Writer<'_>) {
+    let is_named = |name: &str| names.iter().any(|wanted| wanted == name);
     let wanted: Vec<_> = histograms(cores)
-        .filter(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == name))
+        .filter(|(name, _)| {
+            names.is_empty()
+                || is_named(name)
+                || name.split_once('|').is_some_and(|(parent, _)| is_named(parent))
+        })
         .collect();
     into.map(wanted.len());
     for (name, histogram) in wanted {

@@ -28,7 +28,7 @@ pub fn rule_context(grants_all_channels: bool) -> RuleContext {
     RuleContext { grants_all_channels, check_name }
 }
 
-pub(super) fn is_known(name: &[u8]) -> bool {
+pub fn is_known(name: &[u8]) -> bool {
     let is_in = |list: &str, name: &[u8]| list.split(' ').any(|known| known.as_bytes() == name);
     name.strip_prefix(b"@").is_some_and(|category| is_in(CATEGORIES, category))
         || COMMANDS.iter().any(|command| !command.has(INTERNAL) && command.name.as_bytes() == name)

@@ -207,8 +207,12 @@ fn get_keys(words: &[&[u8]], with_flags: bool, names: &CommandNames, into: &mut 
     if !command.takes(words.len()) {
         return Err("ERR Invalid number of arguments specified for command".into());
     }
+    let has_bad_count = command
+        .keys
+        .iter()
+        .any(|spec| matches!(spec.find, Find::Counted { .. }) && spec.positions(words).len() == 0);
     match command.keys_of(words).count() {
-        0 if !command.has(NO_MANDATORY_KEYS) => {
+        count if (count == 0 || has_bad_count) && !command.has(NO_MANDATORY_KEYS) => {
             return Err("ERR Invalid arguments specified for command".into());
         }
         count => into.array(count),

@@ -108,8 +108,17 @@ const FIXED: &[(&str, &str)] = &[
 ];
 
 /// Parameters that CONFIG SET refuses with any value. Some of them are not reported by CONFIG GET either.
-const IMMUTABLE: &[&str] =
-    &["aclfile", "bind", "cluster-enabled", "databases", "dir", "port", "protected-mode", "unixsocket"];
+const IMMUTABLE: &[&str] = &[
+    "aclfile",
+    "cluster-enabled",
+    "daemonize",
+    "databases",
+    "dir",
+    "logfile",
+    "pidfile",
+    "protected-mode",
+    "unixsocket",
+];
 
 /// Returns all parameters with the values in effect. `unix_socket` is the socket's path, or empty.
 pub fn all(

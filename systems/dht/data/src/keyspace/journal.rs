@@ -21,7 +21,11 @@ pub struct Counters {
     pub hits: u64,
     pub misses: u64,
     pub expired: u64,
+    /// The part of `expired` that no command has asked for.
+    pub expired_actively: u64,
     pub expired_fields: u64,
+    /// The keys of flushed databases, which are freed in steps.
+    pub flushed: u64,
     pub evicted: u64,
     pub evicted_scripts: u64,
     pub requeued_jobs: u64,
@@ -33,6 +37,8 @@ impl Counters {
         self.hits += other.hits;
         self.misses += other.misses;
         self.expired += other.expired;
+        self.expired_actively += other.expired_actively;
+        self.flushed += other.flushed;
         self.expired_fields += other.expired_fields;
         self.evicted += other.evicted;
         self.evicted_scripts += other.evicted_scripts;

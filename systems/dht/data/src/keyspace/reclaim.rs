@@ -93,6 +93,7 @@ impl Keyspace<'_> {
                 field_expiries[usize::from(database)].set(key, None);
                 garbage.add(object);
                 self.journal.counters.expired += 1;
+                self.journal.counters.expired_actively += 1;
             });
         }
     }

@@ -261,6 +261,11 @@ impl Store {
         self.garbage.add(self.databases.table_mut(database).remove_at(place));
     }
 
+    /// The number of large collections and of whole tables that wait to be freed.
+    pub fn garbage_count(&self) -> usize {
+        self.garbage.objects.len() + self.garbage.tables.len()
+    }
+
     /// Frees a collection that is not in a table, in steps if it is large.
     pub fn discard(&mut self, object: Box<dyn Object>) {
         self.garbage.add(Some(object));

@@ -83,7 +83,8 @@ impl<'a> Placement<'a> {
     /// Must be called after every request that did not take the fast path of `dispatch`.
     pub(crate) fn end_request(&self, session: &mut Session) {
         let command = session.last_command;
-        session.routing.follows_cluster_nodes &= command.is_some_and(|command| command.name == "cluster");
+        session.routing.follows_cluster_nodes &=
+            command.is_some_and(|command| command.name.starts_with("cluster"));
         // When another node sends a command to several shards, it follows the command with a request for a digest of the slots that each
         // shard serves (see `cluster::gathering`). `held.at_barrier` delays the digest request until the command has run.
         session.held.at_barrier |= session.routing.entry_node.is_some()
