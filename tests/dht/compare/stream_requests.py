@@ -307,7 +307,12 @@ FAMILY = Family(
     type_name=b"stream",
     read=read,
     preceded_by={name: ["xadd", None, FUTURE_ID, b"f", b"v"] for name in IN_FUTURE},
-    forms={"xadd automatic": "xadd", "xadd idempotent": "xcfgset", "xtrim with policy": "xdelex", **dict.fromkeys(CHANGED, "hexpire")},
+    forms={
+        "xadd automatic": "xadd",
+        "xadd idempotent": "xcfgset",
+        "xtrim with policy": "xdelex",
+        **dict.fromkeys(CHANGED, "hexpire"),
+    },
     never_spoilt=IN_FUTURE,
     allowed=[
         (["xpending", "xinfo|consumers", "xinfo|stream"], same_but_for_times, "the clock, and there is no radix tree"),
