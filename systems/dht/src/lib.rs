@@ -66,7 +66,7 @@ pub use node_config::FullConfig;
 #[doc(hidden)]
 pub use node_config::Host;
 #[doc(hidden)]
-pub use node_config::container_memory::cores_that_fit;
+pub use node_config::container_memory::{SMALL_MEMORY_MAX, cores_that_fit};
 pub use node_config::replication::Replication;
 #[doc(hidden)]
 pub use replication::exit::TO_JOIN_AGAIN;

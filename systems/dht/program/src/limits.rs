@@ -120,10 +120,10 @@ impl LimitOptions {
 
     /// Selects the allocator that wastes less memory if the data or the container is small.
     pub(crate) fn choose_allocator(&self) {
-        /// Above this size, the free blocks in mimalloc's size classes are a small share of the memory.
-        const SMALL_MAX: u64 = 512 << 20;
         let container = reactor::cgroup::ContainerLimits::of_this_process().memory;
-        if (1..=SMALL_MAX).contains(&self.max_memory) || container.is_some_and(|bytes| bytes <= SMALL_MAX) {
+        if (1..=dht::SMALL_MEMORY_MAX).contains(&self.max_memory)
+            || container.is_some_and(|bytes| bytes <= dht::SMALL_MEMORY_MAX)
+        {
             cli::process::allocator::use_best_fit();
         }
     }

@@ -130,7 +130,8 @@ impl NodeSettings {
         if let Some(container_bytes) = node.host.container_bytes
             && node.shard.core == SEQUENCER
             && self.checked_memory_max.replace(memory_max) != Some(memory_max)
-            && let Some(warning) = container_memory::warning(memory_max, container_bytes, node.shard.cores)
+            && let Some(warning) =
+                container_memory::warning(memory_max, container_bytes, node.shard.cores, node.config.has_data)
         {
             node.warn(&warning);
         }
