@@ -6,8 +6,10 @@
 pub(crate) mod bit_count;
 mod block_size;
 mod byte_lanes;
+mod compact_name;
 pub mod element;
 mod field;
+mod field_buckets;
 mod field_segment;
 mod field_table;
 pub(crate) mod geohash;
@@ -17,6 +19,7 @@ pub(crate) mod hyperloglog;
 pub(crate) mod list;
 pub(crate) mod long_double;
 mod long_records;
+mod packed_fields;
 pub(crate) mod set;
 pub(crate) mod set_algebra;
 mod signed;

@@ -114,9 +114,8 @@ fn hash_value(seed: u64, value: ValueRef<'_>) -> u64 {
         }
         ValueRef::Hash(hash) => {
             let fields = hash.iter().map(|field| {
-                field
-                    .value
-                    .with_bytes(|bytes| chain(chain(seed ^ field.expiry.unwrap_or(0), field.name), bytes))
+                let name = field.name.with_bytes(|name| chain(seed ^ field.expiry.unwrap_or(0), name));
+                field.value.with_bytes(|bytes| chain(name, bytes))
             });
             fields.fold(0, u64::wrapping_add)
         }

@@ -11,7 +11,7 @@ use crate::protocol::continuation::{Portable, STEP_BYTES};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::element::Element;
-use crate::values::hash::{Field, Hash, HashRef};
+use crate::values::hash::{Field, Hash, HashRef, StoredField};
 use crate::values::long_double::LongDouble;
 use machine::Rng;
 use wire::resp::Writer;
@@ -25,7 +25,7 @@ pub(super) const FAMILY: Family = Family { group: "hash", categories: &["hash"],
     on_keys("hincrby", 4, WRITE | DENYOOM | FAST | ON_FIELD, READS_AND_UPDATES, hincrby, "Adds a number to the integer in a field."),
     on_keys("hincrbyfloat", 4, WRITE | DENYOOM | FAST | ON_FIELD, READS_AND_UPDATES, hincrbyfloat,
         "Increments the floating-point number in a field."),
-    on_keys("hkeys", 2, READONLY, READS, |a, k, r| all_fields(a, k, r, |field| Element::Text(field.name)),
+    on_keys("hkeys", 2, READONLY, READS, |a, k, r| all_fields(a, k, r, |field| field.name),
         "Returns the names of all fields."),
     on_keys("hlen", 2, READONLY | FAST, INSPECTS, hlen, "Returns the number of fields."),
     on_keys("hmget", -3, READONLY | FAST | ON_FIELD | COPIES, READS, hmget, "Returns the values of several fields."),
@@ -80,7 +80,7 @@ fn hgetall(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
         reply,
         |count, into| into.map(count),
         |field, into| {
-            into.bulk(field.name);
+            field.name.with_bytes(|name| into.bulk(name));
             field.value.with_bytes(|value| into.bulk(value));
         },
     )
@@ -90,7 +90,7 @@ fn all_fields(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
-    part: fn(Field<'_>) -> Element<'_>,
+    part: fn(StoredField<'_>) -> Element<'_>,
 ) -> Result {
     write_fields(
         args,
@@ -107,7 +107,7 @@ fn write_fields(
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
     write_header: fn(usize, &mut Writer<'_>),
-    write: impl Fn(Field<'_>, &mut Writer<'_>) + Clone + Portable,
+    write: impl Fn(StoredField<'_>, &mut Writer<'_>) + Clone + Portable,
 ) -> Result {
     let key = args.key(1, keyspace);
     let hash = keyspace.hash(key)?;
@@ -207,8 +207,8 @@ fn hscan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
     let options = if hash.len() > 0 { ScanOptions::parse(args, 3)? } else { ScanOptions::default() };
     let mut found = Vec::new();
     let next = hash.scan(cursor, options.count, |field| {
-        if options.matches(field.name) {
-            found.push(Element::Text(field.name));
+        if field.name.with_bytes(|name| options.matches(name)) {
+            found.push(field.name);
             found.extend((!options.without_values).then_some(field.value));
         }
     });
@@ -222,33 +222,36 @@ fn hscan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
 fn hrandfield(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let mut random = keyspace.random();
     if args.len() == 2 {
-        reply.optional(keyspace.hash(args.key(1, keyspace))?.random(&mut random).map(|field| field.name));
+        write_element(
+            keyspace.hash(args.key(1, keyspace))?.random(&mut random).map(|field| field.name),
+            reply,
+        );
         return Ok(());
     }
     Selection::parse(args, "WITHVALUES")?.write(keyspace.hash(args.key(1, keyspace))?, &mut random, reply)
 }
 
 impl<'a> Population for HashRef<'a> {
-    type Element = Field<'a>;
+    type Element = StoredField<'a>;
 
     fn size(self) -> usize {
         self.len()
     }
 
-    fn elements(self) -> impl Iterator<Item = Field<'a>> {
+    fn elements(self) -> impl Iterator<Item = StoredField<'a>> {
         self.iter()
     }
 
-    fn draw(self, random: &mut Rng) -> Option<Field<'a>> {
+    fn draw(self, random: &mut Rng) -> Option<StoredField<'a>> {
         self.random(random)
     }
 
-    fn identity(field: Field<'a>) -> impl Ord {
+    fn identity(field: StoredField<'a>) -> impl Ord {
         field.name
     }
 
-    fn write(field: Field<'a>, with_value: bool, reply: &mut Reply<'_>) {
-        reply.bulk(field.name);
+    fn write(field: StoredField<'a>, with_value: bool, reply: &mut Reply<'_>) {
+        write_element(Some(field.name), reply);
         if with_value {
             write_element(Some(field.value), reply);
         }

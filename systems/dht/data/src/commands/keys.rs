@@ -219,7 +219,7 @@ fn encoding(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>)
         ValueRef::String(value) if wire::resp::integer(value.as_bytes()).is_some() => "int",
         ValueRef::String(value) if value.as_bytes().len() <= EMBEDDED_MAX => "embstr",
         ValueRef::String(_) => "raw",
-        ValueRef::Hash(HashRef::Table(_)) => "hashtable",
+        ValueRef::Hash(HashRef::Buckets(_) | HashRef::Table(_)) => "hashtable",
         ValueRef::Hash(hash) if hash.next_expiry().is_some() => "listpackex",
         ValueRef::Hash(_) | ValueRef::List(ListRef::Packed(_)) => "listpack",
         ValueRef::List(ListRef::Chunked(_)) => "quicklist",

@@ -139,9 +139,11 @@ fn copy_elements(value: ValueRef<'_>, options: &Options<'_>) -> Result<Strings> 
         ValueRef::SortedSet(set) if is_reversed => {
             set.range(set.len() - wanted.end..set.len() - wanted.start)
                 .rev()
-                .for_each(|element| push(element.member));
+                .for_each(|element| element.member.with_bytes(&mut push));
         }
-        ValueRef::SortedSet(set) => set.range(wanted).for_each(|element| push(element.member)),
+        ValueRef::SortedSet(set) => {
+            set.range(wanted).for_each(|element| element.member.with_bytes(&mut push))
+        }
         ValueRef::Set(set) => {
             let mut position = 0;
             set.for_each(|member| {

@@ -290,7 +290,9 @@ pub fn write_value(value: ValueRef<'_>, expiry: Option<WallTime>, into: &mut Vec
         ValueRef::String(value) => {
             return Effect::Set { value: value.as_bytes(), expiry }.write(into);
         }
-        ValueRef::Hash(hash) => hash.iter().for_each(|field| Effect::SetField(field).write(into)),
+        ValueRef::Hash(hash) => {
+            hash.iter().for_each(|field| field.with_text(|field| Effect::SetField(field).write(into)))
+        }
         ValueRef::List(list) => list.for_each(|element| Effect::Push(End::Back, element).write(into)),
         ValueRef::Set(set) => sets::write_all(set, into),
         ValueRef::SortedSet(sorted_set) => sorted_sets::write_all(sorted_set, into),

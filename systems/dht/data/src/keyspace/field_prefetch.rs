@@ -4,7 +4,7 @@
 //! and each step is done for all requests before the next step begins. The CPU then waits for the misses of different requests in parallel.
 
 use crate::values::ValueRef;
-use crate::values::hash::{FieldSearch, HashRef};
+use crate::values::hash::FieldSearch;
 use crate::values::set::SetRef;
 use crate::values::sorted_set::SortedSetRef;
 use machine::WallTime;
@@ -26,7 +26,12 @@ pub fn prefetch_fields<'r>(requests: impl Iterator<Item = ((&'r Table, EntryLoca
         };
         previous = Some((key, value));
         match value {
-            Some(ValueRef::Hash(HashRef::Table(fields)) | ValueRef::Set(SetRef::Table(fields))) => {
+            Some(ValueRef::Hash(hash)) => {
+                if let Some(search) = hash.prefetch(field) {
+                    searches.push(search);
+                }
+            }
+            Some(ValueRef::Set(SetRef::Table(fields))) => {
                 searches.push(fields.prefetch_segment(field));
             }
             Some(ValueRef::SortedSet(SortedSetRef::Large(set))) => searches.push(set.prefetch(field)),

@@ -8,7 +8,7 @@ use crate::keyspace::effect::Effect;
 use crate::keyspace::saved_keys::short_copy;
 use crate::protocol::errors::{Error, Result};
 use crate::values::ValueRef;
-use crate::values::hash::{Field, Hash, HashRef};
+use crate::values::hash::{Field, Hash, HashRef, StoredField};
 
 /// A hash whose changes are recorded.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl HashEditor<'_, '_> {
     }
 
     #[inline]
-    pub(crate) fn get(&self, name: &[u8]) -> Option<Field<'_>> {
+    pub(crate) fn get(&self, name: &[u8]) -> Option<StoredField<'_>> {
         self.hash.as_ref().get(name)
     }
 

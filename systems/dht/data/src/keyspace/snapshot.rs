@@ -404,7 +404,7 @@ fn write_bytes(string: &[u8], written: &mut u64, length_max: usize, into: &mut V
 
 fn write_fields(hash: &mut Hash, cursor: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {
     hash.drain_some(cursor, |field| {
-        Effect::SetField(field).write(into);
+        field.with_text(|field| Effect::SetField(field).write(into));
         into.len() < length_max
     })
 }

@@ -82,8 +82,9 @@ impl SortedSetEditor<'_, '_> {
             let seed = self.seed;
             self.journal.save_inverse(self.set, |set| {
                 let removed = (ranks.len() <= SAVED_RANGE_MAX).then(|| set.as_ref().range(ranks.clone()))?;
-                let removed: Vec<_> =
-                    removed.map(|old| Some((old.score, short_copy(old.member)?))).collect::<Option<_>>()?;
+                let removed: Vec<_> = removed
+                    .map(|old| Some((old.score, old.member.with_bytes(short_copy)?)))
+                    .collect::<Option<_>>()?;
                 Some(move |set: &mut SortedSet| {
                     removed
                         .iter()
@@ -167,7 +168,9 @@ impl Keyspace<'_> {
         self.edit(key, |set: &mut SortedSet, journal| {
             *set = new;
             for element in set.as_ref().iter() {
-                journal.record(&Effect::OnSortedSet(SortedSetEffect::Insert(element)));
+                element.with_text(|element| {
+                    journal.record(&Effect::OnSortedSet(SortedSetEffect::Insert(element)))
+                });
             }
             set.as_ref().len()
         })

@@ -152,7 +152,7 @@ async fn write_value(value: ValueRef<'_>, encoder: &mut Encoder<'_>) {
         ValueRef::SortedSet(set) => {
             encoder.count(set.len());
             for element in set.iter() {
-                encoder.string(element.member).await;
+                write_element(element.member, encoder).await;
                 encoder.raw(&element.score.to_le_bytes());
             }
         }
@@ -177,7 +177,7 @@ async fn write_hash(hash: HashRef<'_>, encoder: &mut Encoder<'_>) {
         if let Some(earliest) = earliest {
             encoder.number(field.expiry.map_or(0, |expiry| expiry - earliest + 1));
         }
-        encoder.string(field.name).await;
+        write_element(field.name, encoder).await;
         write_element(field.value, encoder).await;
     }
 }

@@ -11,6 +11,7 @@
 //! ```
 
 use crate::values::{signed, varint};
+use std::borrow::Cow;
 
 const LONG: u8 = 240;
 const INTEGER: u8 = 248;
@@ -62,7 +63,7 @@ impl<'a> Element<'a> {
         self.with_bytes(<[u8]>::len)
     }
 
-    pub(crate) fn to_vec(self) -> Vec<u8> {
+    pub fn to_vec(self) -> Vec<u8> {
         self.with_bytes(<[u8]>::to_vec)
     }
 
@@ -116,6 +117,16 @@ impl<'a> Element<'a> {
             ..LONG => Self::Text(body),
             LONG..INTEGER => Self::Text(&body[margin..body.len() - margin]),
             INTEGER.. => Self::Integer(signed::read(body)),
+        }
+    }
+}
+
+impl<'a> From<Element<'a>> for Cow<'a, [u8]> {
+    #[inline]
+    fn from(element: Element<'a>) -> Self {
+        match element {
+            Element::Text(text) => Self::Borrowed(text),
+            Element::Integer(_) => Self::Owned(element.to_vec()),
         }
     }
 }

@@ -269,7 +269,8 @@ impl FieldTable {
 
     /// Visits about `count` fields from `cursor` on. Returns the next cursor, or 0 at the end.
     pub(super) fn scan<'a>(&'a self, cursor: u64, count: usize, mut visit: impl FnMut(Field<'a>)) -> u64 {
-        let fingerprint = self.hasher.hash_one(0_u8) >> (u64::BITS - FINGERPRINT_BITS);
+        // The cursors of `FieldBuckets` have the fingerprint 0.
+        let fingerprint = (self.hasher.hash_one(0_u8) >> (u64::BITS - FINGERPRINT_BITS)).max(1);
         let cursor_at = |hash: u32| fingerprint << u32::BITS | u64::from(hash);
         let from = if cursor >> u32::BITS == fingerprint { cursor as u32 } else { 0 };
         let segments = self.root.items[self.root.index_of(from)..].iter().flat_map(|page| {

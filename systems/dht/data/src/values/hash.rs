@@ -1,22 +1,23 @@
-//! Hashes. A small hash is packed and keeps the insertion order, as in Redis. A larger one is a [`FieldTable`].
+//! Hashes. A small hash is packed and keeps the insertion order, as in Redis. A larger one is a [`FieldBuckets`] or a [`FieldTable`].
 //!
-//! The packed form has one byte for the number of fields, one for the number of fields with an expiry, and then the fields. Each field is
-//! encoded as a *record* (see `field.rs`), preceded by the record's length as a varint. In both forms, a value that is the text of an
-//! integer is stored in binary.
+//! The packed form has one byte for the number of fields, one for the number of fields with an expiry, and then the
+//! [fields](packed_fields). All forms store integers in binary, both as values and as [names](compact_name). This module encodes and decodes
+//! the names, so the forms see only encoded names.
 
+use crate::values::compact_name::{self, Encoder};
+use crate::values::element::Element;
 pub(crate) use crate::values::field::Field;
+use crate::values::field_buckets::FieldBuckets;
 pub(crate) use crate::values::field_table::FieldSearch;
 use crate::values::field_table::FieldTable;
-use crate::values::{Collection, Type, varint};
+use crate::values::{Collection, Type, packed_fields};
 use core::ops::Range;
 use machine::Rng;
 use state::table::{Object, Relocator};
 use std::sync::Arc;
 
-/// The maximum number of fields and of bytes in a packed hash. The limits are low because a look-up searches the fields linearly, and a
-/// change copies them all.
+/// The maximum number of fields in a packed hash. The limit is low because a look-up searches the fields linearly.
 const PACKED_FIELDS_MAX: usize = 128;
-const PACKED_BYTES_MAX: usize = 8 * 1024;
 
 const HEADER: usize = 2;
 
@@ -24,25 +25,55 @@ const HEADER: usize = 2;
 #[derive(Clone, Copy, Debug)]
 pub enum HashRef<'a> {
     Packed(&'a [u8]),
+    Buckets(&'a FieldBuckets),
     Table(&'a FieldTable),
 }
 
-/// Returns the records of a packed hash with their byte ranges. Each range includes the varint that precedes the record.
-#[inline]
-fn packed_records(bytes: &[u8]) -> impl Iterator<Item = (Range<usize>, &[u8])> {
-    let mut rest = bytes.get(HEADER..).unwrap_or_default();
-    core::iter::from_fn(move || {
-        let start = bytes.len() - rest.len();
-        let length = (!rest.is_empty()).then(|| varint::take(&mut rest))?;
-        let record = rest.split_off(..length as usize)?;
-        Some((start..bytes.len() - rest.len(), record))
-    })
+/// A field that was read from a hash. Its name and its value are canonical elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredField<'a> {
+    pub name: Element<'a>,
+    pub value: Element<'a>,
+    /// The Unix time in milliseconds at which the field expires.
+    pub expiry: Option<u64>,
+}
+
+impl<'a> StoredField<'a> {
+    #[inline(always)]
+    fn decode(Field { name, value, expiry }: Field<'a>) -> Self {
+        Self { name: compact_name::decode(name), value, expiry }
+    }
+
+    /// Calls `visit` with the field under the name that the client sent.
+    #[inline]
+    pub fn with_text<R>(self, visit: impl FnOnce(Field<'_>) -> R) -> R {
+        self.name.with_bytes(|name| visit(Field { name, value: self.value, expiry: self.expiry }))
+    }
 }
 
 #[inline]
 fn find_packed<'a>(bytes: &'a [u8], name: &[u8]) -> Option<(Range<usize>, Field<'a>)> {
-    let (range, record) = packed_records(bytes).find(|(_, record)| Field::name_in(record) == name)?;
-    Some((range, Field::from_record(record)))
+    packed_fields::find(bytes, HEADER..bytes.len(), name)
+}
+
+/// Stores a field and returns whether it is new. Returns `None`, and changes nothing, if the packed form has no room.
+#[inline]
+fn set_packed(bytes: &mut Vec<u8>, field: Field<'_>) -> Option<bool> {
+    let end = bytes.len();
+    let (old, old_expiry) =
+        find_packed(bytes, field.name).map_or((end..end, None), |(range, old)| (range, old.expiry));
+    let is_new = old.is_empty();
+    if (is_new && usize::from(bytes[0]) == PACKED_FIELDS_MAX)
+        || end + field.record_length() > packed_fields::BYTES_MAX
+    {
+        return None;
+    }
+    let length = packed_fields::length(field);
+    packed_fields::resize(bytes, old.clone(), length);
+    packed_fields::write(field, &mut bytes[old.start..][..length]);
+    bytes[0] += u8::from(is_new);
+    bytes[1] = bytes[1] + u8::from(field.expiry.is_some()) - u8::from(old_expiry.is_some());
+    Some(is_new)
 }
 
 impl<'a> HashRef<'a> {
@@ -52,53 +83,77 @@ impl<'a> HashRef<'a> {
     pub(crate) fn len(self) -> usize {
         match self {
             Self::Packed(bytes) => usize::from(bytes[0]),
+            Self::Buckets(buckets) => buckets.len(),
             Self::Table(table) => table.len(),
         }
     }
 
     #[inline]
-    pub(crate) fn get(self, name: &[u8]) -> Option<Field<'a>> {
-        match self {
+    pub(crate) fn get(self, name: &[u8]) -> Option<StoredField<'a>> {
+        let mut encoder = Encoder::default();
+        let name = encoder.encode(name);
+        let field = match self {
             Self::Packed(bytes) => find_packed(bytes, name).map(|(_, field)| field),
+            Self::Buckets(buckets) => buckets.get(name),
             Self::Table(table) => table.get(name),
-        }
+        };
+        field.map(StoredField::decode)
     }
 
-    pub fn iter(self) -> impl Iterator<Item = Field<'a>> {
+    /// Begins to prefetch the memory that a look-up of this name will read. Returns the search if it has more steps.
+    #[inline]
+    pub(crate) fn prefetch(self, name: &[u8]) -> Option<FieldSearch<'a>> {
+        match self {
+            Self::Packed(_) => {}
+            Self::Buckets(buckets) => buckets.prefetch(Encoder::default().encode(name)),
+            Self::Table(table) => return Some(table.prefetch_segment(Encoder::default().encode(name))),
+        }
+        None
+    }
+
+    pub fn iter(self) -> impl Iterator<Item = StoredField<'a>> {
+        self.encoded_fields().map(StoredField::decode)
+    }
+
+    fn encoded_fields(self) -> impl Iterator<Item = Field<'a>> {
         let (bytes, table) = match self {
-            Self::Packed(bytes) => (bytes, None),
+            Self::Packed(bytes) => (&bytes[HEADER..], None),
+            Self::Buckets(buckets) => (buckets.records(), None),
             Self::Table(table) => (&[][..], Some(table)),
         };
-        let packed = packed_records(bytes).map(|(_, record)| Field::from_record(record));
-        packed.chain(table.into_iter().flat_map(FieldTable::iter))
+        packed_fields::iter(bytes).chain(table.into_iter().flat_map(FieldTable::iter))
     }
 
     /// Visits about `count` fields, or all fields of a packed hash. Returns the next cursor, or 0 at the end.
-    pub(crate) fn scan(self, cursor: u64, count: usize, visit: impl FnMut(Field<'a>)) -> u64 {
+    pub(crate) fn scan(self, cursor: u64, count: usize, mut visit: impl FnMut(StoredField<'a>)) -> u64 {
+        let visit = |field| visit(StoredField::decode(field));
         match self {
             Self::Packed(_) => {
-                self.iter().for_each(visit);
+                self.encoded_fields().for_each(visit);
                 0
             }
+            Self::Buckets(buckets) => buckets.scan(cursor, count, visit),
             Self::Table(table) => table.scan(cursor, count, visit),
         }
     }
 
     /// Returns a uniformly random field, or `None` if the hash is empty.
-    pub(crate) fn random(self, random: &mut Rng) -> Option<Field<'a>> {
-        match self {
+    pub(crate) fn random(self, random: &mut Rng) -> Option<StoredField<'a>> {
+        let field = match self {
             _ if self.len() == 0 => None,
-            Self::Packed(_) => self.iter().nth(random.below(self.len() as u64) as usize),
+            Self::Packed(_) => self.encoded_fields().nth(random.below(self.len() as u64) as usize),
+            Self::Buckets(buckets) => Some(buckets.random(random)),
             Self::Table(table) => Some(table.random(random)),
-        }
+        };
+        field.map(StoredField::decode)
     }
 
     /// Returns a lower bound on the earliest expiry of any field, or `None` if no field has an expiry.
     #[inline]
     pub fn next_expiry(self) -> Option<u64> {
         match self {
-            Self::Packed([_, 0, ..]) => None,
-            Self::Packed(_) => self.iter().filter_map(|field| field.expiry).min(),
+            Self::Packed([_, 0, ..]) | Self::Buckets(_) => None,
+            Self::Packed(_) => self.encoded_fields().filter_map(|field| field.expiry).min(),
             Self::Table(table) => table.next_expiry(),
         }
     }
@@ -108,6 +163,7 @@ impl<'a> HashRef<'a> {
 #[derive(Clone, Debug)]
 pub(crate) enum Hash {
     Packed(Vec<u8>),
+    Buckets(Arc<FieldBuckets>),
     /// The `Arc` makes a copy for another core O(1).
     Table(Arc<FieldTable>),
 }
@@ -123,6 +179,7 @@ impl Hash {
     pub(crate) fn as_ref(&self) -> HashRef<'_> {
         match self {
             Self::Packed(bytes) => HashRef::Packed(bytes),
+            Self::Buckets(buckets) => HashRef::Buckets(buckets),
             Self::Table(table) => HashRef::Table(table),
         }
     }
@@ -130,47 +187,37 @@ impl Hash {
     /// Stores a field and returns whether it is new. `seed` is the table's hash seed, used if the hash outgrows the packed form.
     #[inline]
     pub(crate) fn set(&mut self, field: Field<'_>, seed: u64) -> bool {
-        let field = Field { value: field.value.canonical(), ..field };
-        let bytes = match self {
-            Self::Table(table) => return Arc::make_mut(table).set(field),
-            Self::Packed(bytes) => bytes,
+        let mut encoder = Encoder::default();
+        let field = Field { name: encoder.encode(field.name), value: field.value.canonical(), ..field };
+        let is_new = match self {
+            Self::Packed(bytes) => set_packed(bytes, field),
+            Self::Buckets(buckets) => Arc::make_mut(buckets).set(field),
+            Self::Table(table) => Some(Arc::make_mut(table).set(field)),
         };
-        let old = find_packed(bytes, field.name).map(|(range, old)| (range, old.expiry.is_some()));
-        let is_new = old.is_none();
-        let record_length = field.record_length();
-        if (is_new && usize::from(bytes[0]) == PACKED_FIELDS_MAX)
-            || bytes.len() + record_length > PACKED_BYTES_MAX
+        is_new.unwrap_or_else(|| self.grow(field, seed))
+    }
+
+    /// Changes to a form that has room for an encoded field, and stores the field. Returns whether it is new.
+    #[cold]
+    fn grow(&mut self, field: Field<'_>, seed: u64) -> bool {
+        let len = self.as_ref().len();
+        let fields = || self.as_ref().encoded_fields().chain([field]);
+        *self = if len == PACKED_FIELDS_MAX
+            && let Some(buckets) = FieldBuckets::collect(fields())
         {
+            Self::Buckets(Arc::new(buckets))
+        } else {
             let mut table = FieldTable::new(seed);
-            for field in HashRef::Packed(bytes).iter().chain([field]) {
-                table.set(field);
-            }
-            *self = Self::Table(Arc::new(table));
-            return is_new;
-        }
-        let end = bytes.len();
-        varint::write(record_length as u64, bytes);
-        let start = bytes.len();
-        bytes.resize(start + record_length, 0);
-        field.write_record(&mut bytes[start..]);
-        bytes[1] += u8::from(field.expiry.is_some());
-        match old {
-            None => bytes[0] += 1,
-            Some((range, had_expiry)) => {
-                // The new encoding moves from the end to the position of the old one.
-                let length = bytes.len() - end;
-                bytes[range.end..].rotate_right(length);
-                bytes.drain(range);
-                bytes[1] -= u8::from(had_expiry);
-            }
-        }
-        is_new
+            fields().for_each(|field| _ = table.set(field));
+            Self::Table(Arc::new(table))
+        };
+        self.as_ref().len() > len
     }
 
     /// Sets or removes the expiry of a field. Returns whether the field exists.
     pub(crate) fn set_expiry(&mut self, name: &[u8], expiry: Option<u64>, seed: u64) -> bool {
         if let Self::Table(table) = self
-            && Arc::make_mut(table).overwrite_expiry(name, expiry)
+            && Arc::make_mut(table).overwrite_expiry(Encoder::default().encode(name), expiry)
         {
             return true;
         }
@@ -181,7 +228,10 @@ impl Hash {
 
     /// Returns whether the field existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
+        let mut encoder = Encoder::default();
+        let name = encoder.encode(name);
         let bytes = match self {
+            Self::Buckets(buckets) => return Arc::make_mut(buckets).remove(name),
             Self::Table(table) => return Arc::make_mut(table).remove(name),
             Self::Packed(bytes) => bytes,
         };
@@ -195,10 +245,14 @@ impl Hash {
     }
 
     /// Visits the next fields until `visit` returns false, and frees the visited parts. This destroys the hash, so call it only on a copy.
-    /// `cursor` is 0 in the first call. Returns whether all fields have been visited. A packed hash is visited in one call.
-    pub(crate) fn drain_some(&mut self, cursor: &mut u64, mut visit: impl FnMut(Field<'_>) -> bool) -> bool {
+    /// `cursor` is 0 in the first call. Returns whether all fields have been visited. Only a table needs several calls.
+    pub(crate) fn drain_some(
+        &mut self,
+        cursor: &mut u64,
+        mut visit: impl FnMut(StoredField<'_>) -> bool,
+    ) -> bool {
         if let Self::Table(table) = self {
-            return Arc::make_mut(table).drain_some(cursor, visit);
+            return Arc::make_mut(table).drain_some(cursor, |field| visit(StoredField::decode(field)));
         }
         self.as_ref().iter().for_each(|field| _ = visit(field));
         true
@@ -208,11 +262,14 @@ impl Hash {
     /// fields) are processed.
     pub(crate) fn remove_expired(&mut self, now_ms: u64, segments_max: usize, mut gone: impl FnMut(&[u8])) {
         if let Self::Table(table) = self {
+            let gone = |name: &[u8]| compact_name::decode(name).with_bytes(&mut gone);
             return Arc::make_mut(table).remove_expired(now_ms, segments_max, gone);
         }
-        for field in self.clone().as_ref().iter().filter(|field| field.is_expired(now_ms)) {
-            gone(field.name);
-            self.remove(field.name);
+        for field in self.clone().as_ref().encoded_fields().filter(|field| field.is_expired(now_ms)) {
+            compact_name::decode(field.name).with_bytes(|name| {
+                gone(name);
+                self.remove(name);
+            });
         }
     }
 }
@@ -254,6 +311,7 @@ impl Object for Hash {
         size_of::<Self>()
             + match self {
                 Self::Packed(bytes) => bytes.len(),
+                Self::Buckets(buckets) => buckets.bytes(),
                 Self::Table(table) => size_of::<FieldTable>() + table.bytes(),
             }
     }
@@ -265,6 +323,7 @@ impl Object for Hash {
     fn block_bytes(&self) -> usize {
         match self {
             Self::Packed(bytes) => bytes.len(),
+            Self::Buckets(buckets) => buckets.block_bytes(),
             Self::Table(table) => table.block_bytes(),
         }
     }
@@ -272,6 +331,7 @@ impl Object for Hash {
     fn relocate(&mut self, from: u64, relocator: &mut Relocator) -> Option<u64> {
         match self {
             Self::Packed(bytes) => relocator.vec(bytes),
+            Self::Buckets(buckets) => Arc::get_mut(buckets)?.relocate(relocator),
             Self::Table(table) => {
                 return Arc::get_mut(table)?.relocate(from as usize, relocator).map(|next| next as u64);
             }
@@ -281,88 +341,4 @@ impl Object for Hash {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use machine::Seed;
-    use std::collections::BTreeMap;
-
-    type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
-
-    fn contents(hash: &Hash) -> Model {
-        let mut found = Model::new();
-        let mut cursor = 0;
-        loop {
-            cursor = hash.as_ref().scan(cursor, 7, |field| {
-                assert_eq!(hash.as_ref().get(field.name), Some(field));
-                assert!(found.insert(field.name.to_vec(), (field.value.to_vec(), field.expiry)).is_none());
-            });
-            if cursor == 0 {
-                assert_eq!([hash.as_ref().len(), hash.as_ref().iter().count()], [found.len(); 2]);
-                return found;
-            }
-        }
-    }
-
-    #[test]
-    fn an_integer_value_is_stored_in_binary() {
-        let mut hash = Hash::default();
-        hash.set(Field::new(b"time", b"1700000000000", None), 0);
-        assert_eq!(hash.packed().map(<[u8]>::len), Some(HEADER + 2 + "time".len() + 6));
-    }
-
-    #[test]
-    fn a_scan_misses_no_field_when_the_table_is_replaced() {
-        let names: Vec<String> = (0..1000).map(|number| number.to_string()).collect();
-        let [old, new] = [1, 2].map(|seed| {
-            let mut hash = Hash::default();
-            for name in &names {
-                hash.set(Field::new(name.as_bytes(), b"", None), seed);
-            }
-            hash
-        });
-        let mut seen = std::collections::BTreeSet::new();
-        let cursor = old.as_ref().scan(0, 500, |field| _ = seen.insert(field.name));
-        assert_eq!(new.as_ref().scan(cursor, 1000, |field| _ = seen.insert(field.name)), 0);
-        assert_eq!(seen.len(), names.len());
-    }
-
-    #[test]
-    fn a_hash_matches_a_model_and_its_copies_do_not_change() {
-        sim::for_seeds(12, |seed| {
-            let mut random = Seed::new(seed).stream("changes");
-            let names = [20, 200, 2_000][seed as usize % 3];
-            let mut hash = Hash::default();
-            let mut model = Model::new();
-            for round in 0..12 {
-                let copy = (hash.clone(), model.clone());
-                for _ in 0..names / 2 {
-                    let name = random.below(names).to_string().into_bytes();
-                    if random.below(12) < round {
-                        assert_eq!(hash.remove(&name), model.remove(&name).is_some());
-                        continue;
-                    }
-                    let byte = b"019-\xff"[random.below(5) as usize];
-                    let value = vec![byte; [0, 3, 3, 19, 130, 245, 300][random.below(7) as usize]];
-                    let expiry = (random.below(3) == 0).then(|| round + random.below(5));
-                    if random.below(4) == 0 {
-                        let stored = model.get_mut(&name).map(|(_, stored)| *stored = expiry);
-                        assert_eq!(hash.set_expiry(&name, expiry, seed), stored.is_some());
-                        continue;
-                    }
-                    let is_new = hash.set(Field::new(&name, &value, expiry), seed);
-                    assert_eq!(is_new, model.insert(name, (value, expiry)).is_none());
-                }
-                while hash.next_expiry().is_some_and(|expiry| expiry <= round) {
-                    hash.remove_expired(round, 2, |name| {
-                        assert!(model.remove(name).unwrap().1.unwrap() <= round)
-                    });
-                }
-                assert!(model.values().all(|(_, expiry)| expiry.is_none_or(|expiry| expiry > round)));
-                assert!(contents(&hash) == model && contents(&copy.0) == copy.1, "seed {seed}");
-                assert_eq!(hash.as_ref().random(&mut random).is_some(), !model.is_empty());
-            }
-            model.keys().for_each(|name| assert!(hash.remove(name)));
-            assert!(hash.bytes() <= Hash::Table(Arc::new(FieldTable::new(0))).bytes(), "seed {seed}");
-        });
-    }
-}
+mod tests;

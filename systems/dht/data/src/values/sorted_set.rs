@@ -1,5 +1,5 @@
 //! Sorted sets. A small set is packed into one buffer, called a [run](packed_run). A large set consists of a [tree], which keeps the
-//! elements in order, and a [map](members) from each member to its score.
+//! elements in order, and a [map](members) from each member to its score. A small set [encodes](compact_name) its members.
 //!
 //! Every range, whether of scores or of members, is first converted to a range of ranks. Scores are never NaN, and negative zero is
 //! stored as zero.
@@ -11,19 +11,43 @@ mod packed_run;
 mod score;
 mod tree;
 
-use crate::values::{Collection, Type};
+use crate::values::compact_name::{self, Encoder};
+use crate::values::{Collection, Type, element};
 use core::ops::Range;
 use large::Large;
 pub(crate) use packed_run::Element;
 use packed_run::Run;
 use score::EncodedScore;
 use state::table::{Object, Relocator};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The maximum number of elements and of bytes in a packed set. The limits are low because a look-up by member searches the elements
 /// linearly, and a change copies them all.
 const PACKED_LEN_MAX: usize = 128;
 const PACKED_BYTES_MAX: usize = 8 * 1024;
+
+/// An element that was read from a sorted set. The members of a large set are always text.
+#[derive(Clone, Copy, Debug)]
+pub struct StoredElement<'a> {
+    pub score: f64,
+    pub member: element::Element<'a>,
+}
+
+impl StoredElement<'_> {
+    /// Calls `visit` with the element as the client sent it.
+    #[inline]
+    pub(crate) fn with_text<R>(self, visit: impl FnOnce(Element<'_>) -> R) -> R {
+        self.member.with_bytes(|member| visit(Element { score: self.score, member }))
+    }
+}
+
+impl<'a> From<Element<'a>> for StoredElement<'a> {
+    #[inline]
+    fn from(Element { score, member }: Element<'a>) -> Self {
+        Self { score, member: element::Element::Text(member) }
+    }
+}
 
 /// A sorted set that is borrowed for reading.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +65,9 @@ impl<'a> SortedSetRef<'a> {
         /// The longest member that Redis keeps in a listpack by default.
         const LISTPACK_MEMBER_MAX: usize = 64;
         match self {
-            Self::Packed(_) if self.iter().all(|element| element.member.len() <= LISTPACK_MEMBER_MAX) => {
+            Self::Packed(_)
+                if self.iter().all(|element| element.member.text_length() <= LISTPACK_MEMBER_MAX) =>
+            {
                 "listpack"
             }
             Self::Packed(_) | Self::Large(_) => "skiplist",
@@ -70,7 +96,7 @@ impl<'a> SortedSetRef<'a> {
         match self {
             Self::Packed(bytes) => {
                 let run = Run::new(bytes);
-                run.position(member).map(|rank| (rank, run.get(rank).score))
+                run.position(Encoder::default().encode(member)).map(|rank| (rank, run.get(rank).score))
             }
             Self::Large(large) => {
                 let (_, score) = large.members.get(member)?;
@@ -80,7 +106,7 @@ impl<'a> SortedSetRef<'a> {
     }
 
     /// Returns the element at `rank`, in logarithmic time.
-    pub(crate) fn get(self, rank: usize) -> Option<Element<'a>> {
+    pub(crate) fn get(self, rank: usize) -> Option<StoredElement<'a>> {
         self.iter().nth(rank)
     }
 
@@ -121,22 +147,22 @@ impl<'a> SortedSetRef<'a> {
             && let (Some(first), Some(last)) = (self.iter().next(), self.iter().next_back())
             && first.score == last.score
         {
-            return large.count_below(Element { member, ..first });
+            return large.count_below(Element { member, score: first.score });
         }
         packed_run::partition_point(self.len(), |rank| {
-            self.get(rank).is_some_and(|element| element.member < member)
+            self.get(rank).is_some_and(|element| element.member.with_bytes(|other| other < member))
         })
     }
 
     /// Visits about `count` elements, or all elements of a packed set. Returns the next cursor, or 0 at the end.
-    pub(crate) fn scan(self, cursor: u64, count: usize, mut visit: impl FnMut(Element<'a>)) -> u64 {
+    pub(crate) fn scan(self, cursor: u64, count: usize, mut visit: impl FnMut(StoredElement<'a>)) -> u64 {
         match self {
             Self::Packed(_) => {
                 self.iter().for_each(visit);
                 0
             }
             Self::Large(large) => {
-                large.members.table.scan(cursor, count, |field| visit(members::element_of(field)))
+                large.members.table.scan(cursor, count, |field| visit(members::element_of(field).into()))
             }
         }
     }
@@ -154,26 +180,29 @@ pub struct Iter<'a> {
 
 impl<'a> Iter<'a> {
     #[inline(always)]
-    fn at(&mut self, rank: usize) -> Element<'a> {
-        let Some(large) = self.large else { return self.run.get(rank) };
+    fn at(&mut self, rank: usize) -> StoredElement<'a> {
+        let Some(large) = self.large else {
+            let Element { score, member } = self.run.get(rank);
+            return StoredElement { score, member: compact_name::decode(member) };
+        };
         if rank.wrapping_sub(self.first) >= self.run.len() {
             (self.run, self.first) = large.tree.leaf_at(rank);
         }
         let stored = self.run.get(rank - self.first);
-        Element { member: large.members.resolve(stored.member), ..stored }
+        Element { member: large.members.resolve(stored.member), ..stored }.into()
     }
 }
 
 impl<'a> Iterator for Iter<'a> {
-    type Item = Element<'a>;
+    type Item = StoredElement<'a>;
 
     #[inline(always)]
-    fn next(&mut self) -> Option<Element<'a>> {
+    fn next(&mut self) -> Option<StoredElement<'a>> {
         let rank = self.ranks.next()?;
         Some(self.at(rank))
     }
 
-    fn nth(&mut self, skipped: usize) -> Option<Element<'a>> {
+    fn nth(&mut self, skipped: usize) -> Option<StoredElement<'a>> {
         self.ranks.nth(skipped).map(|rank| self.at(rank))
     }
 
@@ -217,12 +246,23 @@ impl SortedSet {
         elements.sort_by(|one, other| one.partial_cmp(other).expect("a score is a number"));
         elements.dedup();
         if elements.len() <= PACKED_LEN_MAX {
-            let run = packed_run::encode(&elements, PACKED_BYTES_MAX);
+            let mut encoders: Vec<_> = elements.iter().map(|_| Encoder::default()).collect();
+            let encoded = elements
+                .iter()
+                .zip(&mut encoders)
+                .map(|(element, encoder)| Element { member: encoder.encode(element.member), ..*element });
+            let run = packed_run::encode(&encoded.collect::<Vec<_>>(), PACKED_BYTES_MAX);
             if Run::new(&run).len() == elements.len() {
                 return Self::Packed(run);
             }
         }
         Self::Large(Arc::new(Large::from_ascending(&elements, seed)))
+    }
+
+    /// Like [`of`](Self::of), for the elements of another set.
+    pub(crate) fn of_stored<'a>(elements: impl Iterator<Item = StoredElement<'a>>, seed: u64) -> Self {
+        let texts: Vec<_> = elements.map(|element| (element.score, Cow::from(element.member))).collect();
+        Self::of(texts.iter().map(|(score, member)| Element { score: *score, member }).collect(), seed)
     }
 
     #[inline]
@@ -251,16 +291,19 @@ impl SortedSet {
         }
         let score = EncodedScore::new(element.score);
         let run = Run::new(bytes);
-        let size = run.size_with(&score, element.member);
+        let mut encoder = Encoder::default();
+        let member = encoder.encode(element.member);
+        let size = run.size_with(&score, member);
         if run.len() < PACKED_LEN_MAX && size <= PACKED_BYTES_MAX {
-            let rank = run.partition_point(|other| other < element);
+            let rank = run.partition_point(|other| {
+                other.score < element.score
+                    || (other.score == element.score
+                        && compact_name::decode(other.member).with_bytes(|other| other < element.member))
+            });
             bytes.resize(size, 0);
-            packed_run::insert(bytes, rank, &score, element.member);
+            packed_run::insert(bytes, rank, &score, member);
         } else {
-            let mut large =
-                Large::from_ascending(&SortedSetRef::Packed(bytes).iter().collect::<Vec<_>>(), seed);
-            large.insert(element);
-            *self = Self::Large(Arc::new(large));
+            *self = Self::of_stored(SortedSetRef::Packed(bytes).iter().chain([element.into()]), seed);
         }
         found.map(|(_, score)| score)
     }
@@ -268,9 +311,10 @@ impl SortedSet {
     /// Returns whether the member existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
         match self {
-            Self::Packed(bytes) => {
-                Run::new(bytes).position(member).map(|rank| self.remove_range(rank..rank + 1)).is_some()
-            }
+            Self::Packed(bytes) => Run::new(bytes)
+                .position(Encoder::default().encode(member))
+                .map(|rank| self.remove_range(rank..rank + 1))
+                .is_some(),
             Self::Large(large) => Arc::make_mut(large).remove(member),
         }
     }

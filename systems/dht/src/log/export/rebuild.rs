@@ -44,13 +44,15 @@ pub(crate) fn rebuild(
             add_elements(b"ZADD", key, pairs, visit)
         }
         (ValueRef::Hash(hash), _) => {
-            let mut expiring = hash.iter().filter_map(|field| Some((field.name, field.expiry?.to_string())));
+            let mut expiring =
+                hash.iter().filter_map(|field| Some((field.expiry?.to_string(), field.name.to_vec())));
             add_elements(
                 b"HSET",
                 key,
                 hash.iter().map(|field| [field.name.into(), word_of(field.value)]),
                 visit,
-            ) && expiring.all(|(name, at)| visit(&[b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", name]))
+            ) && expiring
+                .all(|(at, name)| visit(&[b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", &name]))
         }
         (ValueRef::Stream(stream), _) => add_stream(key, stream, visit),
     };

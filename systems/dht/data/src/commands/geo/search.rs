@@ -7,11 +7,11 @@ use crate::keyspace::Keyspace;
 use crate::protocol::errors::Result;
 use crate::protocol::reply::Reply;
 use crate::values::geohash::{Area, Position};
-use crate::values::sorted_set::{Element, SortedSet, SortedSetRef};
+use crate::values::sorted_set::{SortedSet, SortedSetRef, StoredElement};
 
 #[derive(Clone, Copy, Debug)]
 struct Match<'a> {
-    element: Element<'a>,
+    element: StoredElement<'a>,
     distance_m: f64,
     /// The number of matches that were found earlier. It breaks ties when members at equal distances are sorted.
     number: usize,
@@ -33,9 +33,9 @@ pub(super) fn search(
     };
     let elements = matches.into_iter().map(|Match { element, distance_m, .. }| {
         let score = if options.stores_distance { distance_m / area.unit_m } else { element.score };
-        Element { score, ..element }
+        StoredElement { score, ..element }
     });
-    let result = SortedSet::of(elements.collect(), seed);
+    let result = SortedSet::of_stored(elements, seed);
     let event = if args.is(0, "GEOSEARCHSTORE") { "geosearchstore" } else { "georadiusstore" };
     reply.count(keyspace.store_sorted_set(args.key(destination, keyspace), result, event));
     Ok(())
@@ -72,7 +72,7 @@ fn write_matches(matches: &[Match<'_>], unit_m: f64, options: &Options, reply: &
         if options.details() > 0 {
             reply.array(1 + options.details());
         }
-        reply.bulk(element.member);
+        element.member.with_bytes(|member| reply.bulk(member));
         if options.with_distance {
             text::write_distance(distance_m / unit_m, reply);
         }

@@ -7,7 +7,6 @@ use crate::keyspace::sorted_sets::Operand;
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
-use crate::values::element;
 use crate::values::sorted_set::{Element, SortedSet};
 use ahash::RandomState;
 use std::borrow::Cow;
@@ -37,7 +36,7 @@ enum Aggregate {
     Count,
 }
 
-/// A score and a member. The member is normally borrowed. It is owned only if a plain set stores it as an integer, which must be converted
+/// A score and a member. The member is normally borrowed. It is owned only if its set stores it as an integer, which must be converted
 /// to text.
 type Scored<'a> = (f64, Cow<'a, [u8]>);
 
@@ -98,13 +97,11 @@ impl<'a> Input<'a> {
     /// Iterates over the members with their weighted scores.
     fn iter(self) -> Box<dyn Iterator<Item = Scored<'a>> + 'a> {
         match self.operand {
-            Operand::Plain(set) => Box::new(set.iter().map(move |member| match member {
-                element::Element::Text(text) => (self.weight, Cow::Borrowed(text)),
-                element::Element::Integer(_) => (self.weight, Cow::Owned(member.to_vec())),
-            })),
-            Operand::Sorted(set) => Box::new(set.iter().map(move |Element { score, member }| {
-                (zero_if_nan(self.weighted(score)), Cow::Borrowed(member))
-            })),
+            Operand::Plain(set) => Box::new(set.iter().map(move |member| (self.weight, member.into()))),
+            Operand::Sorted(set) => Box::new(
+                set.iter()
+                    .map(move |element| (zero_if_nan(self.weighted(element.score)), element.member.into())),
+            ),
         }
     }
 }

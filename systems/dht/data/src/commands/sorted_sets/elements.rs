@@ -1,7 +1,7 @@
 //! Writes elements of sorted sets into a reply.
 
 use crate::protocol::reply::Reply;
-use crate::values::sorted_set::Element;
+use crate::values::sorted_set::StoredElement;
 use wire::resp::{Version, Writer};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,11 +26,11 @@ impl Layout {
     /// Writes an array of elements.
     pub(super) fn write_all<'a>(
         self,
-        elements: impl ExactSizeIterator<Item = Element<'a>>,
+        elements: impl ExactSizeIterator<Item = impl Into<StoredElement<'a>>>,
         reply: &mut Reply<'_>,
     ) {
         self.begin(elements.len(), reply);
-        elements.for_each(|element| self.write(element, &mut reply.resp()));
+        elements.for_each(|element| self.write(element.into(), &mut reply.resp()));
     }
 
     /// Starts an array of `count` elements.
@@ -39,11 +39,11 @@ impl Layout {
     }
 
     #[inline(always)]
-    pub(super) fn write(self, element: Element<'_>, into: &mut Writer<'_>) {
+    pub(super) fn write(self, element: StoredElement<'_>, into: &mut Writer<'_>) {
         if self == Self::Pairs {
             into.array(2);
         }
-        into.bulk(element.member);
+        element.member.with_bytes(|member| into.bulk(member));
         if self != Self::Members {
             into.double(element.score);
         }

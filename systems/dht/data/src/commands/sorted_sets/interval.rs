@@ -3,7 +3,7 @@
 use crate::commands::args::Args;
 use crate::commands::score::parse_limit;
 use crate::protocol::errors::Result;
-use crate::values::sorted_set::{Element, SortedSetRef};
+use crate::values::sorted_set::{SortedSetRef, StoredElement};
 use core::ops::Range;
 
 /// The property of the elements that an interval refers to.
@@ -104,8 +104,12 @@ impl<'r> Interval<'r> {
                 in_order(rank_of_member(set, min)..rank_of_member(set, max))
             }
             (Self::Members(min, max), SortedSetRef::Packed(_)) => {
-                let is_above_min = |element: Element<'_>| min <= Cut::At(element.member, Side::Before);
-                let is_below_max = |element: Element<'_>| Cut::At(element.member, Side::After) <= max;
+                let is_above_min = |element: StoredElement<'_>| {
+                    element.member.with_bytes(|member| min <= Cut::At(member, Side::Before))
+                };
+                let is_below_max = |element: StoredElement<'_>| {
+                    element.member.with_bytes(|member| Cut::At(member, Side::After) <= max)
+                };
                 let found = match order {
                     Order::Ascending => search(set.iter(), is_above_min, is_below_max, offset),
                     Order::Descending => search(set.iter().rev(), is_below_max, is_above_min, offset),
@@ -141,7 +145,10 @@ fn rank_of_member(set: SortedSetRef<'_>, cut: Cut<&[u8]>) -> usize {
         Cut::Start => 0,
         Cut::At(member, side) => {
             let rank = set.count_members_below(member);
-            rank + usize::from(side == Side::After && set.get(rank).is_some_and(|next| next.member == member))
+            rank + usize::from(
+                side == Side::After
+                    && set.get(rank).is_some_and(|next| next.member.with_bytes(|next| next == member)),
+            )
         }
         Cut::End => set.len(),
     }
@@ -150,9 +157,9 @@ fn rank_of_member(set: SortedSetRef<'_>, cut: Cut<&[u8]>) -> usize {
 /// Finds an interval of members by linear search. If the elements have different scores, the members are not in lexicographical order, and
 /// Redis documents the result as unspecified. Even in that case, this search returns the same result as Redis does for a small set.
 fn search<'a>(
-    elements: impl DoubleEndedIterator<Item = Element<'a>> + Clone,
-    has_begun: impl Fn(Element<'a>) -> bool,
-    has_not_ended: impl Fn(Element<'a>) -> bool,
+    elements: impl DoubleEndedIterator<Item = StoredElement<'a>> + Clone,
+    has_begun: impl Fn(StoredElement<'a>) -> bool,
+    has_not_ended: impl Fn(StoredElement<'a>) -> bool,
     offset: usize,
 ) -> Option<Range<usize>> {
     let (first, last) = (elements.clone().next()?, elements.clone().next_back()?);

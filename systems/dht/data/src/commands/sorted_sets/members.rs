@@ -2,12 +2,13 @@
 
 use super::interval::Order;
 use crate::commands::args::Args;
+use crate::commands::lists::write_element;
 use crate::commands::random_elements::{Population, Selection};
 use crate::commands::scan::{ScanOptions, parse_cursor};
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
-use crate::values::sorted_set::{Element, SortedSetRef};
+use crate::values::sorted_set::{SortedSetRef, StoredElement};
 use machine::{Piece, Rng};
 use wire::resp::{Version, Writer};
 
@@ -82,8 +83,8 @@ pub(super) fn zscan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     let mut writer = Writer::new(&mut page, Version::Two);
     let mut count = 0;
     let next = set.scan(cursor, options.count, |element| {
-        if options.matches(element.member) {
-            writer.bulk(element.member);
+        if element.member.with_bytes(|member| options.matches(member)) {
+            element.member.with_bytes(|member| writer.bulk(member));
             count += 1;
             if !options.without_values {
                 writer.double(element.score);
@@ -105,33 +106,33 @@ pub(super) fn zrandmember(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &
     let set = keyspace.sorted_set(args.key(1, keyspace))?;
     match selection {
         Some(selection) => return selection.write(set, &mut random, reply),
-        None => reply.optional(set.draw(&mut random).map(|element| element.member)),
+        None => write_element(set.draw(&mut random).map(|element| element.member), reply),
     }
     Ok(())
 }
 
 impl<'a> Population for SortedSetRef<'a> {
-    type Element = Element<'a>;
+    type Element = StoredElement<'a>;
 
     fn size(self) -> usize {
         self.len()
     }
 
-    fn elements(self) -> impl Iterator<Item = Element<'a>> {
+    fn elements(self) -> impl Iterator<Item = StoredElement<'a>> {
         // Iterate in descending order, because Redis uses that order when the count of ZRANDMEMBER covers the whole set.
         self.iter().rev()
     }
 
-    fn draw(self, random: &mut Rng) -> Option<Element<'a>> {
+    fn draw(self, random: &mut Rng) -> Option<StoredElement<'a>> {
         self.get(random.below(self.len().max(1) as u64) as usize)
     }
 
-    fn identity(element: Element<'a>) -> impl Ord {
+    fn identity(element: StoredElement<'a>) -> impl Ord {
         element.member
     }
 
-    fn write(element: Element<'a>, with_score: bool, reply: &mut Reply<'_>) {
-        reply.bulk(element.member);
+    fn write(element: StoredElement<'a>, with_score: bool, reply: &mut Reply<'_>) {
+        write_element(Some(element.member), reply);
         if with_score {
             reply.resp().double(element.score);
         }

@@ -115,8 +115,7 @@ pub(super) fn zrangestore(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &
     let query = Query::parse(args, 3, None, None)?;
     let seed = keyspace.set_seed();
     let set = keyspace.sorted_set(args.key(2, keyspace))?;
-    let result =
-        SortedSet::of(set.range(query.order.mirror(query.positions(set), set.len())).collect(), seed);
+    let result = SortedSet::of_stored(set.range(query.order.mirror(query.positions(set), set.len())), seed);
     reply.count(keyspace.store_sorted_set(args.key(1, keyspace), result, "zrangestore"));
     Ok(())
 }

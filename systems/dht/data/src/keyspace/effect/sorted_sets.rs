@@ -71,7 +71,7 @@ impl<'a> SortedSetEffect<'a> {
 
 /// Writes the effects that recreate a value.
 pub(super) fn write_all(set: SortedSetRef<'_>, into: &mut Vec<u8>) {
-    set.iter().for_each(|element| SortedSetEffect::Insert(element).write(into));
+    set.iter().for_each(|element| element.with_text(|element| SortedSetEffect::Insert(element).write(into)));
 }
 
 /// Writes a large sorted set to a snapshot in steps. `copy` is the snapshot's own copy of the value. Each call appends effects until `into`
@@ -84,7 +84,7 @@ pub(crate) fn write_some(
 ) -> bool {
     if *cursor != WRITTEN {
         for element in copy.as_ref().iter().skip(*cursor as usize) {
-            SortedSetEffect::Insert(element).write(into);
+            element.with_text(|element| SortedSetEffect::Insert(element).write(into));
             *cursor += 1;
             if into.len() >= length_max {
                 return false;

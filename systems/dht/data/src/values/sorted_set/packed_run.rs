@@ -10,6 +10,7 @@
 //! The offsets allow binary search and iteration in both directions. Any bytes after the last element are spare capacity.
 
 use super::score::{self, EncodedScore};
+use crate::values::compact_name;
 use core::ops::Range;
 
 const HEADER: usize = 1;
@@ -75,8 +76,7 @@ impl<'a> Run<'a> {
             let end = usize::from(u16::from_le_bytes(*end));
             let other = &self.elements[start + score::length(self.elements[start])..end];
             start = end;
-            // Members often share a prefix, so comparing the last byte first avoids most calls of memcmp.
-            other.last() == member.last() && other == member
+            compact_name::is_same(other, member)
         })
     }
 

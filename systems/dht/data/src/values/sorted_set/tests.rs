@@ -33,6 +33,12 @@ fn score(random: &mut Rng, count: u64) -> f64 {
     }
 }
 
+impl PartialEq<Element<'_>> for StoredElement<'_> {
+    fn eq(&self, other: &Element<'_>) -> bool {
+        self.with_text(|element| element == *other)
+    }
+}
+
 fn check(set: &SortedSet, model: &Model, random: &mut Rng) {
     let expected = in_order(model);
     let set = set.as_ref();
@@ -41,7 +47,7 @@ fn check(set: &SortedSet, model: &Model, random: &mut Rng) {
         expected.first().map(|first| first.score) == expected.last().map(|last| last.score);
     for (rank, element) in expected.iter().enumerate().step_by(1 + random.below(9) as usize) {
         assert_eq!(set.rank(element.member), Some((rank, element.score)));
-        assert_eq!(set.get(rank), Some(*element));
+        assert_eq!(set.get(rank).unwrap(), *element);
         assert_eq!(
             set.count_below(element.score),
             expected.partition_point(|other| other.score < element.score)
@@ -56,7 +62,7 @@ fn check(set: &SortedSet, model: &Model, random: &mut Rng) {
     let mut cursor = 0;
     loop {
         cursor = set.scan(cursor, 50, |found| {
-            assert!(model[found.member] == found.score && scanned.insert(found.member))
+            assert!(model[&found.member.to_vec()] == found.score && scanned.insert(found.member))
         });
         if cursor == 0 {
             break;
@@ -119,6 +125,13 @@ fn ascending(count: usize, member_length: usize) -> SortedSet {
         );
     }
     set
+}
+
+#[test]
+fn a_small_set_stores_numeric_members_in_binary() {
+    let mut set = SortedSet::default();
+    set.insert(Element { score: 1.0, member: b"1700000000000" }, 0);
+    assert_eq!(set.packed().map(<[u8]>::len), Some(4 + 6));
 }
 
 #[test]
