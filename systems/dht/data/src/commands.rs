@@ -3,6 +3,11 @@
 //! A data command is a synchronous function of its arguments, a [`Keyspace`](crate::keyspace::Keyspace) and a reply writer. It does
 //! not know which core executes it, or whether it is part of a transaction. A command about the connection or the server is parsed
 //! into a [`ServerCommand`](server_command::ServerCommand), which the service carries out.
+//!
+//! [`row`] explains the columns of the table. The keyspace logs each change and signals it to WATCH, but a command publishes its own
+//! keyspace notification. A command that lengthens a string or an element must check the result against `args.limits.value_max`.
+//!
+//! Unit tests execute data commands with `testing::check`; `hashes.rs` has an example.
 
 mod acl;
 pub mod acl_rules;
@@ -55,5 +60,7 @@ pub mod stateless;
 mod streams;
 mod strings;
 pub mod table;
+#[cfg(test)]
+mod testing;
 pub mod tracking;
 mod transactions;

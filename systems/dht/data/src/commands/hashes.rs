@@ -257,3 +257,21 @@ impl<'a> Population for HashRef<'a> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::commands::testing::check;
+
+    #[test]
+    fn increments_keep_the_expiry_of_a_field() {
+        check(&[
+            ("HSET h f 1", ":1"),
+            ("HPEXPIRE h 500 FIELDS 1 f", "*1 :1"),
+            ("HINCRBY h f 2", ":3"),
+            ("HINCRBYFLOAT h f 0.5", "$3 3.5"),
+            ("HINCRBY h f 1", "-ERR hash value is not an integer"),
+            ("HGET h f", "$3 3.5"),
+            ("HPTTL h FIELDS 1 f", "*1 :500"),
+        ]);
+    }
+}

@@ -415,7 +415,8 @@ pub(super) const fn in_options(begin: u8, options: &'static KeyOptions, usage: &
     KeySpec { begin, find: Find::Options(options), usage }
 }
 
-// The specifications of commands whose only key is word 1.
+// The specifications of commands whose only key is word 1. As in Redis, `access` means that the command returns or copies stored data, and
+// not only metadata such as a length. In an ACL, `access` needs read permission; `update`, `insert` and `delete` need write permission.
 pub(super) const INSPECTS: &[KeySpec] = &[key(1, "RO")];
 pub(super) const READS: &[KeySpec] = &[key(1, "RO access")];
 pub(super) const OVERWRITES: &[KeySpec] = &[key(1, "OW update")];
