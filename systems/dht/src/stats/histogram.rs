@@ -28,12 +28,14 @@ impl Histogram {
         self.0[bucket] += count;
     }
 
+    pub(super) fn merge(&mut self, other: &Self) {
+        other.0.iter().enumerate().for_each(|(bucket, count)| self.add_to_bucket(bucket, *count));
+    }
+
     /// Returns the sum of some histograms, or `None` if it is empty.
     pub(super) fn sum<'a>(parts: impl Iterator<Item = &'a Self>) -> Option<Self> {
         let mut sum = Self::default();
-        parts
-            .flat_map(|part| part.0.iter().enumerate())
-            .for_each(|(bucket, count)| sum.add_to_bucket(bucket, *count));
+        parts.for_each(|part| sum.merge(part));
         (!sum.0.is_empty()).then_some(sum)
     }
 

@@ -400,8 +400,15 @@ fn histograms(cores: &[CoreStats]) -> impl Iterator<Item = (&'static str, Histog
     )
 }
 
+/// A command with subcommands has a line for their sum, in addition to the lines that Redis has for each of them.
 fn latencies(text: &mut String, _: &ServerInfo, cores: &[CoreStats]) {
+    let mut lines: BTreeMap<&str, Histogram> = BTreeMap::new();
     for (name, histogram) in histograms(cores) {
+        for name in name.split_once('|').map(|(parent, _)| parent).into_iter().chain([name]) {
+            lines.entry(name).or_default().merge(&histogram);
+        }
+    }
+    for (name, histogram) in lines {
         let percentiles =
             [50.0, 99.0, 99.9].map(|percent| format!("p{percent}={:.3}", histogram.percentile_us(percent)));
         line(text, &format!("latency_percentiles_usec_{name}"), percentiles.join(","));

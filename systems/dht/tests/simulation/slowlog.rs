@@ -89,8 +89,11 @@ fn each_command_has_a_latency_distribution() {
     let mut simulation = simulation(1, Faults::none());
     let client = simulation.client();
     check(&mut simulation, client, &[("SET key value", "+OK"); 20]);
+    check(&mut simulation, client, &[("CLIENT SETNAME name", "+OK")]);
     let info = ask_for_a_second(&mut simulation, client, "INFO latencystats\r\n");
-    assert!(info.contains("latency_percentiles_usec_set:p50="), "{info}");
+    for name in ["set", "client", "client|setname"] {
+        assert!(info.contains(&format!("latency_percentiles_usec_{name}:p50=")), "{info}");
+    }
     let histogram = ask_for_a_second(&mut simulation, client, "LATENCY HISTOGRAM set\r\n");
     assert!(histogram.contains("calls\r\n:20\r\n") && histogram.ends_with(":20\r\n"), "{histogram}");
 }
