@@ -7,7 +7,7 @@ mod encoding;
 pub(crate) mod libraries;
 pub(crate) mod sets;
 pub(crate) mod sorted_sets;
-pub(crate) mod streams;
+pub mod streams;
 pub mod users;
 
 use crate::keyspace::programs::DefinitionsVersion;
