@@ -431,3 +431,6 @@ const DATABASE_AT: u32 = SLOT_AT + 14;
 fn position_of(database: u8, slot: Slot, hash: u32) -> u64 {
     u64::from(database) << DATABASE_AT | u64::from(slot.number()) << SLOT_AT | u64::from(hash)
 }
+
+#[cfg(test)]
+mod tests;
