@@ -87,7 +87,8 @@ pub(crate) fn intersection<'a>(sets: &mut [SetRef<'a>], seed: u64) -> Combined<'
 }
 
 pub(crate) fn union<'a>(sets: &mut [SetRef<'a>], seed: u64) -> Combined<'a> {
-    let capacity = 2 * sets.iter().map(|set| set.len()).max().unwrap_or(0);
+    let lengths = sets.iter().map(|set| set.len());
+    let capacity = (2 * lengths.clone().max().unwrap_or(0)).min(lengths.sum());
     let mut seen = HashSet::with_capacity_and_hasher(capacity, keyed_hasher(seed));
     let mut members = Vec::with_capacity(capacity);
     for set in sets {

@@ -2,7 +2,6 @@
 
 use super::stream_requests::{StreamRequests, text};
 use dht_data::values::ValueRef;
-use dht_data::values::element::Element;
 use dht_data::values::stream::{Id, Stream, Word};
 use machine::WallTime;
 use std::borrow::Cow;
@@ -31,10 +30,10 @@ pub(crate) fn rebuild(
         }
         _ if !visit(&[b"DEL", key]) => false,
         (ValueRef::List(list), _) => {
-            add_elements(b"RPUSH", key, list.iter().map(|element| [word_of(element)]), visit)
+            add_elements(b"RPUSH", key, list.iter().map(|element| [element.into()]), visit)
         }
         (ValueRef::Set(set), _) => {
-            add_elements(b"SADD", key, set.iter().map(|element| [word_of(element)]), visit)
+            add_elements(b"SADD", key, set.iter().map(|element| [element.into()]), visit)
         }
         (ValueRef::SortedSet(set), _) => {
             // The debug format is the shortest that keeps the exact value, and uses an exponent for extreme numbers.
@@ -49,7 +48,7 @@ pub(crate) fn rebuild(
             add_elements(
                 b"HSET",
                 key,
-                hash.iter().map(|field| [field.name.into(), word_of(field.value)]),
+                hash.iter().map(|field| [field.name.into(), field.value.into()]),
                 visit,
             ) && expiring
                 .all(|(at, name)| visit(&[b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", b"1", &name]))
@@ -107,7 +106,7 @@ fn add_stream(key: &[u8], stream: &Stream, visit: &mut Visit<'_>) -> bool {
     let has_entries = stream.entries().iter().all(|entry| {
         let fields = entry.fields().flatten().map(|word| match word {
             Word::Bytes(bytes) => bytes.into(),
-            Word::Integer(number) => decimal(number),
+            Word::Integer(number) => number.to_string().into_bytes().into(),
         });
         requests.write_entry(pair(entry.id), &borrowed(&fields.collect::<Vec<_>>()), visit)
     });
@@ -121,17 +120,6 @@ fn add_stream(key: &[u8], stream: &Stream, visit: &mut Visit<'_>) -> bool {
         && messages.all(|(message, id)| {
             visit(&[b"XIDMPRECORD", key, message.producer, message.name, &text(pair(id))])
         })
-}
-
-fn word_of(element: Element<'_>) -> Cow<'_, [u8]> {
-    match element {
-        Element::Text(bytes) => bytes.into(),
-        Element::Integer(number) => decimal(number),
-    }
-}
-
-fn decimal(number: i64) -> Cow<'static, [u8]> {
-    number.to_string().into_bytes().into()
 }
 
 fn borrowed<'a>(words: &'a [Cow<'_, [u8]>]) -> Vec<&'a [u8]> {

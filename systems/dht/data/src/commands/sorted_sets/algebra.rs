@@ -7,6 +7,7 @@ use crate::keyspace::sorted_sets::Operand;
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
+use crate::values::set_algebra::keyed_hasher;
 use crate::values::sorted_set::{Element, SortedSet};
 use ahash::RandomState;
 use std::borrow::Cow;
@@ -135,7 +136,7 @@ impl<'a> Job<'a> {
             aggregate: Aggregate::Sum,
             with_scores: false,
             count_max: usize::MAX,
-            hasher: RandomState::with_seeds(seed, !seed, seed.rotate_left(21), seed.rotate_left(42)),
+            hasher: keyed_hasher(seed),
         };
         job.parse_options(args, end, operation, output)?;
         if operation != Operation::Difference {
