@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from .boundary import MESSAGE_TYPES, SERVICES
+from .boundary import MESSAGE_TYPES, SERVICES, is_internal
 from .items import HIDDEN
 
 # Released structs that are now type aliases, which the tool cannot see. The listing and the crate in `names` check them.
@@ -31,13 +31,19 @@ def choose_public_items(file: Path, unhide: bool, ignored: tuple[str, ...]) -> s
     return json.dumps(crate)
 
 
+def moved_names(file: Path) -> tuple[str, ...]:
+    """Returns the names that a crate re-exports from internal crates. The tool cannot see them, but the listing can."""
+    uses = (item["inner"].get("use") for item in json.loads(file.read_text())["index"].values())
+    return tuple(use["name"] for use in uses if use and is_internal(use["source"]))
+
+
 def compare(tool: str, released: Path, current: Path, with_hidden: bool) -> str | None:
     """Returns the tool's report if the crate has a breaking change, or None."""
     if not current.exists():
         return "the crate was removed"
     with tempfile.TemporaryDirectory() as folder:
         old = Path(folder, "baseline.json")
-        old.write_text(choose_public_items(released, with_hidden, NOW_ALIASES))
+        old.write_text(choose_public_items(released, with_hidden, NOW_ALIASES + moved_names(current)))
         new = Path(folder, "current.json")
         new.write_text(choose_public_items(current, True, ()))
         words = [tool, "semver-checks", "--release-type=minor", f"--baseline-rustdoc={old}", f"--current-rustdoc={new}"]
