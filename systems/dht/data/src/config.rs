@@ -183,6 +183,7 @@ impl Default for Limits {
 
 impl Limits {
     /// Copies from `new` the limits that can change while the service runs.
+    #[doc(hidden)]
     pub fn reload(&mut self, new: &Self) {
         let Self { key_max, value_max, request_max, pending_max, buffered_max, reply_max, .. } = *self;
         let Self { databases, cluster_enabled, .. } = *self;

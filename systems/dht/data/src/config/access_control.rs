@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct AccessControl {
+    #[doc(hidden)]
     pub users: UserTable,
     /// The file of ACL LOAD and ACL SAVE. Without it, those commands fail.
     pub file: Option<AclFile>,
@@ -50,7 +51,9 @@ impl AccessControl {
 /// An ACL file, with the functions that access it.
 #[derive(Clone, Debug)]
 pub struct AclFile {
+    #[doc(hidden)]
     pub path: PathBuf,
+    #[doc(hidden)]
     pub read: fn(&Path) -> Result<String, String>,
     write: fn(&Path, &str) -> Result<(), String>,
     /// ACL SAVE copies the users and then writes the copy to the file. This is the `copied_at` of the copy that was written last. Only the
@@ -70,6 +73,7 @@ impl AclFile {
     }
 
     /// Writes the users that were copied at `copied_at`, unless a concurrent ACL SAVE has already written a newer copy.
+    #[doc(hidden)]
     pub fn save(&self, copied_at: Instant, text: &str) -> Result<(), String> {
         let mut saved_at = self.saved_at.lock().unwrap_or_else(PoisonError::into_inner);
         if copied_at >= *saved_at {

@@ -108,6 +108,7 @@ impl PolicyChoice {
     }
 
     /// Returns the access statistic that the table must keep.
+    #[doc(hidden)]
     pub fn tracking(self) -> Tracking {
         match self.base {
             EvictionPolicy::AllKeysLfu | EvictionPolicy::VolatileLfu => Tracking::Frequency,

@@ -34,7 +34,9 @@ impl fmt::Debug for ReplicaOf {
 /// The address of a Redis or Valkey server. It is parsed from `HOST PORT` or `HOST:PORT`.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Primary {
+    #[doc(hidden)]
     pub host: String,
+    #[doc(hidden)]
     pub port: u16,
 }
 
@@ -46,6 +48,7 @@ impl Primary {
         (is_name || host.parse::<IpAddr>().is_ok()).then(|| Self { host: host.to_ascii_lowercase(), port })
     }
 
+    #[doc(hidden)]
     pub fn address(&self) -> Address {
         match self.host.parse() {
             Ok(ip) => Address::Ip(SocketAddr::new(ip, self.port)),

@@ -54,6 +54,7 @@ impl Settings {
     /// The smallest value of `script-memory-limit`, in bytes. Lua's own libraries already use part of this memory.
     pub const SCRIPT_MEMORY_MIN: usize = 1 << 20;
 
+    #[doc(hidden)]
     pub fn policy(&self, base: EvictionPolicy) -> PolicyChoice {
         PolicyChoice { base, weighs_accesses: self.weighs_accesses }
     }

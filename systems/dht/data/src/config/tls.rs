@@ -45,6 +45,7 @@ impl TlsSetup {
     }
 
     /// Returns the host name to expect in the certificate of the node at `index` in `Config::nodes`.
+    #[doc(hidden)]
     pub fn node_host(&self, index: usize) -> Option<&str> {
         self.nodes.get(index)?.host.as_deref()
     }

@@ -107,7 +107,7 @@ impl Search {
             is_plain: config.link_tls == LinkTls::Off,
             is_voter: true,
         };
-        may_found.then(|| Application { name, group: raft.new_cluster_id, founder })
+        may_found.then_some(Application { name, group: raft.new_cluster_id, founder })
     }
 
     /// Continues the search of a node that has no cluster.

@@ -48,6 +48,7 @@ enum Stage {
 }
 
 /// The next step of a request.
+#[allow(clippy::large_enum_variant, reason = "a step is only returned, and never stored")]
 enum Step {
     Count(Draft),
     /// Replace the current map with this one, unless they are equal, and then send the reply.
