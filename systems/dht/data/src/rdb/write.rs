@@ -26,11 +26,14 @@ use std::sync::Arc;
 const DUMP_VERSION: u16 = 6;
 /// The RDB version of Redis 4.0, which is the first to have binary scores.
 const SORTED_SET_VERSION: u16 = 8;
+/// The initial capacity of a payload in bytes, which spares small values all reallocations.
+const PAYLOAD_CAPACITY: usize = 256;
 
 /// Returns the payload of DUMP: the type, the value, the version and a checksum.
 pub fn dump(value: ValueRef<'_>) -> Vec<u8> {
     let (kind, version) = encoding_of(value);
-    let mut payload = vec![kind];
+    let mut payload = Vec::with_capacity(PAYLOAD_CAPACITY);
+    payload.push(kind);
     write_at_once(&mut payload, async |encoder| write_value(value, encoder).await);
     with_footer(payload, version)
 }
@@ -140,19 +143,25 @@ async fn write_value(value: ValueRef<'_>, encoder: &mut Encoder<'_>) {
         ValueRef::List(list) => {
             encoder.count(list.len());
             for element in list.iter() {
-                write_element(element, encoder).await;
+                if !encoder.try_element(element) {
+                    write_element(element, encoder).await;
+                }
             }
         }
         ValueRef::Set(set) => {
             encoder.count(set.len());
             for member in set.iter() {
-                write_element(member, encoder).await;
+                if !encoder.try_element(member) {
+                    write_element(member, encoder).await;
+                }
             }
         }
         ValueRef::SortedSet(set) => {
             encoder.count(set.len());
             for element in set.iter() {
-                write_element(element.member, encoder).await;
+                if !encoder.try_element(element.member) {
+                    write_element(element.member, encoder).await;
+                }
                 encoder.raw(&element.score.to_le_bytes());
             }
         }
@@ -177,7 +186,11 @@ async fn write_hash(hash: HashRef<'_>, encoder: &mut Encoder<'_>) {
         if let Some(earliest) = earliest {
             encoder.number(field.expiry.map_or(0, |expiry| expiry - earliest + 1));
         }
-        write_element(field.name, encoder).await;
-        write_element(field.value, encoder).await;
+        if !encoder.try_element(field.name) {
+            write_element(field.name, encoder).await;
+        }
+        if !encoder.try_element(field.value) {
+            write_element(field.value, encoder).await;
+        }
     }
 }

@@ -30,11 +30,12 @@ pub fn store(keyspace: &mut Keyspace<'_>, key: Key<'_>, value: &Decoded<'_>, exp
         Decoded::List(elements) => {
             keyspace.edit_list(key, |list| elements.iter().for_each(|element| list.push(End::Back, element)))
         }
-        Decoded::Set(members) => {
-            keyspace.edit_set(key, |set| members.iter().for_each(|member| _ = set.insert(member)))
-        }
+        Decoded::Set(members) => keyspace.edit_set(key, |set| _ = set.insert_all(members.iter())),
         Decoded::SortedSet(members, scores) => keyspace.edit_sorted_set(key, |set| {
-            members.iter().zip(scores).for_each(|(member, &score)| _ = set.insert(Element { score, member }));
+            let elements = members.iter().zip(scores).map(|(member, &score)| Element { score, member });
+            if !set.try_fill(elements.clone()) {
+                elements.for_each(|element| _ = set.insert(element));
+            }
         }),
         Decoded::Hash(fields, expiries) => keyspace.edit_hash(key, |hash| {
             for (index, expiry) in expiries.iter().enumerate() {

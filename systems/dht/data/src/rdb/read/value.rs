@@ -4,6 +4,7 @@ use crate::config::message_window::MessageWindow;
 use crate::values::stream::{Activity, Counters, Delivery, Id, Position, Totals};
 use core::ops::Range;
 use std::borrow::Cow;
+use twox_hash::XxHash3_64;
 
 #[derive(Debug)]
 pub enum Decoded<'a> {
@@ -80,7 +81,7 @@ impl Strings {
         &self.bytes[index.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[index]]
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
         (0..self.len()).map(|index| self.get(index))
     }
 }
@@ -126,7 +127,8 @@ pub(super) struct Consumer {
 
 /// Whether any two strings are equal. It sorts the strings instead of using a hash table, because a client could provoke hash collisions.
 pub(super) fn has_duplicates<'a>(strings: impl Iterator<Item = &'a [u8]>) -> bool {
-    let mut sorted: Vec<&[u8]> = strings.collect();
+    // Most comparisons need only the hashes.
+    let mut sorted: Vec<_> = strings.map(|string| (XxHash3_64::oneshot(string), string)).collect();
     sorted.sort_unstable();
     sorted.windows(2).any(|pair| pair[0] == pair[1])
 }

@@ -3,6 +3,7 @@
 //! The functions that write values are `async` only so that they can be suspended, like generators. They wait for nothing. Each type
 //! thus has one plain loop, which serves both small values that are written at once and large values that are written in steps.
 
+use crate::values::element::Element;
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 use std::sync::Mutex;
@@ -35,10 +36,12 @@ impl<'a> Encoder<'a> {
         Self { bytes, step_output, work: 0 }
     }
 
+    #[inline]
     pub(super) fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
+    #[inline]
     pub(super) fn number(&mut self, number: u64) {
         match number {
             0..0x40 => self.bytes.push(number as u8),
@@ -54,8 +57,24 @@ impl<'a> Encoder<'a> {
         }
     }
 
+    #[inline]
     pub(super) fn count(&mut self, count: usize) {
         self.number(count as u64);
+    }
+
+    /// Writes an element without the cost of a future. Returns false, and writes nothing, if the element would end the step.
+    #[inline]
+    pub(super) fn try_element(&mut self, element: Element<'_>) -> bool {
+        element.with_bytes(|bytes| {
+            let work = self.work + ELEMENT_WORK + bytes.len();
+            let fits = self.step_output.is_none() || work < STEP_WORK;
+            if fits {
+                self.work = work;
+                self.count(bytes.len());
+                self.raw(bytes);
+            }
+            fits
+        })
     }
 
     /// Writes a string, which may take several steps.
