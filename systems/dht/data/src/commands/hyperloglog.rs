@@ -66,7 +66,11 @@ fn pfadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
 fn pfcount(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let count = match args.len() {
         2 => count_and_cache(args.key(1, keyspace), keyspace)?,
-        _ => union_of_keys(args, keyspace)?.count(),
+        _ => {
+            let mut union = Union::default();
+            for_each_stored(args, 1, keyspace, |stored| union.add(stored))?;
+            union.count()
+        }
     };
     reply.integer(count);
     Ok(())
@@ -83,21 +87,35 @@ fn count_and_cache(key: Key<'_>, keyspace: &mut Keyspace<'_>) -> Result<i64> {
     Ok(count)
 }
 
-fn union_of_keys(args: &Args<'_>, keyspace: &mut Keyspace<'_>) -> Result<Union> {
-    let mut union = Union::default();
-    for index in 1..args.len() {
+/// Calls `visit` with the value of each existing key, from the argument `first` on.
+fn for_each_stored(
+    args: &Args<'_>,
+    first: usize,
+    keyspace: &mut Keyspace<'_>,
+    mut visit: impl FnMut(HyperLogLogRef<'_>) -> Result,
+) -> Result {
+    for index in first..args.len() {
         if let Some(value) = keyspace.string(args.key(index, keyspace))? {
-            union.add(HyperLogLogRef::parse(value.as_bytes())?)?;
+            visit(HyperLogLogRef::parse(value.as_bytes())?)?;
         }
     }
-    Ok(union)
+    Ok(())
 }
 
 fn pfmerge(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let key = args.key(1, keyspace);
-    let union = union_of_keys(args, keyspace)?;
-    let mut copy = HyperLogLog::from(for_update(key, keyspace)?.unwrap_or(EMPTY));
-    copy.raise_to(&union, keyspace.sparse_max())?;
+    let mut copy = match keyspace.string(key)? {
+        Some(value) => HyperLogLog::from(HyperLogLogRef::parse(value.as_bytes())?),
+        None => HyperLogLog::from(EMPTY),
+    };
+    if copy.as_ref().is_dense() {
+        for_each_stored(args, 2, keyspace, |source| copy.merge_into_dense(source))?;
+    } else {
+        let mut union = Union::default();
+        union.add(copy.as_ref())?;
+        for_each_stored(args, 2, keyspace, |source| union.add(source))?;
+        copy.raise_to(&union, keyspace.sparse_max())?;
+    }
     copy.mark_stale();
     keyspace.rewrite_string(key, copy.as_bytes());
     keyspace.notify(Class::STRING, "pfadd", key);

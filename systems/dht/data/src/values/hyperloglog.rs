@@ -140,6 +140,30 @@ fn pack(ranks: [u8; 8]) -> [u8; 6] {
     bytes
 }
 
+/// Raises sixteen dense registers to those of `other`, without expanding them.
+#[inline]
+fn raise_packed(own: &mut [u8; 12], other: &[u8; 12]) {
+    /// The highest bit of each of eight registers.
+    const HIGH: u64 = 0x8208_2082_0820;
+    // The first word has its registers in the lower six bytes, and the second word in the upper six.
+    let load = |bytes: &[u8; 12]| {
+        let word =
+            |start: usize| u64::from_le_bytes(*bytes[start..].first_chunk().expect("eight bytes follow"));
+        u64x2::from_array([word(0), word(4)])
+    };
+    let high = u64x2::from_array([HIGH, HIGH << 16]);
+    let low = high - (high >> 5_u32);
+    let (old, new) = (load(own), load(other));
+    let differing = old ^ new;
+    // The highest bits decide if they differ. Otherwise, the borrow from subtracting the lower bits decides.
+    let by_low = (new | high) - (old & low);
+    let takes_new = (by_low ^ ((by_low ^ new) & differing)) & high;
+    let mask = takes_new | (takes_new - (takes_new >> 5_u32));
+    let [first, second] = (old ^ (differing & mask)).to_array();
+    own[4..].copy_from_slice(&second.to_le_bytes());
+    own[..6].copy_from_slice(&first.to_le_bytes()[..6]);
+}
+
 /// A copy of a HyperLogLog that can be changed.
 #[derive(Debug)]
 pub(crate) struct HyperLogLog(Vec<u8>);
@@ -174,8 +198,30 @@ impl HyperLogLog {
                 Outcome::NeedsDense => self.make_dense()?,
             }
         }
+        Ok(self.apply_to_dense(update))
+    }
+
+    fn apply_to_dense(&mut self, update: Update) -> bool {
         let patch = self.as_ref().dense_patch(update);
-        Ok(patch.map(|(offset, bytes)| self.0[offset..][..3].copy_from_slice(&bytes)).is_some())
+        patch.map(|(offset, bytes)| self.0[offset..][..3].copy_from_slice(&bytes)).is_some()
+    }
+
+    /// Adds the elements of `other` to this HyperLogLog, which must be dense.
+    pub(crate) fn merge_into_dense(&mut self, other: HyperLogLogRef<'_>) -> Result {
+        debug_assert!(self.as_ref().is_dense());
+        if other.is_dense() {
+            for (own, other) in
+                self.0[HEADER..].as_chunks_mut().0.iter_mut().zip(other.0[HEADER..].as_chunks().0)
+            {
+                raise_packed(own, other);
+            }
+            return Ok(());
+        }
+        other.for_each_run(|first, length, rank| {
+            if rank > 0 {
+                (first..first + length).for_each(|index| _ = self.apply_to_dense(Update { index, rank }));
+            }
+        })
     }
 
     pub(crate) fn mark_stale(&mut self) {

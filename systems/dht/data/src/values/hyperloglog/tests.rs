@@ -40,3 +40,26 @@ fn corrupted_runs_stay_detectable_and_cause_no_panic() {
         assert_eq!(registers_of(&log).is_ok(), is_valid);
     }
 }
+
+#[test]
+fn merging_into_a_dense_log_equals_the_union() {
+    let mut random = Seed::new(1).stream("registers");
+    let mut random_dense = || {
+        let mut log = HyperLogLog::from(EMPTY);
+        log.make_dense().unwrap();
+        random.fill(&mut log.0[HEADER..]);
+        log
+    };
+    let mut sparse = HyperLogLog::from(EMPTY);
+    for index in (0..100).chain([REGISTERS - 1]) {
+        sparse.apply(Update { index, rank: 30 }, usize::MAX).unwrap();
+    }
+    for other in [sparse, random_dense(), random_dense(), random_dense()] {
+        let mut log = random_dense();
+        let mut union = Union::default();
+        union.add(log.as_ref()).unwrap();
+        union.add(other.as_ref()).unwrap();
+        log.merge_into_dense(other.as_ref()).unwrap();
+        assert_eq!(registers_of(&log).unwrap(), union.registers());
+    }
+}
