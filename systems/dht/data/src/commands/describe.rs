@@ -4,8 +4,8 @@ use crate::commands::args::Args;
 use crate::commands::bitmaps;
 use crate::commands::names::CommandNames;
 use crate::commands::row::{
-    ADMIN, BLOCKING, Command, FAST, FLAG_NAMES, Find, KeyOptions, KeySpec, NO_MANDATORY_KEYS, PUBSUB,
-    READONLY, WRITE,
+    ADMIN, BLOCKING, Command, FAST, FLAG_NAMES, Find, INTERNAL, KeyOptions, KeySpec, NO_MANDATORY_KEYS,
+    PUBSUB, READONLY, REPLICATED, WRITE,
 };
 use crate::commands::set_options::COMPARISONS;
 use crate::commands::table::{subcommands, top_level};
@@ -54,13 +54,19 @@ fn all() -> impl Iterator<Item = &'static Command> {
 
 fn by_full_name(name: &[u8], names: &CommandNames) -> Option<&'static Command> {
     let (parent, rest) = name.split_at(name.iter().position(|byte| *byte == b'|').unwrap_or(name.len()));
-    let original = [names.find(parent)?.name.as_bytes(), rest].concat();
-    all().find(|command| original.eq_ignore_ascii_case(command.name.as_bytes()))
+    let parent = names.find(parent).filter(|parent| !parent.has(INTERNAL | REPLICATED))?;
+    let mut family = [parent].into_iter().chain(subcommands(parent));
+    family.find(|command| rest.eq_ignore_ascii_case(&command.name.as_bytes()[parent.name.len()..]))
 }
 
 fn write_set<'a>(words: impl Iterator<Item = &'a str> + Clone, prefix: &str, into: &mut Writer<'_>) {
     into.set(words.clone().count());
-    words.for_each(|word| into.simple(&format!("{prefix}{word}")));
+    let mut text = prefix.to_owned();
+    for word in words {
+        text.truncate(prefix.len());
+        text.push_str(word);
+        into.simple(&text);
+    }
 }
 
 /// Writes the ten fields with which COMMAND INFO of Redis 7 describes a command. The field for command tips is left empty.
