@@ -3,6 +3,7 @@
 pub(crate) mod arrangement;
 mod command_times;
 pub(crate) mod core_stats;
+pub(crate) mod fields;
 mod histogram;
 pub(crate) mod info;
 pub(crate) mod key_survey;

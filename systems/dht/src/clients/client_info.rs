@@ -76,6 +76,11 @@ impl ClientInfo {
             || (self.name.starts_with(b"sentinel-") && self.name.ends_with(b"-cmd"))
     }
 
+    /// Returns the address of the listener, or an empty string if it has none.
+    pub(super) fn listener_text(&self) -> String {
+        self.listener.map_or_else(String::new, |at| at.to_string())
+    }
+
     /// Applies the option MAXAGE of CLIENT KILL.
     pub(crate) fn is_old_enough(&self, filter: &ClientFilter, now: Instant) -> bool {
         now.since(self.connected_at).as_secs() >= filter.age_min_s
@@ -83,13 +88,11 @@ impl ClientInfo {
 
     /// Whether the filter selects this client. The caller must handle SKIPME, which excludes the client that sent the command.
     pub(crate) fn matches(&self, filter: &ClientFilter) -> bool {
-        let is_text =
-            |wanted: &Option<String>, text: String| wanted.as_ref().is_none_or(|wanted| *wanted == text);
         !filter.is_none
             && filter.except != Some(self.id)
             && filter.ids.as_ref().is_none_or(|ids| ids.contains(&self.id))
-            && is_text(&filter.address, self.address.to_string())
-            && is_text(&filter.listener, self.listener.map_or_else(String::new, |at| at.to_string()))
+            && filter.address.as_ref().is_none_or(|wanted| *wanted == self.address.to_string())
+            && filter.listener.as_ref().is_none_or(|wanted| *wanted == self.listener_text())
             && filter.user.as_ref().is_none_or(|user| **user == *self.user.name)
     }
 }

@@ -16,6 +16,7 @@ use crate::clients::relay::Routing;
 use crate::clients::subscribers::Subscriptions;
 use crate::clients::tracking::{Mode, TrackingState};
 use crate::clients::waiting_replies::WaitingReplies;
+use crate::stats::fields::labeled;
 use dht_data::commands::needs::{Preferences, is_sentinel_topic};
 use dht_data::commands::row::Command;
 use dht_data::commands::server_command::{Acknowledgements, ClientFilter, ReplyMode, SyncOptions};
@@ -445,8 +446,9 @@ impl Session {
 
     /// Returns the session's line of CLIENT LIST, including the line ending.
     pub(crate) fn describe(&self, now: Instant, core: u16) -> String {
+        const USUAL_BYTES_MAX: usize = 512;
         let info = &self.info;
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let text = String::from_utf8_lossy;
         let seconds = |since: Instant| now.since(since).as_secs();
         let last = self.last_command.map_or("NULL", |command| command.name);
         let flags = [
@@ -465,35 +467,38 @@ impl Session {
             Version::Two => 2,
             Version::Three => 3,
         };
-        format!(
-            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} multi={} watch={} \
-             qbuf={} qbuf-free=0 argv-mem=0 multi-mem={} obl={} oll={} omem={} tot-mem={} events=r cmd={last} user={} \
-             redir={redirect} resp={resp} lib-name={} lib-ver={} tot-net-in={} tot-net-out={} tot-cmds={} pipeline={} core={core}\n",
-            info.id,
-            info.address,
-            info.listener.map_or_else(String::new, |at| at.to_string()),
-            text(&info.name),
-            seconds(info.connected_at),
-            seconds(self.last_request_at),
-            self.database,
-            self.subscription_count(TopicKind::Channel),
-            self.subscription_count(TopicKind::Pattern),
-            self.subscription_count(TopicKind::ShardChannel),
-            self.exec.multi.as_ref().map_or(-1, |multi| multi.queued.count as i64),
-            self.exec.watched.len(),
-            self.input.unread,
-            self.exec.queued_bytes(),
-            self.replies.buffered_bytes(),
-            self.waiting.pieces(),
-            self.waiting.bytes(),
-            self.memory(),
-            info.user.name,
-            text(&info.library),
-            text(&info.library_version),
-            self.totals.bytes,
-            self.waiting.sent_bytes,
-            self.totals.requests.saturating_sub(self.is_waiting().into()),
-            self.replies.len(),
-        )
+        let mut line = String::with_capacity(USUAL_BYTES_MAX);
+        labeled(&mut line, "id=", info.id);
+        labeled(&mut line, " addr=", info.address.to_string());
+        labeled(&mut line, " laddr=", info.listener_text());
+        labeled(&mut line, " fd=-1 name=", text(&info.name));
+        labeled(&mut line, " age=", seconds(info.connected_at));
+        labeled(&mut line, " idle=", seconds(self.last_request_at));
+        labeled(&mut line, " flags=", flags);
+        labeled(&mut line, " db=", self.database);
+        labeled(&mut line, " sub=", self.subscription_count(TopicKind::Channel));
+        labeled(&mut line, " psub=", self.subscription_count(TopicKind::Pattern));
+        labeled(&mut line, " ssub=", self.subscription_count(TopicKind::ShardChannel));
+        labeled(&mut line, " multi=", self.exec.multi.as_ref().map_or(-1, |multi| multi.queued.count as i64));
+        labeled(&mut line, " watch=", self.exec.watched.len());
+        labeled(&mut line, " qbuf=", self.input.unread);
+        labeled(&mut line, " qbuf-free=0 argv-mem=0 multi-mem=", self.exec.queued_bytes());
+        labeled(&mut line, " obl=", self.replies.buffered_bytes());
+        labeled(&mut line, " oll=", self.waiting.pieces());
+        labeled(&mut line, " omem=", self.waiting.bytes());
+        labeled(&mut line, " tot-mem=", self.memory());
+        labeled(&mut line, " events=r cmd=", last);
+        labeled(&mut line, " user=", &*info.user.name);
+        labeled(&mut line, " redir=", redirect);
+        labeled(&mut line, " resp=", resp);
+        labeled(&mut line, " lib-name=", text(&info.library));
+        labeled(&mut line, " lib-ver=", text(&info.library_version));
+        labeled(&mut line, " tot-net-in=", self.totals.bytes);
+        labeled(&mut line, " tot-net-out=", self.waiting.sent_bytes);
+        labeled(&mut line, " tot-cmds=", self.totals.requests.saturating_sub(self.is_waiting().into()));
+        labeled(&mut line, " pipeline=", self.replies.len());
+        labeled(&mut line, " core=", core);
+        line.push('\n');
+        line
     }
 }

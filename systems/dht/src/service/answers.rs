@@ -66,7 +66,13 @@ impl DhtCore {
         let stats = &mut self.engine.stats;
         match query {
             Query::Info(_) | Query::MemoryStats | Query::Histograms(_) | Query::Role => {
-                self.engine.data.stores.iter().for_each(|store| store.programs.interpreter.collect_garbage());
+                if matches!(query, Query::Info(sections) if sections.has("memory", true)) {
+                    self.engine
+                        .data
+                        .stores
+                        .iter()
+                        .for_each(|store| store.programs.interpreter.collect_garbage());
+                }
                 let mut report = Box::new(self.core_stats());
                 if !matches!(query, Query::Info(sections) if !sections.need_command_times()) {
                     self.engine.stats.report_times(&mut report);

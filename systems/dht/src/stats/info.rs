@@ -1,9 +1,8 @@
 //! Formats the replies to INFO and MEMORY STATS.
 
-mod fields;
-
 use crate::node_config::Host;
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
+use crate::stats::fields::{hexadecimal, human, line};
 use crate::stats::histogram::Histogram;
 use crate::stats::recent_traffic::{self, Traffic};
 use crate::stats::replication::info_lines;
@@ -16,7 +15,6 @@ use dht_data::commands::table::COMMANDS;
 use dht_data::config::eviction_policy::PolicyChoice;
 use dht_data::config::{Durability, Limits, REDIS_VERSION};
 use dht_data::keyspace::store::StoreId;
-use fields::{hexadecimal, human, line};
 use machine::Instant;
 use std::collections::BTreeMap;
 use std::sync::Arc;

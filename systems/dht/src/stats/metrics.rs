@@ -7,17 +7,17 @@ use dht_data::commands::table;
 use machine::Metrics;
 use std::sync::LazyLock;
 
-/// The name of the counter of each top-level command. The names are formatted once, because INFO collects the metrics too.
-static COMMAND_METRICS: LazyLock<Vec<String>> = LazyLock::new(|| {
+/// The ID of each top-level command, and the name of its counter. The names are formatted once, because INFO collects the metrics too.
+static COMMAND_METRICS: LazyLock<Vec<(usize, String)>> = LazyLock::new(|| {
     table::top_level()
-        .map(|entry| format!("ringwise_dht_commands_total{{command=\"{}\"}}", entry.name))
+        .map(|entry| (entry.id.into(), format!("ringwise_dht_commands_total{{command=\"{}\"}}", entry.name)))
         .collect()
 });
 
 /// Writes this core's metrics. Their names must not change, because dashboards use them.
 pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
-    for (entry, name) in table::top_level().zip(&*COMMAND_METRICS) {
-        into.counter(name.as_str(), "requests received, by command", stats.by_command[usize::from(entry.id)]);
+    for (id, name) in &*COMMAND_METRICS {
+        into.counter(name.as_str(), "requests received, by command", stats.by_command[*id]);
     }
     let errors = stats.errors.iter().map(|(_, count)| count).sum();
     let (overfull, to_core, failures) =

@@ -1,4 +1,6 @@
-//! Formats the fields of INFO.
+//! Formats the fields of INFO and CLIENT LIST.
+
+use std::borrow::Cow;
 
 /// Formats a size with a unit, such as `1.50M`.
 pub(super) fn human(bytes: u64) -> String {
@@ -9,8 +11,8 @@ pub(super) fn human(bytes: u64) -> String {
     }
 }
 
-/// A value of INFO. Integers and strings bypass `core::fmt`, which would take most of the command's time.
-pub(super) trait Shown {
+/// The value of a field. Integers and strings bypass `core::fmt`, which would take most of the command's time.
+pub(crate) trait Shown {
     fn append_to(self, text: &mut String);
 }
 
@@ -26,7 +28,14 @@ macro_rules! shown_as {
 }
 
 shown_as!(number => itoa::Buffer::new().format(number); u8, u16, u32, u64, usize, i32, i64);
-shown_as!(string => string.as_ref(); &str, &String, String);
+shown_as!(string => string.as_ref(); &str, &String, String, Cow<'_, str>);
+
+/// Appends a label, which includes any separators, and a value.
+#[inline]
+pub(crate) fn labeled(text: &mut String, label: &str, value: impl Shown) {
+    text.push_str(label);
+    value.append_to(text);
+}
 
 pub(super) fn line(text: &mut String, name: &str, value: impl Shown) {
     text.push_str(name);
