@@ -302,9 +302,12 @@ fn check_sandbox(mut config: Config, sibling: &Path) -> Result<(), ExitError> {
         trial::run(&config)
     };
     run_trial().map(drop).map_err(|why| {
-        let advice = match why.contains("Permission denied") {
-            true => "; set TMPDIR to a directory that every user can reach",
-            false => "",
+        let advice = if why.contains("Permission denied") {
+            "; set TMPDIR to a directory that every user can reach"
+        } else if why.contains("SUN_LEN") {
+            "; set TMPDIR to a shorter path"
+        } else {
+            ""
         };
         ExitError::machine(format!("functions cannot run in {}: {why}{advice}", parent.display()))
     })
