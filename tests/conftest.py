@@ -10,12 +10,13 @@ import pytest
 
 pytest.register_assert_rewrite("support", "dht.disks", "dht.external", "dht.replicaof", "dht.tls")
 
-from support import namespaces, processes
+from support import namespaces, processes, without_io_uring
 
 NEEDS_ROOT = "needs root"
 NEEDS_OLDER = "needs --older"
+NEEDS_IO_URING = "needs io_uring"
 # With --strict-skips, a test that is skipped for any other reason fails.
-EXPECTED_SKIPS = (NEEDS_ROOT, NEEDS_OLDER, "needs the recorded compiler")
+EXPECTED_SKIPS = (NEEDS_ROOT, NEEDS_OLDER, NEEDS_IO_URING, "needs the recorded compiler")
 HOSTS = """
 127.0.0.1 localhost shop.example www.shop.example blog.example own.example
 127.0.0.2 elsewhere.example
@@ -42,6 +43,8 @@ def pytest_collection_modifyitems(items):
     for item in items:
         if os.geteuid() != 0 and (item.get_closest_marker("root") or "own_network" in item.fixturenames):
             item.add_marker(pytest.mark.skip(NEEDS_ROOT))
+        if without_io_uring.IS_ACTIVE in os.environ and item.get_closest_marker("io_uring"):
+            item.add_marker(pytest.mark.skip(NEEDS_IO_URING))
 
 
 @pytest.hookimpl(wrapper=True)

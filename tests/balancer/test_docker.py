@@ -195,7 +195,8 @@ def test_a_container_that_hangs_is_replaced(engine):
     with beside(engine, "--replicas", "2", "--heartbeat-interval", "200ms", "--stop-timeout", "1s", health=()) as balancer:
         balancer.settled(2)
         before, container = process_of(engine, "Server-1"), engine.ask("GET", "/containers/Server-1/json")[1]["Id"]
-        os.kill(before, signal.SIGSTOP)
+        for pid in descendants(before):  # The first process only reaps orphans.
+            os.kill(pid, signal.SIGSTOP)
         until(lambda: process_of(engine, "Server-1") not in (0, before), "another container has the name")
         balancer.settled(2)
         kills = ["--filter", "event=kill", "--filter", f"container={container}", "--format", "{{.Actor.Attributes.signal}}"]
@@ -208,6 +209,7 @@ def test_the_output_of_containers_is_logged(engine):
         until(lambda: "Server-1: READY balancer http=" in balancer.process.logged(), "the container's output")
 
 
+@pytest.mark.io_uring
 def test_a_filter_that_forbids_rings_is_told_and_the_shipped_one_allows_them(engine):
     forbidding = pathlib.Path(engine.folder, "no-ring.json")
     forbidding.write_text(json.dumps(NO_RING))

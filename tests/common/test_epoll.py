@@ -34,6 +34,7 @@ def run(*words):
     )
 
 
+@pytest.mark.io_uring
 @pytest.mark.parametrize("cause", OBSTACLES)
 def test_a_server_names_the_cause_and_keeps_synced_writes(cause, tmp_path, monkeypatch):
     monkeypatch.delenv("RINGWISE_IO", raising=False)

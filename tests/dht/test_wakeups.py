@@ -11,6 +11,7 @@ import socket
 import statistics
 import time
 
+import pytest
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
@@ -39,6 +40,7 @@ def calls_by_request(lines):
     return groups[1:]
 
 
+@pytest.mark.io_uring
 def test_a_request_to_an_idle_server_makes_no_extra_system_calls(tmp_path):
     log = tmp_path / "calls"
     # With -D, strace runs as a grandchild, so that the server is our direct child.

@@ -10,6 +10,9 @@ import signal
 import struct
 import sys
 
+# This environment variable is set for the command.
+IS_ACTIVE = "TESTS_WITHOUT_IO_URING"
+
 # These system calls have the same numbers on x86-64 and aarch64.
 IO_URING_SETUP = 425
 EPOLL_PWAIT2 = 441
@@ -35,6 +38,9 @@ def refuse(call: int, error: int) -> None:
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *one) for one in instructions))
     program = struct.pack("HP", len(instructions), ctypes.addressof(code))
     libc = ctypes.CDLL(None, use_errno=True)
+    # Root needs no PR_SET_NO_NEW_PRIVS, which would break setgid programs such as crontab.
+    if libc.prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, program, 0, 0) == 0:
+        return
     if libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) or libc.prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, program, 0, 0):
         raise OSError(ctypes.get_errno(), "cannot install a seccomp filter")
 
@@ -42,6 +48,7 @@ def refuse(call: int, error: int) -> None:
 if __name__ == "__main__":
     refuse(IO_URING_SETUP, errno.EPERM)
     os.environ.pop("RINGWISE_IO", None)
+    os.environ[IS_ACTIVE] = "1"
     # Python ignores these signals, and the command would inherit that.
     for number in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(number, signal.SIG_DFL)
