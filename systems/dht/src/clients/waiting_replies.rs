@@ -4,7 +4,7 @@
 //! Small replies are packed into large pieces, so that a million five-byte replies do not need a million entries. Each piece is moved to
 //! the runtime without a copy, and freed once it is sent.
 //!
-//! A [long reply](dht_data::protocol::continuation) is not encoded all at once. A *marker* holds the place of the missing part among the
+//! A long reply (`dht_data::protocol::continuation`) is not encoded all at once. A *marker* holds the place of the missing part among the
 //! pieces, and a *continuation* encodes that part when all earlier replies have been sent and the connection has room.
 
 use dht_data::protocol::buffer::Marked;

@@ -1,4 +1,4 @@
-//! The leader's periodic review of the pending jobs of [job queues](dht_data::keyspace::pending_jobs). A pending job is a copy of a popped
+//! The leader's periodic review of the pending jobs of job queues (`dht_data::keyspace::pending_jobs`). A pending job is a copy of a popped
 //! list element that may not have reached its client yet. A review requeues the jobs that earlier leaders popped. It also increments the
 //! age counters of the other jobs, and drops the copies that have become too old. A core without pending jobs sets no timer.
 

@@ -8,7 +8,7 @@ use wire::cluster_auth::Key;
 use wire::link_tls::LinkTls;
 
 /// The settings of replication, which cannot change while the service runs. Replication needs a data directory and
-/// [`Durability::Sync`](super::Durability::Sync).
+/// [`Durability::Sync`](crate::Durability::Sync).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Replication {
