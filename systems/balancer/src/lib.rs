@@ -64,6 +64,7 @@ mod routing;
 pub mod rules;
 mod selection;
 pub mod service;
+mod timer;
 
 pub use config::{Config, Settings};
 #[doc(hidden)]

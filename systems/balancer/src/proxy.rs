@@ -33,7 +33,9 @@ mod https;
 mod log_entries;
 mod logins;
 mod plan;
+mod progress;
 mod queue;
+mod rate_limiter;
 mod requests;
 mod responses;
 mod retries;
@@ -49,24 +51,22 @@ use crate::compression::LongResponses;
 use crate::config::{Config, Settings};
 use crate::connection_table::ConnectionTable;
 use crate::https::Https;
-use crate::message::Context;
+use crate::message::{ArchivedPoolChange, Context};
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
-use crate::rules::Buckets;
+use crate::timer::Timers;
 use applications::{Apps, Pools};
-pub(crate) use busy_replicas::BUSY_CHECK;
 pub(crate) use caller::Caller;
 pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
 use client::{Client, Phase};
-pub(crate) use compressing::COMPRESSION;
 use error_responses::DateCache;
 use forward_auth::Approvals;
 use logins::PasswordChecks;
 use machine::{ConnId, Metrics, Rng, Seed, ShardInfo};
 pub(crate) use plan::PROXY_WORK;
 use plan::{Jobs, RequestKey, SpoolDisk};
-pub(crate) use stalls::STALL_CHECK;
-use std::collections::{BTreeMap, VecDeque};
+use rate_limiter::RateLimiter;
+use std::collections::VecDeque;
 use std::time::Duration;
 use upstream::Upstream;
 use web::{Logins, Tokens};
@@ -114,14 +114,8 @@ pub(crate) struct Proxy {
     /// Replicas that have gained capacity, so their queues must be checked.
     freed: Vec<(PoolId, ReplicaIndex)>,
     next_ticket: u64,
-    /// Whether [`STALL_CHECK`] is set.
-    is_stall_check_due: bool,
-    /// Whether [`BUSY_CHECK`] is set.
-    is_busy_check_due: bool,
-    /// The rate limit buckets that this core owns.
-    buckets: Buckets,
-    /// The requests that wait for a rate limit token from another core, by ticket. A client has one such request at a time.
-    awaiting_tokens: BTreeMap<u64, ConnId>,
+    pub(crate) timers: Timers,
+    pub(crate) rate_limiter: RateLimiter,
     jobs: Jobs,
     pub(crate) approvals: Approvals,
     password_checks: PasswordChecks,
@@ -162,10 +156,8 @@ impl Proxy {
             unplaced: VecDeque::new(),
             freed: Vec::new(),
             next_ticket: 0,
-            is_stall_check_due: false,
-            is_busy_check_due: false,
-            buckets: Buckets::default(),
-            awaiting_tokens: BTreeMap::new(),
+            timers: Timers::default(),
+            rate_limiter: RateLimiter::default(),
             jobs: plan::new_jobs(),
             approvals: forward_auth::new_client(),
             password_checks: PasswordChecks::default(),
@@ -243,7 +235,9 @@ impl Proxy {
     /// safe, because the response announces the close to the client.
     pub(crate) fn shut_down(&mut self, has_successor: bool, cx: &mut impl Context) {
         self.is_shutting_down = true;
-        self.stop_awaiting_tokens(cx);
+        for ticket in self.rate_limiter.isolate() {
+            self.on_token_response(ticket, 0, cx);
+        }
         let is_idle = |client: &Client| client.phase == Phase::Idle && !client.reader.has_begun();
         let idle: Vec<ConnId> =
             self.clients.iter().filter(|(_, client)| is_idle(client)).map(|(conn, _)| conn).collect();
@@ -269,5 +263,24 @@ impl Proxy {
                 _ => self.abort_client(conn, cx),
             }
         }
+    }
+
+    /// Returns the settings of the application or the route to which a client's current request belongs.
+    fn settings_of(&self, conn: ConnId) -> &Settings {
+        match self.clients.get(conn) {
+            Some(client) => self.apps[client.app].settings_for(client.plan.as_deref()),
+            None => &self.apps[AppIndex::DEFAULT].settings,
+        }
+    }
+
+    pub(crate) fn change_pool(&mut self, id: PoolId, change: &ArchivedPoolChange, cx: &mut impl Context) {
+        self.pools.change(id, change, &mut self.apps, cx.shard());
+        if matches!(change, ArchivedPoolChange::CloseTunnels) {
+            let tunnels =
+                self.clients.iter().filter(|(_, client)| client.phase == Phase::Tunnel && client.pool == id);
+            let conns: Vec<ConnId> = tunnels.map(|(conn, _)| conn).collect();
+            conns.into_iter().for_each(|conn| self.close_client(conn, cx));
+        }
+        self.place_unplaced(cx);
     }
 }

@@ -9,12 +9,11 @@ use crate::config::{Config, Settings};
 use crate::control::JSON;
 use crate::controller::Controller;
 use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, parse_join_address};
-use crate::proxy::{
-    BUSY_CHECK, COMPRESSION, ClientPort, OwnRequest, PROXY_WORK, Proxy, ReceivedRequest, STALL_CHECK,
-};
+use crate::proxy::{ClientPort, OwnRequest, PROXY_WORK, Proxy, ReceivedRequest};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::ReplicaRegistry;
 use crate::rules::Bucket;
+use crate::timer::Timer;
 use machine::{
     ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
     Opened, Parcel, Peer, Service, Ticket, TimerId,
@@ -25,14 +24,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 const CONTROL_CORE: CoreId = CoreId(0);
-
-// The service's timers, apart from the proxy's `STALL_CHECK`, `BUSY_CHECK` and `COMPRESSION`. Connection timers have ids of at least 2^32.
-const CONTROLLER: TimerId = TimerId(1);
-const CLEANUP: TimerId = TimerId(2);
-const SLOW_START: TimerId = TimerId(3);
-const DRAIN_OVER: TimerId = TimerId(4);
-const UNPLACED: TimerId = TimerId(5);
-const ACCESS_LOG: TimerId = TimerId(6);
 
 /// The interval between scans for idle replica connections.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
@@ -53,16 +44,12 @@ pub struct Balancer<C = Config> {
     controller: Option<Controller>,
     admin: AdminPort,
     traffic: Option<ListenerId>,
-    /// When [`CONTROLLER`] is due.
+    /// When [`Timer::Controller`] is due.
     next_tick: Option<Instant>,
     /// The controller has handled an event, so it may have pending actions or a new deadline.
     is_controller_changed: bool,
     /// The pools that have replicas in slow start. A pool holds the replicas of one version of an application.
     slow_pools: BTreeSet<PoolId>,
-    /// Whether [`UNPLACED`] is set.
-    is_placing: bool,
-    /// Whether [`ACCESS_LOG`] is set.
-    is_logging: bool,
     /// This core's state has been exported to a new process.
     has_exported: bool,
     is_shutting_down: bool,
@@ -88,8 +75,6 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             next_tick: None,
             is_controller_changed: false,
             slow_pools: BTreeSet::new(),
-            is_placing: false,
-            is_logging: false,
             has_exported: false,
             is_shutting_down: false,
             has_reported: false,
@@ -101,7 +86,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
 
     fn on_ready(&mut self, cx: &mut impl Context) {
         self.traffic = Some(cx.listen(self.proxy.config.traffic.clone()));
-        cx.set_timer(CLEANUP, CLEANUP_INTERVAL);
+        cx.set_timer(Timer::Cleanup.id(), CLEANUP_INTERVAL);
         let admin = self.proxy.config.admin.clone();
         if let Some(controller) = self.controller_mut() {
             cx.listen(admin);
@@ -195,12 +180,12 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             }
             ArchivedMessage::ReplicaBusy { pool, index, id, is_busy } => {
                 let replica = ReplicaInstance::new(index.into(), id.into());
-                self.proxy.on_replica_busy(PoolId(pool.into()), replica, *is_busy);
+                self.proxy.pools.on_replica_busy(PoolId(pool.into()), replica, *is_busy);
             }
             ArchivedMessage::TokenRequest { ticket, bucket, interval_ns, burst } => {
                 let bucket =
                     Bucket { id: bucket.into(), interval_ns: interval_ns.into(), burst: burst.into() };
-                self.proxy.on_token_request(core, ticket.into(), bucket, cx);
+                self.proxy.rate_limiter.on_request(core, ticket.into(), bucket, cx);
             }
             ArchivedMessage::TokenResponse { ticket, wait_ns } => {
                 self.proxy.on_token_response(ticket.into(), wait_ns.into(), cx);
@@ -222,32 +207,27 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     }
 
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context) {
-        match timer {
-            CONTROLLER => {
+        match self.proxy.timers.expire(timer) {
+            Some(Timer::Controller) => {
                 self.next_tick = None;
                 if let Some(controller) = self.controller_mut() {
                     controller.tick(cx);
                 }
             }
-            CLEANUP => {
+            Some(Timer::Cleanup) => {
                 self.proxy.close_idle_upstreams(cx);
                 self.proxy.metrics.latencies.rotate();
                 self.proxy.apps.rotate_metrics();
-                cx.set_timer(CLEANUP, CLEANUP_INTERVAL);
+                cx.set_timer(Timer::Cleanup.id(), CLEANUP_INTERVAL);
             }
-            SLOW_START => self.continue_slow_starts(cx),
-            BUSY_CHECK => self.proxy.check_busy_replicas(cx),
-            STALL_CHECK => self.proxy.check_stalls(cx),
-            COMPRESSION => self.proxy.run_compression_steps(cx),
-            UNPLACED => {
-                self.is_placing = false;
-                self.proxy.place_unplaced(cx);
-            }
-            ACCESS_LOG => {
-                self.is_logging = false;
-                self.proxy.access_log.flush();
-            }
-            DRAIN_OVER => {
+            Some(Timer::SlowStart) => self.continue_slow_starts(cx),
+            Some(Timer::BusyCheck) if self.is_shutting_down => {}
+            Some(Timer::BusyCheck) => self.proxy.pools.check_busy(&mut self.proxy.timers, cx),
+            Some(Timer::StallCheck) => self.proxy.check_stalls(cx),
+            Some(Timer::Compression) => self.proxy.run_compression_steps(cx),
+            Some(Timer::Unplaced) => self.proxy.place_unplaced(cx),
+            Some(Timer::AccessLog) => self.proxy.access_log.flush(),
+            Some(Timer::DrainOver) => {
                 if self.drain_timeout().is_some() {
                     self.proxy.disconnect_clients(cx);
                 }
@@ -255,8 +235,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                     controller.stop_all(cx.now());
                 }
             }
-            _ if self.proxy.approvals.on_timer(timer, cx) => {}
-            connection_timer => self.proxy.on_timer(connection_timer, cx),
+            None if self.proxy.approvals.on_timer(timer, cx) => {}
+            None => self.proxy.on_timer(ConnId::from_bits(timer.0), cx),
         }
         self.after_event(cx);
     }
@@ -320,7 +300,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         }
         let span = by.since(cx.now());
         let latest = span.saturating_sub(STOP_TIME.min(span / 2));
-        cx.set_timer(DRAIN_OVER, self.drain_timeout().map_or(latest, |drain| drain.min(latest)));
+        cx.set_timer(Timer::DrainOver.id(), self.drain_timeout().map_or(latest, |drain| drain.min(latest)));
         self.after_event(cx);
     }
 
@@ -373,13 +353,11 @@ impl<C> Balancer<C> {
     fn after_event(&mut self, cx: &mut impl Context) {
         self.proxy.handle_approvals(cx);
         self.proxy.send_queued(cx);
-        if self.proxy.has_unplaced() && !self.is_placing {
-            self.is_placing = true;
-            cx.set_timer(UNPLACED, UNPLACED_INTERVAL);
+        if self.proxy.has_unplaced() {
+            self.proxy.timers.schedule(Timer::Unplaced, UNPLACED_INTERVAL, cx);
         }
-        if self.proxy.access_log.has_buffered_lines() && !self.is_logging {
-            self.is_logging = true;
-            cx.set_timer(ACCESS_LOG, ACCESS_LOG_INTERVAL);
+        if self.proxy.access_log.has_buffered_lines() {
+            self.proxy.timers.schedule(Timer::AccessLog, ACCESS_LOG_INTERVAL, cx);
         }
         for request in core::mem::take(&mut self.proxy.received) {
             self.on_own_request(request, cx);
@@ -406,7 +384,7 @@ impl<C> Balancer<C> {
             let next = controller.next_tick();
             if next != self.next_tick {
                 self.next_tick = next;
-                cx.set_timer_at(CONTROLLER, next);
+                cx.set_timer_at(Timer::Controller.id(), next);
             }
         }
         if self.has_reported
@@ -484,7 +462,7 @@ impl<C> Balancer<C> {
             view.has_slow_starts()
         });
         let next = (!self.slow_pools.is_empty()).then(|| cx.now() + SLOW_START_INTERVAL);
-        cx.set_timer_at(SLOW_START, next);
+        cx.set_timer_at(Timer::SlowStart.id(), next);
     }
 
     /// Returns the registry of replicas for a balancer without applications. Only core 0 has it, so other cores return `None`.

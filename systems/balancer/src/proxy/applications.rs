@@ -5,19 +5,18 @@
 //! application exists here as long as it is configured or has a pool. Requests for an application wait until both its
 //! configuration and its pool have arrived.
 
-use super::client::Phase;
+use super::AppIndex;
 use super::failure_log::FailureLog;
 use super::plan::Plan;
 use super::retries::RetryBudget;
-use super::{AppIndex, Proxy};
 use crate::balancing::{CoreView, Key};
 use crate::config::{KeyFrom, Settings, WHOLE_SHARE};
-use crate::message::{ArchivedPoolChange, Context};
+use crate::message::ArchivedPoolChange;
 use crate::metrics::{AppMetrics, ResponseCounts};
 use crate::replica_id::PoolId;
 use crate::routing::{RouteError, Router};
 use crate::selection::Routes;
-use machine::{ConnId, Rng, ShardInfo};
+use machine::{Rng, ShardInfo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
@@ -156,6 +155,16 @@ impl Apps {
     pub(crate) fn rotate_metrics(&mut self) {
         self.all.iter_mut().for_each(|app| app.metrics.rotate());
     }
+
+    /// Returns the application of a request, or the status and the message with which the request is refused.
+    #[inline]
+    pub(super) fn route(&mut self, head: &RequestHead<'_>) -> Result<AppIndex, (u16, &'static str)> {
+        let Some(router) = &mut self.router else { return Ok(AppIndex::DEFAULT) };
+        router.find(head.host.unwrap_or_default(), head.path()).map_err(|error| match error {
+            RouteError::NotFound => (404, "No application serves this host and path"),
+            RouteError::AmbiguousPath => (400, BAD_PATH),
+        })
+    }
 }
 
 /// One core's state of a pool.
@@ -187,67 +196,40 @@ impl Pools {
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (PoolId, &mut PoolView)> {
         (0..).map(PoolId).zip(&mut self.0)
     }
-}
 
-impl Proxy {
-    /// Assigns the request to an application. If no application matches, sends an error and returns false.
-    pub(super) fn route(&mut self, conn: ConnId, head: &RequestHead<'_>, cx: &mut impl Context) -> bool {
-        let Some(router) = &mut self.apps.router else { return true };
-        let Some(client) = self.clients.get_mut(conn) else { return false };
-        let (status, message) = match router.find(head.host.unwrap_or_default(), head.path()) {
-            Ok(app) => {
-                client.app = app;
-                return true;
-            }
-            Err(RouteError::NotFound) => (404, "No application serves this host and path"),
-            Err(RouteError::AmbiguousPath) => (400, BAD_PATH),
-        };
-        self.reject(conn, status, message, cx);
-        false
-    }
-
-    /// Returns the settings of the application or the route to which a client's current request belongs.
-    pub(super) fn settings_of(&self, conn: ConnId) -> &Settings {
-        match self.clients.get(conn) {
-            Some(client) => self.apps[client.app].settings_for(client.plan.as_deref()),
-            None => &self.apps[AppIndex::DEFAULT].settings,
-        }
-    }
-
-    pub(crate) fn change_pool(&mut self, id: PoolId, change: &ArchivedPoolChange, cx: &mut impl Context) {
+    pub(super) fn change(
+        &mut self,
+        id: PoolId,
+        change: &ArchivedPoolChange,
+        apps: &mut Apps,
+        shard: ShardInfo,
+    ) {
         match change {
             ArchivedPoolChange::Open { app: name, version } => {
-                let app = self.apps.find_or_insert(name);
-                self.apps[app].open_pools += 1;
-                let view = CoreView::new(&self.apps[app].settings, cx.shard().core.0, cx.shard().cores);
+                let app = apps.find_or_insert(name);
+                apps[app].open_pools += 1;
+                let view = CoreView::new(&apps[app].settings, shard.core.0, shard.cores);
                 let responses = ResponseCounts::of_version(name, version.to_native());
-                put(&mut self.pools.0, id.0 as usize, PoolView { view, responses, app });
+                put(&mut self.0, id.0 as usize, PoolView { view, responses, app });
             }
             ArchivedPoolChange::Activate { canary, share } => {
-                let app = &mut self.apps[self.pools[id].app];
+                let app = &mut apps[self[id].app];
                 app.active = Some(id);
                 app.canary = canary.as_ref().map(|pool| (PoolId(pool.to_native()), share.to_native()));
             }
-            ArchivedPoolChange::Expect { is_expected } => self.pools[id].view.set_expecting(*is_expected),
-            ArchivedPoolChange::CloseTunnels => {
-                let tunnels = self
-                    .clients
-                    .iter()
-                    .filter(|(_, client)| client.phase == Phase::Tunnel && client.pool == id);
-                let conns: Vec<ConnId> = tunnels.map(|(conn, _)| conn).collect();
-                conns.into_iter().for_each(|conn| self.close_client(conn, cx));
-            }
+            ArchivedPoolChange::Expect { is_expected } => self[id].view.set_expecting(*is_expected),
+            // The proxy closes the connections.
+            ArchivedPoolChange::CloseTunnels => {}
             ArchivedPoolChange::Close => {
-                self.pools[id].responses = ResponseCounts::default();
-                let index = core::mem::take(&mut self.pools[id].app);
-                let app = &mut self.apps[index];
+                self[id].responses = ResponseCounts::default();
+                let index = core::mem::take(&mut self[id].app);
+                let app = &mut apps[index];
                 app.active.take_if(|pool| *pool == id);
                 app.canary.take_if(|(pool, _)| *pool == id);
                 app.open_pools -= 1;
-                self.apps.free_if_unused(index);
+                apps.free_if_unused(index);
             }
         }
-        self.place_unplaced(cx);
     }
 }
 

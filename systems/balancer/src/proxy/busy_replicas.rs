@@ -4,30 +4,17 @@
 //! therefore checks which replicas have had no pause since the previous check, and reports each change to all cores. Short requests and
 //! a steady overload change nothing, so they cause no messages.
 
-use super::Proxy;
+use super::applications::Pools;
 use crate::message::{Context, Message};
 use crate::replica_id::{PoolId, ReplicaInstance};
-use machine::TimerId;
+use crate::timer::{Timer, Timers};
 use std::time::Duration;
 
-/// The service's timer for [`Proxy::check_busy_replicas`].
-pub(crate) const BUSY_CHECK: TimerId = TimerId(8);
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Proxy {
-    #[inline]
-    pub(super) fn schedule_busy_check(&mut self, cx: &mut impl Context) {
-        if !core::mem::replace(&mut self.is_busy_check_due, true) {
-            cx.set_timer(BUSY_CHECK, CHECK_INTERVAL);
-        }
-    }
-
-    pub(crate) fn check_busy_replicas(&mut self, cx: &mut impl Context) {
-        self.is_busy_check_due = false;
-        if self.is_shutting_down {
-            return;
-        }
-        for (id, pool) in self.pools.iter_mut() {
+impl Pools {
+    pub(crate) fn check_busy(&mut self, timers: &mut Timers, cx: &mut impl Context) {
+        for (id, pool) in self.iter_mut() {
             pool.view.check_busy(|replica, is_busy| {
                 cx.send_to_all_cores(Message::ReplicaBusy {
                     pool: id.0,
@@ -37,13 +24,13 @@ impl Proxy {
                 });
             });
         }
-        if self.pools.iter().any(|pool| pool.view.in_flight() > 0) {
-            self.schedule_busy_check(cx);
+        if self.iter().any(|pool| pool.view.in_flight() > 0) {
+            timers.schedule(Timer::BusyCheck, CHECK_INTERVAL, cx);
         }
     }
 
     pub(crate) fn on_replica_busy(&mut self, pool: PoolId, replica: ReplicaInstance, is_busy: bool) {
-        if let Some(pool) = self.pools.get_mut(pool) {
+        if let Some(pool) = self.get_mut(pool) {
             pool.view.count_busy(replica, is_busy);
         }
     }

@@ -1,12 +1,17 @@
-//! The queues in which requests wait. A request waits if its replica has reached the limit of requests in flight, or if no
-//! replica is available.
+//! The queues in which requests wait. A request waits if its replica has reached the limit of requests in flight, if no
+//! replica is available, or if it needs a rate limit token from another core.
 
 use super::Proxy;
 use super::client::Phase;
+use super::rate_limiter::TOKEN_TIMEOUT;
+use super::stalls::{self, Stalled};
 use crate::balancing::Placement;
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaIndex};
+use crate::rules::Bucket;
+use crate::timer::Timer;
 use machine::ConnId;
+use std::time::Duration;
 
 impl Proxy {
     /// Sends a request to a replica or queues it. If no replica is serving and none is expected to serve soon, the request
@@ -35,7 +40,7 @@ impl Proxy {
                     replica.queue.push_back((conn, ticket));
                 }
                 if self.pools[pool].view.exempts_stalled() {
-                    self.schedule_stall_check(cx);
+                    self.timers.schedule(Timer::StallCheck, stalls::CHECK_INTERVAL, cx);
                 }
             }
             None => self.await_replica(conn, self.pools[pool].view.is_expecting(), cx),
@@ -125,6 +130,47 @@ impl Proxy {
                 self.pools[pool].view.cancel_wait(index);
                 self.place(conn, cx);
             }
+        }
+    }
+
+    /// Finds the stalled requests, and gives their places to queued requests.
+    pub(crate) fn check_stalls(&mut self, cx: &mut impl Context) {
+        let stalled = Stalled::find(&mut self.upstreams, &self.clients, &mut self.pools, cx);
+        self.freed.extend(stalled.replicas());
+        for conn in stalled.make_room(&self.clients, &mut self.pools) {
+            self.time_out_early(conn, cx);
+        }
+        if self.pools.iter().any(|pool| pool.view.needs_stall_checks()) {
+            self.timers.schedule(Timer::StallCheck, stalls::CHECK_INTERVAL, cx);
+        }
+    }
+
+    pub(super) fn request_token(&mut self, conn: ConnId, bucket: Bucket, cx: &mut impl Context) {
+        if let Some(wait_ns) = self.rate_limiter.take(bucket, cx) {
+            return self.admit_or_refuse(conn, wait_ns, cx);
+        }
+        let ticket = self.begin_wait(conn, None, cx);
+        self.set_deadline(conn, cx.now() + TOKEN_TIMEOUT, cx);
+        self.rate_limiter.ask_owner(conn, ticket, bucket, cx);
+    }
+
+    pub(crate) fn on_token_response(&mut self, ticket: u64, wait_ns: u64, cx: &mut impl Context) {
+        if let Some(conn) = self.rate_limiter.on_response(ticket)
+            && let Some(client) = self.clients.get_mut(conn)
+            && client.is_waiting(ticket)
+        {
+            // Leave the `Queued` phase. If the request must now wait for a replica, it then gets the full queue timeout
+            // instead of keeping the deadline for the token.
+            client.phase = Phase::Idle;
+            self.admit_or_refuse(conn, wait_ns, cx);
+        }
+    }
+
+    fn admit_or_refuse(&mut self, conn: ConnId, wait_ns: u64, cx: &mut impl Context) {
+        if wait_ns == 0 {
+            self.proceed(conn, cx);
+        } else {
+            self.send_retry_later(conn, 429, "Rate limit exceeded", Duration::from_nanos(wait_ns), cx);
         }
     }
 }

@@ -4,16 +4,18 @@ use super::client::{ATTEMPTS_MAX, Client, ClientPort, Phase};
 use super::control_requests::is_control_path;
 use super::error_responses::OwnResponse;
 use super::forwarded::ClientAddress;
-use super::timeouts::{TUNNEL_IDLE, timer_of};
+use super::site_rules::Ruling;
+use super::timeouts::TUNNEL_IDLE;
 use super::upstream::Upstream;
 use super::{AppIndex, LINGER, Proxy};
-use super::{headers, https};
+use super::{busy_replicas, headers, https};
 use crate::balancing::Key;
 use crate::config::KeyFrom;
 use crate::http2;
 use crate::message::Context;
 use crate::replica_id::ReplicaIndex;
 use crate::rules::{Affinity, prefers_html, values_in};
+use crate::timer::{Timer, timer_of};
 use machine::{Address, ConnId, Dial, Input};
 use wire::Outcome;
 use wire::http::{Asked, Body, Framing, HEAD_CEILING, RequestHead, RequestReader, Target};
@@ -157,10 +159,10 @@ impl Proxy {
         if let Some(body) = https::challenge_response(&self.https, head) {
             return self.send_own(conn, OwnResponse::new(200, "text/plain", body.as_bytes()), cx);
         }
-        if !self.route(conn, head, cx) {
-            return;
-        }
-        let Some(client) = self.clients.get_mut(conn) else { return };
+        client.app = match self.apps.route(head) {
+            Ok(app) => app,
+            Err((status, message)) => return self.reject(conn, status, message, cx),
+        };
         let app = &self.apps[client.app];
         if app.settings.redirects_to_https
             && let Some(url) = https::secure_url(&self.https, head, &client.address)
@@ -208,7 +210,14 @@ impl Proxy {
             }
         };
         app.retry_budget.earn();
-        self.apply_request_rules(conn, head, cx);
+        match Ruling::apply(client, head, app, trusted) {
+            Ruling::Redirect { status, location } => self.send_redirect(conn, status, &location, cx),
+            Ruling::Maintenance { retry_after } => {
+                self.send_retry_later(conn, 503, "The site is down for maintenance", retry_after, cx)
+            }
+            Ruling::Limited(bucket) => self.request_token(conn, bucket, cx),
+            Ruling::Admitted => self.proceed(conn, cx),
+        }
     }
 
     /// Sends the request to the replica, on a pooled or new connection.
@@ -263,7 +272,7 @@ impl Proxy {
         }
         self.resume_client(conn, cx);
         if self.pools[pool].view.avoids_busy() {
-            self.schedule_busy_check(cx);
+            self.timers.schedule(Timer::BusyCheck, busy_replicas::CHECK_INTERVAL, cx);
         }
     }
 

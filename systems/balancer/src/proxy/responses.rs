@@ -2,7 +2,7 @@
 
 use super::client::{Client, Phase, redeliver_input};
 use super::site_rules;
-use super::timeouts::{TUNNEL_IDLE, timer_of};
+use super::timeouts::TUNNEL_IDLE;
 use super::upstream::write_body_piece;
 use super::{AppIndex, Proxy, compressing, forwarded, headers};
 use crate::compression::Compressor;
@@ -10,6 +10,7 @@ use crate::config::response_limits;
 use crate::http2::is_stream;
 use crate::message::Context;
 use crate::rules::HeadEditor;
+use crate::timer::timer_of;
 use machine::{ConnId, Input};
 use std::time::Duration;
 use wire::Outcome;

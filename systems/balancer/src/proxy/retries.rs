@@ -4,10 +4,7 @@
 //! one retry for every five requests. Unused retries accumulate in a reserve, which covers the burst of retries when a
 //! replica dies with requests in flight.
 
-use super::Proxy;
-use super::client::{ATTEMPTS_MAX, Client, Phase};
-use crate::message::Context;
-use machine::ConnId;
+use super::client::{ATTEMPTS_MAX, Client};
 
 /// The maximum number of retries that a core can hold in reserve. This number is four times the default limit on requests in
 /// flight to a replica.
@@ -31,6 +28,11 @@ impl RetryBudget {
         self.left = (self.left + 1).min(RESERVE_MAX * COST);
     }
 
+    /// Decides whether a failed request is retried, and charges the budget if so.
+    pub(super) fn grant(&mut self, client: &Client, was_connected: bool) -> bool {
+        can_retry(client, was_connected) && self.spend()
+    }
+
     /// Takes the cost of one retry from the budget. Returns false if the budget is too low.
     fn spend(&mut self) -> bool {
         let can = self.left >= COST;
@@ -43,46 +45,6 @@ impl RetryBudget {
 /// request must also be idempotent, unless the connection was never established.
 fn can_retry(client: &Client, was_connected: bool) -> bool {
     !client.is_body_sent && (client.is_idempotent || !was_connected) && client.attempts < ATTEMPTS_MAX
-}
-
-impl Proxy {
-    /// Handles a failure on the replica's side by retrying the request or reporting the failure to the client.
-    pub(super) fn fail_upstream(&mut self, conn: ConnId, why: &str, cx: &mut impl Context) {
-        let Some(upstream) = self.upstreams.get(conn) else { return };
-        let (to, was_connected) = (upstream.client, upstream.is_connected);
-        let app = self.pools[upstream.pool].app;
-        let settings = &self.apps[app].settings;
-        let has_sessions = settings.config.key.identifies_client() || settings.rules.cookie.is_some();
-        let keeps_replica = upstream.is_reused && has_sessions;
-        self.end_upstream(conn, cx);
-        let Some(to) = to else { return };
-        let Some(client) = self.clients.get_mut(to) else { return };
-        client.upstream = None;
-        match client.phase {
-            Phase::Sent if can_retry(client, was_connected) && self.apps[app].retry_budget.spend() => {
-                self.metrics.retries += 1;
-                // The failure may only mean that the replica closed an idle pooled connection. In that case the replica
-                // is healthy and may still hold the application's session state for this client, so the second attempt is allowed to use
-                // the same replica.
-                if keeps_replica && client.attempts == 1 {
-                    client.attempts_forgiven = 1;
-                }
-                self.place(to, cx);
-            }
-            Phase::Sent => self.send_error_response(to, 502, why, cx),
-            Phase::Tunnel => self.close_client(to, cx),
-            Phase::Responding => {
-                self.log_failure(to, format_args!("a response was cut short"), why, cx);
-                self.cut_response(to, cx);
-            }
-            Phase::Idle
-            | Phase::Preparing
-            | Phase::Buffering
-            | Phase::Queued
-            | Phase::ReceivingOwn
-            | Phase::AwaitingOwn => {}
-        }
-    }
 }
 
 #[cfg(test)]

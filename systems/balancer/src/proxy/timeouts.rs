@@ -10,9 +10,11 @@
 
 use super::Proxy;
 use super::client::{Client, Phase};
+use super::hang_up::{self, Probe};
 use crate::http2::is_stream;
 use crate::message::Context;
-use machine::{ConnId, Instant, TimerId};
+use crate::timer::timer_of;
+use machine::{ConnId, Instant};
 use std::time::Duration;
 
 /// A tunnel is closed after this long without traffic.
@@ -23,11 +25,6 @@ struct SlowReader {
     is_replica: bool,
     /// When the peer times out, unless it reads more.
     until: Instant,
-}
-
-/// Returns a connection's timer id. The id is at least 2^32, so it cannot collide with the ids of the service's other timers.
-pub(super) fn timer_of(conn: ConnId) -> TimerId {
-    TimerId(conn.to_bits())
 }
 
 impl Client {
@@ -50,8 +47,7 @@ impl Proxy {
         }
     }
 
-    pub(crate) fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context) {
-        let conn = ConnId::from_bits(timer.0);
+    pub(crate) fn on_timer(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return self.stop_awaiting_chunk(conn, cx) };
         client.timer_at = None;
         let deadline = client.deadline;
@@ -132,6 +128,29 @@ impl Proxy {
             // Keep waiting, because the balancer's own handlers always respond. In the worst case, a request waits for
             // replicas to start, and is answered when their start timeout expires.
             Phase::AwaitingOwn => self.set_deadline(conn, cx.now() + self.config.timeouts.start, cx),
+        }
+    }
+
+    /// Schedules a probe for a client that has sent a FIN during its request.
+    pub(super) fn expect_hang_up(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        client.probe_at = Some(cx.now() + hang_up::GRACE);
+        let deadline = client.deadline;
+        self.set_deadline(conn, deadline, cx);
+    }
+
+    fn probe_client(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        client.probe_at = None;
+        let upstream = client.upstream.and_then(|to| self.upstreams.get(to));
+        match Probe::choose(client, upstream.is_some_and(|upstream| upstream.is_chunked)) {
+            Some(Probe::AssumeGone) => self.abort_client(conn, cx),
+            Some(Probe::InterimResponse) => cx.write(conn, b"HTTP/1.1 100 Continue\r\n\r\n"),
+            Some(Probe::LeadingZero) => {
+                client.fin_hides_truncation = true;
+                cx.write(conn, b"0");
+            }
+            None => {}
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use super::Proxy;
 use super::client::Phase;
-use super::stalls::Transfer;
+use super::progress::Transfer;
 use crate::balancing::Rotation;
 use crate::config::response_limits;
 use crate::http2::is_stream;
@@ -268,6 +268,44 @@ impl Proxy {
         }
         self.pools[pool].view.remove(index);
         self.idle.retain(|(other, instance)| (*other, instance.index) != (pool, index));
+    }
+
+    /// Handles a failure on the replica's side by retrying the request or reporting the failure to the client.
+    pub(super) fn fail_upstream(&mut self, conn: ConnId, why: &str, cx: &mut impl Context) {
+        let Some(upstream) = self.upstreams.get(conn) else { return };
+        let (to, was_connected) = (upstream.client, upstream.is_connected);
+        let app = self.pools[upstream.pool].app;
+        let settings = &self.apps[app].settings;
+        let has_sessions = settings.config.key.identifies_client() || settings.rules.cookie.is_some();
+        let keeps_replica = upstream.is_reused && has_sessions;
+        self.end_upstream(conn, cx);
+        let Some(to) = to else { return };
+        let Some(client) = self.clients.get_mut(to) else { return };
+        client.upstream = None;
+        match client.phase {
+            Phase::Sent if self.apps[app].retry_budget.grant(client, was_connected) => {
+                self.metrics.retries += 1;
+                // The failure may only mean that the replica closed an idle pooled connection. In that case the replica
+                // is healthy and may still hold the application's session state for this client, so the second attempt is allowed to use
+                // the same replica.
+                if keeps_replica && client.attempts == 1 {
+                    client.attempts_forgiven = 1;
+                }
+                self.place(to, cx);
+            }
+            Phase::Sent => self.send_error_response(to, 502, why, cx),
+            Phase::Tunnel => self.close_client(to, cx),
+            Phase::Responding => {
+                self.log_failure(to, format_args!("a response was cut short"), why, cx);
+                self.cut_response(to, cx);
+            }
+            Phase::Idle
+            | Phase::Preparing
+            | Phase::Buffering
+            | Phase::Queued
+            | Phase::ReceivingOwn
+            | Phase::AwaitingOwn => {}
+        }
     }
 }
 

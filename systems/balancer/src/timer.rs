@@ -1,0 +1,72 @@
+//! The timers of the service.
+
+use crate::message::Context;
+use machine::{ConnId, TimerId};
+use std::time::Duration;
+
+/// A timer of which each core has one. In addition, each connection has its own timer; see [`timer_of`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Timer {
+    /// The controller's next deadline.
+    Controller,
+    /// Closes idle connections to replicas, and rotates the latency histograms.
+    Cleanup,
+    /// Increases the share of new replicas.
+    SlowStart,
+    /// Ends the wait for clients during a shutdown.
+    DrainOver,
+    /// Looks for replicas for the requests that have none.
+    Unplaced,
+    /// Flushes the access log.
+    AccessLog,
+    StallCheck,
+    BusyCheck,
+    /// Runs the queued compression steps.
+    Compression,
+}
+
+impl Timer {
+    const ALL: [Self; 9] = [
+        Self::Controller,
+        Self::Cleanup,
+        Self::SlowStart,
+        Self::DrainOver,
+        Self::Unplaced,
+        Self::AccessLog,
+        Self::StallCheck,
+        Self::BusyCheck,
+        Self::Compression,
+    ];
+
+    pub(crate) const fn id(self) -> TimerId {
+        TimerId(self as u64 + 1)
+    }
+}
+
+/// Returns a connection's timer id. The id is at least 2^32, so it cannot collide with that of a [`Timer`].
+pub(crate) fn timer_of(conn: ConnId) -> TimerId {
+    TimerId(conn.to_bits())
+}
+
+/// Tracks the scheduled timers, so that frequent events do not postpone them.
+#[derive(Debug, Default)]
+pub(crate) struct Timers {
+    is_pending: [bool; Timer::ALL.len()],
+}
+
+impl Timers {
+    /// Sets a timer, unless it is already scheduled.
+    #[inline]
+    pub(crate) fn schedule(&mut self, timer: Timer, after: Duration, cx: &mut impl Context) {
+        if !core::mem::replace(&mut self.is_pending[timer as usize], true) {
+            cx.set_timer(timer.id(), after);
+        }
+    }
+
+    /// Records that a timer has expired. Returns `None` if the id is not that of a [`Timer`].
+    pub(crate) fn expire(&mut self, id: TimerId) -> Option<Timer> {
+        let timer = Timer::ALL.into_iter().find(|timer| timer.id() == id)?;
+        self.is_pending[timer as usize] = false;
+        Some(timer)
+    }
+}
