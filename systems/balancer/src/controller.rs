@@ -235,6 +235,7 @@ impl Controller {
                 }
             }
             ArchivedMessage::RequestFailed { app, message } => {
+                log(self.settings.config.warn, app, message);
                 if let Some(app) = self.apps.get_mut(app.as_str()) {
                     app.last_request_failure = Some((cx.now(), message.to_string()));
                 }

@@ -14,6 +14,7 @@
 
 mod access;
 mod applications;
+mod authorization;
 mod busy_replicas;
 mod caller;
 mod change_log;
@@ -55,6 +56,7 @@ use crate::message::{ArchivedPoolChange, Context};
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::timer::Timers;
+use access::AdminAccess;
 use applications::{Apps, Pools};
 pub(crate) use caller::Caller;
 pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
@@ -69,7 +71,6 @@ use rate_limiter::RateLimiter;
 use std::collections::VecDeque;
 use std::time::Duration;
 use upstream::Upstream;
-use web::{Logins, Tokens};
 
 /// How long an idle client connection stays open for one more request after a new process has taken over in a hot
 /// upgrade.
@@ -104,8 +105,7 @@ pub(crate) struct Proxy {
     pub(crate) metrics: RequestMetrics,
     pub(crate) access_log: AccessLog,
     pub(crate) https: Https,
-    tokens: Tokens,
-    logins: Logins,
+    admin_access: AdminAccess,
     clients: ConnectionTable<Client>,
     upstreams: ConnectionTable<Upstream>,
     /// The requests for which no replica is available, each with its connection and its ticket, a number that identifies the queue entry. A
@@ -149,8 +149,7 @@ impl Proxy {
             access_log: AccessLog::new(config.access_log.as_ref(), seed.stream("access log"))
                 .with_selection(&settings.log_selection),
             https: settings.https.clone(),
-            tokens: settings.effective_tokens(),
-            logins: Logins::default(),
+            admin_access: AdminAccess::new(settings),
             clients: ConnectionTable::default(),
             upstreams: ConnectionTable::default(),
             unplaced: VecDeque::new(),
@@ -178,7 +177,7 @@ impl Proxy {
     pub(crate) fn reload(&mut self, settings: &Settings, shard: ShardInfo) {
         let config = &settings.config;
         self.https = settings.https.clone();
-        self.tokens = settings.effective_tokens();
+        self.admin_access.reload(settings);
         self.config = config.clone();
         self.apps.reload(settings);
         self.access_log.reload(config.access_log.as_ref());
@@ -225,7 +224,7 @@ impl Proxy {
         self.metrics.write(&gauges, replicas, into);
         self.pools.iter().for_each(|pool| pool.responses.write(into));
         self.apps.configured().for_each(|app| app.metrics.write(&app.name, into));
-        self.logins.metrics(into);
+        self.admin_access.write_metrics(into);
     }
 
     /// Begins the shutdown: each connection closes after its current request.

@@ -2,12 +2,12 @@
 //!
 //! An *operator* may do both. An operator has a token with full access, or is a local user whom the balancer trusts.
 
-use super::Proxy;
 use super::caller::{Caller, Operator};
-use super::client::ClientPort;
+use super::client::{Client, ClientPort};
+use crate::config::{Config, Settings};
 use crate::message::Context;
-use machine::{ConnId, User};
-use web::{Login, Tokens, is_local};
+use machine::{ConnId, Metrics, User};
+use web::{Login, Logins, Tokens, is_local};
 use wire::http::RequestHead;
 
 const NOT_LOCAL: &str = "This request must come from the balancer's machine or carry a valid token";
@@ -17,7 +17,30 @@ const OTHER_USER: &str =
 /// The status and the message with which a request is refused.
 type Denial = (u16, &'static str);
 
-impl Proxy {
+/// One core's tokens, and its counts of failed logins.
+#[derive(Debug, Default)]
+pub(super) struct AdminAccess {
+    tokens: Tokens,
+    logins: Logins,
+    has_applications: bool,
+}
+
+impl AdminAccess {
+    pub(super) fn new(settings: &Settings) -> Self {
+        let mut access = Self::default();
+        access.reload(settings);
+        access
+    }
+
+    pub(super) fn reload(&mut self, settings: &Settings) {
+        self.tokens = settings.effective_tokens();
+        self.has_applications = settings.applications.is_some();
+    }
+
+    pub(super) fn write_metrics(&self, into: &mut Metrics) {
+        self.logins.metrics(into);
+    }
+
     /// Identifies the sender of a request to the balancer itself, or refuses the request.
     ///
     /// Without read-only tokens, changes and the routes below `/apps` need an operator, and all other routes are open. With
@@ -25,8 +48,10 @@ impl Proxy {
     pub(super) fn authorize(
         &mut self,
         conn: ConnId,
+        client: &mut Client,
         head: &RequestHead<'_>,
         is_change: bool,
+        config: &Config,
         cx: &impl Context,
     ) -> Result<Caller, Denial> {
         let path = head.path();
@@ -36,22 +61,24 @@ impl Proxy {
         if is_open && !matches!(path, "/healthz" | "/replicas") {
             return Ok(Caller::Viewer);
         }
-        let Some(client) = self.clients.get(conn) else { return Ok(Caller::Viewer) };
         let (port, peer) = (client.port, client.address.ip);
-        let from = client.address.origin_ip(&head.fields, &self.config.trusted_proxies);
+        let from = client.address.origin_ip(&head.fields, &config.trusted_proxies);
         let authorization = head.fields.get("authorization");
         let login = self.logins.check(&self.tokens, authorization, from, cx.now());
         if login == Login::Full {
-            let name = token_name(&self.config.tokens, authorization).map(Into::into);
+            let name = token_name(&config.tokens, authorization).map(Into::into);
             return Ok(Caller::Operator(Operator::Token { name, from }));
         }
-        let is_local_request = is_local(peer, &head.fields, &self.config.trusted_proxies);
+        let is_local_request = is_local(peer, &head.fields, &config.trusted_proxies);
         if is_local_request && !has_readers {
             // The connection of a forwarded request belongs to the proxy, so its user does not identify the sender.
-            if is_local(peer, &head.fields, &[]) && self.user_of(conn, cx) == User::Own {
+            // The lookup needs several system calls, so its result is kept for the connection.
+            if is_local(peer, &head.fields, &[])
+                && *client.user.get_or_insert_with(|| cx.user(conn)) == User::Own
+            {
                 return Ok(Caller::Operator(Operator::OwnUser));
             }
-            if self.tokens.is_empty() && !self.apps.has_routes() {
+            if self.tokens.is_empty() && !self.has_applications {
                 return Ok(Caller::Operator(Operator::LocalUser));
             }
         }
@@ -64,12 +91,6 @@ impl Proxy {
             return Err((status, if is_local_request { OTHER_USER } else { NOT_LOCAL }));
         }
         login.refusal_with_advice(&self.tokens, !is_change).map_or(Ok(Caller::Viewer), Err)
-    }
-
-    /// Returns the user of a client. The lookup needs several system calls, so its result is kept for the connection.
-    fn user_of(&mut self, conn: ConnId, cx: &impl Context) -> User {
-        let Some(client) = self.clients.get_mut(conn) else { return User::Other };
-        *client.user.get_or_insert_with(|| cx.user(conn))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::AppIndex;
 use super::caller::Caller;
+use super::change_log::Change;
 use super::forwarded::ClientAddress;
 use super::plan::Plan;
 use crate::access_log::Entry;
@@ -81,7 +82,7 @@ pub(super) struct Client {
     pub(super) buffer: Vec<u8>,
     pub(super) own_request: Option<OwnRequest>,
     /// If the last request to the balancer itself is a change, its description for the log.
-    pub(super) change: Option<Box<str>>,
+    pub(super) change: Option<Change>,
     /// The user who runs the client, once a request to the balancer itself has needed it.
     pub(super) user: Option<User>,
     /// The value of the `Allow` header, for a request to the balancer itself.

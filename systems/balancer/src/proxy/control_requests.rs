@@ -2,46 +2,59 @@
 //!
 //! Authorization is checked here, before any of the body is stored.
 
-use super::client::{AdminRequest, ClientPort, OwnRequest, Phase};
-use super::{Caller, Proxy, ReceivedRequest, change_log};
+use super::Caller;
+use super::access::AdminAccess;
+use super::change_log::Change;
+use super::client::{AdminRequest, Client, ClientPort, OwnRequest, Phase};
+use crate::config::Config;
 use crate::control;
 use crate::message::{Context, ControlAction};
 use machine::{ConnId, Input};
 use web::{MISDIRECTED, Query, is_of_another_site, is_own_host, misdirected};
 use wire::http::{Framing, Method, RequestHead};
 
-impl Proxy {
-    pub(super) fn begin_own_request(&mut self, conn: ConnId, head: &RequestHead<'_>, cx: &mut impl Context) {
-        if !is_own_host(head, &self.config.host_names) {
-            return self.reject(conn, MISDIRECTED, &misdirected(head.host), cx);
+/// The status and the message with which a request is rejected.
+pub(super) type Rejection = (u16, String);
+
+const TOO_LONG: &str = "The body is too long";
+
+impl Client {
+    /// Checks the head of a request to the balancer itself, and prepares to receive its body.
+    pub(super) fn accept_own_head(
+        &mut self,
+        conn: ConnId,
+        head: &RequestHead<'_>,
+        access: &mut AdminAccess,
+        config: &Config,
+        cx: &mut impl Context,
+    ) -> Result<(), Rejection> {
+        if !is_own_host(head, &config.host_names) {
+            return Err((MISDIRECTED, misdirected(head.host)));
         }
-        let Some(client) = self.clients.get_mut(conn) else { return };
-        client.allowed_methods = allowed_methods(head.path());
+        self.allowed_methods = allowed_methods(head.path());
         let action = match (head.path(), head.method) {
-            _ if client.port == ClientPort::Admin && !is_control_path(head.path()) => None,
+            _ if self.port == ClientPort::Admin && !is_control_path(head.path()) => None,
             ("/rep", Method::Get | Method::Head) => Some(ControlAction::List),
             ("/add", Method::Post | Method::Get) => Some(ControlAction::Add),
             ("/rm", Method::Delete) => Some(ControlAction::Remove),
-            _ => return self.reject(conn, 405, "Method not allowed", cx),
+            _ => return Err((405, "Method not allowed".into())),
         };
         let is_change = match action {
             Some(action) => action != ControlAction::List,
             None => !matches!(head.method, Method::Get | Method::Head),
         };
         if is_change && is_of_another_site(head, &[]) {
-            return self.reject(conn, 403, "Cross-site requests may not change the balancer", cx);
+            return Err((403, "Cross-site requests may not change the balancer".into()));
         }
-        let caller = match self.authorize(conn, head, is_change, cx) {
-            Ok(caller) => caller,
-            Err((status, message)) => return self.reject(conn, status, message, cx),
-        };
-        let Some(client) = self.clients.get_mut(conn) else { return };
-        client.change = match &caller {
-            Caller::Operator(operator) => is_change.then(|| change_log::describe(head, operator)),
+        let caller = access
+            .authorize(conn, self, head, is_change, config, cx)
+            .map_err(|(status, message)| (status, message.to_owned()))?;
+        self.change = match &caller {
+            Caller::Operator(operator) => is_change.then(|| Change::new(head, operator)),
             Caller::Viewer => None,
         };
-        client.control_path = control_path(head.path()).unwrap_or_default();
-        client.own_request = Some(match action {
+        self.control_path = control_path(head.path()).unwrap_or_default();
+        self.own_request = Some(match action {
             Some(action) => {
                 let is_json = control::is_json_type(head.fields.get("content-type"));
                 let app = Query::new(head.query().unwrap_or_default()).get("app").map(Into::into);
@@ -55,51 +68,40 @@ impl Proxy {
                 caller,
             })),
         });
-        client.phase = Phase::ReceivingOwn;
-        if head.expects_continue && !client.body.is_done() {
+        self.phase = Phase::ReceivingOwn;
+        if head.expects_continue && !self.body.is_done() {
             cx.write(conn, b"HTTP/1.1 100 Continue\r\n\r\n");
         }
         if let Framing::Length(length) = head.framing
             && length > control::BODY_MAX as u64
         {
-            return self.reject(conn, 413, "The body is too long", cx);
+            return Err((413, TOO_LONG.into()));
         }
-        self.set_deadline(conn, cx.now() + self.config.timeouts.body, cx);
-        self.finish_own_request(conn);
+        Ok(())
     }
 
-    pub(super) fn receive_own_body(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
-        let Some(client) = self.clients.get_mut(conn) else { return };
+    /// Stores the next part of the body. After an error, all input has been discarded.
+    pub(super) fn store_own_body(&mut self, input: &mut Input<'_>) -> Result<(), Rejection> {
         let bytes = input.bytes();
-        match client.body.next(bytes) {
-            Ok(piece) => {
-                client.buffer.extend_from_slice(&bytes[piece.payload]);
+        let rejection = match self.body.next(bytes) {
+            Ok(piece) if self.buffer.len() + piece.payload.len() <= control::BODY_MAX => {
+                self.buffer.extend_from_slice(&bytes[piece.payload]);
                 input.consume(piece.used);
-                if client.buffer.len() > control::BODY_MAX {
-                    input.consume(input.bytes().len());
-                    return self.reject(conn, 413, "The body is too long", cx);
-                }
-                self.set_deadline(conn, cx.now() + self.config.timeouts.body, cx);
-                self.finish_own_request(conn);
+                return Ok(());
             }
-            Err(fault) => {
-                input.consume(bytes.len());
-                self.reject(conn, fault.status(), &fault.to_string(), cx);
-            }
-        }
+            Ok(_) => (413, TOO_LONG.into()),
+            Err(fault) => (fault.status(), fault.to_string()),
+        };
+        input.consume(bytes.len());
+        Err(rejection)
     }
 
-    /// Queues the request for its handler once the body is complete.
-    fn finish_own_request(&mut self, conn: ConnId) {
-        let Some(client) = self.clients.get_mut(conn) else { return };
-        if client.phase == Phase::ReceivingOwn && client.body.is_done() {
-            client.phase = Phase::AwaitingOwn;
-            let body = core::mem::take(&mut client.buffer);
-            if let Some(request) = client.own_request.take() {
-                self.log_change(conn, &body);
-                self.received.push(ReceivedRequest { conn, request, body });
-            }
-        }
+    /// Returns the request and its body once the body is complete.
+    pub(super) fn take_own_request(&mut self, config: &Config) -> Option<(OwnRequest, Vec<u8>)> {
+        let request = self.own_request.take_if(|_| self.body.is_done())?;
+        self.phase = Phase::AwaitingOwn;
+        self.change.iter().for_each(|change| change.log_request(&self.buffer, config.inform));
+        Some((request, core::mem::take(&mut self.buffer)))
     }
 }
 

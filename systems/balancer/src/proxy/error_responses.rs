@@ -73,6 +73,20 @@ impl Proxy {
         self.send_refusal(conn, status, reason(status), cx);
     }
 
+    /// Records why a client's request has failed, in the request's access log entry and in the list of problems.
+    #[cold]
+    pub(super) fn log_failure(
+        &mut self,
+        conn: ConnId,
+        effect: std::fmt::Arguments<'_>,
+        cause: &str,
+        cx: &mut impl Context,
+    ) {
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        let app = &mut self.apps[client.app];
+        app.failure_log.report(&app.name, client, &self.pools, effect, cause, cx);
+    }
+
     /// Sends an error that is the normal answer to a request, such as 404 for a missing file.
     pub(super) fn send_refusal(&mut self, conn: ConnId, status: u16, message: &str, cx: &mut impl Context) {
         if let Some(entry) = self.clients.get_mut(conn).and_then(|client| client.log.as_mut()) {
@@ -125,8 +139,8 @@ impl Proxy {
         body: &[u8],
         cx: &mut impl Context,
     ) {
-        if self.clients.get(conn).is_some_and(|client| client.phase == Phase::AwaitingOwn) {
-            self.log_failed_change(conn, status);
+        if let Some(client) = self.clients.get(conn).filter(|client| client.phase == Phase::AwaitingOwn) {
+            client.change.iter().for_each(|change| change.log_outcome(status, self.config.inform));
             self.send_own(conn, OwnResponse::new(status, content_type, body), cx);
         }
     }

@@ -3,10 +3,10 @@
 //! An outage fails every request, so each core logs one warning for an application in each [`INTERVAL`], and counts the other failures.
 //! Core 0 keeps the latest warning for `balancer status`.
 
-use super::Proxy;
-use super::client::ATTEMPTS_MAX;
+use super::applications::Pools;
+use super::client::{ATTEMPTS_MAX, Client};
 use crate::message::{Context, Message};
-use machine::{ConnId, CoreId, Instant};
+use machine::{CoreId, Instant};
 use std::fmt::Arguments;
 use std::time::Duration;
 
@@ -29,35 +29,30 @@ impl FailureLog {
         self.warned_at = Some(now);
         Some(core::mem::take(&mut self.omitted))
     }
-}
 
-impl Proxy {
-    /// Records why a client's request has failed, in the request's access log entry and in a warning.
-    #[cold]
-    pub(super) fn log_failure(
+    /// Records why a client's request has failed.
+    pub(super) fn report(
         &mut self,
-        conn: ConnId,
+        app: &str,
+        client: &mut Client,
+        pools: &Pools,
         effect: Arguments<'_>,
         cause: &str,
         cx: &mut impl Context,
     ) {
-        let Some(client) = self.clients.get_mut(conn) else { return };
         if let Some(entry) = &mut client.log {
             entry.error = Some(cause.into());
         }
-        let app = &mut self.apps[client.app];
-        let Some((warn, omitted)) = self.config.warn.zip(app.failure_log.count(cx.now())) else { return };
-        let subject = if app.name.is_empty() { String::new() } else { format!("{}: ", app.name) };
+        let Some(omitted) = self.count(cx.now()) else { return };
         let last_tried = client.tried[..client.attempts.min(ATTEMPTS_MAX)].last();
-        let replica = last_tried.and_then(|index| self.pools[client.pool].view.replica(*index));
+        let replica = last_tried.and_then(|index| pools[client.pool].view.replica(*index));
         let place = replica.map_or_else(String::new, |replica| format!(" at {}", replica.name));
         let others = match omitted {
             0 => String::new(),
             count => format!(" (failures since the last such warning: {count})"),
         };
         let message = format!("{effect}{place}: {cause}{others}");
-        warn(&format!("{subject}{message}"));
-        cx.send_to_core(CoreId(0), Message::RequestFailed { app: app.name.to_string(), message });
+        cx.send_to_core(CoreId(0), Message::RequestFailed { app: app.into(), message });
     }
 }
 

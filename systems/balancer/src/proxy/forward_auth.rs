@@ -3,15 +3,13 @@
 //! The service gets a GET request with the client's headers and a description of the request. A status from 200 to 299 approves it. Any other
 //! response, such as a redirect to a login page, goes to the client.
 
-use super::Proxy;
+use super::client::Client;
 use super::error_responses::OwnResponse;
 use super::forwarded::ClientAddress;
 use super::plan::RequestKey;
 use crate::config::Network;
-use crate::message::Context;
 use crate::routes::ForwardAuth;
 use crate::rules::{HeadEditor, is_same_name};
-use machine::ConnId;
 use std::sync::Arc;
 use web::client::{ClientConfig, ClientRequest, ClientResponse, HttpClient};
 use wire::http::RequestHead;
@@ -80,65 +78,26 @@ pub(super) fn request(
     description.into_iter().fold(request, |request, (name, value)| request.header(name, value))
 }
 
-impl Proxy {
-    pub(super) fn request_approval(
-        &mut self,
-        key: RequestKey,
-        service: Arc<ForwardAuth>,
-        request: ClientRequest,
-        cx: &mut impl Context,
-    ) {
-        self.begin_preparing(key.conn, cx);
-        self.approvals.send(request, (key, service), cx);
-    }
-
-    /// Continues the requests for which a service has responded or failed. A failure never admits a request.
-    pub(crate) fn handle_approvals(&mut self, cx: &mut impl Context) {
-        while let Some(((key, service), result)) = self.approvals.finished() {
-            match result {
-                _ if self.client_of(key).is_none() => {}
-                Ok(response) if (200..300).contains(&response.status) => {
-                    self.on_approved(key.conn, &service, &response, cx)
-                }
-                Ok(response) => self.pass_refusal(key.conn, &response, cx),
-                Err(error) => self.send_private_error(key.conn, 502, &format!("forward-auth: {error}"), cx),
-            }
+/// Adds the headers and cookies of an approval to a request.
+pub(super) fn apply_approval(client: &mut Client, service: &ForwardAuth, response: &ClientResponse) {
+    let Some(plan) = &mut client.plan else { return };
+    let mut head = HeadEditor::new(&mut client.buffer);
+    // A request may need two services, which must not both name the user.
+    service.headers.iter().filter(|name| response.header(name).is_some()).for_each(|name| head.remove(name));
+    for (name, value) in response.headers() {
+        if name.eq_ignore_ascii_case("set-cookie") {
+            plan.cookies.push(value.into());
+        } else if let Some(name) = service.headers.iter().find(|wanted| wanted.eq_ignore_ascii_case(name)) {
+            head.add(name, value);
         }
     }
+}
 
-    fn on_approved(
-        &mut self,
-        conn: ConnId,
-        service: &ForwardAuth,
-        response: &ClientResponse,
-        cx: &mut impl Context,
-    ) {
-        let Some(client) = self.clients.get_mut(conn) else { return };
-        let Some(plan) = &mut client.plan else { return };
-        let mut head = HeadEditor::new(&mut client.buffer);
-        // A request may need two services, which must not both name the user.
-        service
-            .headers
-            .iter()
-            .filter(|name| response.header(name).is_some())
-            .for_each(|name| head.remove(name));
-        for (name, value) in response.headers() {
-            if name.eq_ignore_ascii_case("set-cookie") {
-                plan.cookies.push(value.into());
-            } else if let Some(name) = service.headers.iter().find(|wanted| wanted.eq_ignore_ascii_case(name))
-            {
-                head.add(name, value);
-            }
-        }
-        self.proceed(conn, cx);
-    }
-
-    fn pass_refusal(&mut self, conn: ConnId, response: &ClientResponse, cx: &mut impl Context) {
-        let media = response.header("content-type").unwrap_or("text/plain");
-        let passed = response
-            .headers()
-            .filter(|(name, _)| !OWN_HEADERS.iter().any(|own| name.eq_ignore_ascii_case(own)));
-        let own = OwnResponse::new(response.status, media, &response.body[..]);
-        self.send_own(conn, passed.fold(own, |own, (name, value)| own.with_header(name, value)), cx);
-    }
+/// Returns the response for a client whom the service has not approved.
+pub(super) fn refusal(response: &ClientResponse) -> OwnResponse<'_> {
+    let media = response.header("content-type").unwrap_or("text/plain");
+    let passed =
+        response.headers().filter(|(name, _)| !OWN_HEADERS.iter().any(|own| name.eq_ignore_ascii_case(own)));
+    let own = OwnResponse::new(response.status, media, &response.body[..]);
+    passed.fold(own, |own, (name, value)| own.with_header(name, value))
 }

@@ -2,20 +2,20 @@
 //!
 //! Credentials that were right once skip that queue, so guessing cannot lock out a user who has logged in.
 
-use super::Proxy;
-use super::plan::{Job, Login, LoginCheck, Product, RequestKey};
+use super::client::Client;
+use super::plan::{Job, Jobs, Login, LoginCheck, Product, RequestKey};
 use crate::message::Context;
 use crate::routes::USER_HEADER;
 use crate::routes::passwords::{self, Credentials};
 use crate::rules::HeadEditor;
-use machine::{ConnId, Instant};
+use machine::Instant;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::time::Duration;
 
 /// For this long, right credentials are accepted without reading the file again.
-const TRUST_PERIOD: Duration = Duration::from_secs(1);
+pub(super) const TRUST_PERIOD: Duration = Duration::from_secs(1);
 /// The limits of one core on hashes in progress, on requests that wait for their turn, and on remembered credentials.
 const HASHING_MAX: usize = 2;
 const WAITING_MAX: usize = 512;
@@ -30,89 +30,88 @@ pub(super) struct PasswordChecks {
     hashing: usize,
 }
 
-impl Proxy {
-    pub(super) fn check_login(&mut self, key: RequestKey, login: Login, cx: &mut impl Context) {
-        let Some(Credentials { user, password }) = &login.credentials else {
-            return self.ask_for_login(key.conn, cx);
-        };
+/// The state of a request's login.
+#[derive(Debug)]
+pub(super) enum LoginOutcome {
+    /// The password of this user is right.
+    Accepted(Box<str>),
+    Refused,
+    /// The request waits for the thread pool.
+    Pending,
+    /// Too many requests are waiting already.
+    Overloaded,
+    /// The password file is unusable.
+    Failed(io::Error),
+}
+
+impl PasswordChecks {
+    pub(super) fn check(
+        &mut self,
+        key: RequestKey,
+        login: Login,
+        jobs: &mut Jobs,
+        cx: &mut impl Context,
+    ) -> LoginOutcome {
+        let Some(Credentials { user, password }) = &login.credentials else { return LoginOutcome::Refused };
         let parts = [login.file.as_os_str().as_encoded_bytes(), user.as_bytes(), password];
         let digest = Sha256::digest(parts.join(&0)).into();
-        let checks = &mut self.password_checks;
-        let known = checks.known.get(&digest);
+        let known = self.known.get(&digest);
         if known.is_some_and(|(_, seen_at)| cx.now().since(*seen_at) < TRUST_PERIOD) {
-            return self.accept_login(key.conn, user, cx);
+            return LoginOutcome::Accepted(user.clone());
         }
-        if known.is_some() || checks.hashing < HASHING_MAX {
+        if known.is_some() || self.hashing < HASHING_MAX {
             let known_hash = known.map(|(hash, _)| hash.clone());
             let check = LoginCheck { user: user.clone(), digest, is_hashing: known_hash.is_none() };
-            checks.hashing += usize::from(check.is_hashing);
+            self.hashing += usize::from(check.is_hashing);
             let verify = move || {
                 let credentials = login.credentials.expect("a checked login has credentials");
                 let hash = passwords::verify(&login.file, &credentials, known_hash.as_deref());
                 Ok(hash.map_err(io::Error::other)?.map_or(Product::Nothing, Product::Hash))
             };
-            self.jobs.run(Job::Login(key, check), verify, cx);
-        } else if checks.waiting.len() < WAITING_MAX {
-            checks.waiting.push_back((key, login));
+            jobs.run(Job::Login(key, check), verify, cx);
+        } else if self.waiting.len() < WAITING_MAX {
+            self.waiting.push_back((key, login));
         } else {
-            return self.send_retry_later(
-                key.conn,
-                429,
-                "Too many logins are being checked",
-                TRUST_PERIOD,
-                cx,
-            );
+            return LoginOutcome::Overloaded;
         }
-        self.begin_preparing(key.conn, cx);
+        LoginOutcome::Pending
     }
 
-    pub(super) fn on_login_checked(
+    /// Takes the result of a check from the thread pool.
+    pub(super) fn finish(
         &mut self,
-        key: RequestKey,
         check: LoginCheck,
         result: io::Result<Product>,
-        cx: &mut impl Context,
-    ) {
-        let checks = &mut self.password_checks;
-        checks.hashing -= usize::from(check.is_hashing);
-        checks.known.remove(&check.digest);
-        if let Ok(Product::Hash(hash)) = &result {
-            if checks.known.len() >= KNOWN_MAX {
-                checks.known.pop_first();
-            }
-            checks.known.insert(check.digest, (hash.clone(), cx.now()));
-        }
+        now: Instant,
+    ) -> LoginOutcome {
+        self.hashing -= usize::from(check.is_hashing);
+        self.known.remove(&check.digest);
         match result {
-            _ if self.client_of(key).is_none() => {}
-            Ok(Product::Hash(_)) => self.accept_login(key.conn, &check.user, cx),
-            Ok(_) => self.ask_for_login(key.conn, cx),
-            Err(error) => self.send_private_error(key.conn, 500, &error.to_string(), cx),
-        }
-        while self.password_checks.hashing < HASHING_MAX
-            && let Some((key, login)) = self.password_checks.waiting.pop_front()
-        {
-            if self.client_of(key).is_some() {
-                self.check_login(key, login, cx);
+            Ok(Product::Hash(hash)) => {
+                if self.known.len() >= KNOWN_MAX {
+                    self.known.pop_first();
+                }
+                self.known.insert(check.digest, (hash, now));
+                LoginOutcome::Accepted(check.user)
             }
+            Ok(_) => LoginOutcome::Refused,
+            Err(error) => LoginOutcome::Failed(error),
         }
     }
 
-    fn accept_login(&mut self, conn: ConnId, user: &str, cx: &mut impl Context) {
-        let Some(client) = self.clients.get_mut(conn) else { return };
-        HeadEditor::new(&mut client.buffer).set(USER_HEADER, user);
-        if let Some(entry) = &mut client.log {
-            entry.user = Some(user.into());
-        }
-        if let Some(script) = client.plan.as_mut().and_then(|plan| plan.script.as_mut()) {
-            script.set("REMOTE_USER", user);
-        }
-        self.proceed(conn, cx);
+    /// Returns a waiting request whose turn has come.
+    pub(super) fn next_waiting(&mut self) -> Option<(RequestKey, Login)> {
+        if self.hashing < HASHING_MAX { self.waiting.pop_front() } else { None }
     }
+}
 
-    fn ask_for_login(&mut self, conn: ConnId, cx: &mut impl Context) {
-        let Some(client) = self.clients.get(conn) else { return };
-        let challenge = format!("Basic realm=\"{}\", charset=\"UTF-8\"", self.apps[client.app].name);
-        let response = self.error_response(conn, 401, "A name and a password are required");
-        self.send_own(conn, response.with_header("WWW-Authenticate", &challenge), cx);
+/// Names the user to the replica and in the access log.
+pub(super) fn set_user(client: &mut Client, user: &str) {
+    HeadEditor::new(&mut client.buffer).set(USER_HEADER, user);
+    if let Some(entry) = &mut client.log {
+        entry.user = Some(user.into());
+    }
+    if let Some(script) = client.plan.as_mut().and_then(|plan| plan.script.as_mut()) {
+        script.set("REMOTE_USER", user);
     }
 }

@@ -65,6 +65,31 @@ impl Proxy {
         }
     }
 
+    fn on_fastcgi_bytes(&mut self, conn: ConnId, to: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
+        let Some(decoder) = self.upstreams.get_mut(conn).and_then(|upstream| upstream.fastcgi.as_mut())
+        else {
+            return;
+        };
+        let mut decoded = wire::fastcgi::Decoded::default();
+        let outcome = decoder.decode(input.bytes(), &mut decoded);
+        input.consume(input.bytes().len());
+        if !decoded.errors.is_empty() {
+            let text = super::fastcgi::error_line(&decoded.errors);
+            self.log_failure(to, format_args!("a script has reported an error"), &text, cx);
+        }
+        if let Err(error) = outcome {
+            return self.fail_upstream(
+                conn,
+                &format!("The replica's response cannot be forwarded: {error}"),
+                cx,
+            );
+        }
+        self.forward_response(conn, to, &mut Input::lent(&decoded.http, input.received_at, None), cx);
+        if decoded.is_complete {
+            self.end_response_body(conn, cx);
+        }
+    }
+
     /// Forwards the HTTP bytes of a response.
     pub(super) fn forward_response(
         &mut self,

@@ -194,7 +194,7 @@ impl Proxy {
             && (self.spool_disk.has_room() || (client.is_chunked && plan.script.is_some()))
         {
             self.begin_buffering(conn, cx);
-        } else if plan.script.is_some() && !self.translate_to_fastcgi(conn, cx) {
+        } else if plan.script.is_some() && !client.translate_to_fastcgi(conn, cx) {
             self.send_refusal(conn, 404, "Not found", cx);
         } else {
             self.append_short_body(conn);
