@@ -66,7 +66,7 @@ use forward_auth::Approvals;
 use logins::PasswordChecks;
 use machine::{ConnId, Metrics, Rng, Seed, ShardInfo};
 pub(crate) use plan::PROXY_WORK;
-use plan::{Jobs, RequestKey, SpoolDisk};
+use plan::{Jobs, SpoolDisk};
 use rate_limiter::RateLimiter;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -120,8 +120,7 @@ pub(crate) struct Proxy {
     pub(crate) approvals: Approvals,
     password_checks: PasswordChecks,
     spool_disk: SpoolDisk,
-    /// The responses that wait for a compression step.
-    compressing: VecDeque<RequestKey>,
+    compressing: compressing::StepQueue,
     long_responses: LongResponses,
     date: DateCache,
     /// A buffer for a request target from which the application's path prefix has been removed.
@@ -161,7 +160,7 @@ impl Proxy {
             approvals: forward_auth::new_client(),
             password_checks: PasswordChecks::default(),
             spool_disk: SpoolDisk::new(settings),
-            compressing: VecDeque::new(),
+            compressing: compressing::StepQueue::default(),
             long_responses: LongResponses::default(),
             date: DateCache::default(),
             stripped_target: String::new(),

@@ -3,17 +3,19 @@
 //! A replica or a file only fills its response's backlog. The steps run from a timer, in turns, with a budget for each turn of the event
 //! loop. The response ends with its last step, which may be after the replica has been released.
 
-use super::Proxy;
-use super::plan::Plan;
+use super::client::Client;
+use super::plan::{Plan, RequestKey};
 use super::upstream::write_body_piece;
-use crate::compression::{Compressor, LongResponses};
+use crate::compression::{Compressor, LongResponses, SpareEncoders};
+use crate::connection_table::ConnectionTable;
 use crate::message::Context;
 use crate::rules::HeadEditor;
 use machine::{ConnId, TimerId};
+use std::collections::VecDeque;
 use std::time::Duration;
 use wire::http::{Asked, Version, has_token};
 
-/// The service's timer for [`Proxy::run_compression_steps`].
+/// The service's timer for the steps of a [`StepQueue`].
 pub(crate) const COMPRESSION: TimerId = TimerId(9);
 
 /// A shorter body fits into one packet anyway.
@@ -81,57 +83,65 @@ fn weaken_tag(head: &mut HeadEditor<'_>) {
     }
 }
 
-impl Proxy {
+/// The state of a response after a step.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Stepped {
+    Unfinished,
+    Complete,
+    Failed,
+}
+
+/// The responses of a core that wait for a compression step.
+#[derive(Debug, Default)]
+pub(super) struct StepQueue {
+    waiting: VecDeque<RequestKey>,
+    spare_encoders: SpareEncoders,
+    /// The part of [`TURN_BYTES`] that this turn has used.
+    spent_bytes: usize,
+}
+
+impl StepQueue {
     /// Queues a response for a step, if its compressor has work and its client can take the result.
-    pub(super) fn request_step(&mut self, conn: ConnId, cx: &mut impl Context) {
-        let Some(plan) = self.clients.get_mut(conn).and_then(|client| client.plan.as_deref_mut()) else {
-            return;
-        };
+    pub(super) fn request(&mut self, plan: &mut Plan, cx: &mut impl Context) {
         if plan.awaits_step
             || !plan.compressor.as_ref().is_some_and(|compressor| compressor.has_work())
-            || cx.writable_bytes(conn) == 0
+            || cx.writable_bytes(plan.key.conn) == 0
         {
             return;
         }
         plan.awaits_step = true;
-        self.compressing.push_back(plan.key);
-        if self.compressing.len() == 1 {
-            // The delay moves the steps to the next turn.
-            cx.set_timer(COMPRESSION, Duration::from_nanos(1));
+        self.waiting.push_back(plan.key);
+        if self.waiting.len() == 1 {
+            self.update_timer(cx);
         }
     }
 
-    pub(crate) fn run_compression_steps(&mut self, cx: &mut impl Context) {
-        let mut spent = 0;
-        while spent < TURN_BYTES
-            && let Some(key) = self.compressing.pop_front()
+    /// Runs the next step and sends its output. Returns `None` once this turn has no more steps.
+    pub(super) fn run_next(
+        &mut self,
+        clients: &mut ConnectionTable<Client>,
+        cx: &mut impl Context,
+    ) -> Option<(ConnId, Stepped)> {
+        while self.spent_bytes < TURN_BYTES
+            && let Some(key) = self.waiting.pop_front()
         {
-            if self.client_of(key).is_some() {
-                spent += STEP_COST_BYTES + self.run_step(key.conn, cx);
-            }
+            let Some(client) = clients.get_mut(key.conn) else { continue };
+            let Some(plan) = client.plan.as_deref_mut().filter(|plan| plan.key == key) else { continue };
+            plan.awaits_step = false;
+            let step = plan.compressor.as_mut().map(|compressor| compressor.step(&mut self.spare_encoders));
+            let Some(Ok(step)) = step else { return Some((key.conn, Stepped::Failed)) };
+            self.spent_bytes += STEP_COST_BYTES + step.consumed;
+            write_body_piece(key.conn, &step.output, true, step.is_last.then_some(&[]), cx);
+            client.log.iter_mut().for_each(|entry| entry.bytes += step.output.len() as u64);
+            return Some((key.conn, if step.is_last { Stepped::Complete } else { Stepped::Unfinished }));
         }
-        cx.set_timer_at(
-            COMPRESSION,
-            (!self.compressing.is_empty()).then(|| cx.now() + Duration::from_nanos(1)),
-        );
+        self.spent_bytes = 0;
+        self.update_timer(cx);
+        None
     }
 
-    /// Returns the number of bytes that were compressed.
-    fn run_step(&mut self, conn: ConnId, cx: &mut impl Context) -> usize {
-        let Some(client) = self.clients.get_mut(conn) else { return 0 };
-        let Some(plan) = client.plan.as_deref_mut() else { return 0 };
-        plan.awaits_step = false;
-        let Some(Ok(step)) = plan.compressor.as_mut().map(|compressor| compressor.step()) else {
-            self.cut_response(conn, cx);
-            return 0;
-        };
-        write_body_piece(conn, &step.output, true, step.is_last.then_some(&[]), cx);
-        client.log.iter_mut().for_each(|entry| entry.bytes += step.output.len() as u64);
-        if step.is_last {
-            self.end_response(conn, cx)
-        } else {
-            self.continue_response(conn, cx)
-        }
-        step.consumed
+    /// The delay moves the steps to the next turn.
+    fn update_timer(&self, cx: &mut impl Context) {
+        cx.set_timer_at(COMPRESSION, (!self.waiting.is_empty()).then(|| cx.now() + Duration::from_nanos(1)));
     }
 }

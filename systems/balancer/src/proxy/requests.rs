@@ -108,7 +108,7 @@ impl Proxy {
             Outcome::Done { value: head, used } => {
                 client.received_at = input.received_at;
                 if self.config.access_log.is_some() {
-                    self.begin_entry(conn, &head);
+                    client.begin_entry(&head, &self.config, &mut self.access_log);
                 }
                 self.begin_request(conn, &head, &input.bytes()[..used], cx);
                 input.consume(used);
@@ -126,7 +126,8 @@ impl Proxy {
                 client.prefers_html =
                     client.is_traffic && values_in(input.bytes(), "accept").next().is_some_and(prefers_html);
                 input.consume(input.bytes().len());
-                self.reject_unparsed(conn, fault.status(), &fault.to_string(), cx);
+                client.begin_unparsed_entry(&mut self.access_log, cx.now());
+                self.reject(conn, fault.status(), &fault.to_string(), cx);
                 false
             }
         }
@@ -264,7 +265,8 @@ impl Proxy {
         let has_plan = client.plan.is_some();
         let is_complete = client.body.is_done();
         if client.log.is_some() {
-            self.note_attempt(conn, index, cx);
+            let name = self.pools[client.pool].view.replica(index).map(|replica| &*replica.name);
+            client.note_attempt(&self.apps[client.app].name, name, cx.now());
         }
         self.await_body_or_response(conn, is_complete, cx);
         if has_plan {
@@ -406,7 +408,7 @@ impl Proxy {
 
     fn end_client<C: Context>(&mut self, conn: ConnId, end: impl FnOnce(&mut C), cx: &mut C) {
         let Some(mut client) = self.clients.remove(conn) else { return };
-        self.end_entry(&mut client, cx);
+        client.end_entry(&mut self.access_log, cx.clocks());
         client.end_plan(&mut self.jobs, cx);
         cx.cancel_timer(timer_of(conn));
         end(cx);

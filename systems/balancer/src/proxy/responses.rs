@@ -331,6 +331,22 @@ impl Proxy {
         }
     }
 
+    pub(super) fn request_step(&mut self, conn: ConnId, cx: &mut impl Context) {
+        if let Some(plan) = self.clients.get_mut(conn).and_then(|client| client.plan.as_deref_mut()) {
+            self.compressing.request(plan, cx);
+        }
+    }
+
+    pub(crate) fn run_compression_steps(&mut self, cx: &mut impl Context) {
+        while let Some((conn, stepped)) = self.compressing.run_next(&mut self.clients, cx) {
+            match stepped {
+                compressing::Stepped::Unfinished => self.continue_response(conn, cx),
+                compressing::Stepped::Complete => self.end_response(conn, cx),
+                compressing::Stepped::Failed => self.cut_response(conn, cx),
+            }
+        }
+    }
+
     /// Lets the compressor, the file or the replica of a response continue, if its output is accepted.
     pub(super) fn continue_response(&mut self, conn: ConnId, cx: &mut impl Context) {
         self.request_step(conn, cx);

@@ -107,7 +107,8 @@ impl Proxy {
         self.metrics.timeouts += u64::from(client.is_traffic && !is_unused_stream);
         match client.phase {
             Phase::Idle if client.reader.has_begun() => {
-                self.reject_unparsed(conn, 408, "Timed out waiting for the request head", cx);
+                client.begin_unparsed_entry(&mut self.access_log, cx.now());
+                self.reject(conn, 408, "Timed out waiting for the request head", cx);
             }
             Phase::Idle => self.close_client(conn, cx),
             Phase::Preparing => self.send_error_response(
