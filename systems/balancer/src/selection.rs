@@ -10,6 +10,7 @@
 
 mod answer;
 mod guards;
+mod index;
 
 pub(crate) use answer::Answer;
 
@@ -19,6 +20,7 @@ use crate::routing::lenient_form;
 use crate::rules::HeaderRule;
 use answer::Mount;
 use guards::GuardTable;
+use index::{Matches, PathIndex};
 use std::sync::Arc;
 use wire::http::path::{BadPath, encode, has_dots, normalize, resolve_dots};
 use wire::http::{RequestHead, decode};
@@ -28,6 +30,7 @@ use wire::http::{RequestHead, decode};
 pub(crate) struct Routes {
     /// The last entry matches every request, and has the application's own settings.
     routes: Vec<InnerRoute>,
+    index: PathIndex,
     guards: GuardTable,
     mounts: Vec<Mount>,
     /// The prefix that the application removes from paths. It may be empty.
@@ -75,6 +78,7 @@ impl Routes {
         let user = rules.any(|access| access.passwords.value().is_some()).then(|| USER_HEADER.into());
         Self {
             identity_headers: services.flat_map(|service| service.headers.clone()).chain(user).collect(),
+            index: PathIndex::default(),
             guards: GuardTable::new(&routes),
             mounts: Mount::all(&routes, stripped.as_bytes()),
             stripped: stripped.as_bytes().into(),
@@ -96,33 +100,45 @@ impl Routes {
         self.routes.len() - 1
     }
 
+    /// Returns the routes that match a request with one form of its path. The application's own entry is always the last.
+    fn matching(&self, head: &RequestHead<'_>, path: &[u8]) -> Matches {
+        let mut found = self.matching_path(path);
+        found.exact.retain(|route| self.routes[*route].matcher.matches_head(head, Comparison::Exact));
+        found.loose.retain(|route| self.routes[*route].matcher.matches_head(head, Comparison::Loose));
+        found
+    }
+
+    fn matching_path(&self, path: &[u8]) -> Matches {
+        self.index.find(self.routes.iter().map(|route| &route.matcher), path)
+    }
+
     pub(crate) fn select(&self, head: &RequestHead<'_>) -> Result<Selection, BadPath> {
         let path = if self.reads_path { normalize(head.path())? } else { Vec::new() };
-        let route = self.choose(head, &path);
+        let found = self.matching(head, &path);
+        let script = split_script(&path).filter(|(_, info)| !info.is_empty());
+        let of_script = script.map(|(script, _)| self.matching(head, script));
+        let route = self.choose(&path, &found, of_script.as_ref());
         let mut selection = Selection { route, guards: Vec::new(), path, rewritten: None, location: None };
         selection.fill_templates(&self.routes[route], head)?;
-        selection.guards = self.request_guards(head, &selection).ok_or(BadPath)?;
+        selection.guards = self.request_guards(head, &selection, &found, of_script).ok_or(BadPath)?;
         check_for_services(head, &selection.guards)?;
         Ok(selection)
     }
 
     /// A `PATH_INFO` neither brings a script to a route for other files, nor takes it past a route that refuses it.
-    fn choose(&self, head: &RequestHead<'_>, path: &[u8]) -> usize {
-        let split = self.handling(self.own()).fastcgi.as_ref().and_then(|_| split_script(path));
-        let is_match = |route: &InnerRoute| {
-            let matches = |path| route.matcher.matches(head, path, Comparison::Exact);
-            let Some((script, info @ [_, ..])) = split else { return matches(path) };
-            match &route.settings.handling.fixed {
-                Some(fixed) => matches(path) || (fixed.status >= 400 && matches(script)),
-                None => {
-                    matches(path)
-                        && !(passes_to_scripts(route)
-                            && expects_files(route)
-                            && route.matcher.is_misled_by(script, info))
-                }
-            }
+    fn choose(&self, path: &[u8], found: &Matches, of_script: Option<&Matches>) -> usize {
+        let Some(of_script) = of_script.filter(|_| self.handling(self.own()).fastcgi.is_some()) else {
+            return found.exact[0];
         };
-        self.routes[..self.own()].iter().position(is_match).unwrap_or(self.own())
+        let handles = |index: &&usize| {
+            let route = &self.routes[**index];
+            route.settings.handling.fixed.is_some()
+                || !(passes_to_scripts(route) && expects_files(route) && is_misled(route, path))
+        };
+        let refuses =
+            |route: &&usize| self.handling(**route).fixed.as_ref().is_some_and(|fixed| fixed.status >= 400);
+        let candidates = [found.exact.iter().find(handles), of_script.exact.iter().find(refuses)];
+        candidates.into_iter().flatten().copied().min().unwrap_or(self.own())
     }
 
     /// Returns the normalized path after rewriting, which is the path within the directory.
@@ -134,45 +150,48 @@ impl Routes {
         path.filter(|path| !path.is_empty()).unwrap_or_else(|| b"/".into())
     }
 
-    fn request_guards(&self, head: &RequestHead<'_>, selection: &Selection) -> Option<Vec<Guard>> {
+    /// `found` has the routes for the normalized path. If that has a `PATH_INFO`, `of_script` has the routes for its script.
+    fn request_guards(
+        &self,
+        head: &RequestHead<'_>,
+        selection: &Selection,
+        found: &Matches,
+        of_script: Option<Matches>,
+    ) -> Option<Vec<Guard>> {
         let mut guards = Vec::new();
         let normal = &selection.path[..];
-        let matches = |route: usize, path: &[u8], comparison| {
-            self.routes[route].matcher.matches(head, path, comparison)
-        };
-        let mut add = |is_match: &dyn Fn(usize) -> bool| self.guards.add(is_match, &mut guards);
-        add(&|route| matches(route, normal, Comparison::Exact));
+        let mut add = |routes: &[usize]| self.guards.add(routes, &mut guards);
+        add(&found.exact);
         if !self.guards.depends_on_routes() {
             return Some(guards);
         }
         // A path that is not decoded could never match a route whose own path needs encoding.
         if !is_canonical(head.path(), normal) {
-            add(&|route| matches(route, head.path().as_bytes(), Comparison::Exact));
+            add(&self.matching(head, head.path().as_bytes()).exact);
         }
         for path in lenient_readings(head.path())? {
-            add(&|route| matches(route, &path, Comparison::Loose));
+            if path == normal { add(&found.loose) } else { add(&self.matching(head, &path).loose) }
         }
-        if let Some((script, info @ [_, ..])) = split_script(normal) {
+        for mut routes in of_script.into_iter().flat_map(|found| [found.exact, found.loose]) {
             // Only a route that names the script, such as `/index.php/public`, may refer to a part of it.
-            let is_part = |route: usize| {
-                matches(route, normal, Comparison::Exact)
-                    && !self.routes[route].matcher.is_misled_by(script, info)
-            };
-            for comparison in [Comparison::Exact, Comparison::Loose] {
-                add(&|route| matches(route, script, comparison) || is_part(route));
-            }
+            routes.extend(found.exact.iter().filter(|route| !is_misled(&self.routes[**route], normal)));
+            routes.sort_unstable();
+            add(&routes);
         }
         let handling = self.handling(selection.route);
         if let Some(target) = selection.rewritten_path()
             && handling.other_app.is_none()
             && !self.has_other_files(handling)
         {
-            let readings = lenient_readings(target)?.map(|path| [&self.stripped, &path[..]].concat());
+            let readings: Vec<_> =
+                lenient_readings(target)?.map(|path| [&self.stripped, &path[..]].concat()).collect();
             let scripts = readings.iter().filter_map(|path| Some(split_script(path)?.0));
             for path in readings.iter().map(Vec::as_slice).chain(scripts) {
+                let mut routes = self.matching(head, path).loose;
+                routes.retain(|route| *route != self.own());
                 self.guards.add_unless(
-                    |route| route != self.own() && matches(route, path, Comparison::Loose),
-                    |kind, _| kind.first(|route| route == selection.route).is_some(),
+                    &routes,
+                    |kind, _| kind.first(&[selection.route]).is_some(),
                     &mut guards,
                 );
             }
@@ -188,6 +207,11 @@ impl Routes {
             .as_ref()
             .is_some_and(|files| !files.falls_back_to_replicas && Some(files.directory.root()) != own)
     }
+}
+
+/// Whether a route matches a path only because of its `PATH_INFO`.
+fn is_misled(route: &InnerRoute, path: &[u8]) -> bool {
+    split_script(path).is_some_and(|(script, info)| route.matcher.is_misled_by(script, info))
 }
 
 /// Whether a route leaves the path as it is, and is not limited to existing files.
@@ -219,10 +243,12 @@ fn lenient(path: &str) -> Vec<u8> {
     form
 }
 
-/// Returns the lenient form of a path with and without its dot segments.
-fn lenient_readings(path: &str) -> Option<[Vec<u8>; 2]> {
+/// Returns the lenient form of a path without its dot segments, and also with them if it has any.
+fn lenient_readings(path: &str) -> Option<impl Iterator<Item = Vec<u8>>> {
     let form = lenient(path);
-    Some([resolve_dots(&form).ok()?, form])
+    let resolved = resolve_dots(&form).ok()?;
+    let unresolved = (form != resolved).then_some(form);
+    Some([resolved].into_iter().chain(unresolved))
 }
 
 /// Whether a path differs from its normal form only in escapes that every application decodes, such as those of spaces and umlauts.

@@ -30,14 +30,18 @@ pub(crate) enum Comparison {
 
 impl Matcher {
     pub(crate) fn matches(&self, head: &RequestHead<'_>, path: &[u8], comparison: Comparison) -> bool {
+        self.matches_path(path, comparison) && self.matches_head(head, comparison)
+    }
+
+    /// Whether a request meets the conditions that do not concern its path.
+    pub(crate) fn matches_head(&self, head: &RequestHead<'_>, comparison: Comparison) -> bool {
         // Django and Symfony convert a method to upper case.
         let is_sent = |method: &str| match comparison {
             Comparison::Exact => method == head.method.as_str(),
             Comparison::Loose => method.eq_ignore_ascii_case(head.method.as_str()),
         };
         let has_method = |method: &str| is_sent(method) || (method == "GET" && is_sent("HEAD"));
-        self.matches_path(path, comparison)
-            && (self.methods.is_empty() || self.methods.iter().any(|method| has_method(method)))
+        (self.methods.is_empty() || self.methods.iter().any(|method| has_method(method)))
             && self
                 .query
                 .as_ref()
@@ -48,6 +52,16 @@ impl Matcher {
     pub(crate) fn matches_path(&self, path: &[u8], comparison: Comparison) -> bool {
         (self.paths.is_empty() || self.paths.iter().any(|condition| condition.matches(path, comparison)))
             && self.pattern.as_ref().is_none_or(|pattern| pattern.matches(path, comparison))
+    }
+
+    /// Returns regular expressions for the paths and for the pattern. For a loose comparison, the caller must ignore case, and also try
+    /// the path without its final slash.
+    pub(crate) fn path_expressions(&self, comparison: Comparison) -> [Option<String>; 2] {
+        let paths: Vec<_> = self.paths.iter().map(|path| path.expression(comparison)).collect();
+        [
+            (!paths.is_empty()).then(|| paths.join("|")),
+            self.pattern.as_ref().map(|pattern| pattern.text().into()),
+        ]
     }
 
     /// Whether the pattern matches a script's path only because of its `PATH_INFO`, and without naming the script. For example,
@@ -127,6 +141,16 @@ impl PathCondition {
     #[must_use]
     pub fn prefix(&self) -> &[u8] {
         without_slash(&self.path)
+    }
+
+    fn expression(&self, comparison: Comparison) -> String {
+        let (literal, end) = match (comparison, self.is_exact) {
+            (Comparison::Exact, true) => (&self.path[..], "$"),
+            (Comparison::Loose, true) => (self.prefix(), "$"),
+            (_, false) => (self.prefix(), "(?:/|$)"),
+        };
+        let escaped: String = literal.iter().map(|byte| format!(r"\x{byte:02X}")).collect();
+        format!("^{escaped}{end}")
     }
 
     fn matches(&self, path: &[u8], comparison: Comparison) -> bool {

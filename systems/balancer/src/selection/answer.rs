@@ -107,14 +107,15 @@ impl Routes {
         for Address { path, directory } in
             self.addresses(selection, answer).iter().filter(|each| each.path != named)
         {
-            for comparison in [Exact, Loose] {
+            let found = self.matching(head, path);
+            for (routes, comparison) in [(found.exact, Exact), (found.loose, Loose)] {
                 let matches =
                     |route: usize, path: &[u8]| self.routes[route].matcher.matches(head, path, comparison);
                 let is_waived = |kind: &Kind, route| {
                     directory.as_ref().is_some_and(|directory| matches(route, directory))
                         || self.has_exception(head, selection, answer, kind, route)
                 };
-                self.guards.add_unless(|route| matches(route, path), is_waived, &mut guards);
+                self.guards.add_unless(&routes, is_waived, &mut guards);
             }
         }
         guards.retain(|guard| !selection.guards.contains(guard));
@@ -131,7 +132,7 @@ impl Routes {
         guarding: usize,
     ) -> bool {
         let matches = |route: usize, path: &[u8]| self.routes[route].matcher.matches(head, path, Exact);
-        let Some(deciding) = kind.first(|route| matches(route, &selection.path)) else { return false };
+        let Some(deciding) = kind.first(&self.matching(head, &selection.path).exact) else { return false };
         let is_handling = deciding == selection.route;
         let is_overridden = matches(guarding, &selection.path);
         let is_for_pages = !self.is_for_files(deciding, selection);

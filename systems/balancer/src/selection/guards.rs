@@ -8,9 +8,15 @@ use crate::routes::{AccessRule, Guard};
 pub(super) struct Kind(Vec<(usize, Option<Guard>)>);
 
 impl Kind {
-    /// Returns the route that decides.
-    pub(super) fn first(&self, is_match: impl Fn(usize) -> bool) -> Option<usize> {
-        self.0.iter().map(|(route, _)| *route).find(|route| is_match(*route))
+    /// Returns the route that decides among `routes`, which are in ascending order.
+    pub(super) fn first(&self, routes: &[usize]) -> Option<usize> {
+        self.deciding(routes).map(|(route, _)| *route)
+    }
+
+    fn deciding(&self, routes: &[usize]) -> Option<&(usize, Option<Guard>)> {
+        let position =
+            routes.iter().find_map(|route| self.0.binary_search_by_key(route, |each| each.0).ok())?;
+        Some(&self.0[position])
     }
 }
 
@@ -54,20 +60,20 @@ impl GuardTable {
         self.kinds.iter().any(|kind| kind.0.len() > 1)
     }
 
-    /// Adds the guards of the routes that `is_match` selects, without repeating any.
-    pub(super) fn add(&self, is_match: impl Fn(usize) -> bool, guards: &mut Vec<Guard>) {
-        self.add_unless(is_match, |_, _| false, guards);
+    /// Adds the guards of `routes`, which are in ascending order, without repeating any.
+    pub(super) fn add(&self, routes: &[usize], guards: &mut Vec<Guard>) {
+        self.add_unless(routes, |_, _| false, guards);
     }
 
     /// Like [`add`](Self::add), but omits a guard if `is_waived` returns true for its kind and its route.
     pub(super) fn add_unless(
         &self,
-        is_match: impl Fn(usize) -> bool,
+        routes: &[usize],
         is_waived: impl Fn(&Kind, usize) -> bool,
         guards: &mut Vec<Guard>,
     ) {
         for kind in &self.kinds {
-            if let Some((route, Some(guard))) = kind.0.iter().find(|(route, _)| is_match(*route))
+            if let Some((route, Some(guard))) = kind.deciding(routes)
                 && !guards.contains(guard)
                 && !is_waived(kind, *route)
             {
