@@ -387,7 +387,7 @@ pub struct Settings {
     /// The fields and the requests in the access log. This field is ignored in the settings of an individual application.
     #[doc(hidden)]
     pub log_selection: LogSelection,
-    /// The bytes that buffered requests may take on disk, over all cores. This field is ignored in the settings of an individual application.
+    /// The bytes that buffered bodies may take on disk, over all cores. This field is ignored in the settings of an individual application.
     #[doc(hidden)]
     pub buffer_disk: u64,
     /// The bytes that they take now. All cores keep the counter of the settings with which they have started.

@@ -10,23 +10,27 @@
 //!
 //! A request that needs more than forwarding, such as a file or a password check, has a plan (`plan`, `steps`).
 //!
-//! Memory is bounded by backpressure: reading from one side pauses until the other side can accept more.
+//! Memory is bounded by backpressure: reading from one side pauses until the other side can accept more. The response for a
+//! slow client is first buffered (`buffering`).
 
 mod access;
 mod applications;
 mod authorization;
+mod buffering;
 mod busy_replicas;
 mod caller;
 mod change_log;
 mod client;
 mod compressing;
 mod control_requests;
+mod delivery;
 mod downloads;
 mod error_responses;
 mod failure_log;
 mod fastcgi;
 mod forward_auth;
 mod forwarded;
+mod framing;
 mod guarding;
 mod hang_up;
 mod headers;
@@ -58,6 +62,8 @@ use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::timer::Timers;
 use access::AdminAccess;
 use applications::{Apps, Pools};
+pub(crate) use buffering::BUFFER_WORK;
+use buffering::ResponseBuffers;
 pub(crate) use caller::Caller;
 pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
 use client::{Client, Phase};
@@ -120,6 +126,7 @@ pub(crate) struct Proxy {
     pub(crate) approvals: Approvals,
     password_checks: PasswordChecks,
     spool_disk: SpoolDisk,
+    response_buffers: ResponseBuffers,
     compressing: compressing::StepQueue,
     long_responses: LongResponses,
     date: DateCache,
@@ -160,6 +167,7 @@ impl Proxy {
             approvals: forward_auth::new_client(),
             password_checks: PasswordChecks::default(),
             spool_disk: SpoolDisk::new(settings),
+            response_buffers: ResponseBuffers::default(),
             compressing: compressing::StepQueue::default(),
             long_responses: LongResponses::default(),
             date: DateCache::default(),
@@ -221,6 +229,7 @@ impl Proxy {
         ];
         into.counter("balancer_changes_total", "updates applied to the replica table", self.changes);
         self.metrics.write(&gauges, replicas, into);
+        self.response_buffers.write_metrics(into);
         self.pools.iter().for_each(|pool| pool.responses.write(into));
         self.apps.configured().for_each(|app| app.metrics.write(&app.name, into));
         self.admin_access.write_metrics(into);

@@ -9,7 +9,7 @@ use crate::config::{Config, Settings};
 use crate::control::JSON;
 use crate::controller::Controller;
 use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, parse_join_address};
-use crate::proxy::{ClientPort, OwnRequest, PROXY_WORK, Proxy, ReceivedRequest};
+use crate::proxy::{BUFFER_WORK, ClientPort, OwnRequest, PROXY_WORK, Proxy, ReceivedRequest};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::ReplicaRegistry;
 use crate::rules::Bucket;
@@ -258,6 +258,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Context) {
         if ticket == PROXY_WORK {
             self.proxy.on_work_done(result, cx);
+        } else if ticket == BUFFER_WORK {
+            self.proxy.on_buffer_work_done(result, cx);
         } else if let Some(controller) = self.controller_mut() {
             controller.on_work_done(result, cx);
         }

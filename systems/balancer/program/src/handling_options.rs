@@ -49,6 +49,9 @@ pub(super) struct HandlingOptions {
     /// Receive a request's body before the request occupies a replica [default: on with --body-max or FastCGI, otherwise off]
     #[arg(long, env = "RINGWISE_REQUEST_BUFFERING", value_name = "on|off", hide_possible_values = true, value_parser = BoolishValueParser::new())]
     request_buffering: Option<bool>,
+    /// Buffer the response for a slow client, so that it occupies no replica. The header X-Accel-Buffering overrides this [default: on]
+    #[arg(long, env = "RINGWISE_RESPONSE_BUFFERING", value_name = "on|off", hide_possible_values = true, value_parser = BoolishValueParser::new())]
+    response_buffering: Option<bool>,
     /// Give each request an ID, in the header X-Request-Id of the request and the response, and in the access log
     #[arg(long, env = "RINGWISE_REQUEST_ID", value_parser = BoolishValueParser::new())]
     request_id: bool,
@@ -131,6 +134,7 @@ impl HandlingOptions {
             uncompressed_types: self.compress_except.iter().map(|media| media.trim().into()).collect(),
             body_max: self.body_max.filter(|bytes| *bytes > 0).map(|bytes| bytes as u64),
             buffers_requests: self.request_buffering.unwrap_or(self.body_max.is_some() || is_fastcgi),
+            streams_responses: self.response_buffering == Some(false),
             adds_request_id: self.request_id,
             ..Handling::default()
         })

@@ -111,7 +111,7 @@ pub(super) struct Serve {
     /// is in use, and clients are disconnected if it is exceeded
     #[arg(long, env = "RINGWISE_BUFFER_MEMORY", default_value = "192mb", value_name = "BYTES", value_parser = buffer_memory)]
     pub(super) buffer_memory: usize,
-    /// Disk space for the bodies of buffered requests, in the state directory. Further bodies are streamed
+    /// Disk space for buffered requests and responses, in the state directory. Further bodies are streamed
     #[arg(long, env = "RINGWISE_BUFFER_DISK", default_value = "1gb", value_name = "BYTES", value_parser = values::size)]
     pub(super) buffer_disk: usize,
     /// Addresses or host names that the admin port listens on. Repeatable

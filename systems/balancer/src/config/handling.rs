@@ -33,6 +33,8 @@ pub struct Handling {
     pub body_max: Option<u64>,
     /// Whether a request's body is received before the request goes to a replica.
     pub buffers_requests: bool,
+    /// Whether a replica waits for a slow client, instead of having its response buffered.
+    pub streams_responses: bool,
     /// Whether requests and responses get `X-Request-Id`.
     pub adds_request_id: bool,
     /// Whether requests are left out of the access log.

@@ -24,7 +24,7 @@ pub trait Host: Debug + Send + Sync {
     /// Returns the most recent lines of an application's output that match the query.
     fn output(&self, app: &str, query: &OutputQuery) -> Output;
 
-    /// Creates a file without a name, for the body of a request.
+    /// Creates a file without a name, for the body of a request or a response.
     #[doc(hidden)]
     fn temporary_file(&self) -> io::Result<File> {
         Err(io::ErrorKind::Unsupported.into())

@@ -1,6 +1,7 @@
 //! The state of a client connection and its current request.
 
 use super::AppIndex;
+use super::buffering::Output;
 use super::caller::Caller;
 use super::change_log::Change;
 use super::forwarded::ClientAddress;
@@ -125,6 +126,7 @@ pub(super) struct Client {
     /// for example because they have been replaced since they were tried.
     pub(super) attempts_forgiven: usize,
     pub(super) upstream: Option<ConnId>,
+    pub(super) output: Output,
     /// Whether reading is paused. If so, the client's input is left unread until [`Client::resume`] is called.
     pub(super) is_paused: bool,
     /// Whether the client has closed its sending side.
@@ -183,6 +185,7 @@ impl Client {
             attempts: 0,
             attempts_forgiven: 0,
             upstream: None,
+            output: Output::default(),
             is_paused: false,
             is_read_closed: false,
             queued_for: None,

@@ -5,18 +5,15 @@
 
 use super::client::Client;
 use super::plan::{Plan, RequestKey};
-use super::upstream::write_body_piece;
 use crate::compression::{Compressor, LongResponses, SpareEncoders};
 use crate::connection_table::ConnectionTable;
 use crate::message::Context;
 use crate::rules::HeadEditor;
-use machine::{ConnId, TimerId};
+use crate::timer::Timer;
+use machine::ConnId;
 use std::collections::VecDeque;
 use std::time::Duration;
 use wire::http::{Asked, Version, has_token};
-
-/// The service's timer for the steps of a [`StepQueue`].
-pub(crate) const COMPRESSION: TimerId = TimerId(9);
 
 /// A shorter body fits into one packet anyway.
 const LENGTH_MIN: u64 = 256;
@@ -101,12 +98,9 @@ pub(super) struct StepQueue {
 }
 
 impl StepQueue {
-    /// Queues a response for a step, if its compressor has work and its client can take the result.
+    /// Queues a response for a step, if its compressor has work. The output must have room for the result.
     pub(super) fn request(&mut self, plan: &mut Plan, cx: &mut impl Context) {
-        if plan.awaits_step
-            || !plan.compressor.as_ref().is_some_and(|compressor| compressor.has_work())
-            || cx.writable_bytes(plan.key.conn) == 0
-        {
+        if plan.awaits_step || !plan.compressor.as_ref().is_some_and(|compressor| compressor.has_work()) {
             return;
         }
         plan.awaits_step = true;
@@ -131,7 +125,7 @@ impl StepQueue {
             let step = plan.compressor.as_mut().map(|compressor| compressor.step(&mut self.spare_encoders));
             let Some(Ok(step)) = step else { return Some((key.conn, Stepped::Failed)) };
             self.spent_bytes += STEP_COST_BYTES + step.consumed;
-            write_body_piece(key.conn, &step.output, true, step.is_last.then_some(&[]), cx);
+            client.output.write(key.conn, &step.output, true, step.is_last.then_some(&[]), cx);
             client.log.iter_mut().for_each(|entry| entry.bytes += step.output.len() as u64);
             return Some((key.conn, if step.is_last { Stepped::Complete } else { Stepped::Unfinished }));
         }
@@ -142,6 +136,9 @@ impl StepQueue {
 
     /// The delay moves the steps to the next turn.
     fn update_timer(&self, cx: &mut impl Context) {
-        cx.set_timer_at(COMPRESSION, (!self.waiting.is_empty()).then(|| cx.now() + Duration::from_nanos(1)));
+        cx.set_timer_at(
+            Timer::Compression.id(),
+            (!self.waiting.is_empty()).then(|| cx.now() + Duration::from_nanos(1)),
+        );
     }
 }

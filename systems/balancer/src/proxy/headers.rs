@@ -110,14 +110,15 @@ fn has_length(head: &RequestHead<'_>) -> bool {
     !matches!(head.method, Method::Get | Method::Head) && head.fields.get("content-length").is_some()
 }
 
-/// Appends the head that goes to a client, and returns the framing of its body.
+/// Appends the head that goes to a client. Returns the framing of its body, and the replica's choice in `X-Accel-Buffering`.
 pub(super) fn write_response(
     into: &mut Vec<u8>,
     head: &ResponseHead<'_>,
     client: Version,
+    address: &ClientAddress,
     keep_alive: bool,
     via: Option<&str>,
-) -> Framing {
+) -> (Framing, Option<bool>) {
     let framing = match (head.framing, client) {
         (Framing::None, _) => match head.length {
             Some(length) if head.status >= 200 && head.status != 204 => Framing::Length(length),
@@ -129,7 +130,18 @@ pub(super) fn write_response(
         (Framing::Tunnel, _) => Framing::Tunnel,
     };
     let mut writer = HeadWriter::response(into, Version::Http11, head.status, head.reason);
-    head.fields.end_to_end().for_each(|field| writer.pass(field));
+    let mut wants_buffering = None;
+    for field in head.fields.end_to_end() {
+        if field.is("x-accel-buffering") {
+            let is_yes = field.value().eq_ignore_ascii_case(b"yes");
+            wants_buffering = (is_yes || field.value().eq_ignore_ascii_case(b"no")).then_some(is_yes);
+            // An nginx in front of the balancer needs the header too, or it would hold back an event stream.
+            if !address.is_trusted {
+                continue;
+            }
+        }
+        writer.pass(field);
+    }
     if let Some(via) = via
         && !head.is_interim()
     {
@@ -146,7 +158,7 @@ pub(super) fn write_response(
         writer.persistence(client, keep_alive && framing != Framing::UntilClose);
     }
     writer.end();
-    framing
+    (framing, wants_buffering)
 }
 
 #[cfg(test)]

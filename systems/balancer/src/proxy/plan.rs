@@ -11,7 +11,7 @@ pub(super) use file_request::FileRequest;
 pub(super) use jobs::{Job, Jobs, LoginCheck, Product, new_jobs};
 pub(crate) use jobs::{PROXY_WORK, RequestKey};
 pub(super) use script::Script;
-pub(super) use spool::{Spool, SpoolDisk};
+pub(super) use spool::{Reservation, Spool, SpoolDisk};
 pub(super) use transfer::{FileTransfer, Progress};
 
 use crate::compression::Compressor;

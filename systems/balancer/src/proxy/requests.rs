@@ -15,7 +15,7 @@ use crate::http2;
 use crate::message::Context;
 use crate::replica_id::ReplicaIndex;
 use crate::rules::{Affinity, prefers_html, values_in};
-use crate::timer::{Timer, timer_of};
+use crate::timer::Timer;
 use machine::{Address, ConnId, Dial, Input};
 use wire::Outcome;
 use wire::http::{Asked, Body, Framing, HEAD_CEILING, RequestHead, RequestReader, Target};
@@ -378,45 +378,6 @@ impl Proxy {
                 self.expect_hang_up(conn, cx)
             }
             Phase::ReceivingOwn | Phase::AwaitingOwn => {}
-        }
-    }
-
-    /// Handles a closed client connection and cancels its request.
-    pub(crate) fn on_client_close(&mut self, conn: ConnId, cx: &mut impl Context) {
-        self.end_client(conn, |_| {}, cx);
-    }
-
-    /// Closes a client's connection after its buffered output has been sent.
-    pub(super) fn close_client(&mut self, conn: ConnId, cx: &mut impl Context) {
-        self.end_client(conn, |cx| cx.close(conn), cx);
-    }
-
-    /// Ends a truncated response. The client receives the data that has arrived so far, and can tell from the framing
-    /// that the response is incomplete. If the framing would not show the truncation, the connection is reset instead.
-    pub(super) fn cut_response(&mut self, conn: ConnId, cx: &mut impl Context) {
-        if self.clients.get(conn).is_some_and(|client| client.fin_hides_truncation) {
-            self.abort_client(conn, cx);
-        } else {
-            self.close_client(conn, cx);
-        }
-    }
-
-    /// Resets a client's connection and discards unsent data.
-    pub(super) fn abort_client(&mut self, conn: ConnId, cx: &mut impl Context) {
-        self.end_client(conn, |cx| cx.abort(conn), cx);
-    }
-
-    fn end_client<C: Context>(&mut self, conn: ConnId, end: impl FnOnce(&mut C), cx: &mut C) {
-        let Some(mut client) = self.clients.remove(conn) else { return };
-        client.end_entry(&mut self.access_log, cx.clocks());
-        client.end_plan(&mut self.jobs, cx);
-        cx.cancel_timer(timer_of(conn));
-        end(cx);
-        if let Some(index) = client.queued_for {
-            self.pools[client.pool].view.cancel_wait(index);
-        }
-        if let Some(to) = client.upstream {
-            self.end_upstream(to, cx);
         }
     }
 }

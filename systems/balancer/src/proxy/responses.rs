@@ -1,9 +1,8 @@
 //! Reads responses from replicas and forwards them to clients.
 
-use super::client::{Client, Phase, redeliver_input};
+use super::client::{Client, Phase};
 use super::site_rules;
 use super::timeouts::TUNNEL_IDLE;
-use super::upstream::write_body_piece;
 use super::{AppIndex, Proxy, compressing, forwarded, headers};
 use crate::compression::Compressor;
 use crate::config::response_limits;
@@ -37,16 +36,11 @@ impl Client {
         if let Some(entry) = &mut self.log {
             entry.bytes += payload.len() as u64;
         }
-        write_body_piece(conn, payload, is_chunked, trailers, cx);
+        self.output.write(conn, payload, is_chunked, trailers, cx);
     }
 
-    fn compressor(&self) -> Option<&Compressor> {
+    pub(super) fn compressor(&self) -> Option<&Compressor> {
         self.plan.as_ref()?.compressor.as_deref()
-    }
-
-    /// Whether more of the response may be read from the replica.
-    fn accepts_output(&self, conn: ConnId, cx: &impl Context) -> bool {
-        cx.writable_bytes(conn) > 0 && self.compressor().is_none_or(Compressor::wants_input)
     }
 }
 
@@ -108,17 +102,9 @@ impl Proxy {
                 break;
             }
         }
-        let Some(upstream) = self.upstreams.get_mut(conn).filter(|upstream| upstream.client == Some(client))
-        else {
-            return;
-        };
-        if !upstream.is_paused
-            && self.clients.get(client).is_none_or(|state| !state.accepts_output(client, cx))
-        {
-            upstream.is_paused = true;
-            cx.pause(conn);
+        if self.upstreams.get(conn).is_some_and(|upstream| upstream.client == Some(client)) {
+            self.continue_response(client, cx);
         }
-        self.request_step(client, cx);
     }
 
     /// Reads a response head. Returns false if it is incomplete or the response has ended.
@@ -156,7 +142,7 @@ impl Proxy {
         self.scratch.clear();
         if head.is_interim() {
             if client.version == Version::Http11 {
-                headers::write_response(&mut self.scratch, &head, client.version, true, via);
+                headers::write_response(&mut self.scratch, &head, client.version, &client.address, true, via);
                 cx.write(to, &self.scratch);
             }
             input.consume(used);
@@ -164,8 +150,18 @@ impl Proxy {
             return true;
         }
         client.keep_alive &= client.body.is_done() && !client.has_ended() && !self.is_shutting_down;
-        let framing =
-            headers::write_response(&mut self.scratch, &head, client.version, client.keep_alive, via);
+        let (framing, wants_buffering) = headers::write_response(
+            &mut self.scratch,
+            &head,
+            client.version,
+            &client.address,
+            client.keep_alive,
+            via,
+        );
+        let handling = &self.apps[client.app].settings_for(client.plan.as_deref()).handling;
+        // Tunnels and gRPC calls rely on flow control from end to end.
+        let is_duplex = framing == Framing::Tunnel || (client.is_grpc && is_stream(conn));
+        client.output.allow_buffering(!is_duplex && wants_buffering.unwrap_or(!handling.streams_responses));
         client.fin_hides_truncation = framing == Framing::UntilClose;
         client.keep_alive &= !client.fin_hides_truncation;
         client.phase = if framing == Framing::Tunnel { Phase::Tunnel } else { Phase::Responding };
@@ -226,15 +222,6 @@ impl Proxy {
         true
     }
 
-    /// Forwards a response head that was held back to wait for the first chunk. This is called when `FIRST_CHUNK` has
-    /// elapsed.
-    pub(super) fn stop_awaiting_chunk(&mut self, conn: ConnId, cx: &mut impl Context) {
-        let Some(upstream) = self.upstreams.get(conn) else { return };
-        if upstream.first_chunk_by.is_some() && !upstream.is_paused {
-            redeliver_input(conn, cx);
-        }
-    }
-
     /// Handles an invalid response by retrying the request or sending an error. Always returns false, to stop reading.
     fn refuse_response(
         &mut self,
@@ -249,7 +236,7 @@ impl Proxy {
         false
     }
 
-    fn await_more(&mut self, to: ConnId, is_tunnel: bool, cx: &mut impl Context) {
+    pub(super) fn await_more(&mut self, to: ConnId, is_tunnel: bool, cx: &mut impl Context) {
         let span = if is_tunnel { TUNNEL_IDLE } else { self.settings_of(to).config.timeouts.response };
         self.set_deadline(to, cx.now() + span, cx);
     }
@@ -282,8 +269,11 @@ impl Proxy {
             self.finish_response(conn, to, cx);
             return false;
         }
-        let is_tunnel = client.phase == Phase::Tunnel;
-        self.await_more(to, is_tunnel, cx);
+        // While bytes are queued, only the client's progress counts. A stream would otherwise keep a stalled client alive.
+        if !client.output.is_behind() {
+            let is_tunnel = client.phase == Phase::Tunnel;
+            self.await_more(to, is_tunnel, cx);
+        }
         true
     }
 
@@ -304,75 +294,5 @@ impl Proxy {
         }
         self.release_upstream(conn, is_request_complete, cx);
         if is_compressed { self.request_step(to, cx) } else { self.end_response(to, cx) }
-    }
-
-    /// Ends a request after the last byte of its response has been written.
-    pub(super) fn end_response(&mut self, conn: ConnId, cx: &mut impl Context) {
-        let Some(client) = self.clients.get_mut(conn) else { return };
-        if let Some(entry) = client.log.take() {
-            self.access_log.write(entry, cx.clocks());
-        }
-        if client.keep_alive { self.await_request(conn, cx) } else { self.close_client(conn, cx) }
-    }
-
-    /// Handles a connection that has become writable again. If `conn` leads to a replica, the proxy resumes reading from
-    /// the client. If `conn` leads to a client, the proxy resumes reading from the replica, or reads the client's next request.
-    pub(crate) fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
-        if let Some(upstream) = self.upstreams.get(conn) {
-            if let Some(client) = upstream.client {
-                self.resume_client(client, cx);
-            }
-            return;
-        }
-        match self.clients.get(conn).map(|client| client.phase) {
-            Some(Phase::Idle) => self.resume_client(conn, cx),
-            Some(_) => self.continue_response(conn, cx),
-            None => self.approvals.on_writable(conn, cx),
-        }
-    }
-
-    pub(super) fn request_step(&mut self, conn: ConnId, cx: &mut impl Context) {
-        if let Some(plan) = self.clients.get_mut(conn).and_then(|client| client.plan.as_deref_mut()) {
-            self.compressing.request(plan, cx);
-        }
-    }
-
-    pub(crate) fn run_compression_steps(&mut self, cx: &mut impl Context) {
-        while let Some((conn, stepped)) = self.compressing.run_next(&mut self.clients, cx) {
-            match stepped {
-                compressing::Stepped::Unfinished => self.continue_response(conn, cx),
-                compressing::Stepped::Complete => self.end_response(conn, cx),
-                compressing::Stepped::Failed => self.cut_response(conn, cx),
-            }
-        }
-    }
-
-    /// Lets the compressor, the file or the replica of a response continue, if its output is accepted.
-    pub(super) fn continue_response(&mut self, conn: ConnId, cx: &mut impl Context) {
-        self.request_step(conn, cx);
-        self.continue_download(conn, cx);
-        let client = self.clients.get(conn).filter(|client| client.accepts_output(conn, cx));
-        let Some(from) = client.and_then(|client| client.upstream) else { return };
-        if let Some(upstream) = self.upstreams.get_mut(from).filter(|upstream| upstream.is_paused) {
-            upstream.is_paused = false;
-            cx.resume(from);
-            // Restart the response timeout, because the time for which the replica's connection was paused must not count.
-            if self.clients.get(conn).is_some_and(|client| client.phase == Phase::Responding) {
-                self.set_deadline(conn, cx.now() + self.settings_of(conn).config.timeouts.response, cx);
-            }
-        }
-    }
-
-    /// Prepares the client's connection for its next request.
-    pub(super) fn await_request(&mut self, conn: ConnId, cx: &mut impl Context) {
-        let Some(client) = self.clients.get_mut(conn) else { return };
-        client.phase = Phase::Idle;
-        client.trim_buffer();
-        client.end_plan(&mut self.jobs, cx);
-        if client.has_ended() {
-            return self.close_client(conn, cx);
-        }
-        client.resume(conn, cx);
-        self.set_deadline(conn, cx.now() + self.config.timeouts.idle, cx);
     }
 }

@@ -3,7 +3,7 @@
 //! Each connection has one deadline and one timer. Extending the deadline does not touch the timer. Instead, a timer that
 //! fires before the deadline is set again, so a busy connection does not set a timer for every request. The `hang_up`
 //! module uses the same timer to schedule a check of whether the client has disconnected. A replica connection has a timer only while a
-//! response waits for its first chunk.
+//! response waits for its first chunk or for a blocked client.
 //!
 //! Timeouts measure the time without progress. If a transfer is waiting for one side to read earlier data, the timeout
 //! applies to that side and restarts whenever that side reads more.
@@ -48,7 +48,7 @@ impl Proxy {
     }
 
     pub(crate) fn on_timer(&mut self, conn: ConnId, cx: &mut impl Context) {
-        let Some(client) = self.clients.get_mut(conn) else { return self.stop_awaiting_chunk(conn, cx) };
+        let Some(client) = self.clients.get_mut(conn) else { return self.on_upstream_timer(conn, cx) };
         client.timer_at = None;
         let deadline = client.deadline;
         let expires_at = client.expires_at();

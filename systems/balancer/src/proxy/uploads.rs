@@ -5,8 +5,8 @@
 
 use super::Proxy;
 use super::client::{Client, Phase};
+use super::framing::write_body_piece;
 use super::plan::{FileTransfer, Job, Jobs, Product, Progress, RequestKey, Spool};
-use super::upstream::write_body_piece;
 use crate::message::Context;
 use crate::rules::HeadEditor;
 use machine::{ConnId, Input};

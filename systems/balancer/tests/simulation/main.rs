@@ -14,6 +14,7 @@ mod http2;
 mod requests;
 mod rules;
 mod slow_connections;
+mod slow_downloads;
 mod smuggling_oracle;
 mod stalled_transfers;
 mod static_replicas;

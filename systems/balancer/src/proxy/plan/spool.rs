@@ -38,9 +38,21 @@ impl SpoolDisk {
         Arc::strong_count(&self.usage) <= COUNT_MAX
     }
 
+    pub(crate) fn new_reservation(&self) -> Reservation {
+        Reservation { bytes: 0, total: self.usage.0.clone() }
+    }
+
     pub(crate) fn new_spool(&self) -> Spool {
         let usage = self.usage.clone();
-        Spool { file: None, stored: 0, writing: None, tail: Vec::new(), sending: None, reserved: 0, usage }
+        Spool {
+            file: None,
+            stored: 0,
+            writing: None,
+            tail: Vec::new(),
+            sending: None,
+            reservation: self.new_reservation(),
+            usage,
+        }
     }
 }
 
@@ -53,8 +65,7 @@ pub(crate) struct Spool {
     pub(crate) tail: Vec<u8>,
     /// The state of the current attempt to send the body.
     pub(crate) sending: Option<FileTransfer>,
-    /// The bytes that this body has added to `usage`.
-    reserved: u64,
+    reservation: Reservation,
     usage: Arc<Usage>,
 }
 
@@ -67,16 +78,29 @@ impl Spool {
 
     /// Reserves disk space for the tail. Returns false if all files together would then exceed `bytes_max`.
     pub(crate) fn reserve(&mut self, bytes_max: u64) -> bool {
-        let length = self.tail.len() as u64;
-        let add = |used: u64| Some(used + length).filter(|total| *total <= bytes_max);
-        let has_room = self.usage.0.fetch_update(Relaxed, Relaxed, add).is_ok();
-        self.reserved += if has_room { length } else { 0 };
+        self.reservation.grow(self.tail.len() as u64, bytes_max)
+    }
+}
+
+/// One file's part of the disk budget, which requests and responses share.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    bytes: u64,
+    total: Arc<AtomicU64>,
+}
+
+impl Reservation {
+    /// Returns false if all files together would exceed `total_max`.
+    pub(crate) fn grow(&mut self, bytes: u64, total_max: u64) -> bool {
+        let add = |used: u64| (used + bytes <= total_max).then_some(used + bytes);
+        let has_room = self.total.fetch_update(Relaxed, Relaxed, add).is_ok();
+        self.bytes += if has_room { bytes } else { 0 };
         has_room
     }
 }
 
-impl Drop for Spool {
+impl Drop for Reservation {
     fn drop(&mut self) {
-        self.usage.0.fetch_sub(self.reserved, Relaxed);
+        self.total.fetch_sub(self.bytes, Relaxed);
     }
 }

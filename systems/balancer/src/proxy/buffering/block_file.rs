@@ -1,0 +1,112 @@
+//! A queue of blocks in a temporary file.
+//!
+//! The slot of a block that has been read is reused. A response that exceeds its share of the disk therefore advances at its client's
+//! pace. If it had to wait until the whole file had been read, its replica could time out.
+
+use crate::config::Host;
+use crate::proxy::plan::Reservation;
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+
+/// The size of a slot. It is also that of a TLS record and of an HTTP/2 frame.
+pub(super) const BLOCK_BYTES: usize = 16 * 1024;
+/// A file grows to at most 1 GiB, which keeps its index below 1 MiB.
+const SLOTS_MAX: u32 = 65_536;
+/// Responses leave one part in this many of the disk budget to requests, some of which cannot be streamed.
+const REQUEST_SHARE: u64 = 16;
+
+#[derive(Debug)]
+pub(super) struct BlockFile {
+    file: Option<File>,
+    /// The slot and the length of each block, oldest first.
+    stored: VecDeque<(u32, u16)>,
+    free: VecDeque<u32>,
+    slots: u32,
+    /// After a failed write, the file no longer grows.
+    has_failed: bool,
+    reservation: Reservation,
+}
+
+impl BlockFile {
+    /// The file itself is created by the first write.
+    pub(super) fn new(reservation: Reservation) -> Self {
+        Self {
+            file: None,
+            stored: VecDeque::new(),
+            free: VecDeque::new(),
+            slots: 0,
+            has_failed: false,
+            reservation,
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.file.is_some()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.stored.is_empty()
+    }
+
+    /// Reserves slots for up to `count` blocks, and returns their number. A file leaves as much of the budget free as it takes, so a
+    /// few endless responses cannot use up the disk.
+    pub(super) fn reserve(&mut self, count: usize, disk_max: u64) -> usize {
+        let budget = disk_max - disk_max / REQUEST_SHARE;
+        while self.free.len() < count
+            && !self.has_failed
+            && self.slots < SLOTS_MAX
+            && self.reservation.grow(BLOCK_BYTES as u64, budget.saturating_sub(offset_of(self.slots)))
+        {
+            self.free.push_back(self.slots);
+            self.slots += 1;
+        }
+        self.free.len().min(count)
+    }
+
+    /// Moves blocks to reserved slots, and may wait for the disk. After an error, `blocks` has those that were not stored.
+    pub(super) fn write(&mut self, blocks: &mut VecDeque<Vec<u8>>, host: &dyn Host) -> io::Result<()> {
+        while let Some(block) = blocks.front() {
+            if let Err(error) = self.write_block(block, host) {
+                self.has_failed = true;
+                self.free.clear();
+                return Err(error);
+            }
+            blocks.pop_front();
+        }
+        Ok(())
+    }
+
+    fn write_block(&mut self, block: &[u8], host: &dyn Host) -> io::Result<()> {
+        assert!(block.len() <= BLOCK_BYTES, "a block must fit its slot");
+        let file = match &mut self.file {
+            Some(file) => file,
+            missing => missing.insert(host.temporary_file()?),
+        };
+        let slot = self.free.pop_front().expect("a slot was reserved");
+        file.write_all_at(block, offset_of(slot))?;
+        self.stored.push_back((slot, block.len() as u16));
+        Ok(())
+    }
+
+    /// Removes up to `count` blocks and returns their bytes. It may wait for the disk.
+    pub(super) fn read(&mut self, count: usize) -> io::Result<Vec<u8>> {
+        let file = self.file.as_ref().expect("blocks were stored");
+        let blocks: Vec<_> = self.stored.drain(..count.min(self.stored.len())).collect();
+        let mut bytes = Vec::with_capacity(blocks.len() * BLOCK_BYTES);
+        for run in blocks
+            .chunk_by(|&(slot, length), &(next, _)| usize::from(length) == BLOCK_BYTES && slot + 1 == next)
+        {
+            let start = bytes.len();
+            bytes.resize(start + run.iter().map(|&(_, length)| usize::from(length)).sum::<usize>(), 0);
+            file.read_exact_at(&mut bytes[start..], offset_of(run[0].0))?;
+        }
+        self.free.extend(blocks.iter().map(|&(slot, _)| slot));
+        Ok(bytes)
+    }
+}
+
+fn offset_of(slot: u32) -> u64 {
+    u64::from(slot) * BLOCK_BYTES as u64
+}

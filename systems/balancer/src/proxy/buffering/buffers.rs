@@ -1,0 +1,175 @@
+//! The state that the buffered responses of one core share: their limits, and their turns on the thread pool.
+
+use super::backlog::{Backlog, Ending};
+use super::block_file::{BLOCK_BYTES, BlockFile};
+use crate::message::Context;
+use crate::proxy::plan::{RequestKey, SpoolDisk};
+use machine::{BufferPressure, ConnId, Instant, Metrics, Parcel, Ticket, Work};
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+/// Distinguishes this work from the proxy's other jobs. Those are refused under load, whereas a response must wait for its turn.
+pub(crate) const BUFFER_WORK: Ticket = Ticket(2);
+
+/// Further slow responses keep their replicas until a backlog has ended. Each backlog may have a file descriptor.
+const BACKLOGS_MAX: usize = 4096;
+/// With more backlogs than this, each keeps less in memory.
+const CROWDED_COUNT: usize = 32;
+/// Further reads and writes wait, so that a slow disk leaves threads for other work.
+const JOBS_MAX: usize = 8;
+/// The length of a read while the buffer budget is under pressure.
+const THROTTLED_READ_BLOCKS: usize = 2;
+
+/// The bounds of [`ResponseBuffers::patience`]. The upper one covers a fast client that briefly waits for a CPU.
+const PATIENCE_MAX: Duration = Duration::from_millis(50);
+const PATIENCE_MIN: Duration = Duration::from_micros(500);
+/// The patience is restored after this long without a new backlog.
+const CALM_AFTER: Duration = Duration::from_secs(1);
+/// A backlog was needless if its response is complete within this time.
+const NEEDLESS_WITHIN: Duration = Duration::from_millis(200);
+
+/// A finished read or write.
+#[derive(Debug)]
+pub(crate) struct DiskJob {
+    pub(crate) key: RequestKey,
+    pub(super) file: BlockFile,
+    pub(super) outcome: Outcome,
+}
+
+#[derive(Debug)]
+pub(super) enum Outcome {
+    Read(io::Result<Vec<u8>>),
+    Written { result: io::Result<()>, unwritten: VecDeque<Vec<u8>> },
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ResponseBuffers {
+    count: usize,
+    /// The number of backlogs since the start.
+    total: u64,
+    jobs: usize,
+    /// The clients whose backlogs wait for the thread pool, each at most once.
+    waiting: VecDeque<ConnId>,
+    patience: Duration,
+    calm_at: Instant,
+}
+
+impl ResponseBuffers {
+    /// Returns how long a replica waits for a blocked client before buffering begins. Each new backlog halves the time, so that the
+    /// waits for a crowd of slow clients do not add up. A needless backlog raises it.
+    pub(super) fn patience(&self, now: Instant) -> Duration {
+        if now >= self.calm_at { PATIENCE_MAX } else { self.patience }
+    }
+
+    /// Returns `None` if the core has too many backlogs.
+    pub(super) fn create(&mut self, conn: ConnId, disk: &SpoolDisk, now: Instant) -> Option<Box<Backlog>> {
+        if self.count >= BACKLOGS_MAX {
+            return None;
+        }
+        self.count += 1;
+        self.total += 1;
+        self.patience = (self.patience(now) / 2).max(PATIENCE_MIN);
+        self.calm_at = now + CALM_AFTER;
+        let key = RequestKey { conn, ticket: self.total };
+        Some(Backlog::new(key, BlockFile::new(disk.new_reservation()), now).into())
+    }
+
+    pub(super) fn release(&mut self, backlog: Backlog, cx: &mut impl Context) {
+        self.count -= 1;
+        cx.charge_buffers(backlog.key.conn, backlog.charged, 0);
+        if backlog.is_waiting {
+            self.waiting.retain(|conn| *conn != backlog.key.conn);
+        }
+        if backlog.is_empty()
+            && backlog.ending == Some(Ending::Complete)
+            && cx.now().since(backlog.created_at) < NEEDLESS_WITHIN
+        {
+            self.patience = (self.patience * 4).min(PATIENCE_MAX);
+        }
+        if let Some(file) = backlog.file {
+            self.close(file, cx);
+        }
+    }
+
+    /// Disposes of a job whose response has ended.
+    pub(crate) fn abandon(&mut self, job: DiskJob, cx: &mut impl Context) {
+        self.close(job.file, cx);
+    }
+
+    /// Closes a file on the thread pool, because that takes long if the file is large.
+    fn close(&mut self, file: BlockFile, cx: &mut impl Context) {
+        if file.is_open() {
+            let close = move || {
+                drop(file);
+                None
+            };
+            self.run(close, cx);
+        }
+    }
+
+    /// Starts the read that the client waits for, or else the write that frees memory.
+    pub(super) fn start_job(&mut self, backlog: &mut Backlog, disk: &SpoolDisk, cx: &mut impl Context) {
+        let key = backlog.key;
+        let pressure = cx.buffer_pressure();
+        let wanted = cx.writable_bytes(key.conn).div_ceil(BLOCK_BYTES);
+        let excess = backlog.excess_blocks(self.count > CROWDED_COUNT, pressure);
+        let (Some(file), Some(host)) = (&mut backlog.file, &disk.host) else { return };
+        if wanted > 0 && !file.is_empty() {
+            let Some(mut file) = self.take_turn(backlog) else { return };
+            let count =
+                if pressure == BufferPressure::Low { wanted } else { wanted.min(THROTTLED_READ_BLOCKS) };
+            self.run(move || Some(DiskJob { key, outcome: Outcome::Read(file.read(count)), file }), cx);
+        } else if let count @ 1.. = file.reserve(excess, disk.bytes_max) {
+            let Some(mut file) = self.take_turn(backlog) else { return };
+            let mut unwritten = backlog.memory.drain(..count).collect();
+            backlog.writing = count;
+            let host = host.clone();
+            let write = move || {
+                let result = file.write(&mut unwritten, &*host);
+                Some(DiskJob { key, file, outcome: Outcome::Written { result, unwritten } })
+            };
+            self.run(write, cx);
+        }
+    }
+
+    /// Returns the backlog's file if a job may start, and otherwise queues the backlog.
+    fn take_turn(&mut self, backlog: &mut Backlog) -> Option<BlockFile> {
+        if self.jobs < JOBS_MAX {
+            return backlog.file.take();
+        }
+        if !core::mem::replace(&mut backlog.is_waiting, true) {
+            self.waiting.push_back(backlog.key.conn);
+        }
+        None
+    }
+
+    /// Returns a waiting client whose turn has come.
+    pub(crate) fn next_turn(&mut self) -> Option<ConnId> {
+        if self.jobs < JOBS_MAX { self.waiting.pop_front() } else { None }
+    }
+
+    fn run(&mut self, work: impl FnOnce() -> Option<DiskJob> + Send + 'static, cx: &mut impl Context) {
+        self.jobs += 1;
+        cx.run_blocking(BUFFER_WORK, Work::new(|| Parcel::new(work(), size_of::<DiskJob>())));
+    }
+
+    /// Returns `None` if the work has only closed a file.
+    pub(crate) fn on_work_done(&mut self, result: Parcel) -> Option<DiskJob> {
+        self.jobs -= 1;
+        result.open().expect("the ticket belongs to response buffers")
+    }
+
+    pub(crate) fn write_metrics(&self, into: &mut Metrics) {
+        into.gauge(
+            "balancer_response_buffers",
+            "responses that are buffered for slow clients",
+            self.count as i64,
+        );
+        into.counter(
+            "balancer_buffered_responses_total",
+            "responses whose clients fell behind their replicas",
+            self.total,
+        );
+    }
+}

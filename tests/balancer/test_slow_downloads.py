@@ -1,0 +1,212 @@
+"""Tests that slow downloads are buffered, so that they occupy no replica. With --full, there are 1,000 of them, and `-s` shows the costs."""
+
+import contextlib
+import gzip
+import http.client
+import os
+import random
+import resource
+import signal
+import socket
+import sys
+import time
+
+import pytest
+from support import http2 as h2
+from support.ports import claim
+from support.processes import Process
+from support.stalled import connect, http2_requests, peak_mib
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+from support.web_servers import start_server
+
+from balancer.routed import fetch, origin, serving, text_of
+from balancer.server import Balancer
+
+MEMORY_MAX_MIB = 256
+BODY = random.Random(1).randbytes(1_000_000)
+APPLICATION = """
+import random
+BODY = random.Random(1).randbytes(1_000_000)
+def app(environ, start_response):
+    body = BODY if environ["PATH_INFO"] == "/" else b"page"
+    length = len(body) + (environ["HTTP_HOST"] == "cut")
+    start_response("200 OK", [("Content-Type", "text/plain"), ("Content-Length", str(length)), ("X-Accel-Buffering", "yes")][: 2 if body is BODY else 3])
+    return [body]
+"""
+NGINX = """
+daemon off;
+master_process off;
+pid nginx.pid;
+error_log stderr;
+events {{ worker_connections 4096; }}
+http {{
+    access_log off;
+    proxy_temp_path buffers;
+    server {{
+        listen 127.0.0.1:{port} {protocol} backlog=2048 sndbuf=64k;
+        listen 127.0.0.1:{visitors};
+        location / {{ proxy_pass http://{replica}; }}
+    }}
+}}
+"""
+
+
+class Http1Download:
+    """Sends a request, and reads nothing until `finish` is called."""
+
+    def __init__(self, address, host="shop", path="/", encoding="identity"):
+        self.socket = connect(address, segment_size=1460)
+        self.socket.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nAccept-Encoding: {encoding}\r\n\r\n".encode())
+
+    def finish(self):
+        with self.socket, http.client.HTTPResponse(self.socket) as response:
+            response.begin()
+            return response.read()
+
+
+class Http2Download:
+    def __init__(self, address, host="shop"):
+        self.socket = connect(address, segment_size=1460)
+        self.socket.sendall(http2_requests(1, False, host.encode()))
+
+    def finish(self):
+        body = bytearray()
+        with self.socket, self.socket.makefile("rb") as stream:
+            while (head := stream.read(9)) and head[3] != h2.RST_STREAM:
+                payload = stream.read(int.from_bytes(head[:3]))
+                if head[3] == h2.DATA:
+                    body += payload
+                    if head[4] & h2.END_STREAM:
+                        return body
+        raise http.client.IncompleteRead(body)
+
+
+each_protocol = pytest.mark.parametrize("download", [Http1Download, Http2Download])
+
+
+@pytest.fixture(scope="module")
+def gunicorn(tmp_path_factory):
+    """Three sync workers on a Unix socket, whose kernel buffer cannot hold a response."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    folder = tmp_path_factory.mktemp("shop")
+    (folder / "shop.py").write_text(APPLICATION)
+    address = f"unix:{folder}/socket"
+    with Process([sys.executable, "-m", "gunicorn", "--workers", "3", "--bind", address, "shop:app"], cwd=folder):
+        until((folder / "socket").exists, "gunicorn to listen")
+        yield address
+
+
+@contextlib.contextmanager
+def balancing(replica, *options, **keywords):
+    # Each core has its own receive buffers, so the number of cores must not depend on the machine.
+    cores = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
+    with Balancer("--replicas", "1", "--replica-address", replica, "--cores", cores, *options, **keywords) as balancer:
+        balancer.settled(1)
+        yield balancer
+
+
+def await_buffered(balancer, count):
+    until(lambda: balancer.metric("balancer_response_buffers") == count, "the responses to be buffered")
+    until(lambda: balancer.metric("balancer_in_flight") == 0, "the replica to be free")
+
+
+def visit(name, address):
+    seconds = []
+    for _ in range(21):
+        start = time.monotonic()
+        response = fetch(address, "/page")
+        seconds.append(time.monotonic() - start)
+        assert (response.body, response.headers["X-Accel-Buffering"]) == (b"page", None)
+    print(f"{name}: the slowest visit took {max(seconds):.2f} s, and the median {sorted(seconds)[10] * 1000:.1f} ms")
+
+
+@each_protocol
+def test_visitors_are_served_beside_slow_downloads_as_by_nginx(gunicorn, download, full, tmp_path):
+    count = 1000 if full else 40
+    port, visitors = claim(), claim()
+    protocol = "http2" if download is Http2Download else ""
+    (tmp_path / "nginx.conf").write_text(
+        NGINX.format(port=port, visitors=visitors, protocol=protocol, replica=gunicorn)
+    )
+    with start_server(["nginx", "-p", ".", "-c", "nginx.conf"], visitors, cwd=tmp_path):
+        downloads = [download(("127.0.0.1", port)) for _ in range(count)]
+        visit("nginx", ("127.0.0.1", visitors))
+        assert all(each.finish() == BODY for each in downloads)
+    with balancing(gunicorn, under=["prlimit", f"--data={MEMORY_MAX_MIB << 20}"]) as balancer:
+        downloads = [download(balancer.http) for _ in range(count)]
+        visit("balancer", balancer.http)
+        until(lambda: balancer.metric("balancer_in_flight") == 0, "the replica to be free")
+        assert all(each.finish() == BODY for each in downloads)
+        await_buffered(balancer, 0)
+        print(f"peak {peak_mib(balancer.process)} MiB")
+        assert peak_mib(balancer.process) < MEMORY_MAX_MIB
+
+
+@pytest.mark.root
+@pytest.mark.parametrize("mount_option", ["size=100k", "ro"])
+def test_a_full_or_unwritable_disk_corrupts_no_download(mount_option, tmp_path):
+    mount = f'mount -t tmpfs -o {mount_option} none {tmp_path} && exec "$0" "$@"'
+    under = ["unshare", "--mount", "sh", "-c", mount]
+    with (
+        origin() as replica,
+        balancing(
+            replica.address, "--state-directory", str(tmp_path), under=under, env={"TMPDIR": str(tmp_path)}
+        ) as balancer,
+    ):
+        downloads = [Http1Download(balancer.http, path="/?size=3000000") for _ in range(3)]
+        until(lambda: balancer.metric("balancer_response_buffers") == 3, "buffering to begin")
+        assert fetch(balancer.http, "/").status == 200
+        assert balancer.metric("balancer_in_flight") == 3
+        assert {each.finish() for each in downloads} == {text_of(3_000_000)}
+
+
+@each_protocol
+def test_a_cut_response_delivers_its_bytes_and_looks_incomplete(gunicorn, download):
+    with balancing(gunicorn) as balancer:
+        cut = download(balancer.http, "cut")
+        until(lambda: balancer.metric("balancer_requests_total") == 1, "the request to arrive")
+        until(lambda: balancer.metric("balancer_in_flight") == 0, "the replica to be free")
+        with pytest.raises(http.client.IncompleteRead) as error:
+            cut.finish()
+        assert error.value.partial == BODY
+
+
+def test_compressed_responses_are_buffered(gunicorn):
+    with balancing(gunicorn, "--compress") as balancer:
+        downloads = [Http1Download(balancer.http, encoding="gzip") for _ in range(4)]
+        await_buffered(balancer, 4)
+        assert all(gzip.decompress(each.finish()) == BODY for each in downloads)
+
+
+@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGUSR2])
+def test_a_shutdown_or_hot_upgrade_finishes_buffered_responses(stop):
+    with origin() as replica, balancing(replica.address, "--drain-timeout", "5m") as balancer:
+        download = Http1Download(balancer.http, path="/?size=3000000")
+        await_buffered(balancer, 1)
+        os.kill(balancer.pid, stop)
+        if stop == signal.SIGUSR2:
+            balancer.await_successor()
+        # The old process must exit although the client keeps its connection.
+        with download.socket.dup():
+            assert download.finish() == text_of(3_000_000)
+            assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+
+
+def test_the_replicas_header_overrides_the_option():
+    with serving('[app.shop]\nREPLICA\n[[app.shop.route]]\npath = "/off"\nresponse-buffering = false') as site:
+        for path, value, is_buffered in [
+            ("/", "No", False),
+            ("/", "other", True),
+            ("/off", "", False),
+            ("/off", "yes", True),
+        ]:
+            before = site.balancer.metric("balancer_buffered_responses_total")
+            download = Http1Download(site.balancer.http, path=f"{path}?size=3000000&X-Accel-Buffering={value}")
+            # The first response has had as much time to be buffered as this one.
+            download.socket.recv(1, socket.MSG_PEEK)
+            later = Http1Download(site.balancer.http, path="/?size=3000000")
+            later.socket.recv(1, socket.MSG_PEEK)
+            until(lambda held=not is_buffered: site.balancer.metric("balancer_in_flight") == held, "buffering to end")
+            assert download.finish() == later.finish() == text_of(3_000_000)
+            assert site.balancer.metric("balancer_buffered_responses_total") == before + 1 + is_buffered
