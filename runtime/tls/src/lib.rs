@@ -11,6 +11,7 @@ mod cluster_authority;
 mod config;
 mod credentials;
 mod errors;
+mod key_exchange;
 mod loaded;
 mod managed;
 mod pem;

@@ -3,6 +3,7 @@
 use crate::certificate::{self, Expiry};
 use crate::config::{CertificateFiles, DialConfig, LinkConfig, TlsConfig, TlsVersions};
 use crate::errors::describe_certificate;
+use crate::key_exchange::{EveryGroup, ServerConfigs};
 use crate::resolver::Resolver;
 use crate::trust::{Authorities, ClientVerifier, ServerChecks, ServerVerifier, verify_both_roles};
 use crate::{cluster_authority, pem};
@@ -20,9 +21,9 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct Loaded {
     pub(crate) config: TlsConfig,
-    pub(crate) accept: Option<Arc<ServerConfig>>,
+    pub(crate) accept: Option<Arc<ServerConfigs>>,
     pub(crate) dial: Option<Arc<ClientConfig>>,
-    pub(crate) links: Option<(Arc<ServerConfig>, Arc<ClientConfig>)>,
+    pub(crate) links: Option<(Arc<ServerConfigs>, Arc<ClientConfig>)>,
     pub(crate) expiries: Vec<Expiry>,
     pub(crate) hosts: Vec<(String, Expiry)>,
 }
@@ -66,7 +67,7 @@ struct Loader {
 }
 
 impl Loader {
-    fn accept(&mut self, config: &TlsConfig) -> Result<Arc<ServerConfig>, String> {
+    fn accept(&mut self, config: &TlsConfig) -> Result<Arc<ServerConfigs>, String> {
         let keys: Vec<_> =
             config.certificates.iter().map(|files| self.certified_key(files)).collect::<Result<_, _>>()?;
         for (files, key) in config.certificates.iter().zip(&keys) {
@@ -82,14 +83,18 @@ impl Loader {
             ),
             None => Arc::new(NoClientAuth),
         };
-        let mut server = self.server(config.versions, verifier, Resolver::new(keys, config.managed.clone()));
-        server.alpn_protocols = config.protocols.iter().map(|name| name.as_bytes().into()).collect();
+        let resolver = Arc::new(Resolver::new(keys, config.managed.clone()));
         // All cores share these keys for session tickets. A reload replaces the keys, which invalidates all tickets. Otherwise, a client
         // whose CA has been removed could still resume its session.
-        server.ticketer =
+        let ticketer =
             aws_lc_rs::Ticketer::new().map_err(|error| format!("cannot create ticket keys: {error}"))?;
-        server.send_tls13_tickets = 1;
-        Ok(server.into())
+        Ok(Arc::new(ServerConfigs::new(&self.crypto, |crypto| {
+            let mut server = Self::server(crypto, config.versions, verifier.clone(), resolver.clone());
+            server.alpn_protocols = config.protocols.iter().map(|name| name.as_bytes().into()).collect();
+            server.ticketer = ticketer.clone();
+            server.send_tls13_tickets = 1;
+            server
+        })))
     }
 
     fn dial(&mut self, dial: &DialConfig, versions: TlsVersions) -> Result<Arc<ClientConfig>, String> {
@@ -101,13 +106,14 @@ impl Loader {
             if dial.skips_verification { ServerChecks::Nothing } else { ServerChecks::IssuerAndName };
         let key = dial.certificate.as_ref().map(|files| self.certified_key(files)).transpose()?;
         let mut client = self.client(versions, ServerVerifier { authorities, checks }, key);
+        client.kx_selector = &EveryGroup;
         if dial.skips_resumption {
             client.resumption = Resumption::disabled();
         }
         Ok(client.into())
     }
 
-    fn links(&mut self, links: &LinkConfig) -> Result<(Arc<ServerConfig>, Arc<ClientConfig>), String> {
+    fn links(&mut self, links: &LinkConfig) -> Result<(Arc<ServerConfigs>, Arc<ClientConfig>), String> {
         let (authorities, key) = match links {
             LinkConfig::Files { ca, certificate } => {
                 (self.authorities(ca)?, self.certified_key(certificate)?)
@@ -130,22 +136,25 @@ impl Loader {
                 describe_certificate(&problem)
             ));
         }
-        let server = self.server(TlsVersions::Tls13, of_clients, Resolver::new(vec![key.clone()], None));
+        let resolver = Arc::new(Resolver::new(vec![key.clone()], None));
+        let server = ServerConfigs::new(&self.crypto, |crypto| {
+            Self::server(crypto, TlsVersions::Tls13, of_clients.clone(), resolver.clone())
+        });
         Ok((server.into(), self.client(TlsVersions::Tls13, of_servers, Some(key)).into()))
     }
 
     /// Returns a server configuration with session resumption disabled. `accept` then enables session tickets for listeners.
     fn server(
-        &self,
+        crypto: Arc<CryptoProvider>,
         versions: TlsVersions,
         verifier: Arc<dyn ClientCertVerifier>,
-        resolver: Resolver,
+        resolver: Arc<Resolver>,
     ) -> ServerConfig {
-        let mut server = ServerConfig::builder_with_provider(self.crypto.clone())
+        let mut server = ServerConfig::builder_with_provider(crypto)
             .with_protocol_versions(&protocol_versions(versions))
             .expect("AWS-LC supports both versions")
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(resolver));
+            .with_cert_resolver(resolver);
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         server

@@ -4,6 +4,7 @@
 //! freed when the rest arrives, so an idle connection has no buffers.
 
 use crate::errors::{describe, refusal_for_plain_client};
+use crate::key_exchange::ServerConfigs;
 use crate::{certificate, resolver};
 use machine::{Identity, TlsSession};
 use reactor::tls::{Status, Stream};
@@ -13,8 +14,9 @@ use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{
     ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus, WriteTraffic,
 };
-use rustls::{ClientConfig, CommonState, Error, HandshakeKind, ServerConfig};
+use rustls::{ClientConfig, CommonState, Error, HandshakeKind};
 use std::sync::Arc;
+use std::task::Poll;
 
 /// The connection fails if more than this many bytes of incomplete input must be buffered. A record has at most 18 KiB, but a handshake
 /// message of up to 64 KiB may span many records.
@@ -23,15 +25,20 @@ const INCOMPLETE_MAX: usize = 80 * 1024;
 /// records. If more space is needed, the buffer is enlarged and the encryption is retried.
 const OVERHEAD_ESTIMATE: usize = 128;
 
-pub(crate) fn server(config: Arc<ServerConfig>) -> Result<Box<dyn Stream>, String> {
-    RustlsStream::boxed(UnbufferedServerConnection::new(config))
+/// Returns the endpoint that suits the input so far, once that holds a complete ClientHello.
+type ChooseEndpoint<E> = Box<dyn Fn(&[u8]) -> Poll<Result<E, Error>> + Send>;
+
+pub(crate) fn server(configs: Arc<ServerConfigs>) -> Result<Box<dyn Stream>, String> {
+    let endpoint = UnbufferedServerConnection::new(configs.default.clone());
+    let choose = move |input: &[u8]| configs.choose(input).map(UnbufferedServerConnection::new);
+    RustlsStream::boxed(endpoint, Some(Box::new(choose)))
 }
 
 pub(crate) fn client(
     config: Arc<ClientConfig>,
     name: ServerName<'static>,
 ) -> Result<Box<dyn Stream>, String> {
-    RustlsStream::boxed(UnbufferedClientConnection::new(config, name))
+    RustlsStream::boxed(UnbufferedClientConnection::new(config, name), None)
 }
 
 /// The methods that rustls defines separately for clients and servers.
@@ -74,19 +81,22 @@ struct RustlsStream<E> {
     /// The input that rustls has not consumed. These bytes must be passed to rustls again in the next call.
     incomplete: Vec<u8>,
     server_name: Option<Box<str>>,
-    /// Whether this is a server that has received nothing yet.
-    awaits_hello: bool,
+    /// A server has this until the client's hello is complete. Its `endpoint` gets no input until then.
+    choose_endpoint: Option<ChooseEndpoint<E>>,
 }
 
 impl<E: Endpoint> RustlsStream<E> {
-    fn boxed(endpoint: Result<E, Error>) -> Result<Box<dyn Stream>, String> {
+    fn boxed(
+        endpoint: Result<E, Error>,
+        choose_endpoint: Option<ChooseEndpoint<E>>,
+    ) -> Result<Box<dyn Stream>, String> {
         let endpoint = endpoint.map_err(|error| describe(&error))?;
         Ok(Box::new(Self {
             endpoint,
             status: Status::Handshaking,
             incomplete: Vec::new(),
             server_name: None,
-            awaits_hello: E::IS_SERVER,
+            choose_endpoint,
         }))
     }
 
@@ -142,12 +152,35 @@ impl<E: Endpoint> RustlsStream<E> {
         if self.incomplete.len() > INCOMPLETE_MAX { Err(Error::PeerSentOversizedRecord) } else { Ok(()) }
     }
 
-    fn continue_handshake(
+    /// Like [`receive`](Self::receive), but copies only as much of `input` as the incomplete record lacks.
+    fn receive_traffic(
         &mut self,
         input: &mut [u8],
         plaintext: &mut Vec<u8>,
         records: &mut Vec<u8>,
     ) -> Result<(), Error> {
+        let [_, _, _, high, low, payload @ ..] = &self.incomplete[..] else {
+            return self.receive(input, plaintext, records);
+        };
+        let missing = usize::from(u16::from_be_bytes([*high, *low])).saturating_sub(payload.len());
+        let (end_of_record, rest) = input.split_at_mut(missing.min(input.len()));
+        self.receive(end_of_record, plaintext, records)?;
+        if self.status == Status::Open { self.receive(rest, plaintext, records) } else { Ok(()) }
+    }
+
+    fn continue_handshake(
+        &mut self,
+        mut input: &mut [u8],
+        plaintext: &mut Vec<u8>,
+        records: &mut Vec<u8>,
+    ) -> Result<(), Error> {
+        if let Some(choose) = &self.choose_endpoint {
+            self.incomplete.extend_from_slice(input);
+            input = &mut [];
+            let Poll::Ready(endpoint) = choose(&self.incomplete) else { return Ok(()) };
+            self.endpoint = endpoint?;
+            self.choose_endpoint = None;
+        }
         let result = self.receive(input, plaintext, records);
         self.server_name = resolver::take_requested_name().or(self.server_name.take());
         result?;
@@ -231,18 +264,16 @@ impl<E: Endpoint> Stream for RustlsStream<E> {
         plaintext: &mut Vec<u8>,
         records: &mut Vec<u8>,
     ) -> Result<Status, String> {
-        if self.awaits_hello
-            && let Some(first_byte) = input.first()
+        if self.choose_endpoint.is_some()
+            && self.incomplete.is_empty()
+            && let Some(refusal) = input.first().copied().and_then(refusal_for_plain_client)
         {
-            self.awaits_hello = false;
-            if let Some(refusal) = refusal_for_plain_client(*first_byte) {
-                records.extend_from_slice(refusal);
-                return Err("the peer does not speak TLS".into());
-            }
+            records.extend_from_slice(refusal);
+            return Err("the peer does not speak TLS".into());
         }
         let result = match self.status {
             Status::Handshaking => self.continue_handshake(input, plaintext, records),
-            Status::Open => self.receive(input, plaintext, records),
+            Status::Open => self.receive_traffic(input, plaintext, records),
             Status::PeerClosed => Ok(()),
         };
         if let Err(error) = result {

@@ -1,6 +1,7 @@
 //! Tests that a service learns the results of its TLS handshakes, both on real sockets and in the simulator.
 
 mod https;
+mod key_exchange;
 
 use ringwise::prelude::*;
 use ringwise::sim::{self, Client, Faults, Say};
