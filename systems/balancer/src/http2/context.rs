@@ -74,7 +74,11 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
     }
 
     fn write_blob(&mut self, conn: ConnId, blob: Blob) {
-        if is_stream(conn) { self.write(conn, &blob) } else { self.runtime.write_blob(conn, blob) }
+        if !is_stream(conn) {
+            self.runtime.write_blob(conn, blob);
+        } else if let Some(stream) = self.multiplexer.streams.get_open(conn) {
+            stream.write_blob(blob, self.runtime.buffer_pressure());
+        }
     }
 
     #[inline]

@@ -49,6 +49,8 @@ impl Incoming {
     /// must not stay queued in `h2`, because `h2` closes a connection on which many small frames are waiting.
     pub(super) fn receive(&mut self, task: &mut Context<'_>) -> Result<(), h2::Error> {
         let Some(body) = &mut self.body else { return Ok(()) };
+        // Growing the buffer for each frame would copy the earlier frames again.
+        self.buffer.reserve(body.flow_control().used_capacity().saturating_sub(self.unreleased));
         loop {
             let data = match body.poll_data(task)? {
                 Poll::Ready(Some(data)) => data,

@@ -128,7 +128,7 @@ impl Multiplexer {
         let writable = cx.writable_bytes(conn);
         self.transport.begin(input, writable);
         let ended = self.process_frames(conn, writable == 0);
-        let consumed = self.transport.finish(|output| cx.write(conn, output));
+        let consumed = self.transport.finish(conn, cx);
         match ended {
             Poll::Pending => self.set_session_timer(conn, cx),
             Poll::Ready(result) => {
@@ -202,7 +202,7 @@ impl Multiplexer {
         } else {
             self.transport.begin(&[], usize::MAX);
             session.go_away(Reason::NO_ERROR);
-            self.transport.finish(|output| cx.write(conn, output));
+            self.transport.finish(conn, cx);
             self.end_session(conn, DisconnectReason::TimedOut, cx);
         }
         true

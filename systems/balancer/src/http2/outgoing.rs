@@ -10,8 +10,8 @@ use super::task::Task;
 use crate::config::response_limits;
 use bytes::Buf;
 use h2::SendStream;
-use machine::{BufferPressure, Progress};
-use std::ops::Range;
+use machine::{Blob, BufferPressure, Progress};
+use std::ops::{Deref, Range};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use wire::http::{Body, Framing};
@@ -57,16 +57,46 @@ struct Meter {
     spare_buffers: SpareBuffers,
 }
 
+/// Bytes that the service has written.
+#[derive(Debug)]
+enum Written {
+    Copied(Vec<u8>),
+    Shared(Blob),
+}
+
+impl Written {
+    fn make_mut(&mut self) -> &mut Vec<u8> {
+        match self {
+            Self::Copied(bytes) => bytes,
+            Self::Shared(blob) => {
+                *self = Self::Copied(blob.to_vec());
+                self.make_mut()
+            }
+        }
+    }
+}
+
+impl Deref for Written {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Copied(bytes) => bytes,
+            Self::Shared(blob) => blob,
+        }
+    }
+}
+
 /// Body bytes that are queued in `h2`.
 #[derive(Debug)]
 pub(super) struct Payload {
-    buffer: Vec<u8>,
+    buffer: Written,
     unsent: Range<usize>,
     meter: Arc<Meter>,
 }
 
 impl Payload {
-    fn new(buffer: Vec<u8>, unsent: Range<usize>, meter: &Arc<Meter>) -> Self {
+    fn new(buffer: Written, unsent: Range<usize>, meter: &Arc<Meter>) -> Self {
         meter.queued.fetch_add(buffer.len() + FRAME_OVERHEAD, Relaxed);
         Self { buffer, unsent, meter: meter.clone() }
     }
@@ -90,7 +120,9 @@ impl Buf for Payload {
 impl Drop for Payload {
     fn drop(&mut self) {
         self.meter.queued.fetch_sub(self.buffer.len() + FRAME_OVERHEAD, Relaxed);
-        self.meter.spare_buffers.keep(std::mem::take(&mut self.buffer));
+        if let Written::Copied(buffer) = &mut self.buffer {
+            self.meter.spare_buffers.keep(std::mem::take(buffer));
+        }
         self.meter.task.wake();
     }
 }
@@ -113,7 +145,7 @@ impl OutgoingBody {
     }
 
     /// Removes the framing from `buffer[start..]` in place, and returns the position of the payload.
-    fn decode(&mut self, buffer: &mut [u8], mut start: usize) -> Result<Range<usize>, Malformed> {
+    fn decode(&mut self, buffer: &mut Written, mut start: usize) -> Result<Range<usize>, Malformed> {
         let mut payload = 0..0;
         while start < buffer.len() && !self.is_done() {
             let piece = self.parser.next(&buffer[start..])?;
@@ -121,8 +153,8 @@ impl OutgoingBody {
             let next = start + piece.payload.start..start + piece.payload.end;
             if payload.is_empty() {
                 payload = next;
-            } else {
-                buffer.copy_within(next.clone(), payload.end);
+            } else if !next.is_empty() {
+                buffer.make_mut().copy_within(next.clone(), payload.end);
                 payload.end += next.len();
             }
             start += piece.used;
@@ -133,8 +165,10 @@ impl OutgoingBody {
 
 #[derive(Debug)]
 pub(super) struct Outgoing {
-    /// The bytes that the service has written since the last poll.
+    /// The bytes that the service has written since the last poll, up to the first blob.
     pub(super) buffer: Vec<u8>,
+    /// The parts of the body that follow `buffer`.
+    parts: Vec<Written>,
     pub(super) body: Option<OutgoingBody>,
     /// The limit on unsent bytes. It changes only during a write, so a stream never stops being writable unnoticed.
     unsent_max: usize,
@@ -144,21 +178,51 @@ pub(super) struct Outgoing {
 impl Outgoing {
     pub(super) fn new(task: Task, spare_buffers: SpareBuffers) -> Self {
         let meter = Meter { queued: 0.into(), sent: 0.into(), task, spare_buffers };
-        Self { buffer: Vec::new(), body: None, unsent_max: UNSENT_MAX, meter: Arc::new(meter) }
+        Self {
+            buffer: Vec::new(),
+            parts: Vec::new(),
+            body: None,
+            unsent_max: UNSENT_MAX,
+            meter: Arc::new(meter),
+        }
     }
 
     pub(super) fn write(&mut self, bytes: &[u8], pressure: BufferPressure) {
-        self.unsent_max = if pressure == BufferPressure::Low { UNSENT_MAX } else { THROTTLED_UNSENT_MAX };
+        self.unsent_max = unsent_max(pressure);
         if self.body.is_none() && self.buffer.capacity() == 0 {
             self.buffer = self.meter.spare_buffers.take();
         }
-        self.buffer.extend_from_slice(bytes);
+        match self.parts.last_mut() {
+            None => self.buffer.extend_from_slice(bytes),
+            Some(Written::Copied(last)) => last.extend_from_slice(bytes),
+            Some(Written::Shared(_)) => self.parts.push(Written::Copied(bytes.into())),
+        }
     }
 
-    /// Sends the buffer from offset `start` as part of the body, and discards anything after the body's end.
+    /// Queues a blob without copying it, unless it may hold a part of the head.
+    pub(super) fn write_blob(&mut self, blob: Blob, pressure: BufferPressure) {
+        let follows_head =
+            self.body.is_some() || (self.buffer.ends_with(b"\r\n\r\n") && !blob.starts_with(b"HTTP/"));
+        if follows_head {
+            self.unsent_max = unsent_max(pressure);
+            self.parts.push(Written::Shared(blob));
+        } else {
+            self.write(&blob, pressure);
+        }
+    }
+
+    /// Sends the output from offset `start` of the buffer as part of the body, and discards anything after the body's end.
     pub(super) fn send_body(&mut self, start: usize) -> Result<(), Malformed> {
+        if self.body.is_none() {
+            return Ok(());
+        }
+        let buffer = std::mem::take(&mut self.buffer);
+        self.send_part(Written::Copied(buffer), start)?;
+        std::mem::take(&mut self.parts).into_iter().try_for_each(|part| self.send_part(part, 0))
+    }
+
+    fn send_part(&mut self, mut buffer: Written, start: usize) -> Result<(), Malformed> {
         let Some(body) = &mut self.body else { return Ok(()) };
-        let mut buffer = std::mem::take(&mut self.buffer);
         if body.is_done() {
             return Ok(());
         }
@@ -181,7 +245,9 @@ impl Outgoing {
     }
 
     pub(super) fn unsent_bytes(&self) -> usize {
-        self.buffer.len() + self.meter.queued.load(Relaxed)
+        self.buffer.len()
+            + self.parts.iter().map(|part| part.len()).sum::<usize>()
+            + self.meter.queued.load(Relaxed)
     }
 
     pub(super) fn writable_bytes(&self) -> usize {
@@ -189,7 +255,11 @@ impl Outgoing {
     }
 
     pub(super) fn progress(&self) -> Progress {
-        let is_delivered = self.is_flushed() && self.buffer.is_empty();
+        let is_delivered = self.unsent_bytes() == 0;
         Progress { is_delivered, taken: self.meter.sent.load(Relaxed), unread: 0 }
     }
+}
+
+fn unsent_max(pressure: BufferPressure) -> usize {
+    if pressure == BufferPressure::Low { UNSENT_MAX } else { THROTTLED_UNSENT_MAX }
 }

@@ -70,7 +70,7 @@ impl Peer {
         else {
             unreachable!("a client's handshake only writes, and the transport is writable")
         };
-        transport.finish(write);
+        write(&transport.take_preface());
         Self::Replica { connection: Box::new(connection), sender, target }
     }
 }

@@ -7,7 +7,7 @@ use super::task::{ReadyQueue, Task};
 use h2::client::ResponseFuture;
 use h2::server::SendResponse;
 use machine::id::Key;
-use machine::{Address, BufferPressure, ConnId, DisconnectReason, Opened, ShardInfo, Slab, Tls};
+use machine::{Address, Blob, BufferPressure, ConnId, DisconnectReason, Opened, ShardInfo, Slab, Tls};
 use std::time::Duration;
 use wire::http::Asked;
 
@@ -115,6 +115,19 @@ pub(super) struct Stream {
 impl Stream {
     pub(super) fn write(&mut self, bytes: &[u8], pressure: BufferPressure) {
         self.outgoing.write(bytes, pressure);
+        self.after_write();
+    }
+
+    pub(super) fn write_blob(&mut self, blob: Blob, pressure: BufferPressure) {
+        match self.role {
+            Role::Client(_) => self.outgoing.write_blob(blob, pressure),
+            // A refused request is sent again from a copy of the buffer.
+            Role::Replica(_) => self.outgoing.write(&blob, pressure),
+        }
+        self.after_write();
+    }
+
+    fn after_write(&mut self) {
         self.is_blocked |= self.outgoing.writable_bytes() == 0;
         self.task.wake();
     }

@@ -4,11 +4,15 @@
 //! The transport stores no waker, because a session is polled whenever its connection has input or becomes writable.
 //! Its mutex is never contended, and exists because a service must be `Send`.
 
+use machine::ConnId;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Output is collected in blocks of this size, which fill three TLS records. A full block is passed to the runtime without a copy.
+const BLOCK_BYTES: usize = 48 * 1024;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transport(Arc<Mutex<Buffers>>);
@@ -17,8 +21,21 @@ pub(super) struct Transport(Arc<Mutex<Buffers>>);
 struct Buffers {
     input: Vec<u8>,
     consumed: usize,
+    full_blocks: Vec<Vec<u8>>,
+    /// The output that follows the full blocks.
     output: Vec<u8>,
     writable: usize,
+}
+
+impl Buffers {
+    fn append(&mut self, mut bytes: &[u8]) {
+        self.output.reserve_exact(BLOCK_BYTES - self.output.len());
+        while let Some(fitting) = bytes.split_off(..BLOCK_BYTES - self.output.len()) {
+            self.output.extend_from_slice(fitting);
+            self.full_blocks.push(std::mem::replace(&mut self.output, Vec::with_capacity(BLOCK_BYTES)));
+        }
+        self.output.extend_from_slice(bytes);
+    }
 }
 
 impl Transport {
@@ -34,11 +51,17 @@ impl Transport {
         buffers.writable = writable;
     }
 
-    /// Passes the output of a poll to `write`, and returns the number of input bytes that `h2` has read.
-    pub(super) fn finish(&self, write: impl FnOnce(&[u8])) -> usize {
+    /// Removes and returns the preface of a new connection.
+    pub(super) fn take_preface(&self) -> Vec<u8> {
+        self.lock().output.split_off(0)
+    }
+
+    /// Writes the output of a poll to `conn`, and returns the number of input bytes that `h2` has read.
+    pub(super) fn finish(&self, conn: ConnId, cx: &mut impl machine::Context) -> usize {
         let mut buffers = self.lock();
+        buffers.full_blocks.drain(..).for_each(|block| cx.write_blob(conn, block.into()));
         if !buffers.output.is_empty() {
-            write(&buffers.output);
+            cx.write(conn, &buffers.output);
         }
         buffers.output.clear();
         buffers.input.clear();
@@ -76,10 +99,11 @@ impl AsyncWrite for Transport {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut buffers = self.lock();
-        if buffers.output.len() >= buffers.writable {
+        if buffers.full_blocks.len() * BLOCK_BYTES + buffers.output.len() >= buffers.writable {
             return Poll::Pending;
         }
-        Poll::Ready(io::Write::write_vectored(&mut buffers.output, slices))
+        slices.iter().for_each(|slice| buffers.append(slice));
+        Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
