@@ -146,7 +146,7 @@ fn bodies_and_their_ends_arrive_unchanged_with_any_disk() {
 
 #[test]
 fn a_client_that_keeps_up_gets_no_buffer() {
-    let mut sim = start(0, &Arc::default(), AMPLE, Faults::default());
+    let mut sim = start(0, &Arc::default(), AMPLE, Faults::none());
     let client = stalled(&mut sim, "/whole");
     sim.run_for(Duration::from_millis(30));
     sim.unstall(client);
@@ -156,7 +156,7 @@ fn a_client_that_keeps_up_gets_no_buffer() {
 
 #[test]
 fn a_stream_stays_prompt_and_does_not_keep_a_stalled_client_alive() {
-    let mut sim = start(0, &Arc::default(), AMPLE, Faults::default());
+    let mut sim = start(0, &Arc::default(), AMPLE, Faults::none());
     let [reader, _] = ["/events"; 2].map(|path| stalled(&mut sim, path));
     sim.run_for(5 * SECOND);
     sim.unstall(reader);
@@ -170,7 +170,7 @@ fn a_stream_stays_prompt_and_does_not_keep_a_stalled_client_alive() {
 #[test]
 fn a_failed_read_cuts_the_response() {
     let disk = Arc::default();
-    let mut sim = start(0, &disk, AMPLE, Faults::default());
+    let mut sim = start(0, &disk, AMPLE, Faults::none());
     let client = stalled(&mut sim, "/whole");
     sim.run_for(5 * SECOND);
     disk.files.lock().unwrap()[0].set_len(300_000).unwrap();
@@ -182,7 +182,7 @@ fn a_failed_read_cuts_the_response() {
 
 #[test]
 fn a_pipelined_response_follows_the_buffered_one() {
-    let mut sim = start(0, &Arc::default(), AMPLE, Faults::default());
+    let mut sim = start(0, &Arc::default(), AMPLE, Faults::none());
     let client = sim.connect(NODE, TRAFFIC);
     sim.stall(client);
     sim.send(client, "GET /whole HTTP/1.1\r\nHost: a\r\n\r\nGET /cut HTTP/1.1\r\nHost: a\r\n\r\n");
