@@ -5,6 +5,7 @@ import hashlib
 import http.client
 import http.server
 import json
+import os
 import pathlib
 import socket
 import subprocess
@@ -14,6 +15,7 @@ import urllib.parse
 
 from support.programs import BALANCER
 from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 from balancer.server import Balancer
 
@@ -126,6 +128,20 @@ class Routed:
 
     def get(self, path, headers=None, **options):
         return fetch(self.balancer.http, path, headers, **options)
+
+    def get_cached(self, path, headers=None):
+        """Repeats a request until the file cache answers it."""
+        hits = lambda: self.balancer.metric("balancer_file_cache_hits_total")
+        before = hits()
+        return until(lambda: (response := self.get(path, headers)) and hits() > before and response, "a cache hit")
+
+    def replace(self, name, content, is_in_place):
+        """Changes a file, but not its modification time."""
+        path = self.folder / name
+        old = path.stat()
+        new = self.write(name if is_in_place else "replacement", content)
+        os.utime(new, ns=(old.st_atime_ns, old.st_mtime_ns))
+        new.replace(path)
 
     def seen(self, path, headers=None, **options):
         """Returns the request as the replica has seen it."""

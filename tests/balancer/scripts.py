@@ -1,4 +1,7 @@
-"""A FastCGI replica that names the script which it was told to run, and a site whose files contain their own paths."""
+"""A FastCGI replica that names the script which it was told to run, and a site whose files contain their own paths.
+
+The script `send.php` answers a request that has `X-Send: <PATH>` with an internal redirect.
+"""
 
 import base64
 import contextlib
@@ -19,6 +22,8 @@ FILES = [
     for directory in ["", "/admin", "/assets", "/uploads"]
     for name in ["index.php", "index.html", "index.html.gz", "tool.php", "site.css"]
 ]
+# These files are links into the directory `shared`.
+LINKED = ["/linked.css", "/admin/linked.css", "/uploads/linked.css"]
 
 
 class ScriptNamer(socketserver.StreamRequestHandler):
@@ -32,6 +37,8 @@ class ScriptNamer(socketserver.StreamRequestHandler):
             elif kind == STDIN and not content:
                 script = os.path.realpath(re.search(rb"SCRIPT_FILENAME(.*?\.php)", parameters)[1])
                 response = b"Cache-Control: private\r\n\r\n" + script.rpartition(b"/site")[2]
+                if target := re.search(rb"HTTP_X_SEND<(.*?)>", parameters):
+                    response = b"X-Accel-Redirect: " + target[1] + b"\r\n\r\n" if b"send.php" in script else response
                 records = [(STDOUT, response), (END_REQUEST, bytes(8))]
                 self.wfile.write(b"".join(RECORD.pack(1, tag, request, len(data), 0) + data for tag, data in records))
                 return
@@ -45,6 +52,9 @@ def serving_scripts(config):
         with configured(config.replace("FASTCGI", lines)) as site:
             for path in FILES:
                 site.write(f"site{path}", "<?php" if path.endswith(".php") else path)
+            site.write("site/send.php", "<?php")
+            for path in LINKED:
+                (site.folder / f"site{path}").symlink_to(site.write(f"shared{path}", path))
             (site.folder / "site/to-admin").symlink_to("admin")
             (site.folder / "site/to-uploads").symlink_to("uploads")
             (site.folder / "site/admin/themes").mkdir()

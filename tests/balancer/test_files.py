@@ -90,7 +90,15 @@ def test_generated_requests_get_the_same_answers_as_from_nginx(site, full):
     start_server(["nginx", "-p", site.folder, "-c", "nginx.conf"], port)
     rng = random.Random(int(os.environ.get("RINGWISE_SEED", "1")))
     statuses = set()
-    for _ in range(10_000 if full else 800):
+    for number in range(10_000 if full else 800):
+        if number % 20 == 0:
+            name = rng.choice(list(FILES))
+            path = urllib.parse.quote(f"/{name}")
+            if 0 < FILES[name] <= 1000:
+                site.get_cached(path)
+            content = rng.randbytes(FILES[name])
+            site.replace(f"public/{name}", content, is_in_place=rng.random() < 0.5)
+            assert site.get(path).body == content
         request = random_path(rng), rng.choice(["GET"] * 6 + ["HEAD", "POST"]), random_conditions(rng)
         ours, theirs = (outcome(address, *request) for address in [site.balancer.http, ("127.0.0.1", port)])
         assert ours[:3] == theirs[:3], request
@@ -181,7 +189,7 @@ def test_a_changed_file_has_a_new_tag_and_a_stale_copy_is_not_used(site):
     packed = gzip.compress(text_of(300))
     os.utime(site.write("public/index.html.gz", packed), (MODIFIED, MODIFIED))
     plain, copy = site.get("/"), site.get("/", {"Accept-Encoding": "br, gzip"})
-    assert (plain.headers["Content-Type"], plain.headers["Cache-Control"]) == ("text/html; charset=utf-8", "no-cache")
+    assert (plain.headers["Content-Type"], plain.headers["Cache-Control"]) == ("text/html", "no-cache")
     assert (copy.body, copy.headers["Content-Encoding"], copy.headers["Vary"]) == (packed, "gzip", "Accept-Encoding")
     assert (
         copy.headers["Content-Type"] == plain.headers["Content-Type"] and copy.headers["ETag"] != plain.headers["ETag"]

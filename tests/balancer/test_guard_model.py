@@ -1,7 +1,7 @@
 """Generates routes, guards, fallbacks and paths, and checks that no file or script answers without its guards.
 
 The model knows nothing of how a request finds its file. Each response names the file that has answered, and the guards of a file are
-those of the first routes that match its own path.
+those of the first routes that match its own path. Files are replaced while they are in the cache.
 """
 
 import collections
@@ -12,11 +12,11 @@ import re
 from support.seeds import selected_seeds
 
 from balancer.routed import Echo, origin
-from balancer.scripts import FILES, LOGIN, serving_scripts
+from balancer.scripts import FILES, LINKED, LOGIN, serving_scripts
 
-REQUESTS_PER_SEED = 40
+REQUESTS_PER_SEED = 50
 SEEDS_PER_BALANCER = 50
-OFF = {"allow": "all", "deny": [], "basic-auth-file": "", "forward-auth": "", "rate-limit": "off"}
+OFF = {"allow": "all", "deny": [], "basic-auth-file": "", "forward-auth": "", "rate-limit": "off", "internal": False}
 STYLES = {"pattern": r"\.css$"}
 FOR_FILES = [STYLES, {"path": "/assets"}, {"pattern": "^/assets/"}]
 GUARDED = [
@@ -36,6 +36,8 @@ DETOURS = [
     {"path": "/alias", "rewrite": "/tool.php{path}"},
     {"path": "/alias", "rewrite": "/uploads/"},
     {"path": "/alias", "fallback": "/admin/tool.php"},
+    {"path": "/assets", "fallback": ["{path}.html", "{path}.css", "none"]},
+    {"path": "/alias", "strip-path": True, "fallback": ["/admin{path}.html", "/uploads{path}.php", "/index.html"]},
     {"path": "/admin", "index": "site.css"},
 ]
 
@@ -58,9 +60,13 @@ class Application:
         self.prefix = rng.choice(["", "", "/shop"])
         kinds = rng.sample(list(guards), 2)
         self.own = {
-            "fallback": rng.choice(["/index.php", "/index.php", "/index.html", "/admin/index.html", "none"]),
+            "fallback": [
+                *rng.sample(["{path}.html", "{path}.php", "/admin{path}.css"], rng.randint(0, 2)),
+                rng.choice(["/index.php", "/index.php", "/index.html", "/admin/index.html", "none"]),
+            ],
+            "link-targets": "shared",
             "index": rng.choice(["index.php", "index.html"]),
-            **{kind: guards[kind] for kind in kinds if rng.random() < 0.25},
+            **{kind: guards[kind] for kind in kinds if rng.random() < 0.25 and kind != "internal"},
         }
         self.routes = rng.sample(DETOURS, 3) + [STATIC] * rng.randint(0, 1)
         for conditions, values, count in [(GUARDED, guards, rng.randint(1, 3)), (FOR_FILES, OFF, rng.randint(0, 2))]:
@@ -95,6 +101,9 @@ class Application:
                 "/index.html",
                 "/index.html.gz",
                 "/site.css",
+                "/linked.css",
+                "/index",
+                "/site",
             ],
             ["", "", "", "", "/", "/x.css", ".css", "/x.php"],
         ]
@@ -109,15 +118,22 @@ def check_request(site, app, number, seen):
     headers |= LOGIN if "basic-auth-file" in passes else {}
     headers |= {"Cookie": "session=1"} if "forward-auth" in passes else {}
     path, method = app.random_path(), app.rng.choice(["GET", "GET", "GET", "POST"])
+    if "internal" in passes:
+        path, headers["X-Send"] = f"{app.prefix}/send.php", f"<{path}>"
     response = site.get(path, headers, method=method, source=source)
-    context = f"{method} {path} passes {passes}, and got {response.status} {response.body}\n{app.config()}"
+    context = f"{method} {path} {headers} passes {passes}, and got {response.status} {response.body}\n{app.config()}"
     seen[response.status] += 1
     if response.status != 200:
         lacking = {kind for table in [app.own, *app.routes] for kind in OFF.keys() - passes if kind in table}
         assert response.status in ({301, 307, 308, 400, 404, 405} | ({401, 403} if lacking else set())), context
         return
-    file = response.body.decode()
-    assert file in FILES, context
+    file = response.body.decode().partition(" ")[0]
+    assert file in FILES + LINKED, context
+    if not file.endswith(".php"):
+        path_on_disk = (site.folder / f"site{file}").resolve()
+        assert response.body == path_on_disk.read_bytes(), context
+        if number % 8 == 0:
+            site.replace(path_on_disk, f"{file} {seen[200]:9}", is_in_place=number % 16 == 0)
     guards = app.guards_of(file) | app.guards_of(file.removesuffix(".gz"))
     assert guards <= passes, context
     seen.update(guards)
@@ -138,6 +154,7 @@ def test_no_file_or_script_answers_without_its_guards(full):
             "basic-auth-file": "users",
             "forward-auth": f"http://{service.address}/",
             "rate-limit": "1/d",
+            "internal": True,
         }
         for start in range(0, len(seeds), SEEDS_PER_BALANCER):
             apps = [Application(seed, guards) for seed in seeds[start : start + SEEDS_PER_BALANCER]]
@@ -145,4 +162,7 @@ def test_no_file_or_script_answers_without_its_guards(full):
                 for app in apps:
                     for number in range(REQUESTS_PER_SEED):
                         check_request(site, app, number, seen)
-    assert len(seeds) < SEEDS_PER_BALANCER or seen.keys() >= {*OFF, 200, 307, 401, 403, 404}, f"never exercised: {seen}"
+                seen += {"cache": site.balancer.metric("balancer_file_cache_hits_total")}
+    assert len(seeds) < SEEDS_PER_BALANCER or seen.keys() >= {*OFF, "cache", 200, 307, 401, 403, 404}, (
+        f"never exercised: {seen}"
+    )

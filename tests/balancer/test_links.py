@@ -5,6 +5,7 @@ import pwd
 import socket
 import struct
 import subprocess
+import sys
 
 import pytest
 from support.processes import Process
@@ -152,3 +153,30 @@ def test_the_status_explains_a_link_that_leaves_the_directory(site):
     with start(site):
         assert site.get("/shared.js").status == 404
         until(lambda: "a link leads outside the directory" in site.run("status"), "the cause in the status")
+
+
+def test_a_cached_file_is_refused_once_the_user_may_not_read_it(site):
+    path = site.write("shop/one/public/b.txt", "text")
+    with start(site):
+        assert site.get_cached("/b.txt").body == b"text"
+        path.chmod(0o600)
+        assert site.get("/b.txt").status == 404
+
+
+def test_versions_and_link_targets_give_only_what_the_user_can_read(site):
+    site.configure(f"""
+        [app.shop]
+        replica-command = "{sys.executable} -m http.server {{port}} --bind {{host}}"
+        replica-directory = "shop/current"
+        replicas = 1
+        [[app.shop.route]]
+        files = "shop/current/public"
+        link-targets = "open"
+        search-versions = true
+    """)
+    site.write("open/public/b.txt", "text")
+    change(site, "ln -sfn ../open current")
+    with start(site):
+        change(site, "rm current; mkdir -p current/public; ln -s ../../../open/public current/public/link")
+        until(lambda: site.get("/b.txt").status == 200, "the first version")
+        assert [site.get(path).status for path in ["/a.txt", "/link/a.txt", "/link/b.txt"]] == [404, 404, 200]

@@ -3,7 +3,7 @@
 use wire::http::{Fields, tokens};
 
 /// A compression format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Encoding {
     /// Zstandard.
     Zstd,

@@ -5,8 +5,10 @@
 //! the core. If the data are not cached, the caller runs the second form on the thread pool.
 
 mod body;
+mod cache;
 mod conditions;
 mod directory;
+mod fallback;
 pub mod links;
 mod media_types;
 mod opening;
@@ -14,6 +16,8 @@ mod permissions;
 mod recent_reads;
 
 pub use body::{BlockingRead, FileBody, Next};
+pub use cache::{Compression, FileCache};
 pub use conditions::{Conditions, FileResponse};
 pub use directory::{Directory, Found, OpenFile, is_hidden};
+pub use fallback::Fallback;
 pub use media_types::is_compressible;

@@ -84,6 +84,19 @@ impl Compressor {
     }
 }
 
+/// Compresses a whole file of `size` bytes. This call blocks.
+pub(crate) fn compress_file(encoding: Encoding, file: &mut dyn io::Read, size: u64) -> io::Result<Vec<u8>> {
+    let mut spare = SpareEncoders::default();
+    let mut encoder = spare.take(encoding, Some(size))?;
+    let mut input = vec![0; STEP_BYTES.min(size as usize)];
+    let mut output = Vec::new();
+    while let length @ 1.. = file.read(&mut input)? {
+        output.extend(encoder.encode(&input[..length], Flush::None)?);
+    }
+    output.extend(spare.finish(encoder, &[])?);
+    Ok(output)
+}
+
 impl std::fmt::Debug for Compressor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Compressor").field("encoding", &self.encoding).finish_non_exhaustive()

@@ -26,6 +26,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 pub use web::Network;
 use web::Tokens;
+use web::files::FileCache;
 use wire::http;
 
 /// The default value of [`Settings::restart_after`] is never shorter than this.
@@ -392,6 +393,11 @@ pub struct Settings {
     pub buffer_disk: u64,
     /// The bytes that they take now. All cores keep the counter of the settings with which they have started.
     pub(crate) buffer_disk_used: Arc<AtomicU64>,
+    /// The capacity of the cache of static files, over all cores. This field is ignored in the settings of an individual application.
+    #[doc(hidden)]
+    pub file_cache_bytes: usize,
+    /// All cores keep the cache of the settings with which they have started.
+    pub(crate) file_cache: FileCache,
     pub(crate) role: Role,
     /// The replicas are stopped on purpose and will be back, so requests wait for them.
     pub(crate) is_held: bool,
@@ -437,6 +443,8 @@ impl From<Config> for Settings {
             handling: Handling::default(),
             lifecycle: Lifecycle::default(),
             log_selection: LogSelection::default(),
+            file_cache_bytes: 0,
+            file_cache: FileCache::default(),
             buffer_disk: 0,
             buffer_disk_used: Arc::default(),
             role: Role::default(),

@@ -251,6 +251,7 @@ impl Controller {
             }
             ArchivedMessage::ReplicaChanged { .. }
             | ArchivedMessage::PoolChanged { .. }
+            | ArchivedMessage::Directories { .. }
             | ArchivedMessage::ConfirmChanges { .. }
             | ArchivedMessage::ControlResponse { .. } => unreachable!("core 0 sends these"),
             ArchivedMessage::ReplicaBusy { .. }

@@ -94,8 +94,8 @@ fn guards_of_substitutes(routes: &Routes, head: &RequestHead<'_>, selection: &Se
     let names = files.directory.index.iter().filter(|_| inner.ends_with(b"/"));
     let indexes = names.map(|name| ([&inner, name.as_bytes()].concat(), false));
     let mut lines = Vec::new();
-    for (path, is_fallback) in
-        indexes.chain(files.directory.fallback.iter().map(|path| (path.to_vec(), true)))
+    for (path, is_fallback) in indexes
+        .chain(files.directory.fallbacks.iter().filter_map(|each| Some((each.path_for(&inner)?, true))))
     {
         let answer = Answer { path: &path, is_fallback, ..Answer::default() };
         for rule in routes.further_guards(head, selection, &answer).iter().filter_map(describe) {
@@ -112,6 +112,7 @@ fn describe(guard: &Guard) -> Option<String> {
         Guard::Deny(list) => Some(format!("deny: {}", networks(list))),
         Guard::Passwords(file) => Some(format!("basic-auth-file: {}", file.display())),
         Guard::Service(service) => Some(format!("forward-auth: {}", service.url)),
+        Guard::Internal => Some("internal: status 404, except after X-Accel-Redirect".into()),
         Guard::RateLimit(_) => None,
     }
 }
@@ -139,13 +140,17 @@ fn outcome(handling: &Handling, method: Method<'_>, target: &str, location: Opti
             replicas
         }
         (None, Some(files)) => {
-            let otherwise = match &files.directory.fallback {
-                Some(path) => String::from_utf8_lossy(path).into_owned(),
-                None if files.falls_back_to_replicas => replicas,
-                None => "status 404".into(),
-            };
             let (path, root) =
                 (target.split('?').next().unwrap_or_default(), files.directory.root().display());
+            let fallbacks = &files.directory.fallbacks;
+            let paths = fallbacks.iter().filter_map(|fallback| fallback.path_for(path.as_bytes()));
+            let mut choices: Vec<_> = paths.map(|path| String::from_utf8_lossy(&path).into_owned()).collect();
+            if files.falls_back_to_replicas {
+                choices.push(replicas);
+            } else if fallbacks.iter().all(|fallback| fallback.fixed().is_none()) {
+                choices.push("status 404".into());
+            }
+            let otherwise = choices.join(", or else ");
             match split_script(path.as_bytes()).map(|(script, _)| path.split_at(script.len())) {
                 Some((script, "")) if files.runs_scripts => {
                     format!("the script {root}{script}, or else {otherwise}")
@@ -153,7 +158,7 @@ fn outcome(handling: &Handling, method: Method<'_>, target: &str, location: Opti
                 Some((script, info)) if files.runs_scripts => {
                     format!("the script {root}{script} with the PATH_INFO {info}, or else {otherwise}")
                 }
-                Some((_, "")) if files.directory.fallback.is_none() => {
+                Some((_, "")) if fallbacks.is_empty() => {
                     format!("{otherwise}, because .php files are never sent")
                 }
                 Some(_) | None => format!("the file {root}{path}, or else {otherwise}"),

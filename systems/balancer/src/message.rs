@@ -16,6 +16,8 @@ pub enum Message {
     ReplicaChanged { pool: u32, number: u64, index: u16, id: u32, change: ReplicaChange },
     /// From core 0 to all cores, in order with the changes to replicas.
     PoolChanged { pool: u32, change: PoolChange },
+    /// To all cores: the working directories of the versions of a pool's application, newest first.
+    Directories { pool: u32, serving: Vec<String>, previous: Vec<String> },
     /// To core 0: the sending core has no more requests in flight to a draining replica.
     ReplicaIdle { pool: u32, index: u16, id: u32 },
     /// To core 0: the replica has reached the limit of consecutive failures on the sending core.

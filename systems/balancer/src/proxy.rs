@@ -18,6 +18,7 @@ mod applications;
 mod authorization;
 mod buffering;
 mod busy_replicas;
+mod cached_files;
 mod caller;
 mod change_log;
 mod client;
@@ -64,6 +65,7 @@ use access::AdminAccess;
 use applications::{Apps, Pools};
 pub(crate) use buffering::BUFFER_WORK;
 use buffering::ResponseBuffers;
+use cached_files::CachedFiles;
 pub(crate) use caller::Caller;
 pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
 use client::{Client, Phase};
@@ -123,6 +125,7 @@ pub(crate) struct Proxy {
     pub(crate) timers: Timers,
     pub(crate) rate_limiter: RateLimiter,
     jobs: Jobs,
+    cached_files: CachedFiles,
     pub(crate) approvals: Approvals,
     password_checks: PasswordChecks,
     spool_disk: SpoolDisk,
@@ -164,6 +167,7 @@ impl Proxy {
             timers: Timers::default(),
             rate_limiter: RateLimiter::default(),
             jobs: plan::new_jobs(),
+            cached_files: CachedFiles::new(settings),
             approvals: forward_auth::new_client(),
             password_checks: PasswordChecks::default(),
             spool_disk: SpoolDisk::new(settings),
@@ -187,6 +191,7 @@ impl Proxy {
         self.admin_access.reload(settings);
         self.config = config.clone();
         self.apps.reload(settings);
+        self.cached_files.reload(settings);
         self.access_log.reload(config.access_log.as_ref());
         self.access_log.select(&settings.log_selection);
         self.spool_disk.bytes_max = settings.buffer_disk;
@@ -228,6 +233,7 @@ impl Proxy {
             ("balancer_changes", "the same as balancer_changes_total, as a gauge", self.changes as usize),
         ];
         into.counter("balancer_changes_total", "updates applied to the replica table", self.changes);
+        self.cached_files.write_metrics(replicas.is_some(), into);
         self.metrics.write(&gauges, replicas, into);
         self.response_buffers.write_metrics(into);
         self.pools.iter().for_each(|pool| pool.responses.write(into));

@@ -171,6 +171,10 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                 self.proxy.changes += 1;
                 self.apply_change(pool, ReplicaInstance::new(index.to_native(), id.to_native()), change, cx);
             }
+            ArchivedMessage::Directories { pool, serving, previous } => {
+                let app = self.proxy.pools[PoolId(pool.to_native())].app;
+                self.proxy.apps[app].releases.update(serving, previous);
+            }
             ArchivedMessage::PoolChanged { pool, change } => {
                 self.proxy.change_pool(PoolId(pool.to_native()), change, cx);
             }

@@ -44,8 +44,8 @@ enum Probe {
 /// The rest of a body.
 #[derive(Clone, Debug)]
 pub struct FileBody {
-    file: Arc<File>,
-    identity: Identity,
+    pub(super) file: Arc<File>,
+    pub(super) identity: Identity,
     probe: Probe,
     parts: VecDeque<Part>,
 }
@@ -151,7 +151,11 @@ impl FileBody {
             || (self.is_known_cached(&range, now) && self.file.read_exact_at(&mut [0], range.end - 1).is_ok())
     }
 
-    fn read_cached(&mut self, into: &mut [u8], offset: u64, now: Instant) -> bool {
+    pub(super) fn is_local(&self) -> bool {
+        self.probe != Probe::Remote
+    }
+
+    pub(super) fn read_cached(&mut self, into: &mut [u8], offset: u64, now: Instant) -> bool {
         self.read_without_waiting(into, offset)
             || (self.is_known_cached(&(offset..offset + into.len() as u64), now)
                 && self.file.read_exact_at(into, offset).is_ok())

@@ -1,15 +1,20 @@
 //! Conditional requests and ranges (RFC 9110 sections 13 and 14). Where the RFC leaves a choice, the response is the one that nginx gives.
 
 use super::body::{FileBody, Part};
+use super::cache::SOURCE_BYTES_MAX;
 use super::directory::OpenFile;
 use super::opening::Stamp;
 use crate::encoding::Encoding;
+use std::borrow::Cow;
+use std::fmt::Write as _;
 use std::ops::Range;
 use std::time::UNIX_EPOCH;
 use wire::http::{Fields, HeadWriter, date, tokens};
 
 /// A request for more ranges gets the whole file.
 const RANGES_MAX: usize = 64;
+/// The usual entity tags fit into this capacity.
+const TAG_BYTES: usize = 48;
 
 /// The headers of a request that select the response for a file.
 #[derive(Debug, Default)]
@@ -30,7 +35,7 @@ pub struct FileResponse {
     /// The body, which is empty unless the status is 200 or 206.
     pub body: FileBody,
     /// The file's media type.
-    pub media: &'static str,
+    pub media: Cow<'static, str>,
     /// The file's size in bytes.
     pub size: u64,
     /// The encoding of a precompressed copy.
@@ -73,16 +78,14 @@ impl Conditions {
     #[must_use]
     pub fn respond(&self, open: OpenFile) -> FileResponse {
         let OpenFile { file, stamp, is_local, media, encoding, .. } = open;
-        let Stamp { identity, seconds: modified, nanos } = stamp;
+        let Stamp { identity, seconds: modified, .. } = stamp;
         let size = identity.size;
-        // The nanoseconds distinguish two versions of the same size that were written within one second.
-        let coding = encoding.map_or("", Encoding::name);
-        let tag = format!("\"{modified:x}.{nanos:x}-{size:x}{coding}\"");
+        let tag = entity_tag(stamp, encoding);
         let (status, ranges) = self.select(tag.as_bytes(), modified, size);
         let parts = match (status, &ranges[..]) {
             (200, _) => vec![Part::File(0..size)],
             (206, [range]) => vec![Part::File(range.clone())],
-            (206, _) => multipart(&ranges, boundary(&tag), media, size),
+            (206, _) => multipart(&ranges, boundary(&tag), &media, size),
             _ => Vec::new(),
         };
         let body = FileBody::new(file.into(), identity, is_local, parts);
@@ -154,6 +157,20 @@ impl FileResponse {
             write("Vary", b"Accept-Encoding");
         }
     }
+}
+
+/// Reproducible builds give all versions of a page the same modification time, and often the same size, so the tag also covers the inode and
+/// its change time. That of a large file does not, so that a download can resume from a copy in another release or on another server.
+fn entity_tag(Stamp { identity, seconds, nanos }: Stamp, encoding: Option<Encoding>) -> String {
+    let size = identity.size;
+    let version = if size <= SOURCE_BYTES_MAX {
+        identity.changed_nanos ^ identity.inode.rotate_left(32)
+    } else {
+        nanos as u64
+    };
+    let mut tag = String::with_capacity(TAG_BYTES);
+    let _ = write!(tag, "\"{seconds:x}.{version:x}-{size:x}{}\"", encoding.map_or("", Encoding::name));
+    tag
 }
 
 fn seconds(date: &[u8]) -> Option<u64> {

@@ -1,8 +1,11 @@
-//! Finds the file that answers a request. Nothing is cached, so a changed file or symbolic link takes effect with the next request.
+//! Finds the file that answers a request. No lookup is cached, so a changed file or symbolic link takes effect with the next request.
 
+use super::fallback::Fallback;
+use super::links::Walk;
 use super::media_types;
 use super::opening::{CheckedRoot, Entry, Root, Stamp};
 use crate::encoding::{Encoding, Encodings};
+use std::borrow::Cow;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,8 +18,12 @@ pub struct Directory {
     root: PathBuf,
     /// The names of the files that stand for their directory, in order of preference. The default is `index.html`.
     pub index: Vec<Box<str>>,
-    /// The normalized path of the file that answers if the requested file does not exist.
-    pub fallback: Option<Box<[u8]>>,
+    /// The files that answer if the requested file does not exist, in order of preference.
+    pub fallbacks: Vec<Fallback>,
+    /// The absolute paths of other directories into which links may lead.
+    pub link_targets: Vec<PathBuf>,
+    /// The start of the directory's path that selects a release, such as `/srv/shop/current`, if other releases are searched too.
+    pub release: Option<PathBuf>,
     /// Whether paths are served in which a name begins with a dot.
     pub shows_hidden: bool,
     /// Whether the last blocking lookup found a file system that answers from its cache without waiting.
@@ -46,8 +53,10 @@ pub struct OpenFile {
     pub path: Vec<u8>,
     /// The directory's path without symbolic links. Only a blocking lookup knows it.
     pub real_root: Option<PathBuf>,
-    /// The path without links, if `path` has any within the directory.
+    /// The path without links, if `path` has any within the directory. If they lead outside, this is the file's last path within it.
     pub link_target: Option<Vec<u8>>,
+    /// The absolute path of a file in one of the [`link_targets`](Directory::link_targets).
+    pub outside: Option<Vec<u8>>,
     /// The path of the precompressed copy without links, if this is one.
     pub copy: Option<Vec<u8>>,
     /// Whether the file answers because the requested file does not exist.
@@ -55,7 +64,8 @@ pub struct OpenFile {
     pub(super) file: File,
     pub(super) stamp: Stamp,
     pub(super) is_local: bool,
-    pub(super) media: &'static str,
+    /// The value of `Content-Type`.
+    pub media: Cow<'static, str>,
     pub(super) encoding: Option<Encoding>,
 }
 
@@ -74,7 +84,9 @@ impl Directory {
         Self {
             root,
             index,
-            fallback: None,
+            fallbacks: Vec::new(),
+            link_targets: Vec::new(),
+            release: None,
             shows_hidden: false,
             supports_cached_lookups: false.into(),
             supports_direct_lookups: false.into(),
@@ -96,11 +108,11 @@ impl Directory {
         }
         // A direct lookup cannot tell a missing file from a missing directory, so only a file is a final result.
         if self.supports_direct_lookups.load(Relaxed)
-            && let Ok(found @ Found::File(_)) = self.find_in(&Root::Direct(&self.root), path, encodings)
+            && let Ok(found @ Found::File(_)) = self.find_in(&Root::Direct(&self.root), path, encodings, &[])
         {
             return Some(found);
         }
-        self.find_in(&Root::open_cached(&self.root, &self.checked_root)?, path, encodings).ok()
+        self.find_in(&Root::open_cached(&self.root, &self.checked_root)?, path, encodings, &[]).ok()
     }
 
     /// Looks up a [normalized](wire::http::path::normalize) path. This call may block.
@@ -108,10 +120,11 @@ impl Directory {
     /// # Errors
     /// Fails if the directory itself is missing, or if the file cannot be opened.
     pub fn find(&self, path: &[u8], encodings: Encodings) -> io::Result<Found> {
-        self.find_with_refusal(path, encodings).map(|(found, _)| found)
+        self.find_with_refusal(path, encodings, &[]).map(|(found, _)| found)
     }
 
-    /// Like [`find`](Self::find), but also returns the reason if a symbolic link has counted as a missing file.
+    /// Like [`find`](Self::find), but also returns the reason if a symbolic link has counted as a missing file. Before the
+    /// fallbacks, it tries each of `releases` in place of [`release`](Self::release).
     ///
     /// # Errors
     /// Fails like `find`.
@@ -119,43 +132,86 @@ impl Directory {
         &self,
         path: &[u8],
         encodings: Encodings,
+        releases: &[PathBuf],
     ) -> io::Result<(Found, Option<String>)> {
-        let root = Root::open_blocking(&self.root, &self.checked_root)?;
+        let walk = match Walk::to_directory(&self.root) {
+            Ok(walk) => walk,
+            Err(error) => {
+                return Ok((
+                    Found::File(self.find_in_releases(path, encodings, releases).ok_or(error)?),
+                    None,
+                ));
+            }
+        };
+        self.checked_root.record(&walk)?;
+        let root = Root::blocking(walk, &self.link_targets);
         self.supports_cached_lookups.store(root.supports_cached_lookups(), Relaxed);
         self.supports_direct_lookups.store(Root::supports_direct_lookups(&self.root), Relaxed);
-        Ok((self.find_in(&root, path, encodings)?, root.into_refusal()))
+        Ok((self.find_in(&root, path, encodings, releases)?, root.into_refusal()))
     }
 
-    fn find_in(&self, root: &Root<'_>, path: &[u8], encodings: Encodings) -> io::Result<Found> {
-        if is_hidden(path) && !self.shows_hidden {
+    fn hides(&self, path: &[u8]) -> bool {
+        !self.shows_hidden && is_hidden(path)
+    }
+
+    fn find_in(
+        &self,
+        root: &Root<'_>,
+        path: &[u8],
+        encodings: Encodings,
+        releases: &[PathBuf],
+    ) -> io::Result<Found> {
+        if self.hides(path) {
             return Ok(Found::Missing);
         }
-        let found = match (self.resolve(root, path)?, &self.fallback) {
-            // Between two direct lookups, a deploy may replace the directory by one that has the file.
-            (Found::NoIndex | Found::Missing, Some(fallback)) if !matches!(root, Root::Direct(_)) => {
-                match self.resolve(root, fallback)? {
-                    Found::File(file) => Found::File(OpenFile { is_fallback: true, ..file }),
-                    other => other,
-                }
-            }
-            (found, _) => found,
+        let absence = match self.resolve(root, path)? {
+            Found::File(file) => return precompressed(root, file, encodings).map(Found::File),
+            Found::LacksSlash => return Ok(Found::LacksSlash),
+            absence @ (Found::NoIndex | Found::Missing) => absence,
         };
-        match found {
-            Found::File(file) => precompressed(root, file, encodings).map(Found::File),
-            other => Ok(other),
+        match root {
+            // Between two direct lookups, a deploy may replace the directory by one that has the file.
+            Root::Direct(_) => return Ok(absence),
+            Root::Cached { .. } if self.release.is_some() => return Err(io::ErrorKind::WouldBlock.into()),
+            Root::Cached { .. } | Root::Blocking { .. } => {}
         }
+        if let Some(file) = self.find_in_releases(path, encodings, releases) {
+            return Ok(Found::File(file));
+        }
+        for fallback in self.fallbacks.iter().filter_map(|fallback| fallback.path_for(path)) {
+            if let Found::File(file) = self.resolve(root, &fallback)? {
+                return precompressed(root, OpenFile { is_fallback: true, ..file }, encodings)
+                    .map(Found::File);
+            }
+        }
+        Ok(if self.fallbacks.is_empty() { absence } else { Found::Missing })
+    }
+
+    /// Only the very file that the path names counts. A release that has been deleted or cannot be read is skipped.
+    fn find_in_releases(&self, path: &[u8], encodings: Encodings, releases: &[PathBuf]) -> Option<OpenFile> {
+        let current = self.release.as_ref().filter(|_| !self.hides(path) && !path.ends_with(b"/"))?;
+        let inner = self.root.strip_prefix(current).ok()?;
+        releases.iter().find_map(|release| {
+            let root = Root::blocking(
+                Walk::to_former_target(&release.join(inner), current).ok()?,
+                &self.link_targets,
+            );
+            let Ok(Found::File(file)) = self.resolve(&root, path) else { return None };
+            precompressed(&root, file, encodings).ok()
+        })
     }
 
     fn resolve(&self, root: &Root<'_>, path: &[u8]) -> io::Result<Found> {
         let open = |path: Vec<u8>| {
             Ok(match root.entry(&path)? {
-                Entry::File { file, stamp, is_local, link_target } => {
+                Entry::File { file, stamp, is_local, target } => {
                     let (media, real_root) =
-                        (media_types::of_name(&path), root.real_path().map(Path::to_owned));
+                        (media_types::of_name(&path).into(), root.real_path().map(Path::to_owned));
                     Found::File(OpenFile {
                         path,
                         real_root,
-                        link_target,
+                        link_target: target.inside,
+                        outside: target.outside,
                         copy: None,
                         is_fallback: false,
                         file,
@@ -189,11 +245,19 @@ impl Directory {
 fn precompressed(root: &Root<'_>, original: OpenFile, encodings: Encodings) -> io::Result<OpenFile> {
     for encoding in encodings.iter().filter(|_| media_types::is_compressible(original.media.as_bytes())) {
         let path = [&original.path, encoding.extension().as_bytes()].concat();
+        // Outside the directory, only the guards of the original are known.
+        let is_beside = |copy: &Vec<u8>| {
+            original
+                .outside
+                .as_ref()
+                .is_some_and(|file| copy.strip_prefix(&file[..]) == Some(encoding.extension().as_bytes()))
+        };
         match root.entry(&path) {
-            Ok(Entry::File { file, stamp, is_local, link_target })
-                if stamp.seconds >= original.stamp.seconds =>
+            Ok(Entry::File { file, stamp, is_local, target })
+                if stamp.seconds >= original.stamp.seconds
+                    && target.outside.as_ref().is_none_or(is_beside) =>
             {
-                let copy = link_target.or(Some(path));
+                let copy = target.inside.or(Some(path));
                 return Ok(OpenFile { copy, file, stamp, is_local, encoding: Some(encoding), ..original });
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(error),

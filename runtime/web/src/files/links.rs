@@ -69,7 +69,8 @@ pub(super) struct Walk {
     parents: Vec<Rc<OwnedFd>>,
     /// The path of `directory` without links.
     pub(super) real_path: PathBuf,
-    pub(super) links: usize,
+    /// The whole path as it stood at each link, with the links before that one resolved.
+    pub(super) links: Vec<PathBuf>,
     pub(super) foreign_links: Vec<ForeignLink>,
 }
 
@@ -100,13 +101,35 @@ impl Walk {
     fn new(path: &Path, purpose: Purpose) -> io::Result<Self> {
         let real_path = PathBuf::from(if path.is_absolute() { "/" } else { "." });
         let directory = openat(CWD, &real_path, SEARCH, Mode::empty())?.into();
-        Ok(Self { purpose, directory, parents: Vec::new(), real_path, links: 0, foreign_links: Vec::new() })
+        Ok(Self {
+            purpose,
+            directory,
+            parents: Vec::new(),
+            real_path,
+            links: Vec::new(),
+            foreign_links: Vec::new(),
+        })
     }
 
     /// Walks into a directory whose files are published.
     pub(super) fn to_directory(path: &Path) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
         let mut walk = Self::new(&path, Purpose::Publish)?;
+        walk.follow_names(path.iter().chain([OsStr::new(".")]))?;
+        Ok(walk)
+    }
+
+    /// Like [`to_directory`](Self::to_directory), for a path to which `link` has led earlier. The users who could have chosen that target
+    /// are taken to be the owners of `link` and of the directories above it.
+    pub(super) fn to_former_target(path: &Path, link: &Path) -> io::Result<Self> {
+        let mut walk = Self::new(path, Purpose::Publish)?;
+        let real_parent = link.parent().unwrap_or(link).canonicalize()?;
+        for ancestor in link.ancestors().chain(real_parent.ancestors()) {
+            let user = statat(CWD, ancestor, AtFlags::SYMLINK_NOFOLLOW)?.st_uid;
+            if !is_trusted(user) && walk.foreign_links.iter().all(|known| known.user != user) {
+                walk.foreign_links.push(ForeignLink { user, path: link.into(), is_last: false });
+            }
+        }
         walk.follow_names(path.iter().chain([OsStr::new(".")]))?;
         Ok(walk)
     }
@@ -137,6 +160,12 @@ impl Walk {
                     Err(error) => return Err(error.into()),
                 }
             }
+            self.links.push(
+                [self.real_path.as_os_str(), &name]
+                    .into_iter()
+                    .chain(names.iter().rev().map(|name| &**name))
+                    .collect(),
+            );
             names.extend(self.read_link(&name, is_last)?.iter().rev().map(Into::into));
         }
     }
@@ -172,9 +201,8 @@ impl Walk {
     fn read_link(&mut self, name: &OsStr, is_last: bool) -> Result<PathBuf, Errno> {
         let link = openat(&self.directory, name, LOCATE | OFlags::NOFOLLOW, Mode::empty())?;
         let stat = fstat(&link)?;
-        self.links += 1;
         match type_of(&stat) {
-            _ if self.links > LINKS_MAX => return Err(Errno::LOOP),
+            _ if self.links.len() > LINKS_MAX => return Err(Errno::LOOP),
             FileType::Symlink => {}
             // The link has just been replaced, so the name is looked up again.
             found if is_last || found == FileType::Directory => return Ok(name.into()),

@@ -1,12 +1,20 @@
 //! The media types of files, and the types that are worth compressing.
 
+use std::borrow::Cow;
+
+fn lowercase(text: &[u8]) -> Cow<'_, [u8]> {
+    if text.iter().any(u8::is_ascii_uppercase) { text.to_ascii_lowercase().into() } else { text.into() }
+}
+
 /// Returns the media type of a file name. An unknown type is `application/octet-stream`, which browsers never execute.
+///
+/// A charset in the header would override the one that a page declares for itself, its styles and its scripts, so these types have none.
 pub(super) fn of_name(name: &[u8]) -> &'static str {
     let extension = name.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-    match &extension.to_ascii_lowercase()[..] {
-        b"html" | b"htm" => "text/html; charset=utf-8",
-        b"css" => "text/css; charset=utf-8",
-        b"js" | b"mjs" | b"cjs" => "text/javascript; charset=utf-8",
+    match &lowercase(extension)[..] {
+        b"html" | b"htm" => "text/html",
+        b"css" => "text/css",
+        b"js" | b"mjs" | b"cjs" => "text/javascript",
         b"txt" | b"text" | b"log" | b"asc" => "text/plain; charset=utf-8",
         b"md" => "text/markdown; charset=utf-8",
         b"csv" => "text/csv; charset=utf-8",
@@ -62,7 +70,7 @@ pub(super) fn of_name(name: &[u8]) -> &'static str {
 #[must_use]
 pub fn is_compressible(content_type: &[u8]) -> bool {
     let media = content_type.split(|byte| *byte == b';').next().unwrap_or_default();
-    match &media.trim_ascii().to_ascii_lowercase()[..] {
+    match &lowercase(media.trim_ascii())[..] {
         b"text/event-stream" => false,
         other if other.starts_with(b"application/grpc") => false,
         b"application/json"

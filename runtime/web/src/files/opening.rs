@@ -15,8 +15,9 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Component::{CurDir, Normal};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use wire::http::path::resolve_dots;
 
 /// `NONBLOCK` keeps a FIFO from blocking the call.
 const READ: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
@@ -27,7 +28,7 @@ const LOCAL_FILE_SYSTEMS: [u32; 7] =
 const TMPFS: u32 = 0x0102_1994;
 
 /// Distinguishes a file from other files, and from its earlier contents.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Identity {
     pub(super) device: u64,
     pub(super) inode: u64,
@@ -36,7 +37,7 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    fn of(file: &Metadata) -> Self {
+    pub(super) fn of(file: &Metadata) -> Self {
         let changed_nanos = file.ctime().wrapping_mul(1_000_000_000).wrapping_add(file.ctime_nsec()) as u64;
         Self { device: file.dev(), inode: file.ino(), size: file.len(), changed_nanos }
     }
@@ -50,13 +51,19 @@ pub(super) struct Stamp {
     pub(super) nanos: i64,
 }
 
+/// Where the links of a path have led. [`OpenFile`](super::OpenFile) describes the fields.
+#[derive(Default)]
+pub(super) struct LinkTarget {
+    pub(super) inside: Option<Vec<u8>>,
+    pub(super) outside: Option<Vec<u8>>,
+}
+
 pub(super) enum Entry {
     File {
         file: File,
         stamp: Stamp,
         is_local: bool,
-        /// The path without links, if it has any within the directory.
-        link_target: Option<Vec<u8>>,
+        target: LinkTarget,
     },
     Directory,
     /// The path does not exist, leads outside the directory, or is a special file.
@@ -79,6 +86,8 @@ pub(super) enum Root<'a> {
     },
     Blocking {
         walk: Walk,
+        /// The other directories into which links may lead.
+        link_targets: &'a [PathBuf],
         /// The reason why a link was not followed.
         refusal: OnceCell<String>,
     },
@@ -95,9 +104,9 @@ pub(super) struct CheckedRoot {
 }
 
 impl CheckedRoot {
-    fn record(&self, walk: &Walk) -> io::Result<()> {
+    pub(super) fn record(&self, walk: &Walk) -> io::Result<()> {
         let user = walk.foreign_links.first().map_or(0, |link| link.user);
-        let may_follow = walk.links > 0 && walk.foreign_links.iter().all(|link| link.user == user);
+        let may_follow = !walk.links.is_empty() && walk.foreign_links.iter().all(|link| link.user == user);
         let fingerprint =
             if may_follow { fingerprint(&walk.directory.try_clone()?.into(), user)? } else { 0 };
         self.fingerprint.store(fingerprint, Relaxed);
@@ -114,7 +123,7 @@ fn fingerprint(directory: &File, user: u32) -> io::Result<u64> {
     Ok(parts.into_iter().fold(Seed::new(0), |hash, part| hash.derive("", part)).stream("").next_u64())
 }
 
-impl Root<'_> {
+impl<'a> Root<'a> {
     pub(super) fn open_cached(path: &Path, checked: &CheckedRoot) -> Option<Self> {
         let open = |flags| {
             openat2(CWD, path, SEARCH, Mode::empty(), ResolveFlags::CACHED | flags).ok().map(File::from)
@@ -131,10 +140,8 @@ impl Root<'_> {
         is_same.then_some(Self::Cached { descriptor, user: (user != 0).then_some(user), resolve })
     }
 
-    pub(super) fn open_blocking(path: &Path, checked: &CheckedRoot) -> io::Result<Self> {
-        let walk = Walk::to_directory(path)?;
-        checked.record(&walk)?;
-        Ok(Self::Blocking { walk, refusal: OnceCell::new() })
+    pub(super) fn blocking(walk: Walk, link_targets: &'a [PathBuf]) -> Self {
+        Self::Blocking { walk, link_targets, refusal: OnceCell::new() }
     }
 
     pub(super) fn into_refusal(self) -> Option<String> {
@@ -166,18 +173,19 @@ impl Root<'_> {
     pub(super) fn entry(&self, path: &[u8]) -> io::Result<Entry> {
         let relative =
             Path::new(OsStr::from_bytes(path.get(1..).filter(|rest| !rest.is_empty()).unwrap_or(b".")));
-        let mut link_target = None;
+        let mut target = LinkTarget::default();
         let opened = match self {
             // The kernel does not confine this lookup, so it must not rely on the caller's normalization.
             Self::Direct(root) if relative.components().all(|part| matches!(part, Normal(_) | CurDir)) => {
-                open_from_cache(CWD, &root.join(relative), DIRECT | ResolveFlags::CACHED)
+                let whole = [root.as_os_str().as_bytes(), b"/", relative.as_os_str().as_bytes()].concat();
+                open_from_cache(CWD, OsStr::from_bytes(&whole).as_ref(), DIRECT | ResolveFlags::CACHED)
             }
             Self::Direct(_) => Err(Errno::WOULDBLOCK),
             Self::Cached { descriptor, resolve, .. } => {
                 open_from_cache(descriptor, relative, ResolveFlags::BENEATH | DIRECT | *resolve)
             }
-            Self::Blocking { walk, refusal } => {
-                open_within(walk, relative, &mut link_target).map_err(|error| {
+            Self::Blocking { walk, link_targets, refusal } => {
+                open_within(walk, relative, link_targets, &mut target).map_err(|error| {
                     Errno::from_io_error(&error).unwrap_or_else(|| {
                         refusal.get_or_init(|| error.to_string());
                         Errno::NOENT
@@ -203,7 +211,7 @@ impl Root<'_> {
                     file,
                     stamp: Stamp { identity: Identity::of(&metadata), seconds, nanos: metadata.mtime_nsec() },
                     is_local,
-                    link_target,
+                    target,
                 }
             }
             metadata if metadata.is_dir() => Entry::Directory,
@@ -220,16 +228,32 @@ fn open_from_cache(from: impl AsFd, path: &Path, resolve: ResolveFlags) -> Resul
 }
 
 /// An error without an error number describes a link that was refused.
-fn open_within(root: &Walk, relative: &Path, link_target: &mut Option<Vec<u8>>) -> io::Result<OwnedFd> {
+fn open_within(
+    root: &Walk,
+    relative: &Path,
+    allowed: &[PathBuf],
+    target: &mut LinkTarget,
+) -> io::Result<OwnedFd> {
     let mut walk = root.clone();
     let end = walk.follow(relative)?;
     let resolved = walk.real_path.join(&end.name);
-    let inner = resolved.strip_prefix(&root.real_path).map_err(|_| {
-        io::Error::other(format!(
-            "a link leads outside the directory, to {resolved:?}; give that target a route of its own"
-        ))
-    })?;
-    *link_target = (walk.links > root.links).then(|| [b"/", inner.as_os_str().as_bytes()].concat());
+    let links = &walk.links[root.links.len()..];
+    let inner =
+        |path: &PathBuf| resolve_dots(path.strip_prefix(&root.real_path).ok()?.as_os_str().as_bytes()).ok();
+    if !links.is_empty() {
+        target.inside = links.iter().chain([&resolved]).rev().find_map(inner);
+    }
+    if !resolved.starts_with(&root.real_path) {
+        let named = allowed.iter().find_map(|directory| {
+            Some(directory.join(resolved.strip_prefix(Walk::to_directory(directory).ok()?.real_path).ok()?))
+        });
+        let named = named.ok_or_else(|| {
+            io::Error::other(format!(
+                "a link leads outside the directory, to {resolved:?}; give that target a route of its own, or name its directory in the balancer's `link-targets`"
+            ))
+        })?;
+        target.outside = Some(named.into_os_string().into_encoded_bytes());
+    }
     Ok(walk.open(&end)?.ok_or(Errno::NXIO)?)
 }
 

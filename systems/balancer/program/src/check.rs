@@ -144,7 +144,7 @@ fn files_problem(handling: &Handling) -> Option<String> {
     if let Err(error) = directory.find(b"/", Encodings::default()) {
         return Some(format!("--files {}: {error}", root.display()));
     }
-    let fallback = root.join(OsStr::from_bytes(&directory.fallback.as_ref()?[1..]));
+    let fallback = root.join(OsStr::from_bytes(&directory.fallbacks.last()?.fixed()?[1..]));
     (!fallback.is_file()).then(|| format!("--fallback: there is no file {}", fallback.display()))
 }
 

@@ -10,14 +10,22 @@ use clap::Args;
 use clap::builder::BoolishValueParser;
 use cli::options::values;
 use reactor::ExitError;
+use reactor::cgroup::ContainerLimits;
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use web::client::ClientRequest;
-use web::files::Directory;
-use wire::http::path::normalize;
+use web::files::{self, Directory};
 
 const FRONT_CONTROLLER: &str = "/index.php";
+const FILE_CACHE_BYTES: u64 = 64 << 20;
+/// By default, the file cache takes at most one of this many parts of a container's memory.
+const FILE_CACHE_PARTS: u64 = 16;
+
+pub(super) fn default_file_cache() -> usize {
+    let limit = ContainerLimits::of_this_process().memory.unwrap_or(u64::MAX);
+    FILE_CACHE_BYTES.min(limit / FILE_CACHE_PARTS) as usize
+}
 
 #[derive(Args, Clone)]
 pub(super) struct HandlingOptions {
@@ -27,10 +35,16 @@ pub(super) struct HandlingOptions {
     /// Names of the files that stand for their directory [default: index.html; with FastCGI, index.php before it]
     #[arg(long, env = "RINGWISE_INDEX", value_name = "NAME", value_delimiter = ',', value_parser = or_empty(index_name))]
     index: Vec<OrEmpty<Box<str>>>,
-    /// The response if a file does not exist: the file at a path such as /index.html, `replicas`, or `none` for status 404
-    /// [default: replicas if there are any; with FastCGI, /index.php]
+    /// The response if a file does not exist: the file at a path such as /index.html or {path}.html, `replicas`, or `none` for status 404.
+    /// Repeatable; the first file that exists answers [default: replicas if there are any; with FastCGI, /index.php]
     #[arg(long, env = "RINGWISE_FALLBACK", value_name = "PATH", value_parser = fallback)]
-    pub(super) fallback: Option<Fallback>,
+    pub(super) fallback: Vec<Fallback>,
+    /// Directory outside --files into which symbolic links may lead. Repeatable
+    #[arg(long, env = "RINGWISE_LINK_TARGETS", value_name = "DIR")]
+    link_targets: Vec<String>,
+    /// The start of `files` for which a route also tries the directories of the application's versions.
+    #[arg(skip)]
+    release: Option<PathBuf>,
     /// Also serve files and directories whose names begin with a dot
     #[arg(long, env = "RINGWISE_DOTFILES", value_parser = BoolishValueParser::new())]
     dotfiles: bool,
@@ -82,7 +96,13 @@ pub(super) struct HandlingOptions {
 pub(super) enum Fallback {
     None,
     Replicas,
-    File(Box<[u8]>),
+    File(files::Fallback),
+}
+
+impl Fallback {
+    fn file(&self) -> Option<&files::Fallback> {
+        if let Self::File(file) = self { Some(file) } else { None }
+    }
 }
 
 /// The networks for one entry of an address list.
@@ -102,6 +122,15 @@ impl HandlingOptions {
         self.files.as_deref().filter(|path| !path.is_empty())
     }
 
+    pub(super) fn search_versions(&mut self, replica_directory: Option<&Path>) -> Result<(), &'static str> {
+        let release = replica_directory.and_then(|path| absolute("", path.to_str()?).ok());
+        let files = self.directory().and_then(|path| absolute("", path).ok());
+        self.release = release.filter(|release| files.is_some_and(|files| files.starts_with(release)));
+        self.release.as_ref().map(drop).ok_or(
+            "search-versions needs `files` whose path begins with the application's `replica-directory`",
+        )
+    }
+
     pub(super) fn has_tls_service(&self) -> bool {
         self.forward_auth.iter().flatten().any(|url| url.starts_with("https:"))
     }
@@ -114,12 +143,16 @@ impl HandlingOptions {
     /// by default, and never run as scripts.
     pub(super) fn load(&self, replicas: Replicas, has_own_files: bool) -> Result<Handling, ExitError> {
         let is_fastcgi = replicas == Replicas::FastCgi;
-        let fallback = self.fallback.clone().unwrap_or_else(|| match replicas {
-            Replicas::Http if !has_own_files => Fallback::Replicas,
-            Replicas::FastCgi if !has_own_files => Fallback::File(FRONT_CONTROLLER.as_bytes().into()),
-            _ => Fallback::None,
-        });
-        if fallback == Fallback::Replicas && replicas != Replicas::Http {
+        let fallback = match replicas {
+            _ if !self.fallback.is_empty() => self.fallback.clone(),
+            Replicas::Http if !has_own_files => vec![Fallback::Replicas],
+            Replicas::FastCgi if !has_own_files => fallback(FRONT_CONTROLLER).into_iter().collect(),
+            _ => Vec::new(),
+        };
+        if fallback.iter().rev().skip(1).any(|earlier| earlier.file().is_none()) {
+            return Err(ExitError::misuse("--fallback: `replicas` or `none` must be the last entry"));
+        }
+        if fallback.contains(&Fallback::Replicas) && replicas != Replicas::Http {
             return Err(ExitError::misuse(
                 "--fallback replicas needs HTTP replicas; with FastCGI, name a script such as /index.php",
             ));
@@ -127,8 +160,12 @@ impl HandlingOptions {
         let runs_scripts = is_fastcgi && !has_own_files;
         Ok(Handling {
             access: self.access()?,
-            files: self.directory().map(|path| self.files(path, &fallback, runs_scripts)).transpose()?,
-            fastcgi: is_fastcgi.then(|| self.fastcgi(fallback)).transpose()?,
+            files: self
+                .directory()
+                .map(|path| self.files(path, &fallback, runs_scripts))
+                .transpose()?
+                .map(Arc::new),
+            fastcgi: is_fastcgi.then(|| self.fastcgi(&fallback)).transpose()?,
             lacks_replicas: replicas == Replicas::None,
             compresses: self.compress,
             uncompressed_types: self.compress_except.iter().map(|media| media.trim().into()).collect(),
@@ -140,33 +177,42 @@ impl HandlingOptions {
         })
     }
 
-    fn files(&self, path: &str, fallback: &Fallback, runs_scripts: bool) -> Result<Files, ExitError> {
+    fn files(&self, path: &str, fallback: &[Fallback], runs_scripts: bool) -> Result<Files, ExitError> {
         let mut directory = Directory::new(absolute("--files", path)?);
         if !self.index.is_empty() {
             directory.index = given(&self.index);
         } else if runs_scripts {
             directory.index.insert(0, FRONT_CONTROLLER[1..].into());
         }
-        directory.fallback = if let Fallback::File(path) = fallback { Some(path.clone()) } else { None };
+        directory.fallbacks = fallback.iter().filter_map(Fallback::file).cloned().collect();
+        let targets = self.link_targets.iter().filter(|path| !path.is_empty());
+        directory.link_targets =
+            targets.map(|path| absolute("--link-targets", path)).collect::<Result<_, _>>()?;
+        directory.release.clone_from(&self.release);
         directory.shows_hidden = self.dotfiles;
         Ok(Files {
-            directory: directory.into(),
-            falls_back_to_replicas: *fallback == Fallback::Replicas,
+            directory,
+            falls_back_to_replicas: fallback.contains(&Fallback::Replicas),
             runs_scripts,
             headers: given(&self.file_header),
         })
     }
 
-    fn fastcgi(&self, fallback: Fallback) -> Result<Arc<FastCgi>, ExitError> {
+    fn fastcgi(&self, fallback: &[Fallback]) -> Result<Arc<FastCgi>, ExitError> {
         let root = self.fastcgi_root.as_deref().filter(|root| !root.is_empty());
         if root.or(self.directory()).is_none() {
             return Err(ExitError::misuse(
                 "--replica-protocol fastcgi needs the directory of the scripts: set --files or --fastcgi-root",
             ));
         }
+        let needs_lookup = fallback.len() > 1
+            || fallback.iter().filter_map(Fallback::file).any(|file| file.fixed().is_none());
+        if needs_lookup && self.directory().is_none() {
+            return Err(ExitError::misuse("--fallback with a list or with {path} needs --files"));
+        }
         Ok(Arc::new(FastCgi {
             root: root.map(|root| root.trim_end_matches('/').into()),
-            front_controller: if let Fallback::File(path) = fallback { Some(path) } else { None },
+            front_controller: fallback.last().and_then(|last| last.file()?.fixed()).map(Into::into),
             parameters: given(&self.fastcgi_param),
         }))
     }
@@ -188,13 +234,15 @@ impl HandlingOptions {
                 passwords.map(|file| absolute("--basic-auth-file", file)).transpose()?.map(Into::into),
             ),
             forward_auth: rule(self.forward_auth.clone().flatten().map(service)),
+            internal: AccessRule::Off,
         })
     }
 }
 
 /// Symbolic links are kept, so that switching one takes effect at once.
 fn absolute(option: &str, path: &str) -> Result<PathBuf, ExitError> {
-    std::path::absolute(path).map_err(|error| ExitError::misuse(format!("{option} {path}: {error}")))
+    let whole = std::path::absolute(path).map(|path| path.iter().collect());
+    whole.map_err(|error| ExitError::misuse(format!("{option} {path}: {error}")))
 }
 
 fn index_name(text: &str) -> Result<Box<str>, String> {
@@ -203,14 +251,12 @@ fn index_name(text: &str) -> Result<Box<str>, String> {
 }
 
 fn fallback(text: &str) -> Result<Fallback, String> {
-    match (text, normalize(text)) {
-        ("" | "none", _) => Ok(Fallback::None),
-        ("replicas", _) => Ok(Fallback::Replicas),
-        (_, Ok(path)) if !text.contains('?') && !path.ends_with(b"/") => Ok(Fallback::File(path.into())),
-        _ => {
-            Err("write `replicas`, `none`, or the path of a file in the directory, such as /index.html"
-                .into())
-        }
+    match text {
+        "" | "none" => Ok(Fallback::None),
+        "replicas" => Ok(Fallback::Replicas),
+        path => files::Fallback::parse(path).map(Fallback::File).ok_or_else(|| {
+            "write `replicas`, `none`, or the path of a file in the directory, such as /index.html or {path}.html".into()
+        }),
     }
 }
 

@@ -114,6 +114,10 @@ pub(super) struct Serve {
     /// Disk space for buffered requests and responses, in the state directory. Further bodies are streamed
     #[arg(long, env = "RINGWISE_BUFFER_DISK", default_value = "1gb", value_name = "BYTES", value_parser = values::size)]
     pub(super) buffer_disk: usize,
+    /// Memory for small static files and compressed ones, over all cores; 0 turns the cache off [default: 64mb, or at most a sixteenth of
+    /// the container's memory]
+    #[arg(long, env = "RINGWISE_FILE_CACHE", value_name = "BYTES", value_parser = values::size)]
+    pub(super) file_cache: Option<usize>,
     /// Addresses or host names that the admin port listens on. Repeatable
     #[arg(long, env = "RINGWISE_ADMIN_LISTEN", default_value = "127.0.0.1", value_delimiter = ',', value_name = "HOST",
           value_parser = values::host)]

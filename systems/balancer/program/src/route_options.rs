@@ -33,6 +33,10 @@ pub(super) struct RouteKeys {
     pub(super) location: Option<Template>,
     #[arg(long, value_parser = BoolishValueParser::new())]
     pub(super) log: Option<bool>,
+    #[arg(long, value_parser = BoolishValueParser::new())]
+    pub(super) internal: Option<bool>,
+    #[arg(long, value_parser = BoolishValueParser::new())]
+    pub(super) search_versions: Option<bool>,
 }
 
 fn method(text: &str) -> Result<Box<str>, String> {

@@ -31,7 +31,7 @@ const SHARED_KEYS: [&str; 14] = [
     "response-timeout",
 ];
 
-pub(super) const ACCESS_KEYS: [&str; 4] = ["allow", "deny", "basic-auth-file", "forward-auth"];
+pub(super) const ACCESS_KEYS: [&str; 5] = ["allow", "deny", "basic-auth-file", "forward-auth", "internal"];
 
 const DEFAULT_REDIRECT: u16 = 308;
 /// A pattern is compared with only this many entries of a directory, so that a huge directory cannot delay a reload.
@@ -61,7 +61,7 @@ impl RouteSection {
         let keys = RouteKeys::from_arg_matches(matches).map_err(invalid)?;
         let mut args = app.clone();
         if place.sets("files") || keys.app.is_some() {
-            (args.handling.files, args.handling.fallback) = (None, None);
+            (args.handling.files, args.handling.fallback) = (None, Vec::new());
         }
         args.update_from_arg_matches(matches).map_err(invalid)?;
         if place.sets("fastcgi-param") {
@@ -71,6 +71,11 @@ impl RouteSection {
             args.handling.file_header.splice(..0, app.handling.file_header.clone());
         }
         args.rules.add_inherited_headers(&app.rules, &place);
+        if keys.search_versions == Some(true) {
+            args.handling
+                .search_versions(args.replica.replica_directory.as_deref())
+                .map_err(|why| place.error_at("search-versions", why))?;
+        }
         let route = Self { place, keys, args };
         route.check(app_path).map_err(|(key, why)| route.place.error_at(key, &why))?;
         Ok(route)
@@ -128,8 +133,10 @@ impl RouteSection {
             {
                 format!("{name} has no replicas that speak HTTP")
             }
+            // For an application, `internal` is no access rule.
             Some(Section { place, routes, .. })
-                if routes.iter().map(|route| &route.place).chain([place]).any(sets_access) =>
+                if routes.iter().any(|route| sets_access(&route.place))
+                    || ACCESS_KEYS.iter().any(|key| *key != "internal" && place.sets(key)) =>
             {
                 format!("this route would bypass the access rules of {name}: move them to this application")
             }
@@ -173,6 +180,11 @@ impl RouteSection {
         keep_if(place.sets("deny"), &mut access.deny);
         keep_if(place.sets("basic-auth-file"), &mut access.passwords);
         keep_if(place.sets("forward-auth"), &mut access.forward_auth);
+        access.internal = match keys.internal {
+            Some(true) => AccessRule::On(()),
+            Some(false) => AccessRule::Off,
+            None => AccessRule::Unset,
+        };
         let strip = keys.strip_path.filter(|strips| *strips).map(|_| Rewrite::StripPrefix);
         handling.rewrite = keys.rewrite.clone().map(Rewrite::Replace).or(strip);
         handling.fixed = self.fixed();

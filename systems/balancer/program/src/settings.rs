@@ -335,6 +335,8 @@ impl Serve {
         }
         settings.http2 = self.http2;
         settings.buffer_memory = self.buffer_memory;
+        settings.file_cache_bytes =
+            self.file_cache.unwrap_or_else(super::handling_options::default_file_cache);
         settings.buffer_disk = self.buffer_disk as u64;
         let fields = &self.log.access_log_fields;
         settings.log_selection.fields = (!fields.is_empty()).then(|| fields[..].into());

@@ -18,7 +18,7 @@ pub struct Handling {
     /// The response to every request.
     pub fixed: Option<FixedResponse>,
     /// The directory whose files answer requests.
-    pub files: Option<Files>,
+    pub files: Option<Arc<Files>>,
     /// Set if the replicas speak FastCGI.
     pub fastcgi: Option<Arc<FastCgi>>,
     /// The application whose replicas get the requests, if it is another one.
@@ -50,6 +50,12 @@ impl Handling {
         self.compresses
             && is_compressible(media)
             && !self.uncompressed_types.iter().any(|excepted| media.eq_ignore_ascii_case(excepted.as_bytes()))
+    }
+
+    /// Whether a request may go to a replica.
+    pub(crate) fn may_forward(&self) -> bool {
+        self.fixed.is_none()
+            && self.files.as_ref().is_none_or(|files| files.falls_back_to_replicas || files.runs_scripts)
     }
 
     /// Whether requests need only to be forwarded.
@@ -97,10 +103,10 @@ pub struct FixedResponse {
 }
 
 /// A directory that is served.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Files {
     /// The directory and its options.
-    pub directory: Arc<Directory>,
+    pub directory: Directory,
     /// Whether a request for which there is no file goes to the replicas.
     pub falls_back_to_replicas: bool,
     /// Whether the replicas run the directory's `.php` files. Otherwise those files count as missing, so that no mistake reveals their source.

@@ -7,7 +7,7 @@
 //! These types are stored on disk and passed on in hot upgrades, so their field names must not change.
 
 use super::{Docker, Driver, HealthCheck, Settings, Words};
-use crate::message::parse_address;
+use crate::message::{Message, parse_address};
 use crate::routing::Route;
 use machine::WallTime;
 use serde::{Deserialize, Serialize};
@@ -160,6 +160,14 @@ impl History {
     /// Returns the active version and the canary.
     pub(crate) fn serving(&self) -> impl Iterator<Item = &Version> {
         [&self.active].into_iter().chain(self.canary.as_ref().map(|canary| &canary.version))
+    }
+
+    /// Returns the message that lists the directories of the versions, if they have any.
+    pub(crate) fn directories(&self, pool: u32) -> Option<Message> {
+        let directory = |version: &Version| version.code.directory.as_deref().map(String::from);
+        let serving: Vec<_> = self.serving().filter_map(directory).collect();
+        let previous = self.previous.iter().rev().filter_map(directory).collect();
+        (!serving.is_empty()).then_some(Message::Directories { pool, serving, previous })
     }
 
     /// Makes `version` the active version, and ends the canary.

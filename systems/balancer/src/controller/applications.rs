@@ -173,6 +173,9 @@ impl Controller {
         app.active = self.provide_pool(&mut app, active, cx);
         let share = canary.as_ref().map_or(0, |canary| canary.share);
         app.canary = canary.map(|canary| self.provide_pool(&mut app, canary.version, cx));
+        if let Some(message) = app.history.directories(app.active.0) {
+            cx.send_to_all_cores(message);
+        }
         // Every core receives this message before the messages that drain the old version.
         let change = PoolChange::Activate { canary: app.canary.map(|pool| pool.0), share };
         cx.send_to_all_cores(Message::PoolChanged { pool: app.active.0, change });

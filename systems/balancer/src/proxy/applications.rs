@@ -7,7 +7,7 @@
 
 use super::AppIndex;
 use super::failure_log::FailureLog;
-use super::plan::Plan;
+use super::plan::{Plan, Releases};
 use super::retries::RetryBudget;
 use crate::balancing::{CoreView, Key};
 use crate::config::{KeyFrom, Settings, WHOLE_SHARE};
@@ -41,6 +41,7 @@ pub(crate) struct App {
     /// The canary's pool and its share of the requests, where [`WHOLE_SHARE`] means all requests.
     canary: Option<(PoolId, u32)>,
     open_pools: usize,
+    pub(crate) releases: Releases,
 }
 
 impl App {
@@ -57,6 +58,7 @@ impl App {
             active: None,
             canary: None,
             open_pools: 0,
+            releases: Releases::default(),
         }
     }
 
@@ -172,7 +174,7 @@ impl Apps {
 pub(crate) struct PoolView {
     pub(crate) view: CoreView,
     pub(crate) responses: ResponseCounts,
-    pub(super) app: AppIndex,
+    pub(crate) app: AppIndex,
 }
 
 /// The pools by id. A closed pool stays in the table, without replicas, until core 0 reuses its id.

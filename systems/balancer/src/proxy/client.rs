@@ -8,12 +8,12 @@ use super::forwarded::ClientAddress;
 use super::plan::Plan;
 use crate::access_log::Entry;
 use crate::balancing::Key;
-use crate::http2::is_stream;
+use crate::http2::{is_grpc, is_stream};
 use crate::message::{Context, ControlAction};
 use crate::replica_id::{PoolId, ReplicaIndex};
 use crate::rules::Affinity;
 use machine::{ConnId, Instant, Reader, User};
-use wire::http::{Asked, Body, Framing, Limits, RequestReader, Version};
+use wire::http::{Asked, Body, Framing, Limits, RequestHead, RequestReader, Version};
 
 /// The maximum number of attempts for one request, including the first.
 pub(super) const ATTEMPTS_MAX: usize = 3;
@@ -197,6 +197,20 @@ impl Client {
             reading: Reader::default(),
             timer_at: None,
         }
+    }
+
+    /// Resets the state of the body and of the attempts, for a new request or after an internal redirect.
+    #[inline]
+    pub(super) fn begin_message(&mut self, head: &RequestHead<'_>, limits: Limits) {
+        self.asked = head.asked();
+        self.is_idempotent = head.method.is_idempotent() && head.upgrade.is_none();
+        self.body = Body::new(head.framing, limits);
+        self.is_chunked = head.framing == Framing::Chunked;
+        self.is_grpc = self.is_chunked && head.fields.get("content-type").is_some_and(is_grpc);
+        self.is_body_sent = false;
+        self.trailers.clear();
+        (self.attempts, self.attempts_forgiven) = (0, 0);
+        self.buffer.clear();
     }
 
     /// Returns the replicas that a retry must avoid.

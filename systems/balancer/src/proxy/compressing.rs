@@ -13,6 +13,7 @@ use crate::timer::Timer;
 use machine::ConnId;
 use std::collections::VecDeque;
 use std::time::Duration;
+use web::encoding::Encoding;
 use wire::http::{Asked, Version, has_token};
 
 /// A shorter body fits into one packet anyway.
@@ -35,40 +36,45 @@ impl Plan {
     /// Starts compression if the response and the client allow it, and edits the head. The response must have a compressible type, or
     /// status 304.
     pub(super) fn begin_compression(&mut self, head: &mut HeadEditor<'_>, body: Body, long: &LongResponses) {
+        let Some(encoding) = self.choose_encoding(head, body) else { return };
+        if body.asked != Asked::Head {
+            let Some(compressor) = Compressor::new(encoding, body.length, long) else { return };
+            self.compressor = Some(compressor.into());
+        }
+        declare_encoding(head, encoding);
+        head.set("Transfer-Encoding", "chunked");
+    }
+
+    /// Returns the encoding for the body, if it is to be compressed, and makes the edits that the head needs either way.
+    pub(super) fn choose_encoding(&self, head: &mut HeadEditor<'_>, body: Body) -> Option<Encoding> {
         let has = |name, token| head.values(name).any(|value| has_token(value, token));
         let is_fixed =
             ["content-encoding", "trailer"].into_iter().any(|name| head.values(name).next().is_some())
                 || has("cache-control", "no-transform")
                 || body.length.is_some_and(|length| length < LENGTH_MIN);
         if is_fixed || matches!(body.status, ..200 | 204 | 205 | 412 | 416) {
-            return;
+            return None;
         }
         if !has("vary", "accept-encoding") && !has("vary", "*") {
             head.add("Vary", "Accept-Encoding");
         }
         // An HTTP/1.0 client knows no chunks, and could not detect a truncated body. A range refers to the uncompressed bytes.
-        let Some(encoding) =
-            self.encodings.iter().next().filter(|_| body.version == Version::Http11 && body.status != 206)
-        else {
-            return;
-        };
-        if body.status == 304 {
-            if self.has_weak_tag {
-                weaken_tag(head);
-            }
-            return;
+        let encoding =
+            self.encodings.iter().next().filter(|_| body.version == Version::Http11 && body.status != 206)?;
+        if body.status == 304 && self.has_weak_tag {
+            weaken_tag(head);
         }
-        if body.asked != Asked::Head {
-            let Some(compressor) = Compressor::new(encoding, body.length, long) else { return };
-            self.compressor = Some(compressor.into());
-        }
-        ["content-length", "accept-ranges", "content-digest", "content-md5", "digest", "repr-digest"]
-            .into_iter()
-            .for_each(|name| head.remove(name));
-        head.add("Content-Encoding", encoding.name());
-        head.set("Transfer-Encoding", "chunked");
-        weaken_tag(head);
+        (body.status != 304).then_some(encoding)
     }
+}
+
+/// Edits the head for a compressed body. The caller must add the framing.
+pub(super) fn declare_encoding(head: &mut HeadEditor<'_>, encoding: Encoding) {
+    ["content-length", "accept-ranges", "content-digest", "content-md5", "digest", "repr-digest"]
+        .into_iter()
+        .for_each(|name| head.remove(name));
+    head.add("Content-Encoding", encoding.name());
+    weaken_tag(head);
 }
 
 /// A strong validator promises the same bytes. The weak form still matches in `If-None-Match`, also at the replica.

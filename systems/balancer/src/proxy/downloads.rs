@@ -1,7 +1,9 @@
-//! Answers requests with static files. [`web::files`] finds and reads them.
+//! Answers requests with static files. [`web::files`] finds and reads them. A replica can ask for one with `X-Accel-Redirect`.
 
-use super::client::Phase;
-use super::plan::{FileRequest, FileTransfer, Job, Product, Progress, RequestKey};
+use super::cached_files::{Source, send_content};
+use super::client::{Client, Phase};
+use super::guarding::parse_head;
+use super::plan::{ACCEL_REDIRECT, FileRequest, FileTransfer, Job, Product, Progress, RequestKey};
 use super::{Proxy, compressing};
 use crate::message::Context;
 use crate::routes::is_script;
@@ -9,12 +11,60 @@ use crate::rules::HeadEditor;
 use machine::ConnId;
 use machine::blob::BLOB_MIN;
 use std::io::{self, ErrorKind};
-use web::files::{FileResponse, Found, OpenFile};
-use wire::http::{Asked, Framing, HeadWriter, Version};
+use std::sync::Arc;
+use web::files::{Compression, FileResponse, Found, OpenFile};
+use wire::http::{Asked, Fields, Framing, HeadWriter, Version};
+
+impl Client {
+    /// Whether a replica's response is an internal redirect. Without an internal route, the header is meant for a trusted proxy in front.
+    #[inline]
+    pub(super) fn is_redirected_by(&self, response: &Fields<'_>) -> bool {
+        response.get(ACCEL_REDIRECT).is_some()
+            && (!self.address.is_trusted
+                || self.plan.as_ref().is_some_and(|plan| plan.routes.has_internal_route()))
+    }
+}
 
 impl Proxy {
+    /// Starts a request again at the path that its replica has named. The replica's connection must have been released.
+    pub(super) fn redirect_internally(&mut self, conn: ConnId, response: &Fields<'_>, cx: &mut impl Context) {
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        client.keep_alive &= client.body.is_done();
+        let mut next =
+            Err((502, "the application has no routes; add one with `internal = true` and `files`"));
+        if let Some(plan) = client.plan.as_deref_mut()
+            && let Some(request) = parse_head(&plan.head)
+        {
+            client.app = plan.app;
+            let redirect = plan.redirect.get_or_insert_default();
+            redirect.passed.append(&mut plan.selection.guards);
+            next = redirect.follow(&request, response, &self.apps[plan.app].stripped);
+        }
+        let (status, why) = match next.as_ref().map(|text| (text, parse_head(text))) {
+            Ok((text, Some(head))) => {
+                client.begin_message(&head, self.config.limits);
+                client.phase = Phase::Preparing;
+                if self.begin_plan(conn, &head, text, cx) {
+                    self.prepare_forwarding(conn, &head, cx);
+                }
+                return;
+            }
+            Ok((_, None)) => (502, "it is not a valid target"),
+            Err(refusal) => *refusal,
+        };
+        let target = response.get(ACCEL_REDIRECT).unwrap_or_default().escape_ascii();
+        self.send_private_error(
+            conn,
+            status,
+            &format!("cannot follow X-Accel-Redirect to {target}: {why}"),
+            cx,
+        );
+    }
+
     pub(super) fn look_up_file(&mut self, key: RequestKey, request: FileRequest, cx: &mut impl Context) {
-        let Some(encodings) = self.plan_mut(key.conn).map(|plan| plan.encodings) else { return };
+        let Some((encodings, app)) = self.plan_mut(key.conn).map(|plan| (plan.encodings, plan.app)) else {
+            return;
+        };
         if !request.is_read && request.files.falls_back_to_replicas {
             return self.proceed(key.conn, cx);
         }
@@ -25,11 +75,16 @@ impl Proxy {
             None => {}
         }
         self.begin_preparing(key.conn, cx);
-        let (directory, path) = (request.files.directory.clone(), request.path.clone());
+        let (files, path) = (request.files.clone(), request.path.clone());
+        // A script that a deploy has removed must not run any more.
+        let releases = if is_script(&path) { Arc::default() } else { self.apps[app].releases.0.clone() };
         self.jobs.run(
             Job::Lookup(key, request),
             move || {
-                directory.find_with_refusal(&path, encodings).map(|(found, why)| Product::Found(found, why))
+                files
+                    .directory
+                    .find_with_refusal(&path, encodings, &releases)
+                    .map(|(found, why)| Product::Found(found, why))
             },
             cx,
         );
@@ -77,7 +132,12 @@ impl Proxy {
             return self.send_redirect(conn, status, &url, cx);
         }
         match found {
-            Found::File(file) => self.guard_file(conn, request, file, cx),
+            Found::File(file) => {
+                let Some(client) = self.clients.get_mut(conn) else { return };
+                let Some(plan) = client.plan.as_deref_mut() else { return };
+                let verdict = plan.guard_file(request, file, &client.address, &self.apps[client.app]);
+                self.follow_verdict(conn, verdict, cx);
+            }
             _ if request.files.falls_back_to_replicas => self.proceed(conn, cx),
             Found::NoIndex => self.send_refusal(conn, 403, "The directory has no index file", cx),
             Found::LacksSlash | Found::Missing => self.send_refusal(conn, 404, "Not found", cx),
@@ -89,11 +149,18 @@ impl Proxy {
         &mut self,
         conn: ConnId,
         request: &FileRequest,
-        file: OpenFile,
+        mut file: OpenFile,
         cx: &mut impl Context,
     ) {
         let Some(plan) = self.plan_mut(conn) else { return };
-        if file.link_target.iter().chain(&file.copy).chain([&file.path]).any(|path| is_script(path)) {
+        if file
+            .link_target
+            .iter()
+            .chain(&file.outside)
+            .chain(&file.copy)
+            .chain([&file.path])
+            .any(|path| is_script(path))
+        {
             match plan.script.as_mut().filter(|_| request.files.runs_scripts && is_script(&file.path)) {
                 Some(script) => script.locate(file.path, file.real_root.as_deref()),
                 None if request.files.falls_back_to_replicas => {}
@@ -101,14 +168,37 @@ impl Proxy {
             }
             self.proceed(conn, cx);
         } else if request.is_read {
-            self.send_file(conn, request.conditions.respond(file), cx);
+            if let Some(media) = plan.redirect.as_ref().and_then(|redirect| redirect.content_type()) {
+                file.media = String::from_utf8_lossy(media).into_owned().into();
+            }
+            self.send_file(conn, request.conditions.respond(file), None, cx);
         } else {
             let response = self.error_response(conn, 405, "Method not allowed");
             self.send_own(conn, response.with_header("Allow", "GET, HEAD"), cx);
         }
     }
 
-    fn send_file(&mut self, conn: ConnId, response: FileResponse, cx: &mut impl Context) {
+    pub(super) fn on_file_compressed(&mut self, work: &Arc<Compression>, cx: &mut impl Context) {
+        for (key, response) in self.cached_files.release(work) {
+            if self.client_of(key).is_some() {
+                self.send_file(
+                    key.conn,
+                    response,
+                    Some(work.result().map_or(Source::File, Source::Memory)),
+                    cx,
+                );
+            }
+        }
+    }
+
+    /// `source` is known if the response has waited for a compression.
+    fn send_file(
+        &mut self,
+        conn: ConnId,
+        mut response: FileResponse,
+        source: Option<Source>,
+        cx: &mut impl Context,
+    ) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.keep_alive &= client.body.is_done() && !client.has_ended() && !self.is_shutting_down;
         let Some(plan) = client.plan.as_deref_mut() else { return };
@@ -126,30 +216,59 @@ impl Proxy {
         if let Some(files) = plan.settings.handling.files.as_ref().filter(|_| status < 400) {
             head.apply(&files.headers, None);
         }
-        if plan.settings.handling.compresses_type(response.media.as_bytes()) {
-            let body = compressing::Body {
-                status,
-                length: Some(response.size),
-                asked: client.asked,
-                version: client.version,
-            };
-            plan.begin_compression(&mut head, body, &self.long_responses);
+        let body = compressing::Body {
+            status,
+            length: Some(response.size),
+            asked: client.asked,
+            version: client.version,
+        };
+        let is_compressible = plan.settings.handling.compresses_type(response.media.as_bytes());
+        let encoding = if is_compressible { plan.choose_encoding(&mut head, body) } else { None };
+        let has_body = client.asked != Asked::Head;
+        match source.or_else(|| has_body.then(|| self.cached_files.source(conn, &mut response, encoding, cx)))
+        {
+            Some(Source::Pending(work)) => {
+                self.cached_files.wait(work, plan.key, response, &mut self.jobs, cx);
+                return self.begin_preparing(conn, cx);
+            }
+            Some(Source::Memory(content)) => {
+                if let Some(encoding) = encoding {
+                    compressing::declare_encoding(&mut head, encoding);
+                    head.add("Content-Length", itoa::Buffer::new().format(content.len()));
+                }
+                plan.content = Some(content);
+            }
+            Some(Source::File) | None => {
+                if encoding.is_some() {
+                    plan.begin_compression(&mut head, body, &self.long_responses);
+                }
+                plan.download = has_body.then(|| FileTransfer::new(response.body));
+            }
         }
         cx.write(conn, &self.scratch);
-        plan.download = (client.asked != Asked::Head).then(|| FileTransfer::new(response.body));
         (client.phase, client.reading) = (Phase::Responding, machine::Reader::default());
         client.fin_hides_truncation = false;
         self.apps[client.app].metrics.count_status(status);
         if let Some(entry) = &mut client.log {
             entry.status = status;
         }
-        if plan.download.is_some() { self.continue_download(conn, cx) } else { self.end_response(conn, cx) }
+        if has_body { self.continue_download(conn, cx) } else { self.end_response(conn, cx) }
     }
 
     /// Sends as much of a file as the client or the compressor accepts.
     pub(super) fn continue_download(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let Some(plan) = client.plan.as_deref_mut() else { return };
+        if plan.content.is_some() {
+            let sent = send_content(conn, &mut plan.content, cx);
+            client.log.iter_mut().for_each(|entry| entry.bytes += sent);
+            let deadline = cx.now() + plan.settings.config.timeouts.response;
+            return if plan.content.is_some() {
+                self.set_deadline(conn, deadline, cx)
+            } else {
+                self.end_response(conn, cx)
+            };
+        }
         let Some(download) = &mut plan.download else { return };
         while !download.is_done()
             && plan

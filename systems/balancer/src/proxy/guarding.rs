@@ -1,33 +1,38 @@
 //! Turns guards into steps of a [`Plan`]: first those of the request's path, and later those of the file or script that answers.
 
 use super::applications::{App, BAD_PATH};
+use super::forward_auth;
 use super::forwarded::{ClientAddress, is_one_of};
 use super::plan::{FileRequest, Login, Plan};
-use super::{Proxy, forward_auth};
-use crate::message::Context;
+use crate::config::response_limits;
 use crate::routes::passwords::Credentials;
 use crate::routes::{Guard, is_script, split_script};
 use crate::selection::{Answer, check_for_services};
-use machine::ConnId;
 use web::encoding::Encodings;
 use web::files::OpenFile;
 use wire::Outcome;
-use wire::http::{RequestHead, RequestReader};
+use wire::http::{HEAD_CEILING, Limits, RequestHead, RequestReader};
 
 impl Plan {
-    /// Adds guards to the request. Returns false if an address list refuses the client. A client whose address is unknown passes no list.
+    /// Adds guards to the request. Returns the status and the message if one refuses it at once. A client whose address is unknown passes no list.
     pub(super) fn require(
         &mut self,
         guards: Vec<Guard>,
         head: &RequestHead<'_>,
         client: &ClientAddress,
         app: &App,
-    ) -> bool {
+    ) -> Result<(), (u16, &'static str)> {
         let trusted = &app.settings.config.trusted_proxies;
         let ip = || client.origin_ip(&head.fields, trusted);
         let mut is_admitted = true;
-        for guard in &guards {
+        // After an internal redirect, only a replica needs the identity from a second check.
+        let passed = self.redirect.as_ref().map_or(&[][..], |redirect| &redirect.passed);
+        let is_repeated =
+            |guard: &Guard| self.settings.handling.may_forward() && !matches!(guard, Guard::RateLimit(_));
+        for guard in guards.iter().filter(|guard| !passed.contains(guard) || is_repeated(guard)) {
             match guard {
+                Guard::Internal if self.redirect.is_none() => return Err((404, "Not found")),
+                Guard::Internal => {}
                 Guard::Allow(list) => is_admitted &= ip().is_some_and(|ip| is_one_of(list, ip)),
                 Guard::Deny(list) => is_admitted &= ip().is_some_and(|ip| !is_one_of(list, ip)),
                 Guard::Passwords(file) => {
@@ -41,8 +46,8 @@ impl Plan {
                 Guard::RateLimit(route) => {
                     let settings = self.routes.settings(*route);
                     let scope = &settings.handling.rate_limit_scope;
-                    // `site_rules` applies the limit of the route that handles the request.
-                    if *scope != self.settings.handling.rate_limit_scope
+                    // `site_rules` applies the limit of the route that handles the client's own request.
+                    if (*scope != self.settings.handling.rate_limit_scope || self.redirect.is_some())
                         && let Some((limit, ip)) = settings.rules.rate_limit.zip(ip())
                         && !is_one_of(&settings.rules.rate_limit_exempt, ip)
                     {
@@ -52,12 +57,12 @@ impl Plan {
             }
         }
         self.selection.guards.extend(guards);
-        is_admitted
+        if is_admitted { Ok(()) } else { Err((403, "Access is denied")) }
     }
 }
 
 /// The effect of the rules for the file that answers.
-enum Verdict {
+pub(super) enum Verdict {
     /// The plan has the file's guards as further steps.
     Proceed,
     /// The precompressed copy has guards that its original lacks.
@@ -66,84 +71,79 @@ enum Verdict {
     Refuse(u16, &'static str),
 }
 
-impl Proxy {
-    /// Continues a request whose lookup has found a file.
+/// Parses a head that has been accepted before, or that the proxy has written.
+pub(super) fn parse_head(text: &[u8]) -> Option<RequestHead<'_>> {
+    let limits = Limits { target_max: HEAD_CEILING, ..response_limits() };
+    let Outcome::Done { value, .. } = RequestReader::new(limits).next(text) else { return None };
+    Some(value)
+}
+
+impl Plan {
+    /// Applies the rules for the file that a lookup has found.
     pub(super) fn guard_file(
         &mut self,
-        conn: ConnId,
         request: FileRequest,
         file: OpenFile,
-        cx: &mut impl Context,
-    ) {
+        client: &ClientAddress,
+        app: &App,
+    ) -> Verdict {
         let answer = Answer {
             path: &file.path,
             link_target: file.link_target.as_deref(),
+            outside: file.outside.as_deref(),
             is_fallback: file.is_fallback,
             runs: request.files.runs_scripts && is_script(&file.path),
         };
-        let Some(verdict) = self.examine(conn, &answer, file.copy.as_deref(), || request.index_url(&file))
-        else {
-            return self.answer_with(conn, &request, file, cx);
-        };
-        let Some(plan) = self.plan_mut(conn) else { return };
-        plan.file = Some(request);
-        plan.found = matches!(verdict, Verdict::Proceed).then_some(file);
-        self.follow(conn, verdict, cx);
+        let verdict = self.examine(&answer, file.copy.as_deref(), || request.index_url(&file), client, app);
+        self.file = Some(request);
+        self.found = matches!(verdict, Verdict::Proceed).then_some(file);
+        verdict
     }
 
-    /// Continues a request to FastCGI replicas without a directory, for which the path alone selects the script.
-    pub(super) fn guard_script(&mut self, conn: ConnId, cx: &mut impl Context) {
-        let Some(plan) = self.plan_mut(conn) else { return };
-        let path = plan.script.as_ref().map(|script| script.name.clone()).unwrap_or_default();
-        let is_fallback = split_script(&plan.routes.inner_path(&plan.selection)).is_none();
-        let answer = Answer { path: &path, link_target: None, is_fallback, runs: true };
-        let verdict = self.examine(conn, &answer, None, || None).unwrap_or(Verdict::Proceed);
-        self.follow(conn, verdict, cx);
+    /// Applies the rules for the script of FastCGI replicas without a directory, for which the path alone selects the script.
+    pub(super) fn guard_script(&mut self, client: &ClientAddress, app: &App) -> Verdict {
+        let path = self.script.as_ref().map(|script| script.name.clone()).unwrap_or_default();
+        let is_fallback = split_script(&self.routes.inner_path(&self.selection)).is_none();
+        let answer = Answer { path: &path, is_fallback, runs: true, ..Answer::default() };
+        self.examine(&answer, None, || None, client, app)
     }
 
-    /// Returns `None` if no rule depends on the file.
     fn examine(
         &mut self,
-        conn: ConnId,
         answer: &Answer<'_>,
         copy: Option<&[u8]>,
         index_url: impl FnOnce() -> Option<String>,
-    ) -> Option<Verdict> {
-        let client = self.clients.get_mut(conn)?;
-        let plan = client.plan.as_deref_mut()?;
-        let text = plan.head.take()?;
-        let Outcome::Done { value: head, .. } = RequestReader::new(self.config.limits).next(&text) else {
-            return Some(Verdict::Refuse(400, "The request exceeds a limit that has just been lowered"));
-        };
-        let Plan { routes, selection, .. } = &*plan;
+        client: &ClientAddress,
+        app: &App,
+    ) -> Verdict {
+        let Self { routes, selection, examines_answer, .. } = self;
+        if !core::mem::take(examines_answer) || (copy.is_none() && routes.is_only_address(selection, answer))
+        {
+            return Verdict::Proceed;
+        }
+        let text = self.head.clone();
+        let Some(head) = parse_head(&text) else { return Verdict::Refuse(400, "The request is too large") };
         if answer.runs && !routes.may_run(&head, selection, answer) {
-            return Some(Verdict::Refuse(404, "Not found"));
+            return Verdict::Refuse(404, "Not found");
         }
         let guards = routes.further_guards(&head, selection, answer);
         let of_copy = copy.map(|path| routes.further_guards(&head, selection, &Answer { path, ..*answer }));
         if of_copy.iter().flatten().any(|guard| !guards.contains(guard)) {
-            plan.encodings = Encodings::default();
-            plan.head = Some(text.clone());
-            return Some(Verdict::SkipCopy);
+            self.encodings = Encodings::default();
+            self.examines_answer = true;
+            return Verdict::SkipCopy;
         }
-        plan.replaces_file = answer.runs && routes.replaces_file(selection, answer);
-        let has_access_rule = guards.iter().any(|guard| !matches!(guard, Guard::RateLimit(_)));
-        Some(if has_access_rule && let Some(url) = index_url() {
+        self.replaces_file = answer.runs && routes.replaces_file(selection, answer);
+        let has_access_rule =
+            guards.iter().any(|guard| !matches!(guard, Guard::RateLimit(_) | Guard::Internal));
+        if has_access_rule && let Some(url) = index_url() {
             Verdict::Redirect(url)
         } else if check_for_services(&head, &guards).is_err() {
             Verdict::Refuse(400, BAD_PATH)
-        } else if plan.require(guards, &head, &client.address, &self.apps[client.app]) {
-            Verdict::Proceed
+        } else if let Err((status, message)) = self.require(guards, &head, client, app) {
+            Verdict::Refuse(status, message)
         } else {
-            Verdict::Refuse(403, "Access is denied")
-        })
-    }
-
-    fn follow(&mut self, conn: ConnId, verdict: Verdict, cx: &mut impl Context) {
-        match verdict {
-            Verdict::Proceed | Verdict::SkipCopy => self.proceed(conn, cx),
-            Verdict::Redirect(url) => self.send_redirect(conn, 307, &url, cx),
-            Verdict::Refuse(status, message) => self.send_refusal(conn, status, message, cx),
+            Verdict::Proceed
         }
     }
 }

@@ -2,24 +2,30 @@
 //! and advances it.
 
 mod file_request;
+mod internal_redirect;
 mod jobs;
+mod releases;
 mod script;
 mod spool;
 mod transfer;
 
 pub(super) use file_request::FileRequest;
+pub(super) use internal_redirect::{ACCEL_REDIRECT, InternalRedirect};
 pub(super) use jobs::{Job, Jobs, LoginCheck, Product, new_jobs};
 pub(crate) use jobs::{PROXY_WORK, RequestKey};
+pub(super) use releases::Releases;
 pub(super) use script::Script;
 pub(super) use spool::{Reservation, Spool, SpoolDisk};
 pub(super) use transfer::{FileTransfer, Progress};
 
+use super::AppIndex;
 use crate::compression::Compressor;
 use crate::config::Settings;
 use crate::routes::ForwardAuth;
 use crate::routes::passwords::Credentials;
 use crate::rules::Bucket;
 use crate::selection::{Routes, Selection};
+use machine::Blob;
 use std::path::Path;
 use std::sync::Arc;
 use web::client::ClientRequest;
@@ -34,8 +40,13 @@ pub(crate) struct Plan {
     /// The routes at the start of the request, which a reload does not change.
     pub(crate) routes: Arc<Routes>,
     pub(crate) selection: Selection,
-    /// The client's head, if the rules for the file that answers will need it.
-    pub(crate) head: Option<Box<[u8]>>,
+    /// The application of `routes`. A route may lead to the replicas of another one.
+    pub(crate) app: AppIndex,
+    /// The request's head. It is empty unless the rules for the file that answers or an internal redirect may need it.
+    pub(crate) head: Box<[u8]>,
+    /// Whether the rules for the file that answers are still to be found.
+    pub(crate) examines_answer: bool,
+    pub(crate) redirect: Option<Box<InternalRedirect>>,
     pub(crate) buckets: Vec<Bucket>,
     pub(crate) logins: Vec<Login>,
     pub(crate) approvals: Vec<(Arc<ForwardAuth>, ClientRequest)>,
@@ -56,6 +67,8 @@ pub(crate) struct Plan {
     /// The cookies that the authentication service has set.
     pub(crate) cookies: Vec<Box<str>>,
     pub(crate) spool: Option<Spool>,
+    /// The rest of a body from the file cache.
+    pub(crate) content: Option<Blob>,
     pub(crate) download: Option<FileTransfer>,
     pub(crate) compressor: Option<Box<Compressor>>,
     /// Whether the request is in the queue for compression steps.

@@ -18,7 +18,7 @@ use crate::rules::{Affinity, prefers_html, values_in};
 use crate::timer::Timer;
 use machine::{Address, ConnId, Dial, Input};
 use wire::Outcome;
-use wire::http::{Asked, Body, Framing, HEAD_CEILING, RequestHead, RequestReader, Target};
+use wire::http::{Asked, HEAD_CEILING, RequestHead, RequestReader, Target};
 
 impl Proxy {
     pub(crate) fn on_client_open(
@@ -135,17 +135,9 @@ impl Proxy {
 
     fn begin_request(&mut self, conn: ConnId, head: &RequestHead<'_>, text: &[u8], cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
-        client.asked = head.asked();
+        client.begin_message(head, self.config.limits);
         client.version = head.version;
         client.keep_alive = head.persistent && !self.is_shutting_down;
-        client.is_idempotent = head.method.is_idempotent() && head.upgrade.is_none();
-        client.body = Body::new(head.framing, self.config.limits);
-        client.is_chunked = head.framing == Framing::Chunked;
-        client.is_grpc = client.is_chunked && head.fields.get("content-type").is_some_and(http2::is_grpc);
-        client.is_body_sent = false;
-        client.trailers.clear();
-        (client.attempts, client.attempts_forgiven) = (0, 0);
-        client.buffer.clear();
         let is_control =
             self.config.control_on_traffic_port && !self.apps.has_routes() && is_control_path(head.path());
         client.is_traffic &= !is_control;
@@ -176,7 +168,7 @@ impl Proxy {
     }
 
     /// Writes the head for the replica and chooses the request's key. The request's rules apply next.
-    fn prepare_forwarding(&mut self, conn: ConnId, head: &RequestHead<'_>, cx: &mut impl Context) {
+    pub(super) fn prepare_forwarding(&mut self, conn: ConnId, head: &RequestHead<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let app = &self.apps[client.app];
         let (trusted, added) = (&self.config.trusted_proxies, app.settings.config.forwarded_headers);

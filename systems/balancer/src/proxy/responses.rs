@@ -149,6 +149,19 @@ impl Proxy {
             self.set_deadline(to, cx.now() + self.settings_of(to).config.timeouts.response, cx);
             return true;
         }
+        if client.is_redirected_by(&head.fields) {
+            // The body is not read, so only a connection without one can be used again.
+            upstream.keep_alive = head.persistent
+                && upstream.fastcgi.is_none()
+                && used == input.bytes().len()
+                && matches!(head.framing, Framing::None | Framing::Length(0));
+            let (pool, index) = (upstream.pool, upstream.replica.index);
+            self.count_response(pool, index, head.status >= 500);
+            self.release_replica(conn, to, cx);
+            self.redirect_internally(to, &head.fields, cx);
+            input.consume(input.bytes().len());
+            return false;
+        }
         client.keep_alive &= client.body.is_done() && !client.has_ended() && !self.is_shutting_down;
         let (framing, wants_buffering) = headers::write_response(
             &mut self.scratch,
@@ -280,11 +293,18 @@ impl Proxy {
     /// Completes a forwarded response. The client's connection and the replica's connection are each either kept for
     /// another request or closed.
     pub(super) fn finish_response(&mut self, conn: ConnId, to: ConnId, cx: &mut impl Context) {
+        self.release_replica(conn, to, cx);
+        let is_compressed = self.clients.get(to).is_some_and(|client| client.compressor().is_some());
+        if is_compressed { self.request_step(to, cx) } else { self.end_response(to, cx) }
+    }
+
+    /// Ends a replica's part in a request that it has answered.
+    #[inline]
+    fn release_replica(&mut self, conn: ConnId, to: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(to) else { return };
         client.upstream = None;
         let took = cx.now().since(client.received_at);
         let is_request_complete = client.body.is_done() && !client.is_sending_spool();
-        let is_compressed = client.compressor().is_some();
         if let Some(upstream) = self.upstreams.get(conn) {
             self.pools[upstream.pool].responses.count_response(upstream.replica.index);
             self.metrics.latencies.record(took);
@@ -293,6 +313,5 @@ impl Proxy {
             }
         }
         self.release_upstream(conn, is_request_complete, cx);
-        if is_compressed { self.request_step(to, cx) } else { self.end_response(to, cx) }
     }
 }

@@ -35,11 +35,15 @@ impl Ruling {
         if client.affinity.is_some() || !rules.redirects.is_empty() {
             client.is_https = client.address.is_https(&head.fields);
         }
+        // After an internal redirect, a `Location` would show the path, and the plan has the rate limits that have not yet applied.
+        let is_from_client = || client.plan.as_ref().is_none_or(|plan| plan.redirect.is_none());
         let redirect = rules
             .redirects
             .iter()
             .find_map(|rule| Some((rule.status, rule.location(head, client.is_https)?)));
-        if let Some((status, location)) = redirect {
+        if let Some((status, location)) = redirect
+            && is_from_client()
+        {
             return Self::Redirect { status, location };
         }
         let origin_ip = || client.address.origin_ip(&head.fields, trusted);
@@ -53,6 +57,7 @@ impl Ruling {
             HeadEditor::new(&mut client.buffer).apply(&rules.request_headers, Some(origin));
         }
         if let Some(limit) = rules.rate_limit
+            && is_from_client()
             && let Some(ip) = origin_ip()
             && !is_one_of(&rules.rate_limit_exempt, ip)
         {

@@ -9,6 +9,7 @@ use super::Proxy;
 use super::applications::{App, BAD_PATH};
 use super::client::{Client, Phase};
 use super::error_responses::OwnResponse;
+use super::guarding::Verdict;
 use super::plan::{FileRequest, Job, Plan, RequestKey, Script};
 use crate::config::Settings;
 use crate::message::Context;
@@ -55,7 +56,11 @@ impl Plan {
             settings: settings.clone(),
             routes: routes.clone(),
             selection,
-            head: None,
+            app: client.app,
+            head: Box::default(),
+            examines_answer: false,
+            redirect: None,
+            content: None,
             buckets: Vec::new(),
             logins: Vec::new(),
             approvals: Vec::new(),
@@ -76,6 +81,17 @@ impl Plan {
         }
     }
 
+    /// Continues a request after an internal redirect.
+    fn inherit(&mut self, former: &mut Self) {
+        self.redirect = former.redirect.take();
+        self.request_id = former.request_id.take();
+        self.cookies = core::mem::take(&mut former.cookies);
+        self.file.iter_mut().for_each(|request| request.target = None);
+        if let Some((script, redirect)) = self.script.as_mut().zip(self.redirect.as_ref()) {
+            script.set("REQUEST_URI", &*redirect.first_target);
+        }
+    }
+
     /// Edits the head for the replica, before the header rules apply.
     pub(super) fn edit_request(&self, head: &mut Vec<u8>) {
         let mut head = HeadEditor::new(head);
@@ -89,6 +105,12 @@ impl Plan {
     pub(super) fn edit_response(&self, head: &mut HeadEditor<'_>) {
         if let Some(id) = &self.request_id {
             head.set(REQUEST_ID, id.as_bytes());
+        }
+        if let Some(redirect) = &self.redirect {
+            redirect.add_cookies(head);
+            if !head.is_error() {
+                redirect.describe_content(head);
+            }
         }
         self.cookies.iter().for_each(|cookie| head.add("Set-Cookie", cookie.as_bytes()));
     }
@@ -115,7 +137,9 @@ impl Proxy {
     ) -> bool {
         let Some(client) = self.clients.get_mut(conn) else { return false };
         let app = &self.apps[client.app];
-        let Some(routes) = &app.routes else { return true };
+        // A request has a plan already only after an internal redirect.
+        let former_routes = client.plan.as_ref().map(|former| former.routes.clone());
+        let Some(routes) = former_routes.as_ref().or(app.routes.as_ref()) else { return true };
         let Ok(mut selection) = routes.select(head) else {
             self.reject(conn, 400, BAD_PATH, cx);
             return false;
@@ -131,10 +155,18 @@ impl Proxy {
             client,
             app,
         ));
-        plan.head = routes.examines_answers(&plan.selection).then(|| text.into());
-        let is_admitted = plan.require(guards, head, &client.address, app);
-        plan.request_id =
-            handling.adds_request_id.then(|| request_id(head, client.address.is_trusted, &mut self.rng));
+        if let Some(former) = &mut client.plan {
+            plan.inherit(former);
+            client.end_plan(&mut self.jobs, cx);
+        }
+        plan.examines_answer = routes.examines_answers(&plan.selection);
+        if plan.examines_answer || handling.may_forward() {
+            plan.head = text.into();
+        }
+        let admission = plan.require(guards, head, &client.address, app);
+        if handling.adds_request_id {
+            plan.request_id.get_or_insert_with(|| request_id(head, client.address.is_trusted, &mut self.rng));
+        }
         client.log.take_if(|_| handling.is_unlogged);
         if let Some(entry) = &mut client.log {
             entry.request_id.clone_from(&plan.request_id);
@@ -142,10 +174,10 @@ impl Proxy {
         client.plan = Some(plan);
         let body_max = handling.body_max.unwrap_or(self.config.limits.body_max);
         client.body = Body::new(head.framing, Limits { body_max, ..self.config.limits });
-        if !is_admitted && handling.fixed.as_ref().is_some_and(|fixed| fixed.status == 404) {
+        if admission.is_err() && handling.fixed.as_ref().is_some_and(|fixed| fixed.status == 404) {
             self.send_refusal(conn, 404, wire::http::reason(404), cx);
-        } else if !is_admitted {
-            self.send_refusal(conn, 403, "Access is denied", cx);
+        } else if let Err((status, message)) = admission {
+            self.send_refusal(conn, status, message, cx);
         } else if matches!(head.framing, Framing::Length(length) if length > body_max) {
             self.reject(conn, 413, &format!("The request body is larger than {body_max} bytes"), cx);
         } else {
@@ -185,8 +217,9 @@ impl Proxy {
                 Some(file) => self.answer_with(conn, &request, file, cx),
                 None => self.look_up_file(key, request, cx),
             }
-        } else if handling.files.is_none() && plan.head.is_some() {
-            self.guard_script(conn, cx);
+        } else if handling.files.is_none() && plan.examines_answer {
+            let verdict = plan.guard_script(&client.address, &self.apps[client.app]);
+            self.follow_verdict(conn, verdict, cx);
         } else if handling.lacks_replicas {
             self.send_refusal(conn, 404, "Not found", cx);
         } else if core::mem::take(&mut plan.must_buffer)
@@ -202,11 +235,20 @@ impl Proxy {
         }
     }
 
+    pub(super) fn follow_verdict(&mut self, conn: ConnId, verdict: Verdict, cx: &mut impl Context) {
+        match verdict {
+            Verdict::Proceed | Verdict::SkipCopy => self.proceed(conn, cx),
+            Verdict::Redirect(url) => self.send_redirect(conn, 307, &url, cx),
+            Verdict::Refuse(status, message) => self.send_refusal(conn, status, message, cx),
+        }
+    }
+
     pub(crate) fn on_work_done(&mut self, result: Parcel, cx: &mut impl Context) {
         let (job, result) = self.jobs.on_work_done(result);
         let result = result.unwrap_or_else(|error| Err(io::Error::other(error)));
         match job {
             Job::Lookup(key, request) => self.on_looked_up(key, request, result, cx),
+            Job::Compress(work) => self.on_file_compressed(&work, cx),
             Job::Download(key) => self.on_download_read(key, result, cx),
             Job::Upload(key, attempt) => self.on_upload_read(key, attempt, result, cx),
             Job::Spill(key) => self.on_spilled(key, result, cx),

@@ -49,13 +49,16 @@ pub struct Access {
     pub passwords: AccessRule<Arc<Path>>,
     /// The service that approves each request.
     pub forward_auth: AccessRule<Arc<ForwardAuth>>,
+    /// Only requests that a replica has redirected with `X-Accel-Redirect` are admitted.
+    pub internal: AccessRule<()>,
 }
 
 impl Access {
     pub(crate) fn is_open(&self) -> bool {
-        let Self { allow, deny, passwords, forward_auth } = self;
+        let Self { allow, deny, passwords, forward_auth, internal } = self;
         allow.value().or(deny.value()).is_none()
             && passwords.value().is_none()
+            && internal.value().is_none()
             && forward_auth.value().is_none()
     }
 }
@@ -76,6 +79,7 @@ pub(crate) enum Guard {
     Deny(Arc<[Network]>),
     Passwords(Arc<Path>),
     Service(Arc<ForwardAuth>),
+    Internal,
     /// The limit of the route with this index. The application's index follows those of its routes.
     RateLimit(usize),
 }

@@ -155,6 +155,11 @@ impl<'a> HeadEditor<'a> {
         }
     }
 
+    /// Whether this is the head of a response with a status of at least 400.
+    pub(crate) fn is_error(&self) -> bool {
+        self.0.get("HTTP/1.1 ".len()).is_some_and(|digit| *digit >= b'4')
+    }
+
     pub(crate) fn values(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
         values_in(self.0, name)
     }

@@ -19,6 +19,8 @@ const ANY_NAME: &[u8] = b"/\0";
 pub(crate) struct Answer<'a> {
     pub(crate) path: &'a [u8],
     pub(crate) link_target: Option<&'a [u8]>,
+    /// The absolute path, if links have led to another directory.
+    pub(crate) outside: Option<&'a [u8]>,
     pub(crate) is_fallback: bool,
     /// Whether the file is run as a script.
     pub(crate) runs: bool,
@@ -65,7 +67,11 @@ impl Mount {
 
     /// Returns the address of a file that has `path` in another mount.
     fn address(&self, other: &Self, path: &[u8]) -> Option<Vec<u8>> {
-        let location = [&other.root, path].concat();
+        self.address_of(&[&other.root, path].concat())
+    }
+
+    /// Returns the address of the file with this absolute path.
+    fn address_of(&self, location: &[u8]) -> Option<Vec<u8>> {
         let inner = location.strip_prefix(&self.root[..]).filter(|inner| inner.starts_with(b"/"))?;
         Some([self.prefix.as_ref()?, inner].concat())
     }
@@ -87,8 +93,28 @@ impl Routes {
                 .is_some_and(|mount| mount.runs_scripts || self.guards.depends_on_routes())
     }
 
+    pub(crate) fn has_internal_route(&self) -> bool {
+        self.routes.iter().any(|route| route.settings.handling.access.internal.value().is_some())
+    }
+
     fn mount_of(&self, selection: &Selection) -> Option<&Mount> {
         self.mounts.iter().find(|mount| mount.route == selection.route)
+    }
+
+    /// Whether a static file has no address besides the request's path, and so no further guards. This spares most requests the search.
+    pub(crate) fn is_only_address(&self, selection: &Selection, answer: &Answer<'_>) -> bool {
+        let Some(own) = self.mount_of(selection) else { return false };
+        let is_apart = |other: &Mount| {
+            other.root == own.root
+                || !(other.root.starts_with(&own.root) || own.root.starts_with(&other.root))
+        };
+        !answer.runs
+            && answer.link_target.or(answer.outside).or(original_of(answer.path)).is_none()
+            && split_script(&selection.path).is_none()
+            && without_volume_version(answer.path) == answer.path
+            && selection.rewritten.is_none()
+            && selection.path.strip_prefix(&*self.stripped) == Some(answer.path)
+            && self.mounts.iter().all(is_apart)
     }
 
     /// Returns the guards of a file that the request does not have yet.
@@ -137,7 +163,7 @@ impl Routes {
         let is_overridden = matches(guarding, &selection.path);
         let is_for_pages = !self.is_for_files(deciding, selection);
         if answer.is_fallback {
-            let is_named = is_handling && self.routes[deciding].names_fallback && deciding < guarding;
+            let is_named = is_handling && self.names_fallback(deciding, answer) && deciding < guarding;
             is_named || (is_overridden && is_for_pages)
         } else if selection.rewritten.is_none() {
             is_overridden
@@ -150,6 +176,14 @@ impl Routes {
             is_overridden
                 && (is_for_pages || !is_replaced || file_name(&selection.path) == file_name(answer.path))
         }
+    }
+
+    /// Whether a route names this very file as its fallback. With `{path}`, the client chooses the file.
+    fn names_fallback(&self, route: usize, answer: &Answer<'_>) -> bool {
+        self.routes[route].names_fallback
+            && self.handling(route).files.as_ref().is_none_or(|files| {
+                files.directory.fallbacks.iter().any(|fallback| fallback.fixed() == Some(answer.path))
+            })
     }
 
     fn is_for_files(&self, route: usize, selection: &Selection) -> bool {
@@ -181,7 +215,16 @@ impl Routes {
                 addresses.extend(path.map(|path| Address { path, directory: mount.address(own, ANY_NAME) }));
             }
         }
+        for location in answer.outside.into_iter().chain(answer.outside.and_then(original_of)) {
+            addresses.extend(self.mounts_with(location).map(|(_, path)| Address { path, directory: None }));
+        }
         addresses
+    }
+
+    /// Returns the mounts that serve the file with this absolute path, each with the file's address.
+    fn mounts_with(&self, location: &[u8]) -> impl Iterator<Item = (&Mount, Vec<u8>)> {
+        let all = self.mounts.iter().filter_map(move |mount| Some((mount, mount.address_of(location)?)));
+        all.filter(|(mount, path)| self.routes[mount.route].matcher.matches_path(path, Exact))
     }
 
     /// Returns the addresses of a file in the request's route, and in the application if the route rewrites paths within its directory.
@@ -235,6 +278,9 @@ impl Routes {
             self.mounts.iter().any(|mount| !mount.runs_scripts && covers(mount))
         };
         !is_misled
+            && answer
+                .outside
+                .is_none_or(|location| self.mounts_with(location).all(|(mount, _)| mount.runs_scripts))
             && !is_static(answer.path)
             && !answer.link_target.map(without_volume_version).is_some_and(is_static)
     }

@@ -29,7 +29,7 @@ pub(super) struct GuardTable {
 impl GuardTable {
     /// The last of `routes` stands for the application.
     pub(super) fn new(routes: &[InnerRoute]) -> Self {
-        let mut kinds: [Kind; 5] = Default::default();
+        let mut kinds: [Kind; 6] = Default::default();
         for (index, InnerRoute { settings, .. }) in routes.iter().enumerate() {
             let is_application = index + 1 == routes.len();
             let access = &settings.handling.access;
@@ -38,6 +38,7 @@ impl GuardTable {
                 access.deny.map(|list| Guard::Deny(list[..].into())),
                 access.passwords.map(|file| Guard::Passwords(file.clone())),
                 access.forward_auth.map(|service| Guard::Service(service.clone())),
+                access.internal.map(|()| Guard::Internal),
                 match settings.rules.rate_limit {
                     _ if !is_application && settings.handling.rate_limit_scope.is_none() => AccessRule::Unset,
                     Some(_) => AccessRule::On(Guard::RateLimit(index)),

@@ -2,6 +2,7 @@
 
 use crate::config::{Files, Rewrite};
 use crate::routes::split_script;
+use std::sync::Arc;
 use web::files::{Conditions, Found, OpenFile};
 use wire::http::path::{encode, normalize};
 use wire::http::{Method, RequestHead};
@@ -9,11 +10,11 @@ use wire::http::{Method, RequestHead};
 /// The parts of a request that select a file and its response.
 #[derive(Debug)]
 pub(crate) struct FileRequest {
-    pub(crate) files: Files,
+    pub(crate) files: Arc<Files>,
     /// The normalized path within the directory. For a script, it ends with the script's name.
     pub(crate) path: Vec<u8>,
-    /// The path and the query as the client has sent them.
-    pub(crate) target: Box<str>,
+    /// The path and the query as the client has sent them. After an internal redirect, there is no URL that the client may see.
+    pub(crate) target: Option<Box<str>>,
     pub(crate) conditions: Conditions,
     pub(crate) is_read: bool,
     pub(crate) is_rewritten: bool,
@@ -21,7 +22,7 @@ pub(crate) struct FileRequest {
 
 impl FileRequest {
     pub(crate) fn new(
-        files: &Files,
+        files: &Arc<Files>,
         rewrite: Option<&Rewrite>,
         mut path: Vec<u8>,
         head: &RequestHead<'_>,
@@ -38,7 +39,7 @@ impl FileRequest {
         Self {
             files: files.clone(),
             path,
-            target,
+            target: Some(target),
             conditions: Conditions::of(&head.fields),
             is_read,
             is_rewritten,
@@ -75,7 +76,8 @@ impl FileRequest {
 
     /// Returns the target with a changed path. The URL is built from the normalized path, so it cannot name another host.
     fn url(&self, change: impl FnOnce(&[u8]) -> Option<Vec<u8>>) -> Option<String> {
-        let (path, query) = self.target.split_at(self.target.find('?').unwrap_or(self.target.len()));
+        let target = self.target.as_ref()?;
+        let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
         let mut url = String::new();
         encode(&change(&normalize(path).ok()?)?, &mut url);
         Some(url + query)

@@ -5,7 +5,7 @@ use machine::{BlockingWork, ConnId, Ticket, WORK_PENDING_MAX};
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
-use web::files::Found;
+use web::files::{Compression, Found};
 
 /// Distinguishes the proxy's work from the controller's.
 pub(crate) const PROXY_WORK: Ticket = Ticket(1);
@@ -14,6 +14,7 @@ pub(crate) const PROXY_WORK: Ticket = Ticket(1);
 #[derive(Debug)]
 pub(crate) enum Job {
     Lookup(RequestKey, FileRequest),
+    Compress(Arc<Compression>),
     Download(RequestKey),
     /// A read from a buffered body, for this attempt to send the request.
     Upload(RequestKey, usize),
