@@ -24,7 +24,7 @@ use std::time::Duration;
 /// A larger file is not kept uncompressed, because a core reads it in one step.
 const PLAIN_BYTES_MAX: u64 = 256 * 1024;
 /// A larger file is not kept compressed, because its first visitors wait until all of it is compressed.
-pub(super) const SOURCE_BYTES_MAX: u64 = 16 << 20;
+const SOURCE_BYTES_MAX: u64 = 16 << 20;
 /// The approximate memory of an entry without its content.
 const ENTRY_BYTES: usize = 320;
 /// The number of files that are compressed at a time. Each takes an encoder and a thread.

@@ -1,7 +1,6 @@
 //! Conditional requests and ranges (RFC 9110 sections 13 and 14). Where the RFC leaves a choice, the response is the one that nginx gives.
 
 use super::body::{FileBody, Part};
-use super::cache::SOURCE_BYTES_MAX;
 use super::directory::OpenFile;
 use super::opening::Stamp;
 use crate::encoding::Encoding;
@@ -13,6 +12,8 @@ use wire::http::{Fields, HeadWriter, date, tokens};
 
 /// A request for more ranges gets the whole file.
 const RANGES_MAX: usize = 64;
+/// Each copy of a file up to this size has its own entity tag.
+const SMALL_BYTES_MAX: u64 = 16 << 20;
 /// The usual entity tags fit into this capacity.
 const TAG_BYTES: usize = 48;
 
@@ -163,7 +164,7 @@ impl FileResponse {
 /// its change time. That of a large file does not, so that a download can resume from a copy in another release or on another server.
 fn entity_tag(Stamp { identity, seconds, nanos }: Stamp, encoding: Option<Encoding>) -> String {
     let size = identity.size;
-    let version = if size <= SOURCE_BYTES_MAX {
+    let version = if size <= SMALL_BYTES_MAX {
         identity.changed_nanos ^ identity.inode.rotate_left(32)
     } else {
         nanos as u64
