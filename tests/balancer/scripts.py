@@ -24,6 +24,13 @@ FILES = [
 ]
 # These files are links into the directory `shared`.
 LINKED = ["/linked.css", "/admin/linked.css", "/uploads/linked.css"]
+# This replica only passes its health checks.
+LISTENER = """
+import os, socket
+server = socket.create_server(("127.0.0.1", int(os.environ["PORT"])))
+while True:
+    server.accept()[0].close()
+"""
 
 
 class ScriptNamer(socketserver.StreamRequestHandler):
@@ -53,6 +60,8 @@ def serving_scripts(config):
             for path in FILES:
                 site.write(f"site{path}", "<?php" if path.endswith(".php") else path)
             site.write("site/send.php", "<?php")
+            site.write("site/listen.py", LISTENER)
+            (site.folder / "current").symlink_to("site")
             for path in LINKED:
                 (site.folder / f"site{path}").symlink_to(site.write(f"shared{path}", path))
             (site.folder / "site/to-admin").symlink_to("admin")

@@ -8,7 +8,9 @@ import collections
 import json
 import random
 import re
+import sys
 
+import pytest
 from support.seeds import selected_seeds
 
 from balancer.routed import Echo, origin
@@ -144,11 +146,10 @@ def check_request(site, app, number, seen):
         assert response.headers["Cache-Control"] == "private", context
 
 
-def test_no_file_or_script_answers_without_its_guards(full):
-    seeds = selected_seeds(2000 if full else SEEDS_PER_BALANCER)
-    seen = collections.Counter()
+@pytest.fixture
+def guards():
     with origin(Service) as service:
-        guards = {
+        yield {
             "allow": "127.1.0.0/16",
             "deny": ["127.0.0.0/24", "127.1.0.0/24"],
             "basic-auth-file": "users",
@@ -156,13 +157,34 @@ def test_no_file_or_script_answers_without_its_guards(full):
             "rate-limit": "1/d",
             "internal": True,
         }
-        for start in range(0, len(seeds), SEEDS_PER_BALANCER):
-            apps = [Application(seed, guards) for seed in seeds[start : start + SEEDS_PER_BALANCER]]
-            with serving_scripts("".join(app.config() for app in apps)) as site:
-                for app in apps:
-                    for number in range(REQUESTS_PER_SEED):
-                        check_request(site, app, number, seen)
-                seen += {"cache": site.balancer.metric("balancer_file_cache_hits_total")}
+
+
+def test_no_file_or_script_answers_without_its_guards(guards, full):
+    seeds = selected_seeds(2000 if full else SEEDS_PER_BALANCER)
+    seen = collections.Counter()
+    for start in range(0, len(seeds), SEEDS_PER_BALANCER):
+        apps = [Application(seed, guards) for seed in seeds[start : start + SEEDS_PER_BALANCER]]
+        with serving_scripts("".join(app.config() for app in apps)) as site:
+            for app in apps:
+                for number in range(REQUESTS_PER_SEED):
+                    check_request(site, app, number, seen)
+            seen += {"cache": site.balancer.metric("balancer_file_cache_hits_total")}
     assert len(seeds) < SEEDS_PER_BALANCER or seen.keys() >= {*OFF, "cache", 200, 307, 401, 403, 404}, (
         f"never exercised: {seen}"
     )
+
+
+def test_no_file_of_another_version_answers_without_its_guards(guards, full):
+    """The applications start while `current` leads to the site, and then it becomes an empty directory."""
+    apps = [Application(seed, guards) for seed in selected_seeds(40 if full else 5)]
+    replica = f'replica-command = "{sys.executable} -S listen.py"\nreplica-protocol = "fastcgi"\nreplicas = 1'
+    config = "".join(f'{app.config()}[[app.{app.name}.route]]\npattern = "/"\n' for app in apps)
+    config = config.replace('"site"', '"current"').replace("route]]", "route]]\nsearch-versions = true")
+    seen = collections.Counter()
+    with serving_scripts(config.replace("FASTCGI", f'{replica}\nreplica-directory = "current"')) as site:
+        (site.folder / "current").unlink()
+        (site.folder / "current").mkdir()
+        for app in apps:
+            for number in range(3 * REQUESTS_PER_SEED):
+                check_request(site, app, number, seen)
+    assert len(apps) < 5 or seen[200], f"never exercised: {seen}"

@@ -8,7 +8,7 @@ import pytest
 from support.ports import claim
 from support.web_servers import start_server
 
-from balancer.routed import fetch, serving, text_of
+from balancer.routed import Echo, fetch, origin, serving, text_of
 
 CONFIG = """
 [app.shop]
@@ -134,3 +134,17 @@ def test_fallbacks_are_tried_in_order_and_force_no_charset(site):
     for name in ["a", "a.html", "a/", "%61", "c", "missing"] * 2:
         assert compare(site, f"/pages/{name}?size=9") == 200
     compare(site, "/pages/a", ["Content-Type"])
+
+
+def test_the_connection_continues_only_if_the_body_was_read():
+    class Hasty(Echo):
+        def do_POST(self):
+            self.send(200, b"", {"X-Accel-Redirect": "/vault/a.txt"})
+
+    with origin(Hasty) as replica, serving(CONFIG.replace("REPLICA", f'replica-address = "{replica.address}"')) as site:
+        site.write("store/a.txt", "content")
+        request = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n".format
+        with site.connect() as connection, connection.makefile("rb") as stream:
+            connection.sendall((request(0) * 2 + request(100)).encode())
+            received = stream.read()
+        assert (received.count(b"\r\n\r\ncontent"), received.count(b"Connection: close")) == (3, 1)
