@@ -119,6 +119,45 @@ def test_passwords_of_each_scheme_are_checked_against_the_current_file():
         until(lambda: site.get("/", login("dora", "secret")).status == 401, "the removed user to be refused")
 
 
+def test_sha_crypt_hashes_of_openssl_are_checked_within_their_bounds():
+    inputs = [("salt", "secret"), ("rounds=1000$a_b", "für:dich" * 20), ("rounds=1001$" + "s" * 20, "x")]
+    users = [(word, openssl("passwd", kind, "-salt", salt, word)) for kind in ["-5", "-6"] for salt, word in inputs]
+    with serving('[app.shop]\nREPLICA\nbasic-auth-file = "users"') as site:
+        site.write("users", b"".join(b"%d:%s" % (user, text) for user, (_, text) in enumerate(users)))
+        site.run("check")
+        for user, (word, _) in enumerate(users):
+            statuses = [site.get("/", login(user, each)).status for each in [word, word[:-1], word + "x" * 5000]]
+            assert statuses == [200, 401, 401], user
+        text = users[1][1]
+        for wrong in [text[:-2], *(text.replace(b"1000", count, 1) for count in [b"999", b"1000001", b"-1"])]:
+            site.write("users", b"anna:" + wrong)
+            assert "1,000,000 rounds" in site.run("check", status=2)
+            assert site.get("/", login("anna", "x")).status == 500
+
+
+class TokenExchange(Echo):
+    def do_GET(self):
+        self.server.begun.append(self.headers)
+        self.send(200, b"", {"Authorization": "Bearer service"})
+
+
+def test_a_service_gets_the_credentials_that_it_replaces():
+    names = ["Authorization", "Proxy-Authorization", "Cookie", "X-Api-Key", "Content-Type", "Date", "Origin"]
+    sent = {name: f"client's {name}" for name in names}
+    with origin(TokenExchange) as service:
+        rules = f'forward-auth = "http://{service.address}/"\nforward-auth-headers = ["Authorization", "Cookie"]'
+        with serving(f"[app.shop]\nREPLICA\n{rules}") as site:
+            headers = {**sent, "Host": "shop.example:81", "X-Real-IP": "forged", "X-Forwarded-Port": "1"}
+            seen = site.seen("/", headers, method="POST", body=b"x")["headers"]
+    assert (seen["authorization"], seen.get("cookie"), seen.get("proxy-authorization")) == (
+        "Bearer service",
+        None,
+        None,
+    )
+    for name, value in {**sent, "X-Real-IP": "127.0.0.1", "X-Forwarded-Port": "81"}.items():
+        assert service.begun[0].get_all(name) == [value]
+
+
 class Service(Echo):
     def do_GET(self):
         self.server.begun.append(self.headers)

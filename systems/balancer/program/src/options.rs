@@ -280,7 +280,7 @@ pub(super) struct HealthOptions {
     /// 200-399]
     #[arg(long, env = "RINGWISE_HEALTH_STATUS", value_name = "STATUS", value_parser = statuses)]
     pub(super) health_status: Option<Statuses>,
-    /// Host header of health checks [default: the replica's address]
+    /// Host header of health checks [default: the replica's address, then the application's host]
     #[arg(long, env = "RINGWISE_HEALTH_HOST", value_name = "NAME", value_parser = health_host)]
     pub(super) health_host: Option<Box<str>>,
     /// Interval between health checks; at least 10ms

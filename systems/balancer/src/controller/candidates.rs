@@ -107,6 +107,14 @@ fn new_version(order: Order, next: &History) -> &Version {
 /// enough that the candidate accepts connections, because servers such as gunicorn listen before they load the application.
 fn first_request(route: &Route) -> HealthCheck {
     let prefix = if route.strips_path { "" } else { &route.path };
-    let host = route.hosts.first().map(|host| host.replace('*', "www").into());
-    HealthCheck::Http { path: format!("{prefix}/").into(), host, statuses: vec![(200, 499)] }
+    HealthCheck::Http {
+        path: format!("{prefix}/").into(),
+        host: example_host(route),
+        statuses: vec![(200, 499)],
+    }
+}
+
+/// Returns a host under which visitors reach an application.
+pub(super) fn example_host(route: &Route) -> Option<Box<str>> {
+    route.hosts.first().map(|host| host.replace('*', "www").into())
 }

@@ -2,6 +2,7 @@
 //! them, and this module executes the registry's actions. A balancer without applications has a single pool, the *default
 //! pool*.
 
+use super::candidates::example_host;
 use super::{Controller, Phase, log};
 use crate::config::{Driver, HealthCheck, Role, Run, Settings, Version};
 use crate::docker::{Engine, Template};
@@ -234,9 +235,13 @@ impl Controller {
                     HealthCheck::Connect => pool.settings.checks_http2_preface,
                     HealthCheck::Http { .. } => pool.registry.has_http2,
                 };
+                let lacks_host =
+                    matches!(pool.settings.config.health.check, HealthCheck::Http { host: None, .. });
+                let app = self.apps.get(&pool.app).filter(|_| lacks_host);
+                let app_host = app.and_then(|app| example_host(&app.configured.route));
                 pool.probes.check_health_over(
                     dial,
-                    CheckStyle { is_http2, is_as_https: pool.settings.checks_as_https },
+                    CheckStyle { is_http2, is_as_https: pool.settings.checks_as_https, app_host },
                     replica,
                     &check,
                     cx,

@@ -2,11 +2,15 @@
 //!
 //! Each probe opens a new connection, because a replica that serves old connections but accepts no new ones is not
 //! healthy. Only HTTP/2 checks may share a connection. A probe produces exactly one result unless it is cancelled.
+//!
+//! Some applications accept only their own host name, and others answer health checks only under their address. Without `health-host`, a
+//! check therefore names the address, and is repeated with the application's host if the replica refuses that. Once a replica has passed, it
+//! always gets the same host, so that another virtual host cannot hide a later failure.
 
 use crate::config::HealthCheck;
 use crate::http2;
 use crate::message::Context;
-use crate::replica_id::ReplicaInstance;
+use crate::replica_id::{ReplicaIndex, ReplicaInstance};
 use machine::{Address, ConnId, Dial, Input, Instant};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,6 +20,9 @@ use web::client::{ClientErrorKind, ClientRequest, ResponseDecoder};
 
 /// The connect timeout when checking a local port.
 const PORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The statuses with which servers refuse an unknown host: Django and ASP.NET use 400, Rails and Vite 403, and virtual hosts 404 or 421.
+const HOST_REFUSALS: [u16; 4] = [400, 403, 404, 421];
 
 /// The result of a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,11 +72,13 @@ impl fmt::Display for CheckFailure {
 }
 
 /// How a health check is sent.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct CheckStyle {
     pub(crate) is_http2: bool,
     /// Whether the request looks like that of a visitor who uses HTTPS.
     pub(crate) is_as_https: bool,
+    /// The application's host, unless the check has a configured host.
+    pub(crate) app_host: Option<Box<str>>,
 }
 
 #[derive(Debug)]
@@ -90,7 +99,11 @@ enum ProbeKind {
 
 #[derive(Debug)]
 struct HttpProbe {
-    at: Address,
+    dial: Dial,
+    style: CheckStyle,
+    host: Box<str>,
+    /// Whether the replica has passed a check with this host and path.
+    has_passed: bool,
     path: Box<str>,
     statuses: Vec<(u16, u16)>,
     decoder: ResponseDecoder,
@@ -98,6 +111,41 @@ struct HttpProbe {
 }
 
 impl HttpProbe {
+    /// Sends the request on a new connection.
+    fn send(&mut self, cx: &mut impl Context) -> ConnId {
+        self.decoder = ResponseDecoder::new(0);
+        self.is_open = false;
+        let conn = http2::dial(self.dial.clone(), self.style.is_http2, cx);
+        let mut request =
+            ClientRequest::get(&self.path).header("Host", &*self.host).header("Connection", "close");
+        if self.style.is_as_https {
+            request = request.header("X-Forwarded-Proto", "https");
+        }
+        match request.to_bytes() {
+            Ok(bytes) => cx.write(conn, &bytes),
+            // The path or the host is invalid, which the option parser normally prevents. No request is sent, so the check fails.
+            Err(_) => cx.close_write(conn),
+        }
+        conn
+    }
+
+    fn may_be_refused_host(&self) -> bool {
+        !self.has_passed && HOST_REFUSALS.contains(&self.decoder.response.status)
+    }
+
+    /// Returns the end of a failure's message, if another host might pass. Without an application's host, 404 rather means a wrong path.
+    fn host_advice(&self) -> String {
+        let is_relevant = match self.style.app_host {
+            Some(_) => !self.has_passed,
+            None => self.may_be_refused_host() && self.decoder.response.status != 404,
+        };
+        if is_relevant {
+            format!(" (for the host {}, which --health-host changes)", self.host)
+        } else {
+            String::new()
+        }
+    }
+
     /// Returns the outcome of the check once the response head is complete.
     fn read(&mut self, input: &mut Input<'_>) -> Option<Result<(), CheckFailure>> {
         let is_expected =
@@ -110,7 +158,9 @@ impl HttpProbe {
                 other => format!("an error: {other}"),
             },
             status if is_expected(status) => return Some(Ok(())),
-            status => format!("status {status}, expected {}", format_statuses(&self.statuses)),
+            status => {
+                format!("status {status}, expected {}{}", format_statuses(&self.statuses), self.host_advice())
+            }
         };
         Some(Err(CheckFailure::Did(format!("answered GET {} with {wrong}", self.path))))
     }
@@ -124,10 +174,19 @@ fn format_statuses(statuses: &[(u16, u16)]) -> String {
     statuses.iter().map(range).collect::<Vec<_>>().join(" or ")
 }
 
+#[derive(Debug)]
+struct PassedCheck {
+    replica: ReplicaInstance,
+    host: Box<str>,
+    path: Box<str>,
+}
+
 /// The probes in progress.
 #[derive(Debug, Default)]
 pub struct Probes {
     by_conn: BTreeMap<ConnId, Probe>,
+    /// The latest HTTP check that each replica has passed.
+    passed: BTreeMap<ReplicaIndex, PassedCheck>,
 }
 
 impl Probes {
@@ -179,28 +238,25 @@ impl Probes {
         cx: &mut impl Context,
     ) {
         let at = dial.to.clone();
-        let conn = http2::dial(dial, style.is_http2, cx);
-        let kind = match check {
-            HealthCheck::Connect => ProbeKind::Connect(at),
+        let (conn, kind) = match check {
+            HealthCheck::Connect => (http2::dial(dial, style.is_http2, cx), ProbeKind::Connect(at)),
             HealthCheck::Http { path, host, statuses } => {
-                let host = host.as_deref().map_or_else(|| at.to_string(), str::to_owned);
-                let mut request = ClientRequest::get(path).header("Host", host).header("Connection", "close");
-                if style.is_as_https {
-                    request = request.header("X-Forwarded-Proto", "https");
-                }
-                match request.to_bytes() {
-                    Ok(bytes) => cx.write(conn, &bytes),
-                    // The path or the host is invalid, which the option parser normally prevents. No request is
-                    // sent, so the check fails.
-                    Err(_) => cx.close_write(conn),
-                }
-                ProbeKind::Http(Box::new(HttpProbe {
-                    at,
+                let usual = host.clone().unwrap_or_else(|| at.to_string().into());
+                let passed = self.passed.get(&replica.index).filter(|passed| {
+                    let is_current = passed.host == usual || Some(&passed.host) == style.app_host.as_ref();
+                    passed.replica == replica && passed.path == *path && is_current
+                });
+                let mut http = Box::new(HttpProbe {
+                    dial,
+                    style,
+                    host: passed.map_or(usual, |passed| passed.host.clone()),
+                    has_passed: passed.is_some(),
                     path: path.clone(),
                     statuses: statuses.clone(),
                     decoder: ResponseDecoder::new(0),
                     is_open: false,
-                }))
+                });
+                (http.send(cx), ProbeKind::Http(http))
             }
         };
         self.by_conn.insert(conn, Probe { replica, kind });
@@ -248,9 +304,19 @@ impl Probes {
         let ProbeKind::Http(http) = &mut probe.kind else { return None };
         let outcome = http.read(input)?;
         input.consume(input.bytes().len());
-        let replica = probe.replica;
-        self.by_conn.remove(&conn);
         cx.close(conn);
+        let Probe { replica, kind: ProbeKind::Http(mut http) } = self.by_conn.remove(&conn)? else {
+            return None;
+        };
+        if outcome.is_ok() {
+            self.passed.insert(replica.index, PassedCheck { replica, host: http.host, path: http.path });
+        } else if http.may_be_refused_host()
+            && let Some(host) = http.style.app_host.clone().filter(|host| *host != http.host)
+        {
+            http.host = host;
+            self.by_conn.insert(http.send(cx), Probe { replica, kind: ProbeKind::Http(http) });
+            return None;
+        }
         Some(ProbeResult::Health(replica, outcome))
     }
 
@@ -269,11 +335,13 @@ impl Probes {
                 let is_last = self.by_conn.values().all(|probe| probe.replica != replica);
                 return is_last.then_some(ProbeResult::Port(replica, true));
             }
-            ProbeKind::Http(http) if http.is_open => {
-                CheckFailure::Did(format!("ended the connection of GET {} without a response", http.path))
-            }
+            ProbeKind::Http(http) if http.is_open => CheckFailure::Did(format!(
+                "ended the connection of GET {} without a response{}",
+                http.path,
+                http.host_advice()
+            )),
             ProbeKind::Connect(at) => CheckFailure::no_response(&HealthCheck::Connect, &at),
-            ProbeKind::Http(http) => CheckFailure::no_response(&HealthCheck::Connect, &http.at),
+            ProbeKind::Http(http) => CheckFailure::no_response(&HealthCheck::Connect, &http.dial.to),
         };
         Some(ProbeResult::Health(replica, Err(failure)))
     }

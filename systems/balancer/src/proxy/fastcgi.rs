@@ -6,6 +6,7 @@
 use super::client::Client;
 use crate::config::response_limits;
 use crate::message::Context;
+use crate::rules::HeadEditor;
 use machine::ConnId;
 use wire::Outcome;
 use wire::http::{HEAD_CEILING, Limits, RequestReader};
@@ -29,7 +30,25 @@ impl Client {
         let Outcome::Done { value: head, .. } = RequestReader::new(limits).next(&self.buffer) else {
             return false;
         };
-        script.translate(&head).map(|records| self.buffer = records).is_some()
+        script.translate(&head, cx.local_address(conn)).map(|records| self.buffer = records).is_some()
+    }
+
+    /// Edits the head of a script's response as its web server must. Caches need the date to compute the age of a response.
+    pub(super) fn complete_script_head(&self, head: &mut Vec<u8>, status: u16, date: &[u8]) {
+        let mut head = HeadEditor::new(head);
+        if head.values("date").next().is_none() {
+            head.add("Date", date);
+        }
+        // An empty value is how a script turns off PHP's default type.
+        if status == 204 || head.values("content-type").all(<[u8]>::is_empty) {
+            head.remove("content-type");
+        }
+        // These are instructions for nginx, which may be the proxy in front of the balancer.
+        if !self.address.is_trusted {
+            ["x-accel-expires", "x-accel-limit-rate", "x-accel-charset"]
+                .into_iter()
+                .for_each(|name| head.remove(name));
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 
 use super::client::Client;
 use super::error_responses::OwnResponse;
-use super::forwarded::ClientAddress;
+use super::forwarded::{ClientAddress, host_port};
 use super::plan::RequestKey;
 use crate::config::Network;
 use crate::routes::ForwardAuth;
@@ -20,17 +20,12 @@ use wire::http::trailers::is_of_proxy;
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// The headers that describe one message or connection, and are therefore passed in neither direction.
-const OWN_HEADERS: [&str; 9] = [
-    "host",
-    "connection",
-    "keep-alive",
-    "content-length",
-    "transfer-encoding",
-    "trailer",
-    "expect",
-    "date",
-    "content-type",
-];
+const OWN_HEADERS: [&str; 7] =
+    ["host", "connection", "keep-alive", "content-length", "transfer-encoding", "trailer", "expect"];
+
+/// The service gets these headers even if it replaces them for the replica. A client's other `forward-auth-headers` only claim an identity,
+/// and a service that copies them to its response would confirm the claim.
+const CREDENTIALS: [&str; 3] = ["authorization", "cookie", "x-api-key"];
 
 /// The HTTP client for authentication services.
 pub(crate) type Approvals = HttpClient<(RequestKey, Arc<ForwardAuth>)>;
@@ -52,7 +47,9 @@ pub(super) fn request(
     let mut target = String::new();
     encode(path, &mut target);
     target.extend(head.query().into_iter().flat_map(|query| ["?", query]));
-    let scheme = if client.is_https(&head.fields) { "https" } else { "http" };
+    let origin = client.origin(&head.fields, trusted);
+    let is_https = client.is_https(&head.fields);
+    let scheme = if is_https { "https" } else { "http" };
     let host = head.host.unwrap_or_default();
     let url = format!("{scheme}://{host}{target}");
     let description = [
@@ -60,18 +57,23 @@ pub(super) fn request(
         ("X-Forwarded-Proto", scheme),
         ("X-Forwarded-Host", host),
         ("X-Forwarded-Uri", &target),
-        ("X-Forwarded-For", client.origin(&head.fields, trusted)),
+        ("X-Forwarded-Port", host_port(host, is_https)),
+        ("X-Forwarded-For", origin),
+        ("X-Real-IP", origin),
         ("X-Original-Method", head.method.as_str()),
         ("X-Original-URI", &target),
         ("X-Original-URL", &url),
     ];
+    let is_identity = |name: &&str| !CREDENTIALS.iter().any(|known| name.eq_ignore_ascii_case(known));
     let names = description
         .iter()
         .map(|(name, _)| *name)
         .chain(OWN_HEADERS)
-        .chain(service.headers.iter().map(|name| &**name));
+        .chain(service.headers.iter().map(|name| &**name).filter(is_identity));
     let is_passed = |name: &[u8]| !is_of_proxy(name) && !names.clone().any(|own| is_same_name(name, own));
-    let passed = head.fields.end_to_end().filter(|field| is_passed(field.name()));
+    // This header is meant for the proxy, for which the service decides. Authelia reads it.
+    let for_proxy = head.fields.iter().filter(|field| field.is("proxy-authorization"));
+    let passed = head.fields.end_to_end().filter(|field| is_passed(field.name())).chain(for_proxy);
     let request = passed.fold(ClientRequest::get(&service.url), |request, field| {
         request.header(String::from_utf8_lossy(field.name()), field.value())
     });
@@ -96,8 +98,9 @@ pub(super) fn apply_approval(client: &mut Client, service: &ForwardAuth, respons
 /// Returns the response for a client whom the service has not approved.
 pub(super) fn refusal(response: &ClientResponse) -> OwnResponse<'_> {
     let media = response.header("content-type").unwrap_or("text/plain");
-    let passed =
-        response.headers().filter(|(name, _)| !OWN_HEADERS.iter().any(|own| name.eq_ignore_ascii_case(own)));
+    let passed = response.headers().filter(|(name, _)| {
+        !OWN_HEADERS.iter().chain(&["date", "content-type"]).any(|own| name.eq_ignore_ascii_case(own))
+    });
     let own = OwnResponse::new(response.status, media, &response.body[..]);
     passed.fold(own, |own, (name, value)| own.with_header(name, value))
 }

@@ -6,6 +6,7 @@
 //! proxy does not.
 
 use crate::config::{ForwardedHeaders, Network};
+use crate::routing::host_name;
 use machine::Address;
 use std::net::{IpAddr, SocketAddr};
 use wire::http::{Field, Fields, HeadWriter, RequestHead, Unsayable, tokens};
@@ -22,6 +23,7 @@ pub(super) struct ClientAddress {
     pub(super) text: Box<str>,
     /// `None` for a unix socket of this machine.
     pub(super) ip: Option<IpAddr>,
+    pub(super) port: Option<u16>,
     /// Whether the client is a trusted proxy.
     pub(super) is_trusted: bool,
     pub(super) is_tls: bool,
@@ -32,12 +34,13 @@ pub(super) struct ClientAddress {
 
 impl ClientAddress {
     pub(super) fn new(from: &Address, trusted: &[Network]) -> Self {
-        let ip = match from {
-            Address::Ip(address) => Some(address.ip().to_canonical()),
-            Address::Unix(_) | Address::Name(..) => None,
+        let (ip, port) = match from {
+            Address::Ip(address) => (Some(address.ip().to_canonical()), Some(address.port())),
+            Address::Unix(_) | Address::Name(..) => (None, None),
         };
         let text = ip.map_or_else(|| "unknown".into(), |ip| ip.to_string().into());
-        let mut address = Self { text, ip, is_trusted: false, is_tls: false, is_http2: false, session: None };
+        let mut address =
+            Self { text, ip, port, is_trusted: false, is_tls: false, is_http2: false, session: None };
         address.set_trust(trusted);
         address
     }
@@ -117,6 +120,12 @@ impl<'a> Origin<'a> {
 pub(super) fn reported_scheme<'a>(fields: &Fields<'a>) -> Option<&'a [u8]> {
     let first = |name| tokens(fields.get(name)?).next();
     first("x-forwarded-proto").or_else(|| parameter(first("forwarded")?, "proto"))
+}
+
+/// Returns the port to which the original client has connected, according to its `Host`.
+pub(super) fn host_port(host: &str, is_https: bool) -> &str {
+    let port = host[host_name(host).len()..].rsplit_once(':').map(|(_, port)| port);
+    port.filter(|port| !port.is_empty()).unwrap_or(if is_https { "443" } else { "80" })
 }
 
 pub(super) fn is_one_of(networks: &[Network], ip: IpAddr) -> bool {

@@ -192,6 +192,9 @@ impl Proxy {
         let pool = upstream.pool;
         let (index, is_error) = (upstream.replica.index, head.status >= 500);
         let is_complete = upstream.is_complete();
+        if upstream.fastcgi.is_some() {
+            client.complete_script_head(&mut self.scratch, head.status, &self.date.at(cx.wall_time()));
+        }
         site_rules::edit_response(
             &mut self.scratch,
             client,

@@ -2,6 +2,7 @@
 
 use data_encoding::BASE64;
 use md5::{Digest as _, Md5};
+use sha_crypt::{Params, sha256_crypt, sha512_crypt};
 use sha1::Sha1;
 use std::path::Path;
 use web::files::links::{self, Purpose};
@@ -9,7 +10,11 @@ use wire::auth::is_same;
 
 /// The size limit of a password file, which is enough for 50,000 users.
 const FILE_KIB_MAX: u64 = 4096;
-const UNSUPPORTED: &str = "is not hashed with bcrypt, apr1 or SHA-1; set it again with `htpasswd -B`";
+/// A longer password is wrong, as in libxcrypt. The cost of a crypt(3) hash grows with the length, which the client chooses.
+const PASSWORD_BYTES_MAX: usize = 511;
+/// This admits passlib's default of 656,000 rounds. The format allows a billion, which would occupy a thread for minutes.
+const ROUNDS_MAX: u32 = 1_000_000;
+const UNSUPPORTED: &str = "is not hashed with bcrypt, apr1, SHA-1, or SHA-2 with 1,000 to 1,000,000 rounds; set it again with `htpasswd -B`";
 
 /// A name and a password from `Authorization: Basic`.
 pub(crate) struct Credentials {
@@ -43,6 +48,44 @@ enum Scheme<'a> {
     Bcrypt,
     Md5 { magic: &'static str, salt: &'a str },
     Sha1,
+    Sha2(ShaHash<'a>),
+}
+
+/// A hash of the form `$5$[rounds=N$]SALT$DIGEST` for SHA-256, or with `$6$` for SHA-512.
+struct ShaHash<'a> {
+    is_sha512: bool,
+    rounds: Params,
+    salt: &'a str,
+    digest: &'a str,
+}
+
+impl<'a> ShaHash<'a> {
+    fn parse(hash: &'a str) -> Option<Self> {
+        let (id, rounds, salt, digest) = match hash.splitn(6, '$').collect::<Vec<_>>()[..] {
+            ["", id, salt, digest] => (id, 5000, salt, digest),
+            ["", id, rounds, salt, digest] => {
+                (id, rounds.strip_prefix("rounds=")?.parse().ok()?, salt, digest)
+            }
+            _ => return None,
+        };
+        let is_valid = matches!((id, digest.len()), ("5", 43) | ("6", 86)) && rounds <= ROUNDS_MAX;
+        is_valid.then_some(Self { is_sha512: id == "6", rounds: Params::new(rounds).ok()?, salt, digest })
+    }
+
+    fn is_of(&self, password: &[u8]) -> bool {
+        let digest = if self.is_sha512 {
+            sha512_crypt(password, self.salt.as_bytes(), self.rounds).to_vec()
+        } else {
+            sha256_crypt(password, self.salt.as_bytes(), self.rounds).to_vec()
+        };
+        // Each group of the output takes one byte from each third of the digest. The two variants rotate the groups in opposite directions.
+        let third = digest.len() / 3;
+        let step = if self.is_sha512 { 1 } else { 2 };
+        let groups =
+            (0..third).flat_map(|group| (0..3).map(move |place| group + (group * step + place) % 3 * third));
+        let order: Vec<usize> = groups.chain((3 * third..digest.len()).rev()).collect();
+        is_same(encode(&digest, &order).as_bytes(), self.digest.as_bytes())
+    }
 }
 
 impl<'a> Scheme<'a> {
@@ -51,7 +94,7 @@ impl<'a> Scheme<'a> {
         match hash {
             _ if hash.parse::<bcrypt::HashParts>().is_ok() => Some(Self::Bcrypt),
             _ if hash.starts_with("{SHA}") => Some(Self::Sha1),
-            _ => md5("$apr1$").or_else(|| md5("$1$")),
+            _ => md5("$apr1$").or_else(|| md5("$1$")).or_else(|| ShaHash::parse(hash).map(Self::Sha2)),
         }
     }
 }
@@ -111,6 +154,8 @@ fn entries(text: &str) -> impl Iterator<Item = (usize, &str, &str)> {
 fn is_hash_of(hash: &str, password: &[u8]) -> Option<bool> {
     let computed = match Scheme::of(hash)? {
         Scheme::Bcrypt => return Some(bcrypt::verify(password, hash).unwrap_or(false)),
+        Scheme::Md5 { .. } | Scheme::Sha2(_) if password.len() > PASSWORD_BYTES_MAX => return Some(false),
+        Scheme::Sha2(hash) => return Some(hash.is_of(password)),
         Scheme::Md5 { magic, salt } => md5_crypt(password, magic, salt),
         Scheme::Sha1 => format!("{{SHA}}{}", BASE64.encode(&Sha1::digest(password))),
     };
@@ -119,9 +164,7 @@ fn is_hash_of(hash: &str, password: &[u8]) -> Option<bool> {
 
 /// Computes the MD5-based crypt(3), which is the default of `htpasswd`.
 fn md5_crypt(password: &[u8], magic: &str, salt: &str) -> String {
-    const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    const OUTPUT_ORDER: [&[usize]; 6] =
-        [&[0, 6, 12], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]];
+    const OUTPUT_ORDER: [usize; 16] = [0, 6, 12, 1, 7, 13, 2, 8, 14, 3, 9, 15, 4, 10, 5, 11];
     let alternate = Md5::digest([password, salt.as_bytes(), password].concat());
     let mut first = [password, magic.as_bytes(), salt.as_bytes()].concat();
     first.extend(alternate.iter().cycle().take(password.len()));
@@ -134,8 +177,14 @@ fn md5_crypt(password: &[u8], magic: &str, salt: &str) -> String {
         let middle = if round % 7 == 0 { &[] } else { password };
         digest = Md5::digest([start, salt.as_bytes(), middle, end].concat());
     }
-    let mut hash = format!("{magic}{salt}$");
-    for group in OUTPUT_ORDER {
+    format!("{magic}{salt}${}", encode(&digest, &OUTPUT_ORDER))
+}
+
+/// Returns the bytes of a digest in this order, in the Base64 variant of crypt(3).
+fn encode(digest: &[u8], order: &[usize]) -> String {
+    const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let mut hash = String::new();
+    for group in order.chunks(3) {
         let bits = group.iter().fold(0, |bits, index| bits << 8 | usize::from(digest[*index]));
         hash.extend((0..=group.len()).map(|digit| char::from(ALPHABET[bits >> (6 * digit) & 63])));
     }

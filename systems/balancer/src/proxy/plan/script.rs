@@ -1,14 +1,15 @@
 //! The FastCGI parameters of a request.
 
 use crate::config::{FastCgi, Network};
-use crate::proxy::forwarded::ClientAddress;
+use crate::proxy::forwarded::{ClientAddress, host_port};
 use crate::routes::split_script;
 use crate::routing::host_name;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use wire::fastcgi;
-use wire::http::RequestHead;
+use wire::http::{Field, RequestHead};
 
 /// The script that answers a request, and the parameters that are known so far (RFC 3875 section 4.1).
 #[derive(Debug)]
@@ -43,20 +44,27 @@ impl Script {
             parameters: BTreeMap::new(),
         };
         let is_https = client.is_https(&head.fields);
-        let (scheme, default_port) = if is_https { ("https", "443") } else { ("http", "80") };
-        let host = head.host.unwrap_or_default();
-        let port = host[host_name(host).len()..].rsplit_once(':').map_or(default_port, |(_, port)| port);
+        let scheme = if is_https { "https" } else { "http" };
+        let host = head.host.unwrap_or("localhost");
+        let origin = client.origin(&head.fields, trusted);
+        // The port of a proxy's client is unknown.
+        let remote_port = client.port.filter(|_| *origin == *client.text).map(|port| port.to_string());
         let query = head.query().map_or_else(String::new, |query| format!("?{query}"));
         let parameters = [
             ("GATEWAY_INTERFACE", "CGI/1.1"),
             ("SERVER_SOFTWARE", "ringwise"),
-            ("SERVER_PROTOCOL", head.version.as_str()),
-            ("SERVER_NAME", host_name(host)),
-            ("SERVER_PORT", port),
+            ("SERVER_PROTOCOL", if client.is_http2 { "HTTP/2.0" } else { head.version.as_str() }),
+            ("SERVER_NAME", &host_name(host).to_ascii_lowercase()),
+            ("SERVER_PORT", host_port(host, is_https)),
             ("REQUEST_SCHEME", scheme),
             ("REQUEST_METHOD", head.method.as_str()),
             ("REQUEST_URI", &[head.path(), &query].concat()),
-            ("REMOTE_ADDR", client.origin(&head.fields, trusted)),
+            ("REMOTE_ADDR", origin),
+            ("REMOTE_PORT", &remote_port.unwrap_or_default()),
+            // nginx always sends these three, and PHP warns when a script reads a missing parameter.
+            ("REMOTE_USER", ""),
+            ("CONTENT_TYPE", ""),
+            ("CONTENT_LENGTH", ""),
             // php-cgi refuses to run without this parameter.
             ("REDIRECT_STATUS", "200"),
         ];
@@ -80,29 +88,34 @@ impl Script {
         self.root = self.root.take().or_else(|| Some(real_root?.as_os_str().as_encoded_bytes().into()));
     }
 
-    /// Returns the records for the head that an HTTP replica would get.
-    pub(crate) fn translate(&mut self, head: &RequestHead<'_>) -> Option<Vec<u8>> {
+    /// Returns the records for the head that an HTTP replica would get. `local` is the balancer's end of the client's connection.
+    pub(crate) fn translate(&mut self, head: &RequestHead<'_>, local: Option<SocketAddr>) -> Option<Vec<u8>> {
         let root = self.root.take().filter(|_| !self.name.is_empty())?;
         let script_name = [self.prefix.as_bytes(), &self.name].concat();
         self.set("SCRIPT_FILENAME", [&root[..], &self.name].concat());
         self.set("DOCUMENT_URI", [&script_name[..], &self.path_info].concat());
         self.set("SCRIPT_NAME", script_name);
         self.set("DOCUMENT_ROOT", root);
+        self.set("SERVER_ADDR", local.map(|local| local.ip().to_canonical().to_string()).unwrap_or_default());
         self.set("QUERY_STRING", head.query().unwrap_or_default());
         if !self.path_info.is_empty() {
             self.set("PATH_INFO", self.path_info.clone());
         }
         // A name with other characters could imitate another header, and `Proxy` would become the variable `HTTP_PROXY` (httpoxy).
         let is_plain = |name: &[u8]| name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
-        for field in head.fields.iter().filter(|field| is_plain(field.name()) && !field.is("proxy")) {
-            let prefix = if field.is("content-type") || field.is("content-length") { "" } else { "HTTP_" };
+        let is_dropped =
+            |field: &Field<'_>| ["proxy", "connection", "te", "expect"].iter().any(|name| field.is(name));
+        for field in head.fields.iter().filter(|field| is_plain(field.name()) && !is_dropped(field)) {
             let name =
                 field.name().iter().map(|byte| if *byte == b'-' { b'_' } else { byte.to_ascii_uppercase() });
-            let value = self.parameters.entry(prefix.bytes().chain(name).collect()).or_default();
+            let value = self.parameters.entry("HTTP_".bytes().chain(name).collect()).or_default();
             if !value.is_empty() {
                 value.extend(if field.is("cookie") { b"; " } else { b", " });
             }
             value.extend(field.value());
+        }
+        for (name, header) in [("CONTENT_TYPE", "content-type"), ("CONTENT_LENGTH", "content-length")] {
+            head.fields.get(header).into_iter().for_each(|value| self.set(name, value));
         }
         self.settings.clone().parameters.iter().for_each(|(name, value)| self.set(name, &**value));
         let mut records = Vec::new();
