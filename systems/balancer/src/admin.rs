@@ -7,6 +7,7 @@
 mod algorithm_shares;
 mod applications;
 mod explain;
+mod problems;
 mod reports;
 
 use crate::balancing::CoreView;
@@ -16,6 +17,7 @@ use crate::controller::App;
 use crate::controller::{Controller, Order, Refusal};
 use crate::message::Context;
 use crate::metrics::Totals;
+use crate::problems::Waiter;
 use crate::proxy::{AdminRequest, Caller, Proxy};
 use crate::replica_id::PoolId;
 use crate::routing;
@@ -35,7 +37,7 @@ const SCRIPT: &str = include_str!("admin/page/page.js");
 const OVERVIEW_SCRIPT: &str = include_str!("admin/page/overview.js");
 const VIEW_SCRIPT: &str = include_str!("admin/page/view.js");
 
-const PATHS: &str = "Not found. The routes are /, /explain, /distribution, /replicas, /certificates, /metrics, /healthz, POST /kill, POST /reload, \
+const PATHS: &str = "Not found. The routes are /, /explain, /distribution, /replicas, /problems, /certificates, /metrics, /healthz, POST /kill, POST /reload, \
                      /apps, /rep, /add and /rm";
 
 const OUTPUT_IS_HIDDEN: &str =
@@ -67,8 +69,15 @@ enum Report {
     Metrics,
     Distribution(Option<String>),
     Replicas(Option<String>),
+    Problems,
     Apps,
     App(String),
+}
+
+impl Report {
+    fn has_problems(&self) -> bool {
+        matches!(self, Self::Problems | Self::Apps | Self::App(_))
+    }
 }
 
 impl Route {
@@ -92,6 +101,7 @@ impl Route {
             "/metrics" => Self::Report(Report::Metrics),
             "/distribution" => Self::Report(Report::Distribution(parameter(query, "app"))),
             "/replicas" => Self::Report(Report::Replicas(parameter(query, "app"))),
+            "/problems" => Self::Report(Report::Problems),
             "/apps" => Self::Report(Report::Apps),
             "/explain" => parameter(query, "key")
                 .map_or(Self::Error(400, "Missing key: use /explain?key=K"), Self::Explain),
@@ -187,8 +197,12 @@ impl AdminPort {
             Route::Report(report) => {
                 let ticket = self.next_ticket;
                 self.next_ticket += 1;
+                if report.has_problems() && caller != Caller::Viewer {
+                    controller.await_inspection(Waiter::Report(Ticket(ticket)), cx);
+                } else {
+                    cx.collect_metrics(Ticket(ticket));
+                }
                 self.waiting.insert(ticket, (conn, report, caller));
-                cx.collect_metrics(Ticket(ticket));
             }
             Route::Explain(key) => {
                 let (id, pool) = controller.active_pool(app)?;
@@ -229,7 +243,11 @@ impl AdminPort {
         let Some((conn, report, caller)) = self.waiting.remove(&ticket.0) else { return };
         let content_type = if matches!(report, Report::Metrics) { METRICS_TYPE } else { JSON };
         let now = cx.now();
+        if report.has_problems() {
+            controller.update_problems(cx);
+        }
         let text = match report {
+            Report::Problems => Ok(problems::report(controller, &caller, now)),
             Report::Metrics => Ok(Metrics::prometheus(cores)),
             Report::Distribution(app) => controller
                 .active_pool(app.as_deref())
@@ -240,7 +258,9 @@ impl AdminPort {
             }),
             Report::Apps => Ok(applications::report_all(controller, cores, &caller, now)),
             Report::App(name) => controller.app(&name).map(|app| {
-                reports::line(&applications::report(controller, app, &Totals::new(cores), &caller, now))
+                let mut report = applications::report(controller, app, &Totals::new(cores), &caller, now);
+                report["server_problems"] = problems::texts(controller, "", &caller, now);
+                reports::line(&report)
             }),
         };
         match text {

@@ -398,6 +398,9 @@ pub struct Settings {
     pub file_cache_bytes: usize,
     /// All cores keep the cache of the settings with which they have started.
     pub(crate) file_cache: FileCache,
+    /// Finds problems with directories and files. This field is ignored in the settings of an individual application.
+    #[doc(hidden)]
+    pub inspector: Option<Arc<dyn crate::problems::Inspector>>,
     pub(crate) role: Role,
     /// The replicas are stopped on purpose and will be back, so requests wait for them.
     pub(crate) is_held: bool,
@@ -447,6 +450,7 @@ impl From<Config> for Settings {
             file_cache: FileCache::default(),
             buffer_disk: 0,
             buffer_disk_used: Arc::default(),
+            inspector: None,
             role: Role::default(),
             is_held: false,
             config,

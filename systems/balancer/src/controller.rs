@@ -7,6 +7,7 @@
 
 mod applications;
 mod candidates;
+mod conditions;
 mod confirmations;
 mod deploys;
 mod host_calls;
@@ -26,6 +27,7 @@ use crate::control::after_upgrade::Forwarding;
 use crate::control::{ControlRequest, Requester, error_body};
 use crate::docker::{ContainerEvent, Engine, StopMode};
 use crate::message::{ArchivedMessage, Context};
+use crate::problems::{Inspections, Kind, Problem, ProblemList};
 use crate::replica_id::{PoolId, ReplicaInstance, RunIds};
 use crate::replicas::{Replica, ReplicaRegistry};
 use confirmations::Confirmations;
@@ -64,6 +66,8 @@ pub(crate) struct Controller {
     pub(crate) settings: Settings,
     pub(crate) apps: BTreeMap<Box<str>, App>,
     pub(crate) pools: BTreeMap<PoolId, Box<Pool>>,
+    pub(crate) problems: ProblemList,
+    inspections: Inspections,
     last_pool: PoolId,
     free_pools: Vec<PoolId>,
     /// The pools that may have pending actions or a new deadline.
@@ -101,6 +105,8 @@ impl Controller {
             settings: settings.clone(),
             apps: BTreeMap::new(),
             pools: BTreeMap::new(),
+            problems: ProblemList::new(&settings.config),
+            inspections: Inspections::default(),
             last_pool: PoolId::DEFAULT,
             free_pools: Vec::new(),
             changed: BTreeSet::new(),
@@ -128,6 +134,7 @@ impl Controller {
     pub(crate) fn begin(&mut self, cx: &mut impl Context) {
         self.take_over(cx);
         self.update_applications(true, cx);
+        self.inspect_if_due(cx);
     }
 
     /// Begins the shutdown. If the shutdown follows a hot upgrade, this process leaves two jobs to the new process from here
@@ -234,11 +241,11 @@ impl Controller {
                     Err((status, message)) => requester.respond(status, error_body(&message), cx),
                 }
             }
-            ArchivedMessage::RequestFailed { app, message } => {
-                log(self.settings.config.warn, app, message);
-                if let Some(app) = self.apps.get_mut(app.as_str()) {
-                    app.last_request_failure = Some((cx.now(), message.to_string()));
-                }
+            ArchivedMessage::RequestFailed { app, effect, message, file } => {
+                let file = file.as_ref().map(|name| (name.0.to_vec(), name.1.to_vec()));
+                let kind = if file.is_some() { Kind::File } else { Kind::Request };
+                self.problems.add_failure(Problem::new(app, kind, effect, message), file, cx.now());
+                self.inspections.hasten();
             }
             ArchivedMessage::ChangesConfirmed { ticket } => {
                 self.confirmations.on_confirmed(ticket.into(), cx)
@@ -295,6 +302,7 @@ impl Controller {
     }
 
     pub(crate) fn tick(&mut self, cx: &mut impl Context) {
+        self.inspect_if_due(cx);
         if let Some(engine) = &mut self.engine {
             engine.tick(cx);
             self.on_container_events(cx);
@@ -312,7 +320,13 @@ impl Controller {
     /// Returns when [`Controller::tick`] must be called next.
     pub(crate) fn next_tick(&self) -> Option<Instant> {
         let engine = self.engine.as_ref().and_then(Engine::next_tick);
-        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(engine).min()
+        self.deadlines
+            .first()
+            .map(|(at, _)| *at)
+            .into_iter()
+            .chain(engine)
+            .chain(self.inspections.next_tick())
+            .min()
     }
 
     /// Executes the actions of all changed pools, including any further actions that result from them.

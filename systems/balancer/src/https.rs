@@ -1,6 +1,7 @@
 //! The information about HTTPS that the cores need: the hosts for which plain requests can be redirected to HTTPS, and the
 //! state of those hosts' certificates.
 
+use crate::problems::{Kind, Problem};
 use machine::{Metrics, WallTime};
 use serde::Serialize;
 use serde_json::json;
@@ -72,6 +73,23 @@ pub enum CertificateOrigin {
 }
 
 impl CertificateStatus {
+    /// Returns the certificate's problem, if it has one, as a problem of `app`.
+    pub(crate) fn problem(&self, app: &str, now: WallTime) -> Option<Problem> {
+        let host = &self.host;
+        let is_expired = self.expires_at.is_some_and(|end| end < (now.millis() / 1000) as i64);
+        let summary = match (self.expires_at, &self.error) {
+            _ if is_expired => format!("the certificate of {host} has expired"),
+            (Some(_), None) => return None,
+            (Some(_), Some(_)) => format!("the certificate of {host} cannot be renewed"),
+            (None, Some(_)) => format!("{host} has no certificate"),
+            (None, None) => format!("{host} has no certificate yet"),
+        };
+        let cause = self.error.as_ref().map_or_else(String::new, |why| format!(": {why}"));
+        let problem = Problem::new(app, Kind::Certificate, &summary, format_args!("{summary}{cause}"));
+        // The source logs the outcome of each attempt.
+        Some(if is_expired { problem } else { problem.already_logged() })
+    }
+
     fn state(&self, now: i64) -> &'static str {
         match self.expires_at {
             Some(end) if end < now => "expired",
@@ -91,7 +109,7 @@ impl Https {
             || host.split_once('.').is_some_and(|(_, parent)| self.hosts.contains(&format!("*.{parent}")))
     }
 
-    fn statuses(&self) -> impl Iterator<Item = CertificateStatus> {
+    pub(crate) fn statuses(&self) -> impl Iterator<Item = CertificateStatus> {
         self.source.iter().flat_map(|source| source.statuses())
     }
 

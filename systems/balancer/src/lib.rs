@@ -30,6 +30,7 @@
 //! | HTTP/2 to clients and replicas | `http2` |
 //! | cookie affinity, redirects, header rules, rate limits, error pages | [`rules`] |
 //! | the state of certificates | [`https`] |
+//! | the list of problems | `problems` |
 //! | the access log | [`access_log`] |
 //! | containers | [`docker`] |
 //! | `/rep`, `/add`, `/rm` | [`control`] |
@@ -55,6 +56,8 @@ mod http2;
 pub mod https;
 pub mod message;
 pub mod metrics;
+#[doc(hidden)]
+pub mod problems;
 mod proxy;
 pub mod replica_id;
 pub mod replicas;

@@ -41,8 +41,9 @@ pub enum Message {
     TokenRequest { ticket: u64, bucket: u64, interval_ns: u64, burst: u32 },
     /// The response to a token request. `wait_ns` is 0 if a token was taken, and otherwise the time until a token is available.
     TokenResponse { ticket: u64, wait_ns: u64 },
-    /// To core 0: why a request to an application has failed.
-    RequestFailed { app: String, message: String },
+    /// To core 0: why a request to an application has failed. `effect` is the part of `message` that everybody may see. `file` has the
+    /// directory and the path of a lookup that has failed.
+    RequestFailed { app: String, effect: String, message: String, file: Option<(Vec<u8>, Vec<u8>)> },
     /// From core 0 to all cores, in order with the changes: a request to answer with `ChangesConfirmed`.
     ConfirmChanges { ticket: u64 },
     /// To core 0: the sending core has applied all changes that preceded the `ConfirmChanges` with this ticket.

@@ -265,7 +265,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         } else if ticket == BUFFER_WORK {
             self.proxy.on_buffer_work_done(result, cx);
         } else if let Some(controller) = self.controller_mut() {
-            controller.on_work_done(result, cx);
+            controller.on_work_done(ticket, result, cx);
         }
         self.after_event(cx);
     }

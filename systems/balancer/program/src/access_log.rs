@@ -131,6 +131,7 @@ impl Writer {
         let warn = move || {
             while let Some(queue) = queue.upgrade() {
                 if let Some(warning) = queue.warning() {
+                    crate::inspection::report_loss(&queue.name, &warning);
                     logs::say(Level::Warn, &warning);
                 }
                 drop(queue);

@@ -118,27 +118,21 @@ fn check(args: &Serve) -> Result<Settings, ExitError> {
     Ok(settings)
 }
 
-/// Returns the problems with files that the balancer opens only for requests, and which therefore do not make a reload fail.
-pub(super) fn request_problems(settings: &Settings) -> BTreeSet<String> {
-    let apps = settings.applications.iter().flat_map(|apps| apps.iter().map(|app| &*app.settings));
-    let all = apps.chain(settings.applications.is_none().then_some(settings)).flat_map(handlings);
-    all.flat_map(|handling| [passwords_problem(handling), files_problem(handling)]).flatten().collect()
-}
-
-fn handlings(settings: &Settings) -> impl Iterator<Item = &Handling> {
+pub(super) fn handlings(settings: &Settings) -> impl Iterator<Item = &Handling> {
     settings.handling.routes.iter().map(|route| &route.settings.handling).chain([&settings.handling])
 }
 
-fn passwords_problem(handling: &Handling) -> Option<String> {
+pub(super) fn passwords_problem(handling: &Handling) -> Option<String> {
     passwords::validate(handling.access.passwords.value()?)
         .err()
         .map(|why| format!("--basic-auth-file: {why}"))
 }
 
-fn files_problem(handling: &Handling) -> Option<String> {
+pub(super) fn files_problem(handling: &Handling) -> Option<String> {
     let directory = &handling.files.as_ref()?.directory;
     let root = directory.root();
-    if !root.is_dir() {
+    // The lookup reports other errors, such as a parent directory that cannot be searched.
+    if !root.is_dir() && root.try_exists().is_ok() {
         return Some(format!("--files {} is not a directory", root.display()));
     }
     if let Err(error) = directory.find(b"/", Encodings::default()) {

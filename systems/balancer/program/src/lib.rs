@@ -15,6 +15,7 @@ pub mod container_cleanup;
 mod env_file;
 mod guard_warnings;
 mod handling_options;
+mod inspection;
 mod option_values;
 mod options;
 mod reload;
@@ -133,7 +134,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     }
     let mut settings = args.all_settings((traffic, admin), count, &state, &BTreeSet::new())?;
     state.check_writable(&settings)?;
-    guard_warnings::find(args, &settings).iter().for_each(|warning| logs::say(Level::Warn, warning));
+    inspection::attach(&mut settings, args, &state);
     commands::publish_admin_url(args, admin, &state);
     settings.admin_requires_tls = ports.requires_tls();
     settings.config.access_log = args.access_log()?;

@@ -5,9 +5,8 @@
 //! keep their old values. If the file changes such a setting, a warning reports that the change needs a restart.
 
 use super::acme::CertificateManager;
-use super::check;
 use super::commands::publish_admin_url;
-use super::guard_warnings;
+use super::inspection;
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
 use super::state::State;
 use balancer::Settings;
@@ -115,8 +114,6 @@ impl Reloader {
             &self.running.clone().unwrap_or_default(),
         )?;
         settings.container_output = args.container_output(&self.state)?;
-        held_back.extend(check::request_problems(&settings).into_iter().map(Into::into));
-        held_back.extend(guard_warnings::find(&args, &settings).into_iter().map(Into::into));
         let config = &mut settings.config;
         if drivers[0] != DriverName::Static && args.sections.is_none() {
             // The Docker options were restored above, so a difference here means that the contents of the seccomp file have
@@ -145,10 +142,11 @@ impl Reloader {
         }
         // Remember the current replica addresses. If a later reload selects another driver, the current driver stays active until a
         // restart, and still needs these addresses.
-        self.first.replica.replica_address = args.replica.replica_address;
+        self.first.replica.replica_address.clone_from(&args.replica.replica_address);
         for sentence in &config.needs_restart {
             logs::say(logs::Level::Warn, sentence);
         }
+        inspection::attach(&mut settings, &args, &self.state);
         logs::say(logs::Level::Info, "the configuration was reloaded");
         (self.running, self.pages) = (names(&settings), pages);
         Ok(settings)

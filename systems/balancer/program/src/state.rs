@@ -123,29 +123,20 @@ impl State {
         Ok(())
     }
 
-    /// Warns of each configured feature that lacks a writable directory. Fails if no application can start for that reason.
+    /// Fails if no application can start, because each lacks a writable directory for its sockets.
     pub(super) fn check_writable(&self, settings: &Settings) -> Result<(), ExitError> {
         let apps: Vec<&Settings> = match &settings.applications {
             Some(apps) => apps.iter().map(|app| -> &Settings { &app.settings }).collect(),
             None => vec![settings],
         };
-        let mut problems: Vec<String> = apps.iter().filter_map(|app| self.socket_problem(app)).collect();
+        let problems: Vec<String> = apps.iter().filter_map(|app| self.socket_problem(app)).collect();
         if let Some(problem) = problems.first().filter(|_| problems.len() == apps.len()) {
             return Err(ExitError::machine(problem.clone()));
         }
-        if apps.iter().any(|app| app.handling.buffers_requests)
-            && let Err(error) = self.temporary_file()
-        {
-            problems.push(format!(
-                "large requests cannot be buffered: {error}; set --state-directory to a writable directory"
-            ));
-        }
-        problems.dedup();
-        problems.iter().for_each(|problem| logs::say(Level::Warn, problem));
         Ok(())
     }
 
-    fn socket_problem(&self, app: &Settings) -> Option<String> {
+    pub(super) fn socket_problem(&self, app: &Settings) -> Option<String> {
         let own = self.path("run").ok().filter(|_| app.config.driver.has_sockets())?;
         let of_users = app.lifecycle.user.as_ref().and(self.user_sockets());
         [(Some(own), "--state-directory"), (of_users, "RUNTIME_DIRECTORY")].into_iter().find_map(

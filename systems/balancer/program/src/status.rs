@@ -1,11 +1,13 @@
 //! Formats the responses of `GET /apps` and `GET /apps/NAME` for `balancer status`.
 
+use balancer::problems::printable;
 use serde_json::Value;
 
 pub(super) fn format(report: &Value) -> String {
+    let problems: String = items(&report["server_problems"]).map(|problem| text(problem) + "\n").collect();
     match report["apps"].as_array() {
-        Some(apps) if apps.is_empty() => "the balancer has no [app.NAME] sections\n".to_owned(),
-        Some(apps) => overview(apps),
+        Some(apps) if apps.is_empty() => "the balancer has no [app.NAME] sections\n".to_owned() + &problems,
+        Some(apps) => overview(apps) + &problems,
         None => {
             let versions = items(&report["versions"])
                 .map(|version| ["version", "state", "directory", "runs"].map(|key| text(&version[key])));
@@ -13,7 +15,7 @@ pub(super) fn format(report: &Value) -> String {
                 ["hostname", "version", "state", "at", "requests", "trouble"].map(|key| text(&replica[key]))
             });
             [
-                overview(std::slice::from_ref(report)),
+                overview(std::slice::from_ref(report)) + &problems,
                 table(["VERSION", "STATE", "DIRECTORY", "RUNS"], versions),
                 table(["REPLICA", "VERSION", "STATE", "ADDRESS", "REQUESTS", "LAST PROBLEM"], replicas),
             ]
@@ -51,9 +53,7 @@ fn overview(apps: &[Value]) -> String {
                 format!("version {} is a canary with {percent}% of the traffic", canary["version"])
             }),
             app["operation"].as_str().map(|operation| format!("`{operation}` is in progress")),
-            app["last_failure"].as_str().map(str::to_owned),
             (app["maintenance"] == true).then(|| "maintenance mode is on".to_owned()),
-            (app["changed"] == true).then(|| "the configuration differs from the active version".to_owned()),
         ];
         all.extend(
             notes
@@ -72,7 +72,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 
 fn text(value: &Value) -> String {
     match value {
-        Value::String(text) => text.clone(),
+        Value::String(text) => printable(text),
         Value::Null => "-".to_owned(),
         other => other.to_string(),
     }

@@ -4,7 +4,7 @@
 //! supply a command or an image; those come only from the configuration.
 
 use super::reports::line;
-use super::{Report, Route, parameter};
+use super::{Report, Route, parameter, problems};
 use crate::config::{OutputQuery, Role, Version, WHOLE_SHARE};
 use crate::control::REPLICAS_MAX;
 use crate::controller::{App, Controller, Order};
@@ -80,7 +80,11 @@ pub(super) fn report_all(
     let totals = Totals::new(cores);
     let apps: Vec<Value> =
         controller.apps.values().map(|app| report(controller, app, &totals, caller, now)).collect();
-    line(&BTreeMap::from([("apps", Value::Array(apps)), ("held_back", json!(controller.held_back()))]))
+    line(&BTreeMap::from([
+        ("apps", Value::Array(apps)),
+        ("held_back", json!(controller.held_back())),
+        ("server_problems", problems::texts(controller, "", caller, now)),
+    ]))
 }
 
 pub(super) fn report(
@@ -122,7 +126,7 @@ pub(super) fn report(
         "has_replicas": !app.configured.lacks_replicas(),
         "runs_nothing": app.configured.runs_nothing(),
         "internal": route.is_internal,
-        "problems": problems(controller, app, caller, now),
+        "problems": problems::texts(controller, name, caller, now),
         "version": history.active.number,
         "previous": history.previous.last().map(|version| version.number),
         "canary": history.canary.as_ref().map(|canary| json!({ "version": canary.version.number, "percent": canary.percent() })),
@@ -140,14 +144,6 @@ pub(super) fn report(
         "versions": versions(controller, app, caller),
         "replicas": replicas.collect::<Vec<_>>(),
     })
-}
-
-/// Describes the processes that are down, and the latest request that has failed.
-fn problems(controller: &Controller, app: &App, caller: &Caller, now: Instant) -> Vec<String> {
-    let down = app.pools.iter().filter_map(|id| controller.pools[id].registry.failure());
-    let request =
-        app.last_request_failure.iter().map(|(at, why)| format!("{} s ago, {why}", now.since(*at).as_secs()));
-    down.chain(request).map(|why| caller.visible_part(&why).to_owned()).collect()
 }
 
 /// Lists the versions that are running or that a rollback can restore, newest first.

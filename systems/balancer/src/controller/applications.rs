@@ -8,7 +8,7 @@ use crate::config::{Application, History, Role, Settings, Version};
 use crate::message::{Context, Message, PoolChange};
 use crate::metrics;
 use crate::replica_id::PoolId;
-use machine::{Instant, Metrics};
+use machine::Metrics;
 use std::collections::BTreeSet;
 
 /// The status and the message of an error response.
@@ -37,8 +37,6 @@ pub(crate) struct App {
     pub(crate) operation: Option<Operation>,
     /// Why the latest operation, such as a deploy or a rollback, failed, if it did.
     pub(crate) last_failure: Option<String>,
-    /// The latest warning about a request, and its time.
-    pub(crate) last_request_failure: Option<(Instant, String)>,
     pub(super) hold: Option<Hold>,
     /// Whether the release command has failed for the first version. Only a deploy runs it again.
     pub(super) has_failed_release: bool,
@@ -56,7 +54,6 @@ impl App {
             canary: None,
             operation: None,
             last_failure: None,
-            last_request_failure: None,
             hold: None,
             has_failed_release: false,
             restarts: 0,

@@ -5,6 +5,7 @@ use super::{Controller, Process, log};
 use crate::config::{History, Host, Output, OutputQuery};
 use crate::control::{Requester, error_body};
 use crate::message::Context;
+use crate::problems::INSPECTION;
 use crate::replica_id::PoolId;
 use machine::{Parcel, Ticket, Work};
 use serde_json::json;
@@ -63,7 +64,10 @@ impl Controller {
         cx.run_blocking(Ticket(0), Work::new(move || Parcel::new(call(&*host), size_of::<Outcome>())));
     }
 
-    pub(crate) fn on_work_done(&mut self, result: Parcel, cx: &mut impl Context) {
+    pub(crate) fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Context) {
+        if ticket == INSPECTION {
+            return self.on_inspected(result, cx);
+        }
         self.host_calls.pending -= 1;
         match result.open().expect("only the controller starts blocking work") {
             Outcome::Prepared(process, fifo) => self.on_prepared(process, fifo.as_deref(), cx),

@@ -7,8 +7,8 @@ use super::{Controller, Order, Phase, Refusal, log};
 use crate::config::Settings;
 use crate::control::{Requester, error_body};
 use crate::message::Context;
+use crate::problems;
 use crate::replica_id::PoolId;
-use serde_json::json;
 use std::collections::BTreeSet;
 
 /// The maximum number of requests that wait for a reload. Further requests get status 503.
@@ -34,6 +34,8 @@ pub(super) struct ReloadQueue {
     waiters: Vec<Waiter>,
     /// The number of waiters, at the front of the queue, whose reload has been requested.
     in_progress: usize,
+    /// Why the latest reload has failed, if it has.
+    pub(super) last_failure: Option<String>,
 }
 
 impl ReloadQueue {
@@ -90,13 +92,13 @@ impl Controller {
                     requester.respond(status, error_body(&message), cx);
                 }
             } else {
-                let body = json!({ "message": { "held_back": self.held_back() }, "status": "successful" });
-                requester.respond(200, format!("{body}\n"), cx);
+                self.await_inspection(problems::Waiter::Reload(requester), cx);
             }
         }
     }
 
     pub(crate) fn on_reload_failed(&mut self, why: &str, cx: &mut impl Context) {
+        self.reloads.last_failure = Some(why.into());
         for waiter in self.reloads.finish(cx) {
             waiter.requester.respond(400, error_body(why), cx);
         }
@@ -105,6 +107,8 @@ impl Controller {
     /// Applies reloaded settings. `is_plain` is false if the reload is the first step of a deploy.
     fn apply_settings(&mut self, settings: &Settings, is_plain: bool, cx: &mut impl Context) {
         self.settings = settings.clone();
+        self.reloads.last_failure = None;
+        self.inspections.hasten();
         if settings.applications.is_none()
             && let Some(pool) = self.pool_mut(PoolId::DEFAULT)
         {

@@ -58,7 +58,7 @@ impl AdminAccess {
         let has_readers = self.tokens.has_readers();
         let is_open = if has_readers { path == "/healthz" } else { !path.starts_with("/apps") } && !is_change;
         // Only these open routes show an operator more than others.
-        if is_open && !matches!(path, "/healthz" | "/replicas") {
+        if is_open && !matches!(path, "/healthz" | "/replicas" | "/problems") {
             return Ok(Caller::Viewer);
         }
         let (port, peer) = (client.port, client.address.ip);

@@ -2,6 +2,7 @@
 
 use super::cached_files::{Source, send_content};
 use super::client::{Client, Phase};
+use super::failure_log::Failure;
 use super::guarding::parse_head;
 use super::plan::{ACCEL_REDIRECT, FileRequest, FileTransfer, Job, Product, Progress, RequestKey};
 use super::{Proxy, compressing};
@@ -24,6 +25,8 @@ impl Client {
                 || self.plan.as_ref().is_some_and(|plan| plan.routes.has_internal_route()))
     }
 }
+
+const LOGGED_PATH_CHARS_MAX: usize = 200;
 
 impl Proxy {
     /// Starts a request again at the path that its replica has named. The replica's connection must have been released.
@@ -100,31 +103,36 @@ impl Proxy {
         if self.client_of(key).is_none() {
             return;
         }
-        let cause = |why: &str| {
-            let path = String::from_utf8_lossy(&request.path);
-            format!("cannot open {path:?} in {}: {why}", request.files.directory.root().display())
+        let mut report = |effect: std::fmt::Arguments<'_>, why: &str| {
+            let root = request.files.directory.root();
+            // The visitor chooses the path, and a long one must not push the reason out of the message.
+            let path: String =
+                String::from_utf8_lossy(&request.path).chars().take(LOGGED_PATH_CHARS_MAX).collect();
+            let cause = &format!("cannot open {path:?} in {}: {why}", root.display());
+            let file = Some((root.as_os_str().as_encoded_bytes().into(), request.path.clone()));
+            self.report_failure(key.conn, Failure { effect, cause, file }, cx);
         };
         let error = match result {
             Ok(Product::Found(found, refusal)) => {
                 if let Some(why) = refusal {
-                    self.log_failure(key.conn, format_args!("a file counts as missing"), &cause(&why), cx);
+                    report(format_args!("a file counts as missing"), &why);
                 }
                 return self.on_found(key.conn, request, found, cx);
             }
             Ok(_) => unreachable!("a lookup produces its result"),
             Err(error) => error,
         };
-        let cause = cause(&error.to_string());
         let status = match error.kind() {
             _ if request.files.falls_back_to_replicas => {
-                self.log_failure(key.conn, format_args!("a request was passed to the replicas"), &cause, cx);
+                report(format_args!("a request was passed to the replicas"), &error.to_string());
                 return self.proceed(key.conn, cx);
             }
             ErrorKind::NotFound | ErrorKind::NotADirectory => 404,
             ErrorKind::PermissionDenied => 403,
             _ => 500,
         };
-        self.send_private_error(key.conn, status, &cause, cx);
+        report(format_args!("a request got status {status}"), &error.to_string());
+        self.send_refusal(key.conn, status, wire::http::reason(status), cx);
     }
 
     fn on_found(&mut self, conn: ConnId, request: FileRequest, found: Found, cx: &mut impl Context) {

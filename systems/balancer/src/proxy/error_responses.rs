@@ -3,6 +3,7 @@
 
 use super::Proxy;
 use super::client::Phase;
+use super::failure_log::Failure;
 use crate::control::{self, JSON};
 use crate::message::Context;
 use crate::rules::HeadEditor;
@@ -82,9 +83,13 @@ impl Proxy {
         cause: &str,
         cx: &mut impl Context,
     ) {
+        self.report_failure(conn, Failure { effect, cause, file: None }, cx);
+    }
+
+    pub(super) fn report_failure(&mut self, conn: ConnId, failure: Failure<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let app = &mut self.apps[client.app];
-        app.failure_log.report(&app.name, client, &self.pools, effect, cause, cx);
+        app.failure_log.report(&app.name, client, &self.pools, failure, cx);
     }
 
     /// Sends an error that is the normal answer to a request, such as 404 for a missing file.

@@ -1,49 +1,71 @@
-//! Logs the cause of the failures that visitors see.
+//! Reports the cause of the failures that visitors see to the [list of problems](crate::problems).
 //!
-//! An outage fails every request, so each core logs one warning for an application in each [`INTERVAL`], and counts the other failures.
-//! Core 0 keeps the latest warning for `balancer status`.
+//! An outage fails every request, so in each [`INTERVAL`] a core reports only the first failure with each effect for an application, and
+//! counts the others. A script that prints notices all the time thus cannot hide a refused link.
 
 use super::applications::Pools;
 use super::client::{ATTEMPTS_MAX, Client};
 use crate::message::{Context, Message};
+use crate::problems::FileName;
 use machine::{CoreId, Instant};
+use std::collections::BTreeMap;
 use std::fmt::Arguments;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(10);
+/// An effect is reported for this many different files in an interval.
+const FILES_MAX: usize = 4;
 
-/// Limits the warnings about one application.
+/// Why a request has failed.
+pub(super) struct Failure<'a> {
+    /// One of a few fixed phrases, which everybody may see.
+    pub(super) effect: Arguments<'a>,
+    pub(super) cause: &'a str,
+    /// The file that could not be opened, if that is the cause.
+    pub(super) file: Option<FileName>,
+}
+
+/// Limits the reports about one application.
 #[derive(Debug, Default)]
 pub(super) struct FailureLog {
-    warned_at: Option<Instant>,
+    by_effect: BTreeMap<String, Reports>,
+}
+
+#[derive(Debug, Default)]
+struct Reports {
+    recent: Vec<(Instant, Option<FileName>)>,
     omitted: u64,
 }
 
-impl FailureLog {
-    /// Counts a failure. If it is to be logged, returns the number of failures that were omitted before it.
-    fn count(&mut self, now: Instant) -> Option<u64> {
-        if self.warned_at.is_some_and(|at| now.since(at) < INTERVAL) {
+impl Reports {
+    /// Counts a failure. If it is to be reported, returns the number of failures that were omitted before it.
+    fn count(&mut self, file: Option<&FileName>, now: Instant) -> Option<u64> {
+        self.recent.retain(|(at, _)| now.since(*at) < INTERVAL);
+        if self.recent.len() >= FILES_MAX || self.recent.iter().any(|(_, known)| known.as_ref() == file) {
             self.omitted += 1;
             return None;
         }
-        self.warned_at = Some(now);
+        self.recent.push((now, file.cloned()));
         Some(core::mem::take(&mut self.omitted))
     }
+}
 
-    /// Records why a client's request has failed.
+impl FailureLog {
+    /// Records a failure in the request's access log entry and in the list of problems.
     pub(super) fn report(
         &mut self,
         app: &str,
         client: &mut Client,
         pools: &Pools,
-        effect: Arguments<'_>,
-        cause: &str,
+        failure: Failure<'_>,
         cx: &mut impl Context,
     ) {
+        let Failure { effect, cause, file } = failure;
         if let Some(entry) = &mut client.log {
             entry.error = Some(cause.into());
         }
-        let Some(omitted) = self.count(cx.now()) else { return };
+        let reports = self.by_effect.entry(effect.to_string()).or_default();
+        let Some(omitted) = reports.count(file.as_ref(), cx.now()) else { return };
         let last_tried = client.tried[..client.attempts.min(ATTEMPTS_MAX)].last();
         let replica = last_tried.and_then(|index| pools[client.pool].view.replica(*index));
         let place = replica.map_or_else(String::new, |replica| format!(" at {}", replica.name));
@@ -52,7 +74,10 @@ impl FailureLog {
             count => format!(" (failures since the last such warning: {count})"),
         };
         let message = format!("{effect}{place}: {cause}{others}");
-        cx.send_to_core(CoreId(0), Message::RequestFailed { app: app.into(), message });
+        cx.send_to_core(
+            CoreId(0),
+            Message::RequestFailed { app: app.into(), effect: effect.to_string(), message, file },
+        );
     }
 }
 
@@ -62,8 +87,9 @@ mod tests {
 
     #[test]
     fn failures_within_the_interval_are_only_counted() {
-        let mut log = FailureLog::default();
-        let counts = [0, 1, 9, 10, 30].map(|second| log.count(Instant::from_nanos(second * 1_000_000_000)));
+        let mut reports = Reports::default();
+        let counts =
+            [0, 1, 9, 10, 30].map(|second| reports.count(None, Instant::from_nanos(second * 1_000_000_000)));
         assert_eq!(counts, [Some(0), None, None, Some(2), Some(0)]);
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct ExportedAddresses {
 }
 
 impl ReplicaRegistry {
-    pub(super) fn is_static(&self) -> bool {
+    pub(crate) fn is_static(&self) -> bool {
         matches!(self.config.driver, Driver::Static(_))
     }
 

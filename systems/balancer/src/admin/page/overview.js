@@ -50,12 +50,14 @@ function responses({ statuses }, digit) {
 /**
  * @param {Application[]} apps
  * @param {Application | undefined} selected
+ * @param {Problem[]} problems
  */
-export function show_applications(apps, selected) {
+export function show_applications(apps, selected, problems) {
+  const impaired = new Set(problems.filter(({ kind }) => kind === "certificate" || kind === "file").map(({ app }) => app));
   const at_ms = performance.now();
   const rows = apps.map((app) => [
     { text: app.name, href: link_to("app", app.name), kind: app === selected ? "selected" : "" },
-    state_of(app),
+    impaired.has(app.name) && state_of(app).kind === "good" ? { text: "has problems", kind: "warn" } : state_of(app),
     { text: (app.hosts.length > 0 ? app.hosts : ["*"]).map((host) => host + app.path.replace(/\/$/, "")).join(", "), kind: "wrap" },
     { text: `v${app.version}${app.canary ? `, ${app.canary.percent} % on v${app.canary.version}` : ""}` },
     figure(`${app.healthy} of ${app.scale}`),
@@ -142,11 +144,4 @@ export function show_certificates(/** @type {Certificate[]} */ certificates) {
   ]);
   fill_certificates(problems_first(rows));
   find("certificates").hidden = rows.length === 0;
-}
-
-/** Returns sentences for the list of problems. */
-export function certificate_problems(/** @type {Certificate[]} */ certificates) {
-  const failing = certificates.filter((each) => each.state === "expired" || (each.error && each.state !== "unavailable"));
-  const others = failing.length > 1 ? ` and ${failing.length - 1} more` : "";
-  return failing.slice(0, 1).map(({ host, error }) => `Certificate for ${host}${others}: ${error ?? "it has expired."}`);
 }

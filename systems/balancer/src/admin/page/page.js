@@ -6,6 +6,8 @@ const EVERY_MS = 1000;
 /** A report takes time on core 0 for each application, so the page refreshes less often if there are many. */
 const MS_PER_APPLICATION = 5;
 const HAS_APPLICATIONS = "applications" in document.body.dataset;
+/** Further problems are only counted. */
+const PROBLEMS_MAX = 100;
 const KINDS = { healthy: "good", starting: "warn", suspect: "warn", draining: "warn", ejected: "bad", unhealthy: "bad", dead: "bad" };
 /** The bound that /explain reports when the load factor is 0. */
 const NO_BOUND = 2 ** 32 - 1;
@@ -101,16 +103,6 @@ function show_replicas(all) {
     kit.say(cells[7], kit.number(each.rate));
   }
   remove_missing(rows, all, ({ row }) => row.remove());
-}
-
-/** Returns the reason of each replica that does not serve. */
-function replica_problems(all) {
-  const describe = ({ hostname, trouble, failed_starts }) => {
-    if (is_static || failed_starts === 0) return `${hostname} ${trouble}.`;
-    return `${hostname} failed to start ${failed_starts === 1 ? "once" : `${failed_starts} times`}: it ${trouble}.`;
-  };
-  const troubled = all.filter((each) => each.trouble && each.state !== "healthy" && each.state !== "suspect");
-  return troubled.map((each) => (shown ? `${shown}: ` : "") + describe(each));
 }
 
 function show_problems(sentences) {
@@ -234,9 +226,10 @@ function show(data, app) {
 }
 
 async function load() {
-  const [{ apps, held_back }, { certificates }] = await Promise.all([
+  const [{ apps }, { certificates }, { problems }] = await Promise.all([
     HAS_APPLICATIONS ? kit.ask("GET", "/apps") : { apps: [] },
     kit.ask("GET", "/certificates"),
+    kit.ask("GET", "/problems"),
   ]);
   const wanted = selection().get("app");
   const app = apps.find((each) => each.name === wanted) ?? apps[0];
@@ -244,23 +237,21 @@ async function load() {
     kit.ask("GET", of_app("/replicas", app?.name ?? "")),
     app && !app.redacted ? kit.ask("GET", `/apps/${app.name}/logs`) : { lines: [] },
   ]);
-  return { apps, app, data, output, certificates, held_back: held_back ?? data.held_back };
+  return { apps, app, data, output, certificates, problems };
 }
 
-function show_all({ apps, app, data, output, certificates, held_back }) {
+function show_all({ apps, app, data, output, certificates, problems }) {
   show(data, app);
   overview.show_certificates(certificates);
   if (app) {
-    overview.show_applications(apps, app);
+    overview.show_applications(apps, app, problems);
     overview.show_versions(app);
     overview.show_output(app, output.lines);
   }
   show_problems([
-    ...replica_problems(data.replicas),
-    ...(app?.last_failure ? [`${app.name}: ${app.last_failure}`] : []),
     ...(!app && data.maintenance ? ["Maintenance mode is on."] : []),
-    ...overview.certificate_problems(certificates),
-    ...held_back.map((each) => `Not in effect: ${each}.`),
+    ...problems.slice(0, PROBLEMS_MAX).map((each) => (each.app ? `${each.app}: ${each.text}` : each.text)),
+    ...(problems.length > PROBLEMS_MAX ? [`balancer status lists ${problems.length - PROBLEMS_MAX} more.`] : []),
   ]);
 }
 

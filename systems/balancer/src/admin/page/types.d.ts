@@ -40,6 +40,12 @@ interface Certificate {
   error: string | null;
 }
 
+interface Problem {
+  app: string | null;
+  kind: string;
+  text: string;
+}
+
 interface OutputLine {
   time_ms: number;
   version: number;

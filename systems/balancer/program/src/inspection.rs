@@ -1,0 +1,95 @@
+//! Finds the program's entries for the [list of problems](balancer::problems).
+
+use super::check::{files_problem, handlings, passwords_problem};
+use super::guard_warnings;
+use super::options::Serve;
+use super::state::State;
+use balancer::Settings;
+use balancer::config::{Handling, Host as _};
+use balancer::problems::{Inspector, Kind, Problem};
+use cli::process::logs::{self, Level};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// A log counts as repaired when it has lost no line for this long.
+const LOSS_LIFETIME: Duration = Duration::from_secs(60);
+
+/// The latest loss of each log, by its name. The threads that write logs outlive each configuration.
+static LOSSES: Mutex<BTreeMap<String, (Instant, String)>> = Mutex::new(BTreeMap::new());
+
+/// Lists the problem that the log with this name has lost lines.
+pub(super) fn report_loss(name: &str, text: &str) {
+    LOSSES.lock().unwrap_or_else(PoisonError::into_inner).insert(name.into(), (Instant::now(), text.into()));
+}
+
+fn recent_losses() -> Vec<Problem> {
+    let mut losses = LOSSES.lock().unwrap_or_else(PoisonError::into_inner);
+    losses.retain(|_, (at, _)| at.elapsed() < LOSS_LIFETIME);
+    losses
+        .values()
+        .map(|(_, text)| Problem::new("", Kind::Log, "a log has lost lines", text).already_logged())
+        .collect()
+}
+
+/// Gives the settings their inspector, and logs the probable mistakes in the configuration.
+pub(super) fn attach(settings: &mut Settings, args: &Serve, state: &Arc<State>) {
+    let warnings = guard_warnings::find(args, settings);
+    warnings.iter().for_each(|warning| logs::say(Level::Warn, warning));
+    let mistake = |text| {
+        Problem::new("", Kind::Configuration, "a setting is probably a mistake", text).already_logged()
+    };
+    let mistakes = warnings.iter().map(mistake).collect();
+    settings.inspector = Some(Arc::new(MachineInspector { state: state.clone(), mistakes }));
+}
+
+#[derive(Debug)]
+struct MachineInspector {
+    state: Arc<State>,
+    mistakes: Vec<Problem>,
+}
+
+impl Inspector for MachineInspector {
+    fn inspect(&self, settings: &Settings) -> Vec<Problem> {
+        let apps: Vec<(&str, &Settings)> = match &settings.applications {
+            Some(apps) => apps.iter().map(|app| (&*app.name, &*app.settings)).collect(),
+            None => vec![("", settings)],
+        };
+        let mut found: BTreeSet<Problem> = self.mistakes.iter().cloned().chain(recent_losses()).collect();
+        let mut add = |app, summary, text: Option<String>| {
+            found.extend(text.map(|text| Problem::new(app, Kind::File, summary, text)))
+        };
+        // Many applications may share one large password file.
+        let mut password_files = BTreeMap::new();
+        for &(name, app) in &apps {
+            add(name, "the directory for sockets is unusable", self.state.socket_problem(app));
+            for handling in handlings(app) {
+                add(name, "a directory or its fallback cannot be served", files_problem(handling));
+                let file = password_files.entry(handling.access.passwords.value());
+                add(
+                    name,
+                    "a password file is unusable",
+                    file.or_insert_with(|| passwords_problem(handling)).clone(),
+                );
+            }
+        }
+        let buffers = |handling: &Handling| {
+            handling.buffers_requests || !(handling.streams_responses || handling.lacks_replicas)
+        };
+        if settings.buffer_disk > 0 && apps.iter().flat_map(|(_, app)| handlings(app)).any(buffers) {
+            add("", "the directory for buffers is unusable", self.buffer_problem());
+        }
+        found.into_iter().collect()
+    }
+}
+
+impl MachineInspector {
+    fn buffer_problem(&self) -> Option<String> {
+        // Only a write detects a full disk. The whole error may name a random file, which would make each result a new problem.
+        let cause = self.state.temporary_file().and_then(|mut file| file.write_all(&[0])).err()?.kind();
+        Some(format!(
+            "large bodies cannot be buffered: {cause}; set --state-directory to a writable directory with free space"
+        ))
+    }
+}
