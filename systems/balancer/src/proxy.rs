@@ -171,7 +171,7 @@ impl Proxy {
             approvals: forward_auth::new_client(),
             password_checks: PasswordChecks::default(),
             spool_disk: SpoolDisk::new(settings),
-            response_buffers: ResponseBuffers::default(),
+            response_buffers: ResponseBuffers::new(settings, shard),
             compressing: compressing::StepQueue::default(),
             long_responses: LongResponses::default(),
             date: DateCache::default(),
@@ -195,6 +195,7 @@ impl Proxy {
         self.access_log.reload(config.access_log.as_ref());
         self.access_log.select(&settings.log_selection);
         self.spool_disk.bytes_max = settings.buffer_disk;
+        self.response_buffers.reload(settings, shard);
         self.clients.values_mut().for_each(|client| client.address.set_trust(&config.trusted_proxies));
         for (id, pool) in self.pools.iter_mut() {
             pool.view.reload(&self.apps[pool.app].settings, shard.core.0, shard.cores);

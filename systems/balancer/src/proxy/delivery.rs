@@ -75,7 +75,7 @@ impl Proxy {
     }
 
     pub(crate) fn on_buffer_work_done(&mut self, result: Parcel, cx: &mut impl Context) {
-        let job = self.response_buffers.on_work_done(result);
+        let job = self.response_buffers.on_work_done(result, cx);
         // The waiting responses go first, so that all take turns.
         while let Some(conn) = self.response_buffers.next_turn() {
             self.clients.get_mut(conn).into_iter().for_each(|client| client.output.on_turn());

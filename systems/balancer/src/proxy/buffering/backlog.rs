@@ -2,15 +2,22 @@
 //! in memory.
 
 use super::block_file::{BLOCK_BYTES, BlockFile};
-use crate::message::Context;
 use crate::proxy::plan::RequestKey;
-use machine::{BufferPressure, Instant};
+use machine::Instant;
 use std::collections::VecDeque;
 
 /// The replica pauses while this many blocks are in memory. A shorter backlog normally needs no file.
 const MEMORY_BLOCKS_MAX: usize = 16;
-/// The smaller limit for a core with many backlogs or little memory.
-const CROWDED_BLOCKS_MAX: usize = 4;
+
+/// How much of their share of the memory a core's backlogs use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Usage {
+    Low,
+    /// Complete responses move to their files, which leaves the memory to those that still occupy a replica.
+    OverHalf,
+    /// Every full block moves to a file.
+    Full,
+}
 
 /// How the replica's side of a response has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +44,8 @@ pub(super) struct Backlog {
     pub(super) is_waiting: bool,
     /// The bytes that are charged to the buffer budget.
     pub(super) charged: usize,
+    /// The usage when `charged` was last updated.
+    pub(super) usage: Usage,
 }
 
 impl Backlog {
@@ -52,6 +61,7 @@ impl Backlog {
             ending: None,
             is_waiting: false,
             charged: 0,
+            usage: Usage::Low,
         }
     }
 
@@ -82,33 +92,19 @@ impl Backlog {
         self.memory.len() - usize::from(self.memory.back().is_some_and(|block| block.len() < BLOCK_BYTES))
     }
 
-    pub(super) fn has_room(&self, pressure: BufferPressure) -> bool {
-        let limit = match pressure {
-            BufferPressure::Low => MEMORY_BLOCKS_MAX,
-            // Only a few backlogs are being written at any time.
-            _ if self.writing > 0 => CROWDED_BLOCKS_MAX,
-            _ => 1,
-        };
-        self.full_blocks() < limit
+    pub(super) fn has_room(&self) -> bool {
+        self.full_blocks() < if self.usage == Usage::Full { 1 } else { MEMORY_BLOCKS_MAX }
     }
 
     /// Returns the number of blocks that should move to the file.
-    pub(super) fn excess_blocks(&self, is_crowded: bool, pressure: BufferPressure) -> usize {
-        let full = self.full_blocks();
-        if self.ending.is_some() && self.file.as_ref().is_some_and(|file| !file.is_empty()) {
+    pub(super) fn excess_blocks(&self) -> usize {
+        let uses_file = self.file.as_ref().is_some_and(|file| !file.is_empty());
+        if self.ending.is_some() && (uses_file || self.usage != Usage::Low) {
             self.memory.len()
-        } else if !self.has_room(pressure) || (is_crowded && full >= CROWDED_BLOCKS_MAX) {
-            full
-        } else {
+        } else if self.has_room() {
             0
-        }
-    }
-
-    /// Updates the charge to the buffer budget.
-    pub(super) fn recount(&mut self, cx: &mut impl Context) {
-        let bytes = (self.memory.len() + self.writing) * BLOCK_BYTES;
-        if bytes != self.charged {
-            cx.charge_buffers(self.key.conn, core::mem::replace(&mut self.charged, bytes), bytes);
+        } else {
+            self.full_blocks()
         }
     }
 }

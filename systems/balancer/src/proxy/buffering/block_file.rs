@@ -90,11 +90,10 @@ impl BlockFile {
         Ok(())
     }
 
-    /// Removes up to `count` blocks and returns their bytes. It may wait for the disk.
-    pub(super) fn read(&mut self, count: usize) -> io::Result<Vec<u8>> {
+    /// Removes up to `count` blocks and appends them to `bytes`. It may wait for the disk.
+    pub(super) fn read(&mut self, count: usize, mut bytes: Vec<u8>) -> io::Result<Vec<u8>> {
         let file = self.file.as_ref().expect("blocks were stored");
         let blocks: Vec<_> = self.stored.drain(..count.min(self.stored.len())).collect();
-        let mut bytes = Vec::with_capacity(blocks.len() * BLOCK_BYTES);
         for run in blocks
             .chunk_by(|&(slot, length), &(next, _)| usize::from(length) == BLOCK_BYTES && slot + 1 == next)
         {

@@ -1,10 +1,11 @@
 //! The state that the buffered responses of one core share: their limits, and their turns on the thread pool.
 
-use super::backlog::{Backlog, Ending};
+use super::backlog::{Backlog, Ending, Usage};
 use super::block_file::{BLOCK_BYTES, BlockFile};
+use crate::config::Settings;
 use crate::message::Context;
 use crate::proxy::plan::{RequestKey, SpoolDisk};
-use machine::{BufferPressure, ConnId, Instant, Metrics, Parcel, Ticket, Work};
+use machine::{BufferPressure, ConnId, Instant, Metrics, Parcel, ShardInfo, Ticket, Work};
 use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
@@ -14,10 +15,10 @@ pub(crate) const BUFFER_WORK: Ticket = Ticket(2);
 
 /// Further slow responses keep their replicas until a backlog has ended. Each backlog may have a file descriptor.
 const BACKLOGS_MAX: usize = 4096;
-/// With more backlogs than this, each keeps less in memory.
-const CROWDED_COUNT: usize = 32;
-/// Further reads and writes wait, so that a slow disk leaves threads for other work.
-const JOBS_MAX: usize = 8;
+/// The backlogs of all cores share one part in this many of the buffer budget.
+const MEMORY_SHARE: usize = 16;
+/// Further jobs wait. Most only copy to or from the page cache, so more threads would merely cost memory.
+const JOBS_MAX: usize = 2;
 /// The length of a read while the buffer budget is under pressure.
 const THROTTLED_READ_BLOCKS: usize = 2;
 
@@ -48,7 +49,11 @@ pub(crate) struct ResponseBuffers {
     count: usize,
     /// The number of backlogs since the start.
     total: u64,
+    memory_bytes: usize,
+    memory_max: usize,
     jobs: usize,
+    /// The files of ended responses. They take the next turn on the thread pool together.
+    closing: Vec<BlockFile>,
     /// The clients whose backlogs wait for the thread pool, each at most once.
     waiting: VecDeque<ConnId>,
     patience: Duration,
@@ -56,6 +61,16 @@ pub(crate) struct ResponseBuffers {
 }
 
 impl ResponseBuffers {
+    pub(crate) fn new(settings: &Settings, shard: ShardInfo) -> Self {
+        let mut buffers = Self::default();
+        buffers.reload(settings, shard);
+        buffers
+    }
+
+    pub(crate) fn reload(&mut self, settings: &Settings, shard: ShardInfo) {
+        self.memory_max = settings.buffer_memory / MEMORY_SHARE / usize::from(shard.cores);
+    }
+
     /// Returns how long a replica waits for a blocked client before buffering begins. Each new backlog halves the time, so that the
     /// waits for a crowd of slow clients do not add up. A needless backlog raises it.
     pub(super) fn patience(&self, now: Instant) -> Duration {
@@ -77,6 +92,7 @@ impl ResponseBuffers {
 
     pub(super) fn release(&mut self, backlog: Backlog, cx: &mut impl Context) {
         self.count -= 1;
+        self.memory_bytes -= backlog.charged;
         cx.charge_buffers(backlog.key.conn, backlog.charged, 0);
         if backlog.is_waiting {
             self.waiting.retain(|conn| *conn != backlog.key.conn);
@@ -100,12 +116,33 @@ impl ResponseBuffers {
     /// Closes a file on the thread pool, because that takes long if the file is large.
     fn close(&mut self, file: BlockFile, cx: &mut impl Context) {
         if file.is_open() {
+            self.closing.push(file);
+            self.start_closing(cx);
+        }
+    }
+
+    fn start_closing(&mut self, cx: &mut impl Context) {
+        if self.jobs < JOBS_MAX && !self.closing.is_empty() {
+            let files = core::mem::take(&mut self.closing);
             let close = move || {
-                drop(file);
+                drop(files);
                 None
             };
             self.run(close, cx);
         }
+    }
+
+    /// Updates a backlog's charge to the buffer budget.
+    pub(super) fn recount(&mut self, backlog: &mut Backlog, cx: &mut impl Context) {
+        let bytes = (backlog.memory.len() + backlog.writing) * BLOCK_BYTES;
+        let before = core::mem::replace(&mut backlog.charged, bytes);
+        cx.charge_buffers(backlog.key.conn, before, bytes);
+        self.memory_bytes = self.memory_bytes + bytes - before;
+        backlog.usage = match self.memory_bytes {
+            used if used > self.memory_max => Usage::Full,
+            used if used > self.memory_max / 2 => Usage::OverHalf,
+            _ => Usage::Low,
+        };
     }
 
     /// Starts the read that the client waits for, or else the write that frees memory.
@@ -113,13 +150,18 @@ impl ResponseBuffers {
         let key = backlog.key;
         let pressure = cx.buffer_pressure();
         let wanted = cx.writable_bytes(key.conn).div_ceil(BLOCK_BYTES);
-        let excess = backlog.excess_blocks(self.count > CROWDED_COUNT, pressure);
+        let excess = backlog.excess_blocks();
         let (Some(file), Some(host)) = (&mut backlog.file, &disk.host) else { return };
         if wanted > 0 && !file.is_empty() {
             let Some(mut file) = self.take_turn(backlog) else { return };
             let count =
                 if pressure == BufferPressure::Low { wanted } else { wanted.min(THROTTLED_READ_BLOCKS) };
-            self.run(move || Some(DiskJob { key, outcome: Outcome::Read(file.read(count)), file }), cx);
+            // The core allocates, so that the pool's threads need no large heaps of their own.
+            let bytes = Vec::with_capacity(count * BLOCK_BYTES);
+            self.run(
+                move || Some(DiskJob { key, outcome: Outcome::Read(file.read(count, bytes)), file }),
+                cx,
+            );
         } else if let count @ 1.. = file.reserve(excess, disk.bytes_max) {
             let Some(mut file) = self.take_turn(backlog) else { return };
             let mut unwritten = backlog.memory.drain(..count).collect();
@@ -155,8 +197,9 @@ impl ResponseBuffers {
     }
 
     /// Returns `None` if the work has only closed a file.
-    pub(crate) fn on_work_done(&mut self, result: Parcel) -> Option<DiskJob> {
+    pub(crate) fn on_work_done(&mut self, result: Parcel, cx: &mut impl Context) -> Option<DiskJob> {
         self.jobs -= 1;
+        self.start_closing(cx);
         result.open().expect("the ticket belongs to response buffers")
     }
 

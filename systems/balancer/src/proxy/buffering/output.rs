@@ -60,10 +60,7 @@ impl Output {
     #[inline]
     pub(crate) fn has_room(&self, conn: ConnId, cx: &impl Context) -> bool {
         (!self.is_behind() && cx.writable_bytes(conn) > 0)
-            || self
-                .backlog
-                .as_ref()
-                .is_some_and(|backlog| self.is_slow(cx.now()) && backlog.has_room(cx.buffer_pressure()))
+            || self.backlog.as_ref().is_some_and(|backlog| self.is_slow(cx.now()) && backlog.has_room())
     }
 
     /// Sends or queues a part of the body. `trailers` is `Some` only for the last part. Call [`Self::advance`] afterwards.
@@ -146,8 +143,8 @@ impl Output {
             self.send_queued(conn, &block, cx);
         }
         if let Some(backlog) = &mut self.backlog {
+            buffers.recount(backlog, cx);
             buffers.start_job(backlog, disk, cx);
-            backlog.recount(cx);
         }
         has_progressed
     }
