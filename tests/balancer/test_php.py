@@ -6,6 +6,7 @@ import http.client
 import json
 
 import pytest
+from support.stalled import connect
 from support.waiting import until
 
 from balancer.routed import configured, text_of
@@ -147,3 +148,12 @@ def test_a_script_that_dies_leaves_a_response_that_is_visibly_incomplete(site):
 def test_a_deploy_needs_no_http_from_the_replicas(site):
     assert "version 2 of blog is active" in site.run("deploy", "blog")
     assert site.get("/").status == 200
+
+
+def test_a_slow_download_occupies_no_process(site):
+    with connect(site.balancer.http, segment_size=1460) as slow, http.client.HTTPResponse(slow) as response:
+        slow.sendall(b"GET /large.php HTTP/1.1\r\nHost: a\r\n\r\n")
+        response.begin()
+        until(lambda: site.balancer.metric("balancer_in_flight") == 0, "the script to end")
+        assert site.get("/").status == 200
+        assert response.read() == b"".join(b"%d\n" % number for number in range(300_000))

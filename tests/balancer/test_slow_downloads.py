@@ -31,7 +31,8 @@ BODY = random.Random(1).randbytes(1_000_000)
 def app(environ, start_response):
     body = BODY if environ["PATH_INFO"] == "/" else b"page"
     length = len(body) + (environ["HTTP_HOST"] == "cut")
-    start_response("200 OK", [("Content-Type", "text/plain"), ("Content-Length", str(length)), ("X-Accel-Buffering", "yes")][: 2 if body is BODY else 3])
+    hidden = [] if body is BODY else [("X-Accel-Buffering", "no")]
+    start_response("200 OK", [("Content-Type", "text/plain"), ("Content-Length", str(length)), *hidden])
     return [body]
 """
 NGINX = """
@@ -133,7 +134,8 @@ def test_visitors_are_served_beside_slow_downloads_as_by_nginx(gunicorn, downloa
         downloads = [download(("127.0.0.1", port)) for _ in range(count)]
         visit("nginx", ("127.0.0.1", visitors))
         assert all(each.finish() == BODY for each in downloads)
-    with balancing(gunicorn, under=["prlimit", f"--data={MEMORY_MAX_MIB << 20}"]) as balancer:
+    # The bound is on resident memory. `prlimit --data` would also count address space that is only reserved.
+    with balancing(gunicorn) as balancer:
         downloads = [download(balancer.http) for _ in range(count)]
         visit("balancer", balancer.http)
         until(lambda: balancer.metric("balancer_in_flight") == 0, "the replica to be free")
@@ -210,3 +212,8 @@ def test_the_replicas_header_overrides_the_option():
             until(lambda held=not is_buffered: site.balancer.metric("balancer_in_flight") == held, "buffering to end")
             assert download.finish() == later.finish() == text_of(3_000_000)
             assert site.balancer.metric("balancer_buffered_responses_total") == before + 1 + is_buffered
+
+
+def test_a_trusted_proxy_gets_the_header():
+    with serving("[app.shop]\nREPLICA", "--trusted-proxy", "127.0.0.1") as site:
+        assert site.get("/?size=1&X-Accel-Buffering=no").headers["X-Accel-Buffering"] == "no"

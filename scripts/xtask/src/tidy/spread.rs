@@ -15,7 +15,6 @@ type Exception = (&'static str, &'static str, usize);
 pub(super) const EXCEPTIONS: &[Exception] = &[
     ("runtime/reactor", "CoreContext", 25),
     ("runtime/sim", "Simulation", 27),
-    ("systems/balancer", "Proxy", 26),
     ("systems/dht/data", "Keyspace", 25),
     ("systems/faas", "Api", 13),
     ("systems/faas", "Dispatcher", 13),

@@ -11,7 +11,7 @@ type Sim = Simulation<Http2<Balancer<Settings>>>;
 const REPLICA_MAX: usize = 4;
 const STALLED_MAX: usize = 16;
 /// The size of a download, which is more than all buffers on its way can hold.
-const BODY: usize = 600_000;
+const BODY: usize = 1_200_000;
 /// This time is enough for all stalls to be found, and shorter than the queue timeout.
 const SETTLE: Duration = Duration::from_secs(10);
 
