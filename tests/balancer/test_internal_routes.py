@@ -148,3 +148,9 @@ def test_the_connection_continues_only_if_the_body_was_read():
             connection.sendall((request(0) * 2 + request(100)).encode())
             received = stream.read()
         assert (received.count(b"\r\n\r\ncontent"), received.count(b"Connection: close")) == (3, 1)
+
+
+def test_an_inherited_rate_limit_counts_once():
+    config = '[app.shop]\nREPLICA\nrate-limit = "1/d"\n[[app.shop.route]]\npath = "/a"\nlog = false\n'
+    with serving(config + '[[app.shop.route]]\npattern = "^/a"\nrate-limit = "9/d"') as site:
+        assert [site.get(path).status for path in ["/a" + redirecting("/b"), "/b"]] == [200, 429]

@@ -4,7 +4,9 @@ use super::cached_files::{Source, send_content};
 use super::client::{Client, Phase};
 use super::failure_log::Failure;
 use super::guarding::parse_head;
-use super::plan::{ACCEL_REDIRECT, FileRequest, FileTransfer, Job, Product, Progress, RequestKey};
+use super::plan::{
+    ACCEL_REDIRECT, FileRequest, FileTransfer, InternalRedirect, Job, Product, Progress, RequestKey,
+};
 use super::{Proxy, compressing};
 use crate::message::Context;
 use crate::routes::is_script;
@@ -39,7 +41,8 @@ impl Proxy {
             && let Some(request) = parse_head(&plan.head)
         {
             client.app = plan.app;
-            let redirect = plan.redirect.get_or_insert_default();
+            let redirect =
+                plan.redirect.get_or_insert_with(|| InternalRedirect::new(&plan.settings.handling));
             redirect.passed.append(&mut plan.selection.guards);
             next = redirect.follow(&request, response, &self.apps[plan.app].stripped);
         }

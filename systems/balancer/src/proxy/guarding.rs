@@ -47,7 +47,11 @@ impl Plan {
                     let settings = self.routes.settings(*route);
                     let scope = &settings.handling.rate_limit_scope;
                     // `site_rules` applies the limit of the route that handles the client's own request.
-                    if (*scope != self.settings.handling.rate_limit_scope || self.redirect.is_some())
+                    let counted = self
+                        .redirect
+                        .as_ref()
+                        .map_or(&self.settings.handling.rate_limit_scope, |redirect| &redirect.first_scope);
+                    if scope != counted
                         && let Some((limit, ip)) = settings.rules.rate_limit.zip(ip())
                         && !is_one_of(&settings.rules.rate_limit_exempt, ip)
                     {

@@ -2,6 +2,7 @@
 //!
 //! The request starts again with a new head and a new plan. The client must never learn the new path.
 
+use crate::config::Handling;
 use crate::routes::Guard;
 use crate::rules::HeadEditor;
 use wire::http::path::{encode, resolve_dots};
@@ -29,9 +30,15 @@ pub(crate) struct InternalRedirect {
     pub(crate) passed: Vec<Guard>,
     /// The path and the query that the client has sent.
     pub(crate) first_target: String,
+    /// The scope of the rate limit of the route that has handled that target.
+    pub(crate) first_scope: Option<Box<str>>,
 }
 
 impl InternalRedirect {
+    pub(crate) fn new(first: &Handling) -> Box<Self> {
+        Box::new(Self { first_scope: first.rate_limit_scope.clone(), ..Self::default() })
+    }
+
     /// Records a redirecting response to `request`, and returns the head of the next request. `stripped` is the prefix that the
     /// application's replicas do not see.
     pub(crate) fn follow(
