@@ -11,6 +11,7 @@
 mod answer;
 mod guards;
 mod index;
+mod mounts;
 
 pub(crate) use answer::Answer;
 
@@ -18,9 +19,9 @@ use crate::config::{Handling, InnerRoute, Rewrite, Settings};
 use crate::routes::{Comparison, Guard, Matcher, Template, USER_HEADER, split_script};
 use crate::routing::lenient_form;
 use crate::rules::HeaderRule;
-use answer::Mount;
 use guards::GuardTable;
 use index::{Matches, PathIndex};
+use mounts::Mounts;
 use std::sync::Arc;
 use wire::http::path::{BadPath, encode, has_dots, normalize, resolve_dots};
 use wire::http::{RequestHead, decode};
@@ -32,7 +33,7 @@ pub(crate) struct Routes {
     routes: Vec<InnerRoute>,
     index: PathIndex,
     guards: GuardTable,
-    mounts: Vec<Mount>,
+    mounts: Mounts,
     /// The prefix that the application removes from paths. It may be empty.
     stripped: Box<[u8]>,
     /// Whether the path makes a difference.
@@ -80,7 +81,7 @@ impl Routes {
             identity_headers: services.flat_map(|service| service.headers.clone()).chain(user).collect(),
             index: PathIndex::default(),
             guards: GuardTable::new(&routes),
-            mounts: Mount::all(&routes, stripped.as_bytes()),
+            mounts: Mounts::new(&routes, stripped.as_bytes()),
             stripped: stripped.as_bytes().into(),
             routes,
             reads_path,

@@ -4,11 +4,11 @@
 //! name. An *address* of a file is a path that does name it. The request must also pass the guards of each address.
 
 use super::guards::Kind;
+use super::mounts::Mount;
 use super::{Routes, Selection, passes_to_scripts};
 use crate::config::{InnerRoute, Rewrite};
 use crate::routes::Comparison::{Exact, Loose};
-use crate::routes::{Guard, PathCondition, split_script};
-use std::path::PathBuf;
+use crate::routes::{Guard, split_script};
 use wire::http::RequestHead;
 
 /// No file has this name, so a route that matches it in a directory is meant for the whole directory.
@@ -24,57 +24,6 @@ pub(crate) struct Answer<'a> {
     pub(crate) is_fallback: bool,
     /// Whether the file is run as a script.
     pub(crate) runs: bool,
-}
-
-/// A directory that a route serves below a prefix. Neither path has a final slash.
-#[derive(Debug)]
-pub(super) struct Mount {
-    route: usize,
-    /// This is `None` if the route rewrites paths, so that a file has no known address in it.
-    prefix: Option<Vec<u8>>,
-    root: Vec<u8>,
-    runs_scripts: bool,
-}
-
-impl Mount {
-    pub(super) fn all(routes: &[InnerRoute], stripped: &[u8]) -> Vec<Self> {
-        let mut mounts = Vec::new();
-        for (route, InnerRoute { matcher, settings, .. }) in routes.iter().enumerate() {
-            let handling = &settings.handling;
-            let (root, runs_scripts) = match (&handling.files, &handling.fastcgi) {
-                (Some(files), _) => (files.directory.root(), files.runs_scripts),
-                (None, Some(fastcgi)) => (fastcgi.root.as_deref().unwrap_or_default().as_ref(), true),
-                (None, None) => continue,
-            };
-            let mut root = root.iter().collect::<PathBuf>().into_os_string().into_encoded_bytes();
-            root.pop_if(|last| *last == b'/');
-            let prefixes = match handling.rewrite {
-                None => vec![Some(stripped)],
-                Some(Rewrite::StripPrefix) => {
-                    matcher.paths.iter().map(PathCondition::prefix).map(Some).collect()
-                }
-                Some(Rewrite::Replace(_)) => vec![None],
-            };
-            mounts.extend(prefixes.into_iter().map(|prefix| Self {
-                route,
-                prefix: prefix.map(Vec::from),
-                root: root.clone(),
-                runs_scripts,
-            }));
-        }
-        mounts
-    }
-
-    /// Returns the address of a file that has `path` in another mount.
-    fn address(&self, other: &Self, path: &[u8]) -> Option<Vec<u8>> {
-        self.address_of(&[&other.root, path].concat())
-    }
-
-    /// Returns the address of the file with this absolute path.
-    fn address_of(&self, location: &[u8]) -> Option<Vec<u8>> {
-        let inner = location.strip_prefix(&self.root[..]).filter(|inner| inner.starts_with(b"/"))?;
-        Some([self.prefix.as_ref()?, inner].concat())
-    }
 }
 
 struct Address {
@@ -98,23 +47,19 @@ impl Routes {
     }
 
     fn mount_of(&self, selection: &Selection) -> Option<&Mount> {
-        self.mounts.iter().find(|mount| mount.route == selection.route)
+        self.mounts.of_route(selection.route).next()
     }
 
     /// Whether a static file has no address besides the request's path, and so no further guards. This spares most requests the search.
     pub(crate) fn is_only_address(&self, selection: &Selection, answer: &Answer<'_>) -> bool {
         let Some(own) = self.mount_of(selection) else { return false };
-        let is_apart = |other: &Mount| {
-            other.root == own.root
-                || !(other.root.starts_with(&own.root) || own.root.starts_with(&other.root))
-        };
         !answer.runs
             && answer.link_target.or(answer.outside).or(original_of(answer.path)).is_none()
             && split_script(&selection.path).is_none()
             && without_volume_version(answer.path) == answer.path
             && selection.rewritten.is_none()
             && selection.path.strip_prefix(&*self.stripped) == Some(answer.path)
-            && self.mounts.iter().all(is_apart)
+            && self.mounts.roots_of(&[&own.root, answer.path].concat()).all(|root| root == own.root)
     }
 
     /// Returns the guards of a file that the request does not have yet.
@@ -204,15 +149,12 @@ impl Routes {
         for file in names.clone().chain(names.filter_map(original_of)) {
             addresses
                 .extend(self.own_addresses(selection, file).map(|path| Address { path, directory: None }));
-            let is_other = |mount: &&Mount| {
+            let is_other = |(mount, _): &(&Mount, _)| {
                 (mount.root != own.root || selection.rewritten.is_some())
                     && (mount.runs_scripts || !answer.runs)
             };
-            for mount in self.mounts.iter().filter(is_other) {
-                let path = mount
-                    .address(own, file)
-                    .filter(|path| self.routes[mount.route].matcher.matches_path(path, Exact));
-                addresses.extend(path.map(|path| Address { path, directory: mount.address(own, ANY_NAME) }));
+            for (mount, path) in self.mounts_with(&[&own.root, file].concat()).filter(is_other) {
+                addresses.push(Address { path, directory: mount.address(own, ANY_NAME) });
             }
         }
         for location in answer.outside.into_iter().chain(answer.outside.and_then(original_of)) {
@@ -223,8 +165,7 @@ impl Routes {
 
     /// Returns the mounts that serve the file with this absolute path, each with the file's address.
     fn mounts_with(&self, location: &[u8]) -> impl Iterator<Item = (&Mount, Vec<u8>)> {
-        let all = self.mounts.iter().filter_map(move |mount| Some((mount, mount.address_of(location)?)));
-        all.filter(|(mount, path)| self.routes[mount.route].matcher.matches_path(path, Exact))
+        self.mounts.serving(location, |address| self.matching_path(address).exact).into_iter()
     }
 
     /// Returns the addresses of a file in the request's route, and in the application if the route rewrites paths within its directory.
@@ -275,7 +216,11 @@ impl Routes {
                 is_covered
                     && !self.routes[..mount.route].iter().any(|earlier| names_script(earlier, head, &address))
             };
-            self.mounts.iter().any(|mount| !mount.runs_scripts && covers(mount))
+            let location = [&own.root, file].concat();
+            let by_file = self.mounts_with(&location).map(|(mount, _)| mount);
+            let by_address =
+                self.matching_path(&address).exact.into_iter().flat_map(|route| self.mounts.of_route(route));
+            by_file.chain(by_address).any(|mount| !mount.runs_scripts && covers(mount))
         };
         !is_misled
             && answer
