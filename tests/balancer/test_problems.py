@@ -61,7 +61,7 @@ def test_refused_links_are_bounded_stay_text_and_end_with_their_repair():
             browser.ask("Page.navigate", url=f"http://{site.balancer.keys['admin']}/")
             shows(browser, "#problem-list", "<img src=x>")
             shows(browser, "#problem-list", "shop: Server-1 failed to start")
-            shows(browser, "#applications-rows", "blog\thas problems")
+            shows(browser, "#applications-rows", "blog\tfiles, with problems")
             check_layout(browser, "problems")
             assert not browser.wrong, browser.wrong
         assert {site.get(f"/js/{each}").status for each in names[3:]} == {404}

@@ -2,6 +2,7 @@
 
 mod handling;
 mod host;
+mod inspector;
 mod lifecycle;
 mod versions;
 
@@ -9,6 +10,8 @@ pub use crate::routing::Route;
 #[doc(hidden)]
 pub use handling::{FastCgi, Files, FixedResponse, Handling, InnerRoute, Rewrite};
 pub use host::{Host, Output, OutputLine, OutputQuery, Run};
+#[doc(hidden)]
+pub use inspector::Inspector;
 pub(crate) use lifecycle::Role;
 #[doc(hidden)]
 pub use lifecycle::{Lifecycle, Words};
@@ -400,7 +403,7 @@ pub struct Settings {
     pub(crate) file_cache: FileCache,
     /// Finds problems with directories and files. This field is ignored in the settings of an individual application.
     #[doc(hidden)]
-    pub inspector: Option<Arc<dyn crate::problems::Inspector>>,
+    pub inspector: Option<Arc<dyn Inspector>>,
     pub(crate) role: Role,
     /// The replicas are stopped on purpose and will be back, so requests wait for them.
     pub(crate) is_held: bool,

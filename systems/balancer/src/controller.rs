@@ -12,13 +12,16 @@ mod confirmations;
 mod deploys;
 mod host_calls;
 mod hot_upgrade;
+mod inspections;
 mod jobs;
 mod operation;
 mod pool;
+mod problem_list;
 mod processes;
 mod reloads;
 
 pub(crate) use applications::{App, Refusal};
+pub(crate) use inspections::Waiter;
 pub(crate) use operation::Order;
 pub(crate) use pool::Pool;
 
@@ -27,12 +30,14 @@ use crate::control::after_upgrade::Forwarding;
 use crate::control::{ControlRequest, Requester, error_body};
 use crate::docker::{ContainerEvent, Engine, StopMode};
 use crate::message::{ArchivedMessage, Context};
-use crate::problems::{Inspections, Kind, Problem, ProblemList};
+use crate::problems::{Kind, Problem};
 use crate::replica_id::{PoolId, ReplicaInstance, RunIds};
 use crate::replicas::{Replica, ReplicaRegistry};
 use confirmations::Confirmations;
 use host_calls::HostCalls;
+use inspections::Inspections;
 use machine::{ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, Ticket};
+use problem_list::ProblemList;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 

@@ -1,26 +1,16 @@
-//! The list of problems, which feeds the log, `balancer status` and the admin page. Core 0 owns it.
+//! The entries of the list of problems (`controller::problem_list`), which feeds the log, `balancer status` and the admin page.
 //!
 //! A *condition*, such as a missing directory, is derived again and again from the current state, so it cannot outlive its cause. A *failure*
 //! is reported by the core whose request has failed. It ends when its file can be opened, when a condition that can explain it ends, or
 //! after some minutes.
 
-mod inspections;
-mod list;
-
-pub(crate) use inspections::{INSPECTION, Inspections, Waiter};
-pub(crate) use list::{FileName, ProblemList};
-
-use crate::config::Settings;
-use std::fmt::{Debug, Display};
+use std::fmt::Display;
 
 /// A longer text is cut. This leaves room for the error output of a script.
 const TEXT_CHARS_MAX: usize = 1500;
 
-/// Finds the conditions that only the program or the file system knows.
-pub trait Inspector: Debug + Send + Sync {
-    /// Returns the current conditions. It may block, because it runs on the thread pool.
-    fn inspect(&self, settings: &Settings) -> Vec<Problem>;
-}
+/// The path of a served directory, and a request's path within it.
+pub(crate) type FileName = (Vec<u8>, Vec<u8>);
 
 /// The subject of a problem. The list has this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -50,7 +40,7 @@ pub struct Problem {
     pub(crate) kind: Kind,
     pub(crate) summary: String,
     pub(crate) text: String,
-    is_logged: bool,
+    pub(crate) is_logged: bool,
 }
 
 impl Problem {

@@ -131,7 +131,7 @@ impl Writer {
         let warn = move || {
             while let Some(queue) = queue.upgrade() {
                 if let Some(warning) = queue.warning() {
-                    crate::inspection::report_loss(&queue.name, &warning);
+                    crate::log_losses::report(&queue.name, &warning);
                     logs::say(Level::Warn, &warning);
                 }
                 drop(queue);

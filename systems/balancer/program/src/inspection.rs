@@ -2,36 +2,16 @@
 
 use super::check::{files_problem, handlings, passwords_problem};
 use super::guard_warnings;
+use super::log_losses::recent_losses;
 use super::options::Serve;
 use super::state::State;
 use balancer::Settings;
-use balancer::config::{Handling, Host as _};
-use balancer::problems::{Inspector, Kind, Problem};
+use balancer::config::{Handling, Host as _, Inspector};
+use balancer::problems::{Kind, Problem};
 use cli::process::logs::{self, Level};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
-
-/// A log counts as repaired when it has lost no line for this long.
-const LOSS_LIFETIME: Duration = Duration::from_secs(60);
-
-/// The latest loss of each log, by its name. The threads that write logs outlive each configuration.
-static LOSSES: Mutex<BTreeMap<String, (Instant, String)>> = Mutex::new(BTreeMap::new());
-
-/// Lists the problem that the log with this name has lost lines.
-pub(super) fn report_loss(name: &str, text: &str) {
-    LOSSES.lock().unwrap_or_else(PoisonError::into_inner).insert(name.into(), (Instant::now(), text.into()));
-}
-
-fn recent_losses() -> Vec<Problem> {
-    let mut losses = LOSSES.lock().unwrap_or_else(PoisonError::into_inner);
-    losses.retain(|_, (at, _)| at.elapsed() < LOSS_LIFETIME);
-    losses
-        .values()
-        .map(|(_, text)| Problem::new("", Kind::Log, "a log has lost lines", text).already_logged())
-        .collect()
-}
+use std::sync::Arc;
 
 /// Gives the settings their inspector, and logs the probable mistakes in the configuration.
 pub(super) fn attach(settings: &mut Settings, args: &Serve, state: &Arc<State>) {

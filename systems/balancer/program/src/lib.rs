@@ -16,6 +16,7 @@ mod env_file;
 mod guard_warnings;
 mod handling_options;
 mod inspection;
+mod log_losses;
 mod option_values;
 mod options;
 mod reload;

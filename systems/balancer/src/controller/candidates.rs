@@ -3,6 +3,7 @@
 
 use super::applications::Hold;
 use super::operation::{Order, Stage};
+use super::pool::example_host;
 use super::{Controller, Phase};
 use crate::config::{HealthCheck, History, Role, Version};
 use crate::message::{Context, Message, PoolChange};
@@ -112,9 +113,4 @@ fn first_request(route: &Route) -> HealthCheck {
         host: example_host(route),
         statuses: vec![(200, 499)],
     }
-}
-
-/// Returns a host under which visitors reach an application.
-pub(super) fn example_host(route: &Route) -> Option<Box<str>> {
-    route.hosts.first().map(|host| host.replace('*', "www").into())
 }

@@ -1,10 +1,10 @@
 //! Keeps the [list of problems](crate::problems) up to date with the controller's state, the certificates and the inspections.
 
+use super::inspections::Waiter;
 use super::{App, Controller, Pool};
 use crate::config::Role;
 use crate::message::Context;
-use crate::problems::{Kind, Problem, Waiter};
-use crate::proxy::Caller;
+use crate::problems::{Kind, Problem};
 use crate::replicas::ReplicaState;
 use machine::{Parcel, WallTime};
 use serde_json::json;
@@ -91,7 +91,7 @@ fn of_app(app: &App) -> impl Iterator<Item = Problem> {
     let failed = app
         .last_failure
         .iter()
-        .map(|why| Problem::new(name, Kind::Operation, Caller::Viewer.visible_part(why), why));
+        .map(|why| Problem::new(name, Kind::Operation, "the last start or operation has failed", why));
     failed.chain((app.operation.is_none() && app.is_changed()).then(|| {
         let text = format!("the configuration differs from the active version; run `balancer deploy {name}`");
         Problem::new(name, Kind::Configuration, &text, &text)

@@ -1,11 +1,11 @@
 //! Runs the blocking file operations of the [`Host`] trait on the thread pool. They save an application's version history, and capture and
 //! read the output of its replicas. Each call of a `Host` method is a *host call*.
 
+use super::inspections::INSPECTION;
 use super::{Controller, Process, log};
 use crate::config::{History, Host, Output, OutputQuery};
 use crate::control::{Requester, error_body};
 use crate::message::Context;
-use crate::problems::INSPECTION;
 use crate::replica_id::PoolId;
 use machine::{Parcel, Ticket, Work};
 use serde_json::json;

@@ -2,7 +2,6 @@
 //! them, and this module executes the registry's actions. A balancer without applications has a single pool, the *default
 //! pool*.
 
-use super::candidates::example_host;
 use super::{Controller, Phase, log};
 use crate::config::{Driver, HealthCheck, Role, Run, Settings, Version};
 use crate::docker::{Engine, Template};
@@ -11,6 +10,7 @@ use crate::health::{ProbeResult, Probes};
 use crate::message::{Context, Message, PoolChange};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::{Action, ReplicaRegistry, ReplicaState};
+use crate::routing::Route;
 use machine::{ConnId, Dial, Instant, Ticket};
 
 #[derive(Debug)]
@@ -298,4 +298,9 @@ impl Controller {
             Template { docker: docker.clone(), stop_signal: config.stop_signal, hostname, variables };
         engine.start_from(template, replica, &name, cx);
     }
+}
+
+/// Returns a host under which visitors reach an application.
+pub(super) fn example_host(route: &Route) -> Option<Box<str>> {
+    route.hosts.first().map(|host| host.replace('*', "www").into())
 }

@@ -3,11 +3,11 @@
 //! A reload that is already in progress may have read the file before the client changed it. A request therefore waits for a
 //! reload that begins after the request has arrived.
 
+use super::inspections;
 use super::{Controller, Order, Phase, Refusal, log};
 use crate::config::Settings;
 use crate::control::{Requester, error_body};
 use crate::message::Context;
-use crate::problems;
 use crate::replica_id::PoolId;
 use std::collections::BTreeSet;
 
@@ -92,7 +92,7 @@ impl Controller {
                     requester.respond(status, error_body(&message), cx);
                 }
             } else {
-                self.await_inspection(problems::Waiter::Reload(requester), cx);
+                self.await_inspection(inspections::Waiter::Reload(requester), cx);
             }
         }
     }

@@ -88,8 +88,13 @@ impl Proxy {
 
     pub(super) fn report_failure(&mut self, conn: ConnId, failure: Failure<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
+        if let Some(entry) = &mut client.log {
+            entry.error = Some(failure.cause.into());
+        }
+        let last_tried = client.tried.iter().take(client.attempts).next_back();
+        let replica = last_tried.and_then(|index| self.pools[client.pool].view.replica(*index));
         let app = &mut self.apps[client.app];
-        app.failure_log.report(&app.name, client, &self.pools, failure, cx);
+        app.failure_log.report(&app.name, replica.map(|replica| &*replica.name), failure, cx);
     }
 
     /// Sends an error that is the normal answer to a request, such as 404 for a missing file.

@@ -3,8 +3,6 @@
 //! An outage fails every request, so in each [`INTERVAL`] a core reports only the first failure with each effect for an application, and
 //! counts the others. A script that prints notices all the time thus cannot hide a refused link.
 
-use super::applications::Pools;
-use super::client::{ATTEMPTS_MAX, Client};
 use crate::message::{Context, Message};
 use crate::problems::FileName;
 use machine::{CoreId, Instant};
@@ -51,24 +49,18 @@ impl Reports {
 }
 
 impl FailureLog {
-    /// Records a failure in the request's access log entry and in the list of problems.
+    /// Records a failure in the list of problems. `replica` is the name of the replica that was tried last.
     pub(super) fn report(
         &mut self,
         app: &str,
-        client: &mut Client,
-        pools: &Pools,
+        replica: Option<&str>,
         failure: Failure<'_>,
         cx: &mut impl Context,
     ) {
         let Failure { effect, cause, file } = failure;
-        if let Some(entry) = &mut client.log {
-            entry.error = Some(cause.into());
-        }
         let reports = self.by_effect.entry(effect.to_string()).or_default();
         let Some(omitted) = reports.count(file.as_ref(), cx.now()) else { return };
-        let last_tried = client.tried[..client.attempts.min(ATTEMPTS_MAX)].last();
-        let replica = last_tried.and_then(|index| pools[client.pool].view.replica(*index));
-        let place = replica.map_or_else(String::new, |replica| format!(" at {}", replica.name));
+        let place = replica.map_or_else(String::new, |replica| format!(" at {replica}"));
         let others = match omitted {
             0 => String::new(),
             count => format!(" (failures since the last such warning: {count})"),

@@ -42,7 +42,7 @@ impl OutputLog {
         if let Err(error) = self.try_append(app, lines) {
             let message =
                 format!("cannot store the output of replicas in {}: {error}", self.directory.display());
-            crate::inspection::report_loss("the output of replicas", &message);
+            crate::log_losses::report("the output of replicas", &message);
             self.warning.call_once(|| logs::say(Level::Warn, &message));
         }
     }

@@ -24,6 +24,10 @@ function problems_first(/** @type {Cell[][]} */ rows) {
   return rows.sort((one, other) => severity(other) - severity(one));
 }
 
+/** @type {(state: Cell, is_impaired: boolean) => Cell} */
+const with_problems = (state, is_impaired) =>
+  is_impaired && state.kind === "good" ? { text: `${state.text}, with problems`, kind: "warn" } : state;
+
 function state_of(/** @type {Application} */ app) {
   if (app.redirects_only) return { text: "redirects", kind: "good" };
   if (app.operation) return { text: `${app.operation} in progress`, kind: "warn" };
@@ -57,7 +61,7 @@ export function show_applications(apps, selected, problems) {
   const at_ms = performance.now();
   const rows = apps.map((app) => [
     { text: app.name, href: link_to("app", app.name), kind: app === selected ? "selected" : "" },
-    impaired.has(app.name) && state_of(app).kind === "good" ? { text: "has problems", kind: "warn" } : state_of(app),
+    with_problems(state_of(app), impaired.has(app.name)),
     { text: (app.hosts.length > 0 ? app.hosts : ["*"]).map((host) => host + app.path.replace(/\/$/, "")).join(", "), kind: "wrap" },
     { text: `v${app.version}${app.canary ? `, ${app.canary.percent} % on v${app.canary.version}` : ""}` },
     figure(`${app.healthy} of ${app.scale}`),

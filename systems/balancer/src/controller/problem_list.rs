@@ -1,7 +1,7 @@
 //! Stores the problems, and logs when they begin and end.
 
-use super::{Kind, Problem};
 use crate::config::Config;
+use crate::problems::{FileName, Kind, Problem};
 use machine::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,9 +12,6 @@ const CONDITIONS_MAX: usize = 16;
 const FAILURES_MAX: usize = 8;
 /// A failure that cannot be checked again is listed for this long.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(300);
-
-/// The path of a served directory, and a request's path within it.
-pub(crate) type FileName = (Vec<u8>, Vec<u8>);
 
 #[derive(Debug)]
 struct Failure {

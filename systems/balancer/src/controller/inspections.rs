@@ -2,15 +2,16 @@
 //!
 //! An operator's request waits for an inspection that begins after it, so the response already reflects a repair.
 
-use super::{FileName, Kind, Problem, ProblemList};
+use super::problem_list::ProblemList;
 use crate::config::Settings;
 use crate::control::Requester;
 use crate::message::Context;
+use crate::problems::{FileName, Kind, Problem};
 use machine::{Instant, Parcel, Ticket, Work};
 use std::time::Duration;
 use web::encoding::Encodings;
 
-/// Distinguishes an inspection from the other work on the thread pool.
+/// Distinguishes an inspection from the other work on the thread pool: host calls, `PROXY_WORK` and `BUFFER_WORK`.
 pub(crate) const INSPECTION: Ticket = Ticket(3);
 
 const INTERVAL: Duration = Duration::from_secs(10);
