@@ -146,7 +146,7 @@ def test_interim_early_truncated_and_cancelled_responses():
 
 
 def test_a_stalled_download_is_bounded_and_blocks_no_other_stream():
-    with proxied() as (client, _, replica):
+    with proxied("--buffer-disk", "8mb") as (client, _, replica):
         client.send(h2.WINDOW_UPDATE, 0, 0, FLOOD_BYTES.to_bytes(4))
         stalled = client.request()
         with replica.accept() as connection:
