@@ -28,8 +28,8 @@ def test_a_change_takes_effect_at_once_although_size_and_date_stay(headers):
             current.unlink(missing_ok=True)
             current.symlink_to(letter)
 
-        def check(letter, conditions):
-            body = site.get("/js/a.js", headers | conditions).body
+        def check(letter):
+            body = site.get("/js/a.js", headers).body
             assert (gzip.decompress(body) if headers else body) == letter.encode() * 1000
 
         switch("a")
@@ -38,10 +38,11 @@ def test_a_change_takes_effect_at_once_although_size_and_date_stay(headers):
         for letter, change in zip("bcd", [rewrite, replace, switch], strict=True):
             tag = site.get_cached("/js/a.js", headers).headers["ETag"]
             change(letter)
-            check(letter, {"If-None-Match": tag})
+            check(letter)
+            assert site.get("/js/a.js", headers).headers["ETag"] == tag
         for letter in "efghijklmnop":
             rewrite(letter)
-            check(letter, {})
+            check(letter)
         site.get_cached("/js/a.js", headers)
         (current / "js").rename(current / "private")
         assert site.get("/js/a.js", headers).status == 404
@@ -69,6 +70,22 @@ def test_a_bundle_is_compressed_once_and_keeps_its_headers():
             assert site.curl("/small.js", "--compressed", "-H", f"Accept-Encoding: {encoding}") == text[:5000]
         site.write("current/app.js.gz", "copy")
         assert site.get("/app.js", GZIP).body == b"copy"
+
+
+def test_a_page_is_labelled_as_utf8_unless_it_has_another_charset():
+    pages = {
+        "Grüße".encode(): "text/html; charset=utf-8",
+        b"<meta charset=koi8-r>": "text/html",
+        b"<meta charset=utf-8>": "text/html; charset=utf-8",
+        "Grüße".encode("latin-1"): "text/html",
+    }
+    with serving(CONFIG) as site:
+        for page, expected in pages.items():
+            site.write("current/index.html", page.ljust(1000))
+            site.write("current/index.html.gz", gzip.compress(page.ljust(1000)))
+            responses = [site.get("/", method="HEAD"), site.get("/", {"Range": "bytes=900-"})]
+            responses += [site.get_cached("/", {"Accept-Encoding": name}) for name in ["gzip", "zstd", "identity"]]
+            assert {response.headers["Content-Type"] for response in responses} == {expected}
 
 
 def test_the_cache_keeps_its_bound_and_a_reload_changes_it():

@@ -189,7 +189,7 @@ def test_a_changed_file_has_a_new_tag_and_a_stale_copy_is_not_used(site):
     packed = gzip.compress(text_of(300))
     os.utime(site.write("public/index.html.gz", packed), (MODIFIED, MODIFIED))
     plain, copy = site.get("/"), site.get("/", {"Accept-Encoding": "br, gzip"})
-    assert (plain.headers["Content-Type"], plain.headers["Cache-Control"]) == ("text/html", "no-cache")
+    assert (plain.headers["Content-Type"], plain.headers["Cache-Control"]) == ("text/html; charset=utf-8", "no-cache")
     assert (copy.body, copy.headers["Content-Encoding"], copy.headers["Vary"]) == (packed, "gzip", "Accept-Encoding")
     assert (
         copy.headers["Content-Type"] == plain.headers["Content-Type"] and copy.headers["ETag"] != plain.headers["ETag"]

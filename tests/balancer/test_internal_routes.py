@@ -130,10 +130,9 @@ def test_a_trusted_proxy_gets_the_header_unless_a_route_is_internal():
         assert [response.headers["X-Accel-Redirect"] for response in responses] == ["/vault/a", None]
 
 
-def test_fallbacks_are_tried_in_order_and_force_no_charset(site):
+def test_fallbacks_are_tried_in_order(site):
     for name in ["a", "a.html", "a/", "%61", "c", "missing"] * 2:
         assert compare(site, f"/pages/{name}?size=9") == 200
-    compare(site, "/pages/a", ["Content-Type"])
 
 
 def test_the_connection_continues_only_if_the_body_was_read():
@@ -152,5 +151,6 @@ def test_the_connection_continues_only_if_the_body_was_read():
 
 def test_an_inherited_rate_limit_counts_once():
     config = '[app.shop]\nREPLICA\nrate-limit = "1/d"\n[[app.shop.route]]\npath = "/a"\nlog = false\n'
-    with serving(config + '[[app.shop.route]]\npattern = "^/a"\nrate-limit = "9/d"') as site:
+    internal = '[[app.shop.route]]\npath = "/vault"\ninternal = true'
+    with serving(config + '[[app.shop.route]]\npattern = "^/a"\nrate-limit = "9/d"\n' + internal) as site:
         assert [site.get(path).status for path in ["/a" + redirecting("/b"), "/b"]] == [200, 429]

@@ -33,6 +33,8 @@ SCRIPTS = {
     ".hidden.php": DESCRIBE,
     "large.php": '<?php for ($i = 0; $i < 300000; $i++) echo "$i\\n";',
     "moved.php": '<?php setcookie("a", "1"); setcookie("b", "2"); error_log("a notice"); header("Location: /new", true, 303);',
+    "send.php": """<?php setcookie("a", "1"); header("Content-Type: application/pdf"); header("X-Accel-Redirect: $_GET[to]");
+        echo str_repeat("x", $_GET["size"] ?? 0);""",
     "dies.php": '<?php echo str_repeat("x", 100000); flush(); exec("kill -9 " . getmypid());',
 }
 CONFIG = """
@@ -53,6 +55,10 @@ request-buffering = false
 [[app.blog.route]]
 path = "=/private/index.php"
 deny = "all"
+[[app.blog.route]]
+path = "/vault"
+files = "current"
+internal = true
 """
 
 
@@ -92,6 +98,29 @@ def test_a_script_gets_the_headers_but_no_forged_variable(site):
     assert (seen["SERVER_NAME"], seen["SERVER_PORT"], seen["REMOTE_ADDR"]) == ("blog.example", "8080", "127.0.0.1")
     assert (seen["HTTP_X_USER"], seen["APP_ENV"]) == ("a" * 5000, "production")
     assert "HTTP_PROXY" not in seen and "HTTPS" not in seen
+
+
+def test_a_script_sends_a_file_of_an_internal_route(site):
+    content = site.write("one/vault/a.bin", text_of(400_000)).read_bytes()
+    (site.folder / "one/open").symlink_to("vault")
+    for size in [0, 10, 1_000_000]:
+        path = f"/send.php?to=/vault/a.bin&size={size}"
+        for response, expected in [
+            (site.get(path), content),
+            (site.get(path, method="HEAD"), b""),
+            (site.get(path, method="POST", body=text_of(100_000)), content),
+            (site.get(path, {"Range": "bytes=5-9"}), content[5:10]),
+        ]:
+            headers = [response.headers[name] for name in ["Content-Type", "Set-Cookie", "X-Accel-Redirect"]]
+            assert (headers, response.body) == (["application/pdf", "a=1", None], expected)
+        assert site.curl(path, "--http2-prior-knowledge") == content
+    assert {site.get(path).status for path in ["/vault/a.bin", "/open/a.bin", "/send.php?to=/uploads/shell.php"]} == {
+        404
+    }
+    assert site.get("/send.php?to=/private/").status == 403
+    seen = site.seen("/send.php?to=/api.php?a", method="POST", body=b"form")
+    assert (seen["REQUEST_METHOD"], seen["SCRIPT_NAME"], seen["QUERY_STRING"]) == ("GET", "/api.php", "a")
+    assert (seen["REQUEST_URI"], seen["digest"]) == ("/send.php?to=/api.php?a", hashlib.sha256().hexdigest())
 
 
 def test_uploaded_files_never_run_and_no_source_is_sent(site):

@@ -6,6 +6,7 @@
 
 mod body;
 mod cache;
+mod charset;
 mod conditions;
 mod directory;
 mod fallback;
@@ -14,10 +15,12 @@ mod media_types;
 mod opening;
 mod permissions;
 mod recent_reads;
+mod store;
 
 pub use body::{BlockingRead, FileBody, Next};
-pub use cache::{Compression, FileCache};
+pub use cache::{Content, FileCache};
 pub use conditions::{Conditions, FileResponse};
 pub use directory::{Directory, Found, OpenFile, is_hidden};
 pub use fallback::Fallback;
 pub use media_types::is_compressible;
+pub use store::{Compression, FileStore};

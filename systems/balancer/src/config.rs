@@ -29,7 +29,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 pub use web::Network;
 use web::Tokens;
-use web::files::FileCache;
+use web::files::FileStore;
 use wire::http;
 
 /// The default value of [`Settings::restart_after`] is never shorter than this.
@@ -399,8 +399,8 @@ pub struct Settings {
     /// The capacity of the cache of static files, over all cores. This field is ignored in the settings of an individual application.
     #[doc(hidden)]
     pub file_cache_bytes: usize,
-    /// All cores keep the cache of the settings with which they have started.
-    pub(crate) file_cache: FileCache,
+    /// All cores keep the store of the settings with which they have started.
+    pub(crate) file_store: FileStore,
     /// Finds problems with directories and files. This field is ignored in the settings of an individual application.
     #[doc(hidden)]
     pub inspector: Option<Arc<dyn Inspector>>,
@@ -450,7 +450,7 @@ impl From<Config> for Settings {
             lifecycle: Lifecycle::default(),
             log_selection: LogSelection::default(),
             file_cache_bytes: 0,
-            file_cache: FileCache::default(),
+            file_store: FileStore::default(),
             buffer_disk: 0,
             buffer_disk_used: Arc::default(),
             inspector: None,

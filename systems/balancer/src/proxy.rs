@@ -125,7 +125,7 @@ pub(crate) struct Proxy {
     pub(crate) timers: Timers,
     pub(crate) rate_limiter: RateLimiter,
     jobs: Jobs,
-    cached_files: CachedFiles,
+    pub(crate) cached_files: CachedFiles,
     pub(crate) approvals: Approvals,
     password_checks: PasswordChecks,
     spool_disk: SpoolDisk,
@@ -167,7 +167,7 @@ impl Proxy {
             timers: Timers::default(),
             rate_limiter: RateLimiter::default(),
             jobs: plan::new_jobs(),
-            cached_files: CachedFiles::new(settings),
+            cached_files: CachedFiles::new(settings, shard),
             approvals: forward_auth::new_client(),
             password_checks: PasswordChecks::default(),
             spool_disk: SpoolDisk::new(settings),
@@ -191,7 +191,7 @@ impl Proxy {
         self.admin_access.reload(settings);
         self.config = config.clone();
         self.apps.reload(settings);
-        self.cached_files.reload(settings);
+        self.cached_files.reload(settings, shard);
         self.access_log.reload(config.access_log.as_ref());
         self.access_log.select(&settings.log_selection);
         self.spool_disk.bytes_max = settings.buffer_disk;

@@ -38,6 +38,9 @@ pub(crate) struct Routes {
     stripped: Box<[u8]>,
     /// Whether the path makes a difference.
     reads_path: bool,
+    pub(crate) has_internal_route: bool,
+    /// Whether any route has static files or scripts.
+    has_files: bool,
     /// The headers that only a password check or an authentication service may set. They are removed on every route.
     pub(crate) identity_headers: Vec<Box<str>>,
 }
@@ -60,9 +63,6 @@ impl Routes {
     pub(crate) fn new(settings: &Settings, stripped: &str) -> Self {
         let mut own = settings.clone();
         let mut routes = core::mem::take(&mut own.handling.routes);
-        for route in &mut routes {
-            route.settings = Arc::new(Settings::clone(&route.settings));
-        }
         let handling = &own.handling;
         let reads_path = !routes.is_empty()
             || handling.files.is_some()
@@ -74,11 +74,19 @@ impl Routes {
             names_fallback: false,
             settings: own.into(),
         });
-        let mut rules = routes.iter().map(|route| &route.settings.handling.access);
+        for route in &mut routes {
+            let mut settings = Settings::clone(&route.settings);
+            settings.handling.files = settings.handling.files.as_deref().cloned().map(Arc::new);
+            route.settings = settings.into();
+        }
+        let handlings = || routes.iter().map(|route| &route.settings.handling);
+        let mut rules = handlings().map(|handling| &handling.access);
         let services = rules.clone().filter_map(|access| access.forward_auth.value());
         let user = rules.any(|access| access.passwords.value().is_some()).then(|| USER_HEADER.into());
         Self {
             identity_headers: services.flat_map(|service| service.headers.clone()).chain(user).collect(),
+            has_internal_route: handlings().any(|handling| handling.access.internal.value().is_some()),
+            has_files: handlings().any(|handling| handling.files.is_some() || handling.fastcgi.is_some()),
             index: PathIndex::default(),
             guards: GuardTable::new(&routes),
             mounts: Mounts::new(&routes, stripped.as_bytes()),
@@ -86,6 +94,11 @@ impl Routes {
             routes,
             reads_path,
         }
+    }
+
+    /// Whether `X-Accel-Redirect` is followed in the response to a client, which may be a trusted proxy.
+    pub(crate) fn follows_redirects(&self, is_trusted: bool) -> bool {
+        self.has_internal_route || (self.has_files && !is_trusted)
     }
 
     pub(crate) fn settings(&self, route: usize) -> &Arc<Settings> {

@@ -222,6 +222,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                 self.proxy.close_idle_upstreams(cx);
                 self.proxy.metrics.latencies.rotate();
                 self.proxy.apps.rotate_metrics();
+                self.proxy.cached_files.sweep(cx.now());
                 cx.set_timer(Timer::Cleanup.id(), CLEANUP_INTERVAL);
             }
             Some(Timer::SlowStart) => self.continue_slow_starts(cx),

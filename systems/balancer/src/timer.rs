@@ -9,7 +9,7 @@ use std::time::Duration;
 pub(crate) enum Timer {
     /// The controller's next deadline.
     Controller,
-    /// Closes idle connections to replicas, and rotates the latency histograms.
+    /// Closes idle connections to replicas, sweeps the file cache, and rotates the latency histograms.
     Cleanup,
     /// Increases the share of new replicas.
     SlowStart,

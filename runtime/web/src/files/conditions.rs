@@ -12,8 +12,6 @@ use wire::http::{Fields, HeadWriter, date, tokens};
 
 /// A request for more ranges gets the whole file.
 const RANGES_MAX: usize = 64;
-/// Each copy of a file up to this size has its own entity tag.
-const SMALL_BYTES_MAX: u64 = 16 << 20;
 /// The usual entity tags fit into this capacity.
 const TAG_BYTES: usize = 48;
 
@@ -78,7 +76,10 @@ impl Conditions {
     /// Returns the response to a GET request with these conditions.
     #[must_use]
     pub fn respond(&self, open: OpenFile) -> FileResponse {
-        let OpenFile { file, stamp, is_local, media, encoding, .. } = open;
+        let OpenFile { file, stamp, is_local, media, encoding, new_charset, .. } = open;
+        if let Some(charset) = new_charset {
+            charset.remember();
+        }
         let Stamp { identity, seconds: modified, .. } = stamp;
         let size = identity.size;
         let tag = entity_tag(stamp, encoding);
@@ -160,17 +161,12 @@ impl FileResponse {
     }
 }
 
-/// Reproducible builds give all versions of a page the same modification time, and often the same size, so the tag also covers the inode and
-/// its change time. That of a large file does not, so that a download can resume from a copy in another release or on another server.
+/// The nanoseconds distinguish two versions of the same size that were written within one second. The inode and its change time are left
+/// out, so that servers with the same files give the same tags.
 fn entity_tag(Stamp { identity, seconds, nanos }: Stamp, encoding: Option<Encoding>) -> String {
     let size = identity.size;
-    let version = if size <= SMALL_BYTES_MAX {
-        identity.changed_nanos ^ identity.inode.rotate_left(32)
-    } else {
-        nanos as u64
-    };
     let mut tag = String::with_capacity(TAG_BYTES);
-    let _ = write!(tag, "\"{seconds:x}.{version:x}-{size:x}{}\"", encoding.map_or("", Encoding::name));
+    let _ = write!(tag, "\"{seconds:x}.{nanos:x}-{size:x}{}\"", encoding.map_or("", Encoding::name));
     tag
 }
 

@@ -1,5 +1,6 @@
 //! Finds the file that answers a request. No lookup is cached, so a changed file or symbolic link takes effect with the next request.
 
+use super::charset::Charset;
 use super::fallback::Fallback;
 use super::links::Walk;
 use super::media_types;
@@ -67,6 +68,8 @@ pub struct OpenFile {
     /// The value of `Content-Type`.
     pub media: Cow<'static, str>,
     pub(super) encoding: Option<Encoding>,
+    /// The charset of the original, if the core does not know it yet.
+    pub(super) new_charset: Option<Charset>,
 }
 
 /// Returns whether a normalized path has a name that begins with a dot, other than a leading `/.well-known` (RFC 8615).
@@ -165,7 +168,7 @@ impl Directory {
             return Ok(Found::Missing);
         }
         let absence = match self.resolve(root, path)? {
-            Found::File(file) => return precompressed(root, file, encodings).map(Found::File),
+            Found::File(file) => return representation(root, file, encodings).map(Found::File),
             Found::LacksSlash => return Ok(Found::LacksSlash),
             absence @ (Found::NoIndex | Found::Missing) => absence,
         };
@@ -180,7 +183,7 @@ impl Directory {
         }
         for fallback in self.fallbacks.iter().filter_map(|fallback| fallback.path_for(path)) {
             if let Found::File(file) = self.resolve(root, &fallback)? {
-                return precompressed(root, OpenFile { is_fallback: true, ..file }, encodings)
+                return representation(root, OpenFile { is_fallback: true, ..file }, encodings)
                     .map(Found::File);
             }
         }
@@ -197,7 +200,7 @@ impl Directory {
                 &self.link_targets,
             );
             let Ok(Found::File(file)) = self.resolve(&root, path) else { return None };
-            precompressed(&root, file, encodings).ok()
+            representation(&root, file, encodings).ok()
         })
     }
 
@@ -219,6 +222,7 @@ impl Directory {
                         is_local,
                         media,
                         encoding: None,
+                        new_charset: None,
                     })
                 }
                 Entry::Directory => Found::NoIndex,
@@ -239,6 +243,24 @@ impl Directory {
         }
         Ok(Found::NoIndex)
     }
+}
+
+/// Chooses the charset and the encoding with which a file is sent.
+fn representation(root: &Root<'_>, mut file: OpenFile, encodings: Encodings) -> io::Result<OpenFile> {
+    if let Cow::Borrowed(media) = file.media
+        && let Some(unlabelled) = media.strip_suffix("; charset=utf-8")
+    {
+        let identity = file.stamp.identity;
+        let may_block = matches!(root, Root::Blocking { .. });
+        let charset = match Charset::recall(identity) {
+            Some(known) => known,
+            None => *file.new_charset.insert(Charset::read(&file.file, identity, unlabelled, may_block)?),
+        };
+        if !charset.is_utf8 {
+            file.media = unlabelled.into();
+        }
+    }
+    precompressed(root, file, encodings)
 }
 
 /// Returns the best compressed copy of a file, such as `app.js.br`, or else the file itself. A copy that is older than the file is stale.

@@ -7,14 +7,12 @@ fn lowercase(text: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// Returns the media type of a file name. An unknown type is `application/octet-stream`, which browsers never execute.
-///
-/// A charset in the header would override the one that a page declares for itself, its styles and its scripts, so these types have none.
 pub(super) fn of_name(name: &[u8]) -> &'static str {
     let extension = name.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
     match &lowercase(extension)[..] {
-        b"html" | b"htm" => "text/html",
-        b"css" => "text/css",
-        b"js" | b"mjs" | b"cjs" => "text/javascript",
+        b"html" | b"htm" => "text/html; charset=utf-8",
+        b"css" => "text/css; charset=utf-8",
+        b"js" | b"mjs" | b"cjs" => "text/javascript; charset=utf-8",
         b"txt" | b"text" | b"log" | b"asc" => "text/plain; charset=utf-8",
         b"md" => "text/markdown; charset=utf-8",
         b"csv" => "text/csv; charset=utf-8",

@@ -191,7 +191,7 @@ impl HandlingOptions {
         directory.release.clone_from(&self.release);
         directory.shows_hidden = self.dotfiles;
         Ok(Files {
-            directory,
+            directory: directory.into(),
             falls_back_to_replicas: fallback.contains(&Fallback::Replicas),
             runs_scripts,
             headers: given(&self.file_header),

@@ -103,10 +103,10 @@ pub struct FixedResponse {
 }
 
 /// A directory that is served.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Files {
     /// The directory and its options.
-    pub directory: Directory,
+    pub directory: Arc<Directory>,
     /// Whether a request for which there is no file goes to the replicas.
     pub falls_back_to_replicas: bool,
     /// Whether the replicas run the directory's `.php` files. Otherwise those files count as missing, so that no mistake reveals their source.

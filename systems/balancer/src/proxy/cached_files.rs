@@ -1,14 +1,14 @@
-//! One core's use of the [`FileCache`]: it decides where a response's body comes from, and holds the responses that wait for a compression.
+//! Decides whether a response's body comes from the [`FileCache`], and holds the responses that wait for a compression.
 
 use super::plan::{Job, Jobs, Product, RequestKey};
 use crate::compression::compress_file;
 use crate::config::Settings;
 use crate::message::Context;
 use machine::blob::BLOB_MIN;
-use machine::{Blob, ConnId, Metrics};
+use machine::{ConnId, Instant, Metrics, ShardInfo};
 use std::sync::Arc;
 use web::encoding::Encoding;
-use web::files::{Compression, FileCache, FileResponse};
+use web::files::{Compression, Content, FileCache, FileResponse};
 
 /// If this many of a core's responses wait for compressions, further ones bypass the cache. Each holds a file descriptor.
 const WAITING_MAX: usize = 1024;
@@ -19,13 +19,13 @@ const EXCESS_BYTES: usize = 32 * 1024;
 #[derive(Clone, Debug)]
 pub(super) enum Source {
     /// The whole body, in the response's encoding.
-    Memory(Blob),
+    Memory(Content),
     File,
     Pending(Arc<Compression>),
 }
 
 #[derive(Debug)]
-pub(super) struct CachedFiles {
+pub(crate) struct CachedFiles {
     cache: FileCache,
     waiting: Vec<(Arc<Compression>, RequestKey, FileResponse)>,
     hits: u64,
@@ -33,14 +33,19 @@ pub(super) struct CachedFiles {
 }
 
 impl CachedFiles {
-    pub(super) fn new(settings: &Settings) -> Self {
-        let files = Self { cache: settings.file_cache.clone(), waiting: Vec::new(), hits: 0, loads: 0 };
-        files.reload(settings);
+    pub(super) fn new(settings: &Settings, shard: ShardInfo) -> Self {
+        let cache = FileCache::new(settings.file_store.clone());
+        let mut files = Self { cache, waiting: Vec::new(), hits: 0, loads: 0 };
+        files.reload(settings, shard);
         files
     }
 
-    pub(super) fn reload(&self, settings: &Settings) {
-        self.cache.resize(settings.file_cache_bytes);
+    pub(super) fn reload(&mut self, settings: &Settings, shard: ShardInfo) {
+        self.cache.resize(settings.file_cache_bytes, shard.cores.into());
+    }
+
+    pub(crate) fn sweep(&mut self, now: Instant) {
+        self.cache.sweep(now);
     }
 
     pub(super) fn source(
@@ -93,7 +98,7 @@ impl CachedFiles {
         ready.map(|(_, key, response)| (key, response)).collect()
     }
 
-    /// Only the first core reports the size, because all cores share the cache.
+    /// Only the first core counts the store, which all cores share.
     pub(super) fn write_metrics(&self, is_first_core: bool, into: &mut Metrics) {
         into.counter(
             "balancer_file_cache_hits_total",
@@ -105,33 +110,27 @@ impl CachedFiles {
             "files read or compressed for the file cache",
             self.loads,
         );
-        if is_first_core {
-            into.gauge(
-                "balancer_file_cache_bytes",
-                "memory that the file cache uses",
-                self.cache.bytes() as _,
-            );
-        }
+        into.gauge(
+            "balancer_file_cache_bytes",
+            "memory that the file cache uses",
+            self.cache.bytes(is_first_core) as _,
+        );
     }
 }
 
-/// Sends as much of a body as the client accepts, and leaves the remainder in `rest`. Returns the number of bytes sent.
-pub(super) fn send_content(conn: ConnId, rest: &mut Option<Blob>, cx: &mut impl Context) -> u64 {
-    let mut sent = 0;
-    while let room @ 1.. = cx.writable_bytes(conn)
-        && let Some(mut piece) = rest.take()
+/// Sends as much of a body as the client accepts, beginning at `start`. Returns the number of bytes sent.
+pub(super) fn send_content(conn: ConnId, content: &Content, start: usize, cx: &mut impl Context) -> usize {
+    let bytes = content.bytes();
+    let mut offset = start;
+    while offset < bytes.len()
+        && let room @ 1.. = cx.writable_bytes(conn)
     {
-        let length = piece.len().min(room.saturating_add(EXCESS_BYTES));
-        if length < piece.len() {
-            *rest = Some(piece.slice(length..piece.len()));
-            piece = piece.slice(0..length);
+        let end = bytes.len().min(room.saturating_add(offset + EXCESS_BYTES));
+        match content.blob(offset..end) {
+            Some(blob) => cx.write_blob(conn, blob),
+            None => cx.write(conn, &bytes[offset..end]),
         }
-        if length < BLOB_MIN {
-            cx.write(conn, &piece)
-        } else {
-            cx.write_blob(conn, piece)
-        }
-        sent += length as u64;
+        offset = end;
     }
-    sent
+    offset - start
 }

@@ -24,7 +24,7 @@ impl Client {
     pub(super) fn is_redirected_by(&self, response: &Fields<'_>) -> bool {
         response.get(ACCEL_REDIRECT).is_some()
             && (!self.address.is_trusted
-                || self.plan.as_ref().is_some_and(|plan| plan.routes.has_internal_route()))
+                || self.plan.as_ref().is_some_and(|plan| plan.routes.has_internal_route))
     }
 }
 
@@ -35,8 +35,7 @@ impl Proxy {
     pub(super) fn redirect_internally(&mut self, conn: ConnId, response: &Fields<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.keep_alive &= client.body.is_done();
-        let mut next =
-            Err((502, "the application has no routes; add one with `internal = true` and `files`"));
+        let mut next = Err((502, "the application only forwards; add a route with `internal = true`"));
         if let Some(plan) = client.plan.as_deref_mut()
             && let Some(request) = parse_head(&plan.head)
         {
@@ -195,7 +194,7 @@ impl Proxy {
                 self.send_file(
                     key.conn,
                     response,
-                    Some(work.result().map_or(Source::File, Source::Memory)),
+                    Some(work.result().map_or(Source::File, |stored| Source::Memory(stored.into()))),
                     cx,
                 );
             }
@@ -245,9 +244,9 @@ impl Proxy {
             Some(Source::Memory(content)) => {
                 if let Some(encoding) = encoding {
                     compressing::declare_encoding(&mut head, encoding);
-                    head.add("Content-Length", itoa::Buffer::new().format(content.len()));
+                    head.add("Content-Length", itoa::Buffer::new().format(content.bytes().len()));
                 }
-                plan.content = Some(content);
+                plan.content = Some((content, 0));
             }
             Some(Source::File) | None => {
                 if encoding.is_some() {
@@ -270,11 +269,12 @@ impl Proxy {
     pub(super) fn continue_download(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let Some(plan) = client.plan.as_deref_mut() else { return };
-        if plan.content.is_some() {
-            let sent = send_content(conn, &mut plan.content, cx);
-            client.log.iter_mut().for_each(|entry| entry.bytes += sent);
+        if let Some((content, offset)) = &mut plan.content {
+            let sent = send_content(conn, content, *offset, cx);
+            *offset += sent;
+            client.log.iter_mut().for_each(|entry| entry.bytes += sent as u64);
             let deadline = cx.now() + plan.settings.config.timeouts.response;
-            return if plan.content.is_some() {
+            return if *offset < content.bytes().len() {
                 self.set_deadline(conn, deadline, cx)
             } else {
                 self.end_response(conn, cx)

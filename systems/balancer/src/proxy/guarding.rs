@@ -125,13 +125,30 @@ impl Plan {
         {
             return Verdict::Proceed;
         }
-        let text = self.head.clone();
-        let Some(head) = parse_head(&text) else { return Verdict::Refuse(400, "The request is too large") };
-        if answer.runs && !routes.may_run(&head, selection, answer) {
+        let text = core::mem::take(&mut self.head);
+        let verdict = match parse_head(&text) {
+            Some(head) => self.add_guards_of(answer, copy, index_url, &head, client, app),
+            None => Verdict::Refuse(400, "The request is too large"),
+        };
+        self.head = text;
+        verdict
+    }
+
+    fn add_guards_of(
+        &mut self,
+        answer: &Answer<'_>,
+        copy: Option<&[u8]>,
+        index_url: impl FnOnce() -> Option<String>,
+        head: &RequestHead<'_>,
+        client: &ClientAddress,
+        app: &App,
+    ) -> Verdict {
+        let Self { routes, selection, .. } = self;
+        if answer.runs && !routes.may_run(head, selection, answer) {
             return Verdict::Refuse(404, "Not found");
         }
-        let guards = routes.further_guards(&head, selection, answer);
-        let of_copy = copy.map(|path| routes.further_guards(&head, selection, &Answer { path, ..*answer }));
+        let guards = routes.further_guards(head, selection, answer);
+        let of_copy = copy.map(|path| routes.further_guards(head, selection, &Answer { path, ..*answer }));
         if of_copy.iter().flatten().any(|guard| !guards.contains(guard)) {
             self.encodings = Encodings::default();
             self.examines_answer = true;
@@ -142,9 +159,9 @@ impl Plan {
             guards.iter().any(|guard| !matches!(guard, Guard::RateLimit(_) | Guard::Internal));
         if has_access_rule && let Some(url) = index_url() {
             Verdict::Redirect(url)
-        } else if check_for_services(&head, &guards).is_err() {
+        } else if check_for_services(head, &guards).is_err() {
             Verdict::Refuse(400, BAD_PATH)
-        } else if let Err((status, message)) = self.require(guards, &head, client, app) {
+        } else if let Err((status, message)) = self.require(guards, head, client, app) {
             Verdict::Refuse(status, message)
         } else {
             Verdict::Proceed

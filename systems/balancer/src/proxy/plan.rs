@@ -25,12 +25,11 @@ use crate::routes::ForwardAuth;
 use crate::routes::passwords::Credentials;
 use crate::rules::Bucket;
 use crate::selection::{Routes, Selection};
-use machine::Blob;
 use std::path::Path;
 use std::sync::Arc;
 use web::client::ClientRequest;
 use web::encoding::Encodings;
-use web::files::OpenFile;
+use web::files::{Content, OpenFile};
 
 /// The settings of a request, its remaining steps, and their state.
 #[derive(Debug)]
@@ -67,8 +66,8 @@ pub(crate) struct Plan {
     /// The cookies that the authentication service has set.
     pub(crate) cookies: Vec<Box<str>>,
     pub(crate) spool: Option<Spool>,
-    /// The rest of a body from the file cache.
-    pub(crate) content: Option<Blob>,
+    /// A body from the file cache, and the number of its bytes that have been sent.
+    pub(crate) content: Option<(Content, usize)>,
     pub(crate) download: Option<FileTransfer>,
     pub(crate) compressor: Option<Box<Compressor>>,
     /// Whether the request is in the queue for compression steps.

@@ -160,7 +160,9 @@ impl Proxy {
             client.end_plan(&mut self.jobs, cx);
         }
         plan.examines_answer = routes.examines_answers(&plan.selection);
-        if plan.examines_answer || handling.may_forward() {
+        if plan.examines_answer
+            || (handling.may_forward() && routes.follows_redirects(client.address.is_trusted))
+        {
             plan.head = text.into();
         }
         let admission = plan.require(guards, head, &client.address, app);

@@ -42,10 +42,6 @@ impl Routes {
                 .is_some_and(|mount| mount.runs_scripts || self.guards.depends_on_routes())
     }
 
-    pub(crate) fn has_internal_route(&self) -> bool {
-        self.routes.iter().any(|route| route.settings.handling.access.internal.value().is_some())
-    }
-
     fn mount_of(&self, selection: &Selection) -> Option<&Mount> {
         self.mounts.of_route(selection.route).next()
     }
