@@ -142,7 +142,7 @@ class Adviser(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         if self.path == "/dir":
             directory = json.loads(get(self.server.site.secure("localhost", 14000), "/dir").text)
-            body = {**directory, "renewalInfo": "https://localhost:14001/advice"}
+            body = {**directory, "renewalInfo": "https://localhost:14001/advice", **self.server.overrides}
         else:
             self.server.asked.append(self.path)
             body = {"suggestedWindow": dict(zip(["start", "end"], self.server.window, strict=True))}
@@ -150,7 +150,10 @@ class Adviser(http.server.BaseHTTPRequestHandler):
         self.wfile.write(f"HTTP/1.1 200 OK\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode())
 
 
-def test_a_certificate_is_renewed_when_the_authority_asks_for_it():
+def test_a_certificate_is_renewed_when_the_authority_asks_for_it_and_a_failure_is_listed():
+    def problems():
+        return get(plain(5001), "/problems").text
+
     site = Site(ACME + SHOP)
     site.file.write_text(site.file.read_text().replace("14000", "14001"))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -158,6 +161,7 @@ def test_a_certificate_is_renewed_when_the_authority_asks_for_it():
     with http.server.ThreadingHTTPServer(("127.0.0.1", 14001), Adviser) as adviser, site.pebble():
         adviser.socket = context.wrap_socket(adviser.socket, server_side=True)
         adviser.site, adviser.asked, adviser.window = site, [], ["2099-01-01T00:00:00Z", "2099-01-02T00:00:00Z"]
+        adviser.overrides = {}
         threading.Thread(target=adviser.serve_forever, daemon=True).start()
         with site.balancer():
             site.wait_for("valid", "shop.example")
@@ -167,9 +171,14 @@ def test_a_certificate_is_renewed_when_the_authority_asks_for_it():
             serial = base64.urlsafe_b64decode(adviser.asked[0].rpartition(".")[2] + "==")
             assert (int.from_bytes(serial), site.orders()) == (int(first, 16), 1)
             adviser.window = ["2020-01-01T00:00:00Z", "2020-01-02T00:00:00Z"]
+            adviser.overrides = {"newOrder": "https://localhost:14001/unsupported"}
+            site.reload()
+            until(lambda: "the certificate of shop.example cannot be renewed: " in problems(), problems)
+            adviser.overrides = {}
             site.reload()
             until(lambda: site.serial("shop.example") != first, site.certificates)
             assert site.certificates()["shop.example"]["next_attempt_at"] > time.time() + 3600
+            until(lambda: "certificate" not in problems(), problems)
         adviser.shutdown()
 
 

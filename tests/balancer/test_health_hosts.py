@@ -41,8 +41,14 @@ def test_another_host_does_not_hide_a_later_failure():
     statuses = {"127.0.0.1": 200, "shop.example": 301}
     with checked(statuses) as (site, hosts):
         until(lambda: "1/1" in site.run("status"), "a healthy replica")
+        statuses["127.0.0.1"] = 400
+        until(lambda: "health-host" in site.run("status"), "the advice")
+        statuses["127.0.0.1"] = 200
+        until(lambda: "1/1" in site.run("status"), "a healthy replica")
         statuses["127.0.0.1"] = 404
         until(lambda: "status 404" in site.run("status"), "the problem")
+        count = len(hosts)
+        until(lambda: len(hosts) >= count + 5, "further checks")
         statuses["127.0.0.1"] = 200
         until(lambda: "status 404" not in site.run("status"), "the end of the problem")
         assert set(hosts) == {"127.0.0.1"}

@@ -6,9 +6,10 @@ import urllib.parse
 
 import pytest
 from support.ports import claim
+from support.waiting import until
 from support.web_servers import start_server
 
-from balancer.routed import Echo, fetch, origin, serving, text_of
+from balancer.routed import Echo, configured, fetch, origin, serving, text_of
 
 CONFIG = """
 [app.shop]
@@ -154,3 +155,24 @@ def test_an_inherited_rate_limit_counts_once():
     internal = '[[app.shop.route]]\npath = "/vault"\ninternal = true'
     with serving(config + '[[app.shop.route]]\npattern = "^/a"\nrate-limit = "9/d"\n' + internal) as site:
         assert [site.get(path).status for path in ["/a" + redirecting("/b"), "/b"]] == [200, 429]
+
+
+def test_the_query_of_a_refused_redirect_is_not_logged():
+    with serving(CONFIG) as site:
+        assert site.get(redirecting("bucket/a.txt?signature=sesame")).status == 404
+        until(lambda: "bucket/a.txt" in site.balancer.process.logged(), "the warning")
+        assert "sesame" not in site.balancer.process.logged() + site.run("status")
+
+
+@pytest.mark.parametrize(
+    ("line", "status", "advice"),
+    [
+        ('fallback = "{path}.html /index.html"', 2, "as a list"),
+        ('fallback = ["{path}/", "/index.html"]', 2, "omit this entry"),
+        ('fallback = ["{path}.html", "=404"]', 2, "`none` for status 404"),
+        ('link-targets = "mistyped"', 0, "mistyped is not a directory"),
+    ],
+)
+def test_check_explains_common_mistakes(line, status, advice):
+    with configured(f'[app.shop]\nfiles = "."\n{line}') as site:
+        assert advice in site.run("check", status=status)

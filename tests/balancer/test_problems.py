@@ -37,6 +37,7 @@ def test_a_directory_and_a_password_file_are_reported_before_any_request_and_unt
         for text in ["--files", "--basic-auth-file", "status 404", "status 500"]:
             assert is_reported(site, text)
         assert "--files" in site.run("reload")
+        assert "--files" in "".join(json.loads(site.run("status", "--json"))["held_back"])
         assert site.balancer.process.logged().count("--files") == 1
         site.write("private-site/index.html", "home")
         site.write("users", "")
@@ -110,6 +111,16 @@ def test_a_host_that_no_certificate_file_names_is_reported():
     options = ["--tls-port", "0", *authority.issue("server", "DNS:*.blog.example").server_options()]
     with serving('[app.blog]\nhost = ["blog.example", "www.blog.example"]\nREPLICA', *options) as site:
         assert listed(site) == ["blog.example has no certificate, because no --tls-cert names it"]
+
+
+@pytest.mark.parametrize("has_acme", [False, True])
+def test_hosts_that_are_meant_for_plain_http_need_no_certificate(has_acme):
+    authority = Authority()
+    options = ["--tls-port", "0", *authority.issue("server", "DNS:old.example", days=0).server_options()]
+    config = f'acme-email = "a@blog.example"\nacme-directory = "https://127.0.0.1:{claim()}/"\n' if has_acme else ""
+    config += '[app.blog]\nhost = ["*.blog.example", "old.example"]\nhttps-redirect = false\nREPLICA\n'
+    with serving(config + '[app.tools]\nhost = "127.0.0.1"\nREPLICA', *options) as site:
+        until(lambda: listed(site) == ["the certificate of old.example has expired"], lambda: listed(site))
 
 
 @pytest.mark.root

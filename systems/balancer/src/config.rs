@@ -350,6 +350,9 @@ pub struct Settings {
     pub https: Https,
     /// Whether plain requests are redirected to HTTPS.
     pub redirects_to_https: bool,
+    /// Whether the operator has chosen to serve plain HTTP, so that a host needs no certificate.
+    #[doc(hidden)]
+    pub allows_plain_hosts: bool,
     /// Whether the runtime refuses plain connections to the admin port. A reload does not change this setting.
     pub admin_requires_tls: bool,
     /// The working directory of replica processes. By default, they inherit the balancer's.
@@ -434,6 +437,7 @@ impl From<Config> for Settings {
             checks_as_https: false,
             https: Https::default(),
             redirects_to_https: false,
+            allows_plain_hosts: false,
             admin_requires_tls: false,
             replica_directory: None,
             replica_variables: Vec::new(),

@@ -2,7 +2,7 @@
 //!
 //! A *condition*, such as a missing directory, is derived again and again from the current state, so it cannot outlive its cause. A *failure*
 //! is reported by the core whose request has failed. It ends when its file can be opened, when a condition that can explain it ends, or
-//! after some minutes.
+//! when it has not recurred for a while.
 
 use std::fmt::Display;
 

@@ -147,7 +147,12 @@ fn check_replicas(args: &Serve, settings: &Settings) -> Result<(), ExitError> {
         passwords_problem(handling).map_or(Ok(()), |problem| Err(ExitError::misuse(problem)))?;
     }
     // These are only warnings, because the release command may create the files.
-    let missing: BTreeSet<String> = handlings(settings).filter_map(files_problem).collect();
+    let mut missing: BTreeSet<String> = handlings(settings).filter_map(files_problem).collect();
+    for files in handlings(settings).filter_map(|handling| handling.files.as_ref()) {
+        let targets = files.directory.link_targets.iter().filter(|target| !target.is_dir());
+        missing
+            .extend(targets.map(|target| format!("--link-targets {} is not a directory", target.display())));
+    }
     missing.iter().for_each(|problem| logs::say(Level::Warn, problem));
     let lifecycle = &settings.lifecycle;
     lifecycle

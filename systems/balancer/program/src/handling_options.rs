@@ -254,6 +254,12 @@ fn fallback(text: &str) -> Result<Fallback, String> {
     match text {
         "" | "none" => Ok(Fallback::None),
         "replicas" => Ok(Fallback::Replicas),
+        // These three are habits from nginx's `try_files`.
+        "=404" => Err("write `none` for status 404".into()),
+        "$uri" | "$uri/" | "{path}/" => Err("omit this entry: the path and its index are always tried first".into()),
+        list if list.contains("{path}") && [" /", " {", " ="].iter().any(|gap| list.contains(gap)) => {
+            Err(r#"write several entries as a list, such as ["{path}.html", "/index.html"]"#.into())
+        }
         path => files::Fallback::parse(path).map(Fallback::File).ok_or_else(|| {
             "write `replicas`, `none`, or the path of a file in the directory, such as /index.html or {path}.html".into()
         }),

@@ -312,6 +312,7 @@ impl Serve {
         settings.rules = self.rules.load(self.key == KeyOption::Cookie)?;
         settings.handling = self.handling.load(self.replica_kind(false)?, false)?;
         settings.redirects_to_https = self.redirects_to_https()?;
+        settings.allows_plain_hosts = self.https_redirect == Some(false) && self.second_port().is_some();
         settings.replica_tls = self.has_replica_tls()?;
         if self.replica_protocol == Protocol::FastCgi && self.health.health_path.is_some() {
             return Err(misuse(

@@ -5,9 +5,11 @@ use serde_json::Value;
 
 pub(super) fn format(report: &Value) -> String {
     let problems: String = items(&report["server_problems"]).map(|problem| text(problem) + "\n").collect();
+    // A balancer of an earlier release may still be running. Its `problems` lack failed operations and changed sections.
+    let has_list = report["server_problems"].is_array();
     match report["apps"].as_array() {
         Some(apps) if apps.is_empty() => "the balancer has no [app.NAME] sections\n".to_owned() + &problems,
-        Some(apps) => overview(apps) + &problems,
+        Some(apps) => overview(apps, has_list) + &problems,
         None => {
             let versions = items(&report["versions"])
                 .map(|version| ["version", "state", "directory", "runs"].map(|key| text(&version[key])));
@@ -15,7 +17,7 @@ pub(super) fn format(report: &Value) -> String {
                 ["hostname", "version", "state", "at", "requests", "trouble"].map(|key| text(&replica[key]))
             });
             [
-                overview(std::slice::from_ref(report)) + &problems,
+                overview(std::slice::from_ref(report), has_list) + &problems,
                 table(["VERSION", "STATE", "DIRECTORY", "RUNS"], versions),
                 table(["REPLICA", "VERSION", "STATE", "ADDRESS", "REQUESTS", "LAST PROBLEM"], replicas),
             ]
@@ -24,7 +26,7 @@ pub(super) fn format(report: &Value) -> String {
     }
 }
 
-fn overview(apps: &[Value]) -> String {
+fn overview(apps: &[Value], has_list: bool) -> String {
     let rows = apps.iter().map(|app| {
         let path = app["path"].as_str().unwrap_or_default().trim_end_matches('/');
         let routes: Vec<String> = items(&app["hosts"]).map(|host| text(host) + path).collect();
@@ -53,7 +55,10 @@ fn overview(apps: &[Value]) -> String {
                 format!("version {} is a canary with {percent}% of the traffic", canary["version"])
             }),
             app["operation"].as_str().map(|operation| format!("`{operation}` is in progress")),
+            app["last_failure"].as_str().filter(|_| !has_list).map(printable),
             (app["maintenance"] == true).then(|| "maintenance mode is on".to_owned()),
+            (app["changed"] == true && !has_list)
+                .then(|| "the configuration differs from the active version".to_owned()),
         ];
         all.extend(
             notes

@@ -80,9 +80,11 @@ pub(super) fn report_all(
     let totals = Totals::new(cores);
     let apps: Vec<Value> =
         controller.apps.values().map(|app| report(controller, app, &totals, caller, now)).collect();
+    let held_back =
+        if *caller == Caller::Viewer { controller.held_back() } else { controller.held_back_or_unusable() };
     line(&BTreeMap::from([
         ("apps", Value::Array(apps)),
-        ("held_back", json!(controller.held_back())),
+        ("held_back", json!(held_back)),
         ("server_problems", problems::texts(controller, "", caller, now)),
     ]))
 }

@@ -9,6 +9,7 @@ use crate::replicas::ReplicaState;
 use machine::{Parcel, WallTime};
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 impl Controller {
     /// Continues a request after the next inspection.
@@ -32,17 +33,18 @@ impl Controller {
         match waiter {
             Waiter::Report(ticket) => cx.collect_metrics(ticket),
             Waiter::Reload(requester) => {
-                let mut held_back = self.held_back();
-                let found = self
-                    .inspections
-                    .conditions
-                    .iter()
-                    .filter(|problem| matches!(problem.kind, Kind::File | Kind::Configuration));
-                held_back.extend(found.map(|problem| problem.line().into()));
+                let held_back = self.held_back_or_unusable();
                 let body = json!({ "message": { "held_back": held_back }, "status": "successful" });
                 requester.respond(200, format!("{body}\n"), cx);
             }
         }
+    }
+
+    /// Returns the field `held_back` for operators, which also has the unusable files and the probable mistakes.
+    pub(crate) fn held_back_or_unusable(&self) -> Vec<Box<str>> {
+        let conditions = self.inspections.conditions.iter();
+        let found = conditions.filter(|problem| matches!(problem.kind, Kind::File | Kind::Configuration));
+        self.held_back().into_iter().chain(found.map(|problem| problem.line().into())).collect()
     }
 
     pub(crate) fn update_problems(&mut self, cx: &impl Context) {
@@ -58,7 +60,14 @@ impl Controller {
         let https = &self.settings.https;
         let mut owners: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (name, app) in &self.apps {
-            app.configured.route.hosts.iter().for_each(|host| owners.entry(host).or_default().push(name));
+            for host in &app.configured.route.hosts {
+                let may_be_plain =
+                    app.configured.settings.allows_plain_hosts || is_address_or_localhost(host);
+                owners
+                    .entry(host)
+                    .or_default()
+                    .extend((https.covers(host) || !may_be_plain).then_some(&**name));
+            }
         }
         let mut all = Vec::new();
         for status in https.statuses() {
@@ -84,6 +93,11 @@ impl Controller {
             .map(|text| Problem::new("", Kind::Configuration, "a setting is not in effect", text))
             .chain(failed)
     }
+}
+
+/// Such a host usually serves local tools beside a site's public names, and nobody expects it to have a certificate.
+fn is_address_or_localhost(host: &str) -> bool {
+    host.rsplit('.').next() == Some("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
 }
 
 fn of_app(app: &App) -> impl Iterator<Item = Problem> {

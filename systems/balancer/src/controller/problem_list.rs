@@ -8,10 +8,13 @@ use std::time::Duration;
 
 /// The conditions of one kind that are listed for an application. The others are only counted.
 const CONDITIONS_MAX: usize = 16;
-/// The failures of one kind that are kept for an application. A further one replaces the oldest.
+/// The failures of one kind that are kept for an application. A further one replaces the oldest with the same summary, if
+/// there is one, so that requests for many paths in one unreadable directory cannot hide a refused link.
 const FAILURES_MAX: usize = 8;
 /// A failure that cannot be checked again is listed for this long.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(300);
+/// A file that stays unusable is listed for this long after its last request. It may be closed on purpose, and any visitor can request it.
+const FILE_FAILURE_LIFETIME: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
 struct Failure {
@@ -56,8 +59,9 @@ impl ProblemList {
         }
         self.failures.retain(|(app, _), failures| {
             let is_repaired = repaired.contains(&**app) || repaired.contains("");
-            failures.retain(|failure| {
-                failure.file.is_some() || (!is_repaired && now.since(failure.at) < FAILURE_LIFETIME)
+            failures.retain(|failure| match failure.file {
+                Some(_) => now.since(failure.at) < FILE_FAILURE_LIFETIME,
+                None => !is_repaired && now.since(failure.at) < FAILURE_LIFETIME,
             });
             !failures.is_empty() && (app.is_empty() || exists(app))
         });
@@ -70,7 +74,8 @@ impl ProblemList {
         let failures = self.failures.entry((problem.app.clone(), problem.kind)).or_default();
         failures.retain(|earlier| earlier.problem.summary != problem.summary || earlier.file != file);
         if failures.len() == FAILURES_MAX {
-            failures.remove(0);
+            let similar = failures.iter().position(|earlier| earlier.problem.summary == problem.summary);
+            failures.remove(similar.unwrap_or(0));
         }
         failures.push(Failure { problem, at, file });
     }
@@ -150,7 +155,23 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_bounded_and_only_those_of_files_never_expire() {
+    fn many_paths_neither_hide_another_failure_nor_stay_forever() {
+        let mut list = ProblemList::default();
+        for (path, effect) in (0..100).map(|path| (path, if path == 0 { "link" } else { "403" })) {
+            list.add_failure(
+                Problem::new("shop", Kind::File, effect, path),
+                Some((Vec::new(), vec![path])),
+                START,
+            );
+        }
+        assert_eq!(list.of("shop", false, START)[0].1, "0 s ago, link");
+        let later = START + FILE_FAILURE_LIFETIME;
+        list.set_conditions(Vec::new(), |_| true, later);
+        assert_eq!(list.of("shop", true, later), []);
+    }
+
+    #[test]
+    fn failures_are_bounded_and_those_of_files_last_longer() {
         let mut list = ProblemList::default();
         many(Kind::File).for_each(|problem| list.add_failure(problem, Some(FileName::default()), START));
         many(Kind::Request).for_each(|problem| list.add_failure(problem, None, START));

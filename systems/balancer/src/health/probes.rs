@@ -135,11 +135,10 @@ impl HttpProbe {
 
     /// Returns the end of a failure's message, if another host might pass. Without an application's host, 404 rather means a wrong path.
     fn host_advice(&self) -> String {
-        let is_relevant = match self.style.app_host {
-            Some(_) => !self.has_passed,
-            None => self.may_be_refused_host() && self.decoder.response.status != 404,
-        };
-        if is_relevant {
+        let status = self.decoder.response.status;
+        // A server that someone else deploys can begin to check hosts after it has passed.
+        let is_refusal = HOST_REFUSALS.contains(&status) && status != 404;
+        if is_refusal || (self.style.app_host.is_some() && !self.has_passed) {
             format!(" (for the host {}, which --health-host changes)", self.host)
         } else {
             String::new()
@@ -176,7 +175,8 @@ fn format_statuses(statuses: &[(u16, u16)]) -> String {
 
 #[derive(Debug)]
 struct PassedCheck {
-    replica: ReplicaInstance,
+    /// Identifies the server. The ID of its run would not, because a static replica gets a new one after each failure.
+    at: Address,
     host: Box<str>,
     path: Box<str>,
 }
@@ -244,7 +244,7 @@ impl Probes {
                 let usual = host.clone().unwrap_or_else(|| at.to_string().into());
                 let passed = self.passed.get(&replica.index).filter(|passed| {
                     let is_current = passed.host == usual || Some(&passed.host) == style.app_host.as_ref();
-                    passed.replica == replica && passed.path == *path && is_current
+                    passed.at == at && passed.path == *path && is_current
                 });
                 let mut http = Box::new(HttpProbe {
                     dial,
@@ -309,7 +309,8 @@ impl Probes {
             return None;
         };
         if outcome.is_ok() {
-            self.passed.insert(replica.index, PassedCheck { replica, host: http.host, path: http.path });
+            self.passed
+                .insert(replica.index, PassedCheck { at: http.dial.to, host: http.host, path: http.path });
         } else if http.may_be_refused_host()
             && let Some(host) = http.style.app_host.clone().filter(|host| *host != http.host)
         {

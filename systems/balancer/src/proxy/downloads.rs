@@ -57,7 +57,10 @@ impl Proxy {
             Ok((_, None)) => (502, "it is not a valid target"),
             Err(refusal) => *refusal,
         };
-        let target = response.get(ACCEL_REDIRECT).unwrap_or_default().escape_ascii();
+        // The query may have a credential, such as the signature of a storage service's URL.
+        let target =
+            response.get(ACCEL_REDIRECT).and_then(|target| target.split(|byte| *byte == b'?').next());
+        let target = target.unwrap_or_default().escape_ascii();
         self.send_private_error(
             conn,
             status,
