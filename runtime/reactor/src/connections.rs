@@ -61,6 +61,8 @@ pub(crate) struct Connections {
     flushed_at: Instant,
     send_results: Vec<(Tag, i32)>,
     spare_buffers: Vec<Vec<u8>>,
+    /// The buffer for TLS records that are sent as soon as they are encrypted.
+    through_records: Vec<u8>,
     /// Present if the configuration enables receive timestamps.
     rx_timestamps: Option<RxTimestamps>,
     /// The kernel's receive timestamp for the bytes being delivered, if available.

@@ -4,6 +4,7 @@ use super::connection::{Connection, Kind, Owner, State, WriteHalf};
 use super::output_buffer::{OutputBuffer, SLICES_MAX};
 use super::socket::{prepare_for_files, shut_down_write};
 use super::tag;
+use super::tls_layer::ENCRYPTED_MAX;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Tag};
 use crate::timers::clock;
@@ -24,12 +25,17 @@ const SENDS_PER_CALL: usize = 1024;
 /// In one turn, at most this many chunks of a connection's output are encrypted and sent. At about 48 KiB per chunk, that is 1.5 MB. The
 /// rest waits for a later turn.
 const ENCRYPTED_SENDS_MAX: usize = 32;
+/// Bytes that are written through are encrypted in chunks of this size, which stay in the CPU's cache until they are sent.
+const THROUGH_BYTES_MAX: usize = 64 * 1024;
 
 impl<M> CoreContext<M> {
     pub(crate) fn queue_bytes(&mut self, id: ConnId, bytes: &[u8]) {
         self.queue(id, |output, spare_buffers| {
-            output.reuse_buffer(spare_buffers);
-            output.push(bytes);
+            // The flush would not take back the buffer of a TLS connection that has nothing to encrypt.
+            if !bytes.is_empty() {
+                output.reuse_buffer(spare_buffers);
+                output.push(bytes);
+            }
         });
     }
 
@@ -53,34 +59,70 @@ impl<M> CoreContext<M> {
         self.queue(id, |output, _| output.push_file(file, range));
     }
 
-    /// Sends the waiting output and then `bytes` with one system call, if the socket has room. Returns how many of `bytes` were sent. The
+    /// Sends the waiting output and then `bytes` at once, if the socket has room. Returns how many of `bytes` were sent or encrypted. The
     /// caller must queue the rest, even if it is empty, so that the next flush handles any error and any deferred action.
     pub(crate) fn send_through(&mut self, id: ConnId, bytes: &[u8]) -> usize {
-        let is_ready =
-            |conn: &&mut Connection| conn.kind == Kind::Socket && conn.tls.is_none() && conn.can_send_now();
+        let is_ready = |conn: &&mut Connection| conn.kind == Kind::Socket && conn.can_send_now();
         let Some(conn) = self.connections.usable(id).filter(is_ready) else { return 0 };
+        if conn.tls.is_some() {
+            return bytes
+                .chunks(THROUGH_BYTES_MAX)
+                .take(ENCRYPTED_SENDS_MAX)
+                .take_while(|chunk| self.encrypt_and_send(id, chunk))
+                .map(<[u8]>::len)
+                .sum();
+        }
         let Some(waiting) = conn.output.single().filter(|_| conn.write_half == WriteHalf::Open) else {
             return 0;
         };
         let earlier = waiting.len();
+        let result = send_slices(conn.raw(), conn.kind, &[waiting, bytes][usize::from(earlier == 0)..], 0);
+        let sent = *result.as_ref().unwrap_or(&0);
+        conn.output.consume(sent.min(earlier));
+        self.after_early_send(id, earlier + bytes.len(), result);
+        sent.saturating_sub(earlier)
+    }
+
+    /// Encrypts the waiting output and `bytes`, and sends the records. Returns false if `bytes` must wait behind earlier output.
+    fn encrypt_and_send(&mut self, id: ConnId, bytes: &[u8]) -> bool {
+        let is_ready = |conn: &&mut Connection| {
+            conn.is_usable() && conn.can_send_now() && conn.write_half == WriteHalf::Open
+        };
+        let Some(conn) = self.connections.table.get_mut(id.0).filter(is_ready) else { return false };
+        let Some(tls) = conn.tls.as_mut().filter(|tls| tls.handshake.is_none()) else { return false };
+        if conn.output.waiting() > 0 || tls.plaintext.waiting() >= ENCRYPTED_MAX {
+            return false;
+        }
+        let mut records = std::mem::take(&mut self.connections.through_records);
+        records.clear();
+        if let Err(why) = tls.encrypt_all(bytes, &mut records) {
+            self.fail_tls(id, why);
+            return false;
+        }
+        let emptied = tls.plaintext.complete();
+        let result = send_slices(conn.raw(), conn.kind, &[&records], 0);
+        conn.output.push(&records[*result.as_ref().unwrap_or(&0)..]);
+        self.after_early_send(id, records.len(), result);
+        self.connections.keep_buffer(emptied);
+        self.connections.through_records = records;
+        true
+    }
+
+    /// Handles the result of trying to send `offered` bytes before the flush.
+    fn after_early_send(&mut self, id: ConnId, offered: usize, result: io::Result<usize>) {
         self.counters.sends += 1;
-        let sent = match send_slices(conn.raw(), conn.kind, &[waiting, bytes][usize::from(earlier == 0)..], 0)
-        {
+        let sent = match result {
             Ok(sent) => sent,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
-            Err(error) => {
-                self.fail_socket(id, &error);
-                return 0;
-            }
+            Err(error) => return self.fail_socket(id, &error),
         };
+        let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         self.counters.bytes_out += sent as u64;
-        conn.output.consume(sent.min(earlier));
         conn.sent_at = Some(self.now.at);
         conn.sent_bytes += sent as u64;
-        if sent < earlier + bytes.len() {
+        if sent < offered {
             self.wait_for_send_room(id);
         }
-        sent.saturating_sub(earlier)
     }
 
     /// Queues output on a connection, which may belong to the service or to the cluster links.

@@ -9,7 +9,7 @@ use crate::tls::Stream;
 use machine::{Instant, Opened};
 
 /// Encryption pauses while this many encrypted bytes are unsent.
-const ENCRYPTED_MAX: usize = 48 * 1024;
+pub(super) const ENCRYPTED_MAX: usize = 48 * 1024;
 /// A connection is not read while this much input waits for the next step of its handshake.
 const HANDSHAKE_INPUT_MAX: usize = 16 * 1024;
 
@@ -73,6 +73,15 @@ impl TlsLayer {
     /// Whether [`encrypt_into`](Self::encrypt_into) has work to do. `is_closing` is true if the owner will write no more.
     pub(super) fn has_output(&self, is_closing: bool) -> bool {
         self.handshake.is_none() && (self.plaintext.waiting() > 0 || (is_closing && !self.has_sent_close))
+    }
+
+    /// Appends the records for all waiting output, and then those for `bytes`.
+    pub(super) fn encrypt_all(&mut self, bytes: &[u8], records: &mut Vec<u8>) -> Result<(), String> {
+        while let waiting @ [_, ..] = self.plaintext.first_slice() {
+            self.stream.encrypt(waiting, records)?;
+            self.plaintext.consume(waiting.len());
+        }
+        self.stream.encrypt(bytes, records)
     }
 
     /// Encrypts waiting output. If `is_closing` is true, the `close_notify` alert follows the last byte.

@@ -319,7 +319,10 @@ impl Line<'_> {
     /// digits. A literal quote in the log therefore always marks the start or the end of a value.
     fn escape(&mut self, mut text: &[u8], mark: &str, is_special: impl Fn(u8) -> bool) {
         const HEX: &[u8; 16] = b"0123456789abcdef";
-        while let Some(at) = text.iter().position(|byte| is_special(*byte) || matches!(byte, b'"' | b'\\')) {
+        let needs_escape = |byte: &u8| is_special(*byte) | (*byte == b'"') | (*byte == b'\\');
+        // Without an early exit, the compiler checks many bytes at a time.
+        let has_escapes = text.iter().fold(false, |found, byte| found | needs_escape(byte));
+        while has_escapes && let Some(at) = text.iter().position(needs_escape) {
             let byte = usize::from(text[at]);
             self.into.extend_from_slice(&text[..at]);
             self.raw(mark);

@@ -3,8 +3,10 @@
 //! sees.
 
 use super::PROTOCOL;
+use super::limits::THROUGH_BYTES_MAX;
 use super::multiplexer::Multiplexer;
 use super::stream::{Role, Stream};
+use super::transport::BLOCK_BYTES;
 use crate::config::Settings;
 use crate::message::{ArchivedMessage, Context, Message};
 use machine::file_io::FileReply;
@@ -85,7 +87,12 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
             self.multiplexer.on_bytes(conn, input, cx);
             self.run_ready(cx);
         } else {
+            let is_bulk = input.bytes().len() >= BLOCK_BYTES;
             self.service.on_bytes(conn, input, &mut self.multiplexer.wrap(cx));
+            // By the end of the turn, a large response would have left the CPU's cache.
+            if is_bulk {
+                self.run_ready(cx);
+            }
         }
     }
 
@@ -209,6 +216,9 @@ impl<S: Service<Message = Message>> Http2<S> {
             }
         }
         self.batch = batch;
+        // A stream that is reset drops the buffer that it has borrowed.
+        self.multiplexer.upload_buffer.get_or_insert_default();
+        self.multiplexer.through_budget = THROUGH_BYTES_MAX;
     }
 
     /// Polls a stream, and delivers the resulting events to the service.
@@ -218,6 +228,9 @@ impl<S: Service<Message = Message>> Http2<S> {
             self.service.on_open(id, opened, &mut self.multiplexer.wrap(cx));
         }
         self.deliver_input(id, cx);
+        if let Some(stream) = self.multiplexer.streams.get_mut(id) {
+            stream.incoming.return_buffer(&mut self.multiplexer.upload_buffer);
+        }
         if let Err(reason) = result {
             if self.multiplexer.remove_stream(id, cx) {
                 self.service.on_close(id, reason, &mut self.multiplexer.wrap(cx));

@@ -20,6 +20,13 @@ pub(super) const REPLICA_WINDOW: u32 = 128 * 1024;
 /// Once a stream has this many unsent bytes, the service sees it as not writable.
 pub(super) const UNSENT_MAX: usize = 128 * 1024;
 
+/// While it handles one event, the layer sends at most this many bytes at once. Further output waits for the end of the turn, so that
+/// a fast download cannot keep the core to itself.
+pub(super) const THROUGH_BYTES_MAX: usize = 2 << 20;
+
+/// A client that floods the balancer gets no GOAWAY if more than this many bytes are queued before it.
+pub(super) const LAST_OUTPUT_MAX: usize = 256 * 1024;
+
 /// Replaces `UNSENT_MAX` while the buffer budget is under pressure.
 pub(super) const THROTTLED_UNSENT_MAX: usize = 8 * 1024;
 

@@ -1,11 +1,11 @@
 //! The sessions (HTTP/2 connections) of one core, and its streams (the virtual HTTP/1.1 connections that the HTTP/2 layer presents to the
 //! balancer service). This file polls sessions, times them out and ends them.
 
-use super::limits::STALL_TIMEOUT;
+use super::limits::{LAST_OUTPUT_MAX, STALL_TIMEOUT, THROUGH_BYTES_MAX};
 use super::session::{Peer, Session};
-use super::stream::{Charge, Role, State, Streams};
+use super::stream::{Charge, Role, State, Streams, is_stream};
 use super::task::ReadyQueue;
-use super::transport::Transport;
+use super::transport::{BLOCK_BYTES, Transport};
 use crate::config::{Settings, Timeouts};
 use crate::connection_table::ConnectionTable;
 use h2::Reason;
@@ -16,6 +16,9 @@ use machine::{
 use std::collections::BTreeMap;
 use std::task::Poll;
 use wire::http::Limits;
+
+/// The size of two full DATA frames.
+const INPUT_SLICE_BYTES: usize = 2 * (9 + 16 * 1024);
 
 /// The settings that the layer uses.
 #[derive(Debug)]
@@ -58,6 +61,10 @@ pub(super) struct Multiplexer {
     pub(super) by_address: BTreeMap<Address, Vec<ConnId>>,
     pub(super) ready: ReadyQueue,
     pub(super) transport: Transport,
+    /// The unused part of [`THROUGH_BYTES_MAX`].
+    pub(super) through_budget: usize,
+    /// The buffer that one stream at a time borrows until its next poll. It holds at most a stream's window.
+    pub(super) upload_buffer: Option<Vec<u8>>,
     pub(super) counters: Counters,
     pub(super) cores: usize,
     /// The pressure on the buffer budget to which the sessions have been adjusted.
@@ -81,6 +88,8 @@ impl Multiplexer {
             by_address: BTreeMap::new(),
             ready: ReadyQueue::default(),
             transport: Transport::default(),
+            through_budget: THROUGH_BYTES_MAX,
+            upload_buffer: None,
             counters: Counters::default(),
             cores: shard.cores.into(),
             pressure: BufferPressure::Low,
@@ -99,7 +108,7 @@ impl Multiplexer {
         let Some(session) = self.sessions.get_mut(conn) else { return };
         session.received_at = cx.now();
         let has_read_all = if let Some(mut escaper) = session.escaper {
-            let has_read_all = escaper.feed(input, |bytes| self.poll_session(conn, bytes, cx));
+            let has_read_all = escaper.feed(input, |bytes| self.read_from_client(conn, bytes, cx));
             let Some(session) = self.sessions.get_mut(conn) else { return };
             session.escaper = Some(escaper);
             has_read_all
@@ -114,6 +123,26 @@ impl Multiplexer {
         }
     }
 
+    /// Passes input to a session in slices, and empties the frames of each slice before the next. `h2` can then reuse memory that is
+    /// still in the CPU's cache. Returns the number of bytes that were read.
+    fn read_from_client(&mut self, conn: ConnId, input: &[u8], cx: &mut impl Context) -> usize {
+        let mut consumed = 0;
+        for slice in input.chunks(INPUT_SLICE_BYTES) {
+            let count = self.poll_session(conn, slice, cx);
+            consumed += count;
+            if count < slice.len() || input.len() < INPUT_SLICE_BYTES {
+                break;
+            }
+            let woken = self.ready.lock().iter().rev().copied().find(|id| is_stream(*id));
+            if let Some(stream) =
+                woken.and_then(|id| self.streams.get_mut(id)).filter(|stream| stream.session == conn)
+            {
+                stream.incoming.receive_early(&mut self.upload_buffer, &mut stream.task.context());
+            }
+        }
+        consumed
+    }
+
     pub(super) fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(session) = self.sessions.get_mut(conn) else { return };
         session.flood_guard.unread_streams = 0;
@@ -124,11 +153,19 @@ impl Multiplexer {
     }
 
     /// Lets a session read `input` and write its pending frames. Returns the number of bytes that it has read.
-    pub(super) fn poll_session(&mut self, conn: ConnId, input: &[u8], cx: &mut impl Context) -> usize {
-        let writable = cx.writable_bytes(conn);
-        self.transport.begin(input, writable);
-        let ended = self.process_frames(conn, writable == 0);
-        let consumed = self.transport.finish(conn, cx);
+    pub(super) fn poll_session(&mut self, conn: ConnId, mut input: &[u8], cx: &mut impl Context) -> usize {
+        let is_blocked = cx.writable_bytes(conn) == 0;
+        let mut is_backed_up = false;
+        let ended = loop {
+            self.transport.begin(std::mem::take(&mut input), cx.writable_bytes(conn).min(BLOCK_BYTES));
+            let ended = self.process_frames(conn, is_blocked);
+            if ended.is_ready()
+                || !self.transport.write_block(conn, &mut self.through_budget, &mut is_backed_up, cx)
+            {
+                break ended;
+            }
+        };
+        let consumed = self.transport.finish(conn, &mut self.through_budget, cx);
         match ended {
             Poll::Pending => self.set_session_timer(conn, cx),
             Poll::Ready(result) => {
@@ -143,6 +180,9 @@ impl Multiplexer {
     fn process_frames(&mut self, conn: ConnId, is_blocked: bool) -> Poll<Result<(), h2::Error>> {
         while let Some(session) = self.sessions.get_mut(conn) {
             if session.flood_guard.is_exceeded() {
+                if !is_blocked {
+                    self.transport.begin(&[], LAST_OUTPUT_MAX);
+                }
                 session.go_away(Reason::ENHANCE_YOUR_CALM);
                 return Poll::Ready(Err(Reason::ENHANCE_YOUR_CALM.into()));
             }
@@ -202,7 +242,7 @@ impl Multiplexer {
         } else {
             self.transport.begin(&[], usize::MAX);
             session.go_away(Reason::NO_ERROR);
-            self.transport.finish(conn, cx);
+            self.transport.finish(conn, &mut self.through_budget, cx);
             self.end_session(conn, DisconnectReason::TimedOut, cx);
         }
         true

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Output is collected in blocks of this size, which fill three TLS records. A full block is passed to the runtime without a copy.
-const BLOCK_BYTES: usize = 48 * 1024;
+/// `h2` writes about this many bytes at a time. Such a block stays in the CPU's cache on its way to the socket.
+pub(super) const BLOCK_BYTES: usize = 47 * 1024;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transport(Arc<Mutex<Buffers>>);
@@ -21,21 +21,8 @@ pub(super) struct Transport(Arc<Mutex<Buffers>>);
 struct Buffers {
     input: Vec<u8>,
     consumed: usize,
-    full_blocks: Vec<Vec<u8>>,
-    /// The output that follows the full blocks.
     output: Vec<u8>,
     writable: usize,
-}
-
-impl Buffers {
-    fn append(&mut self, mut bytes: &[u8]) {
-        self.output.reserve_exact(BLOCK_BYTES - self.output.len());
-        while let Some(fitting) = bytes.split_off(..BLOCK_BYTES - self.output.len()) {
-            self.output.extend_from_slice(fitting);
-            self.full_blocks.push(std::mem::replace(&mut self.output, Vec::with_capacity(BLOCK_BYTES)));
-        }
-        self.output.extend_from_slice(bytes);
-    }
 }
 
 impl Transport {
@@ -51,17 +38,47 @@ impl Transport {
         buffers.writable = writable;
     }
 
+    /// Passes on the output if it has reached its limit, and returns whether it did. The caller must then poll again, because no
+    /// `on_writable` follows if the socket takes everything. The block is sent at once while `budget` lasts, until a full socket sets
+    /// `is_backed_up`.
+    pub(super) fn write_block(
+        &self,
+        conn: ConnId,
+        budget: &mut usize,
+        is_backed_up: &mut bool,
+        cx: &mut impl machine::Context,
+    ) -> bool {
+        let Buffers { output, writable, .. } = &mut *self.lock();
+        if output.is_empty() || output.len() < *writable {
+            return false;
+        }
+        if *is_backed_up || *budget < output.len() {
+            cx.write_blob(conn, output.clone().into());
+        } else {
+            *budget -= output.len();
+            let writable = cx.writable_bytes(conn);
+            cx.write_through(conn, output);
+            *is_backed_up = cx.writable_bytes(conn) < writable;
+        }
+        output.clear();
+        true
+    }
+
     /// Removes and returns the preface of a new connection.
     pub(super) fn take_preface(&self) -> Vec<u8> {
         self.lock().output.split_off(0)
     }
 
     /// Writes the output of a poll to `conn`, and returns the number of input bytes that `h2` has read.
-    pub(super) fn finish(&self, conn: ConnId, cx: &mut impl machine::Context) -> usize {
+    pub(super) fn finish(&self, conn: ConnId, budget: &mut usize, cx: &mut impl machine::Context) -> usize {
         let mut buffers = self.lock();
-        buffers.full_blocks.drain(..).for_each(|block| cx.write_blob(conn, block.into()));
         if !buffers.output.is_empty() {
-            cx.write(conn, &buffers.output);
+            *budget = budget.saturating_sub(buffers.output.len());
+            if *budget > 0 {
+                cx.write_through(conn, &buffers.output)
+            } else {
+                cx.write(conn, &buffers.output)
+            }
         }
         buffers.output.clear();
         buffers.input.clear();
@@ -99,11 +116,10 @@ impl AsyncWrite for Transport {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut buffers = self.lock();
-        if buffers.full_blocks.len() * BLOCK_BYTES + buffers.output.len() >= buffers.writable {
+        if buffers.output.len() >= buffers.writable {
             return Poll::Pending;
         }
-        slices.iter().for_each(|slice| buffers.append(slice));
-        Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()))
+        Poll::Ready(io::Write::write_vectored(&mut buffers.output, slices))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {

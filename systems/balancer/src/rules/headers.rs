@@ -3,6 +3,7 @@
 //! The rules edit a head after the proxy has written it. They therefore also apply to the headers that the proxy adds,
 //! and the code that writes heads does no work for an application without rules.
 
+use memchr::memchr;
 use std::str::FromStr;
 use wire::http::{Unsayable, check_field, is_host};
 
@@ -114,8 +115,11 @@ pub(crate) fn is_same_name(found: &[u8], name: &str) -> bool {
     found.iter().copied().map(normal).eq(name.bytes().map(normal))
 }
 
-fn lines(head: &[u8]) -> impl Iterator<Item = &[u8]> {
-    head.split_inclusive(|byte| *byte == b'\n')
+fn lines(mut head: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let end = memchr(b'\n', head).or(head.len().checked_sub(1))?;
+        head.split_off(..=end)
+    })
 }
 
 /// Returns the line's value if the line is a header of this name. A request line or status line never matches, because the
@@ -183,11 +187,13 @@ impl<'a> HeadEditor<'a> {
     pub(crate) fn remove(&mut self, name: &str) {
         let mut start = 0;
         let mut kept = 0;
-        while let Some(offset) = self.0[start..].iter().position(|byte| *byte == b'\n') {
+        while let Some(offset) = memchr(b'\n', &self.0[start..]) {
             let line = start..start + offset + 1;
             start = line.end;
             if value_of(&self.0[line.clone()], name).is_none() {
-                self.0.copy_within(line.clone(), kept);
+                if kept < line.start {
+                    self.0.copy_within(line.clone(), kept);
+                }
                 kept += line.len();
             }
         }
