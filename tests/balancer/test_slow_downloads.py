@@ -6,10 +6,13 @@ import http.client
 import os
 import random
 import resource
+import shutil
 import signal
 import socket
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from support import http2 as h2
@@ -24,10 +27,10 @@ from balancer.routed import fetch, origin, serving, text_of
 from balancer.server import Balancer
 
 MEMORY_MAX_MIB = 256
-BODY = random.Random(1).randbytes(1_000_000)
+BODY = random.Random(1).randbytes(1 << 20)
 APPLICATION = """
 import random
-BODY = random.Random(1).randbytes(1_000_000)
+BODY = random.Random(1).randbytes(1 << 20)
 def app(environ, start_response):
     body = BODY if environ["PATH_INFO"] == "/" else b"page"
     length = len(body) + (environ["HTTP_HOST"] == "cut")
@@ -112,6 +115,12 @@ def await_buffered(balancer, count):
     until(lambda: balancer.metric("balancer_in_flight") == 0, "the replica to be free")
 
 
+def unsent_mib(port):
+    """Returns the size of the kernel's send queues for the clients of a port."""
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()]
+    return sum(int(row[4].split(":")[0], 16) for row in rows if row[1].endswith(f":{port:04X}")) >> 20
+
+
 def visit(name, address):
     seconds = []
     for _ in range(21):
@@ -134,15 +143,50 @@ def test_visitors_are_served_beside_slow_downloads_as_by_nginx(gunicorn, downloa
         downloads = [download(("127.0.0.1", port)) for _ in range(count)]
         visit("nginx", ("127.0.0.1", visitors))
         assert all(each.finish() == BODY for each in downloads)
-    # The bound is on resident memory. `prlimit --data` would also count address space that is only reserved.
-    with balancing(gunicorn) as balancer:
+    with balancing(gunicorn, under=["prlimit", f"--data={MEMORY_MAX_MIB << 20}"]) as balancer:
         downloads = [download(balancer.http) for _ in range(count)]
         visit("balancer", balancer.http)
         until(lambda: balancer.metric("balancer_in_flight") == 0, "the replica to be free")
+        unsent = unsent_mib(balancer.http[1])
         assert all(each.finish() == BODY for each in downloads)
         await_buffered(balancer, 0)
-        print(f"peak {peak_mib(balancer.process)} MiB")
-        assert peak_mib(balancer.process) < MEMORY_MAX_MIB
+        print(f"peak {peak_mib(balancer.process)} MiB, and {unsent} MiB in sockets")
+        assert peak_mib(balancer.process) + unsent < MEMORY_MAX_MIB
+
+
+@each_protocol
+def test_slow_downloads_take_little_memory_under_pressure(gunicorn, download):
+    with balancing(gunicorn, "--buffer-memory", "16mb") as balancer:
+        downloads = [download(balancer.http) for _ in range(100)]
+        await_buffered(balancer, 100)
+        assert unsent_mib(balancer.http[1]) < 8
+        assert all(each.finish() == BODY for each in downloads)
+
+
+def test_downloads_leave_the_whole_disk_budget_to_uploads():
+    with serving("[app.shop]\nREPLICA\nrequest-buffering = true", "--buffer-disk", "8mb") as site:
+        download = Http1Download(site.balancer.http, path="/?size=3000000")
+        await_buffered(site.balancer, 1)
+        # Only a buffered body gets a length.
+        assert site.seen("/", method="POST", body=iter([bytes(7_000_000)]))["headers"]["content-length"] == "7000000"
+        assert download.finish() == text_of(3_000_000)
+
+
+@pytest.mark.root
+@pytest.mark.parametrize(("size", "memory", "cause"), [("8m", "max", "nearly full"), ("1g", 32 << 20, "memory; put")])
+def test_downloads_fill_neither_a_disk_nor_a_containers_memory(gunicorn, size, memory, cause, tmp_path):
+    """The balancer sees a directory of the test in place of its control group."""
+    (tmp_path / "memory.max").write_text(str(memory))
+    state = tmp_path / "state"
+    state.mkdir()
+    mounts = f"mount --bind {tmp_path} /sys/fs/cgroup && mount -t tmpfs -o size={size} none {state}"
+    under = ["unshare", "--mount", "sh", "-c", f'{mounts} && exec "$0" "$@"']
+    with balancing(gunicorn, "--state-directory", str(state), "--buffer-memory", "16mb", under=under) as balancer:
+        downloads = [Http1Download(balancer.http) for _ in range(20)]
+        until(lambda: cause in fetch(balancer.admin, "/problems").body.decode(), "buffering to be refused")
+        assert shutil.disk_usage(f"/proc/{balancer.pid}/root{state}").used < 7 << 20
+        with ThreadPoolExecutor(len(downloads)) as pool:
+            assert set(pool.map(Http1Download.finish, downloads)) == {BODY}
 
 
 @pytest.mark.root
@@ -174,10 +218,10 @@ def test_a_cut_response_delivers_its_bytes_and_looks_incomplete(gunicorn, downlo
         assert error.value.partial == BODY
 
 
-def test_compressed_responses_are_buffered(gunicorn):
+def test_compressed_responses_are_buffered(gunicorn, full):
     with balancing(gunicorn, "--compress") as balancer:
-        downloads = [Http1Download(balancer.http, encoding="gzip") for _ in range(4)]
-        await_buffered(balancer, 4)
+        downloads = [Http1Download(balancer.http, encoding="gzip") for _ in range(1000 if full else 4)]
+        await_buffered(balancer, len(downloads))
         assert all(gzip.decompress(each.finish()) == BODY for each in downloads)
 
 

@@ -397,8 +397,10 @@ pub struct Settings {
     /// The bytes that buffered bodies may take on disk, over all cores. This field is ignored in the settings of an individual application.
     #[doc(hidden)]
     pub buffer_disk: u64,
-    /// The bytes that they take now. All cores keep the counter of the settings with which they have started.
-    pub(crate) buffer_disk_used: Arc<AtomicU64>,
+    /// The bytes that requests take now. All cores keep the counter of the settings with which they have started.
+    pub(crate) request_disk_used: Arc<AtomicU64>,
+    /// The same for responses.
+    pub(crate) response_disk_used: Arc<AtomicU64>,
     /// The capacity of the cache of static files, over all cores. This field is ignored in the settings of an individual application.
     #[doc(hidden)]
     pub file_cache_bytes: usize,
@@ -456,7 +458,8 @@ impl From<Config> for Settings {
             file_cache_bytes: 0,
             file_store: FileStore::default(),
             buffer_disk: 0,
-            buffer_disk_used: Arc::default(),
+            request_disk_used: Arc::default(),
+            response_disk_used: Arc::default(),
             inspector: None,
             role: Role::default(),
             is_held: false,

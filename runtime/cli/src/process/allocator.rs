@@ -104,10 +104,17 @@ pub fn set_purge_delay_ms(delay_ms: c_long) {
 /// mimalloc asks for transparent huge pages, which speed up look-ups in a large heap. However, the first blocks of every size class and
 /// every thread lie far apart, so huge pages would make about 20 MB of unused memory resident.
 pub fn start_with_small_pages(bytes: usize) {
+    use_small_pages(0..bytes);
+}
+
+/// Makes a range of the heap, in bytes from its start, use small pages. Call this function at the start of the process.
+#[doc(hidden)]
+pub fn use_small_pages(range: std::ops::Range<usize>) {
     let block = core::hint::black_box(Box::new(0_u8));
-    let start = core::ptr::from_ref(&*block).map_addr(|address| address / HUGE_PAGE * HUGE_PAGE);
+    let start =
+        core::ptr::from_ref(&*block).map_addr(|address| address / HUGE_PAGE * HUGE_PAGE + range.start);
     // SAFETY: this advice changes the contents of no memory. If the call fails, the process only uses more memory.
-    unsafe { libc::madvise(start.cast_mut().cast(), bytes, libc::MADV_NOHUGEPAGE) };
+    unsafe { libc::madvise(start.cast_mut().cast(), range.len(), libc::MADV_NOHUGEPAGE) };
 }
 
 /// Releases the unused parts of the huge pages that mimalloc has touched before `main`, for its metadata and its first blocks. Call this

@@ -1,12 +1,13 @@
 //! Charges the buffers of each connection to the [budget](machine::buffer_budget), and resets clients when the budget is exceeded.
 
-use super::connection::{Connection, Kind, Receive, State};
+use super::connection::{Connection, Kind, Receive, SendRoom, State};
+use super::socket::limit_unsent;
 use super::tag;
 use crate::context::CoreContext;
 use crate::io_uring::Op;
 use crate::timers::RuntimeTimer;
 use machine::buffer_budget::{Budget, Buffers, Charge, Holder};
-use machine::{ConnId, DisconnectReason};
+use machine::{BufferPressure, ConnId, DisconnectReason};
 use std::time::Duration;
 
 impl Connection {
@@ -20,6 +21,19 @@ impl Connection {
             + self.output.memory()
             + plaintext
     }
+
+    /// Adapts the length of a client's send queue in the kernel. Call this before a send.
+    #[inline]
+    pub(super) fn follow_pressure(&mut self, pressure: BufferPressure) {
+        if self.has_short_queue != (pressure != BufferPressure::Low)
+            && self.is_accepted
+            && !self.sends_files
+            && let Some(fd) = &self.fd
+        {
+            self.has_short_queue = !self.has_short_queue;
+            limit_unsent(fd, self.has_short_queue);
+        }
+    }
 }
 
 impl<M> CoreContext<M> {
@@ -28,6 +42,18 @@ impl<M> CoreContext<M> {
         conn.charge.get_or_insert_default().change_service_bytes(before, after);
         self.recount(id, false);
         self.enforce_budget();
+    }
+
+    /// Under pressure, frees the spare capacity of output that must wait for its peer. Do not call it during a batch of sends.
+    #[inline]
+    pub(super) fn trim_blocked_output(&mut self, id: ConnId) {
+        if self.budget.pressure != BufferPressure::Low
+            && let Some(conn) = self.connections.table.get_mut(id.0)
+            && conn.send_room == SendRoom::Full
+        {
+            conn.output.trim();
+            conn.tls.iter_mut().for_each(|tls| tls.plaintext.trim());
+        }
     }
 
     /// Updates a connection's charge after its buffers have changed. `has_received` is true if new input has arrived.

@@ -152,6 +152,8 @@ pub(super) struct Connection {
     pub(super) has_rx_timestamps: bool,
     /// Whether the socket has been prepared for sendfile(2).
     pub(super) sends_files: bool,
+    /// Whether the kernel's limit on unsent bytes has been lowered, because of pressure on the buffer budget.
+    pub(super) has_short_queue: bool,
     pub(super) sent_at: Option<Instant>,
     pub(super) sent_bytes: u64,
     /// The connect attempts that are in flight for this connection.
@@ -188,6 +190,7 @@ impl Connection {
             is_hangup_polled: false,
             has_rx_timestamps: false,
             sends_files: false,
+            has_short_queue: false,
             sent_at: None,
             sent_bytes: 0,
             attempts: Vec::new(),

@@ -43,6 +43,10 @@ impl Chunk {
 
 /// The maximum number of slices passed to one system call.
 pub(super) const SLICES_MAX: usize = 64;
+/// Longer output keeps its spare capacity, because it would be copied again after every write.
+const TRIMMED_BYTES_MAX: usize = 64 * 1024;
+/// A buffer of such a length grows to a power of two. mimalloc takes up to 4 MiB on each core for every size class in use.
+const ROUNDED_BYTES: Range<usize> = 32 * 1024..512 * 1024;
 
 impl OutputBuffer {
     pub(super) fn waiting(&self) -> usize {
@@ -83,6 +87,10 @@ impl OutputBuffer {
     }
 
     pub(super) fn push(&mut self, bytes: &[u8]) {
+        let length = self.tail.len() + bytes.len();
+        if length > self.tail.capacity() && ROUNDED_BYTES.contains(&length) {
+            self.tail.reserve_exact(length.next_power_of_two() - self.tail.len());
+        }
         self.tail.extend_from_slice(bytes);
         self.waiting += bytes.len();
     }
@@ -165,6 +173,17 @@ impl OutputBuffer {
         }
     }
 
+    /// Moves short, contiguous output to an allocation of its own size, if that saves a third of the memory.
+    pub(super) fn trim(&mut self) {
+        if let Some(unsent) = self.single()
+            && unsent.len() <= TRIMMED_BYTES_MAX
+            && unsent.len() < self.tail.capacity() / 3 * 2
+        {
+            self.tail = unsent.to_vec();
+            self.sent = 0;
+        }
+    }
+
     pub(super) fn clear(&mut self) {
         *self = Self::default();
     }
@@ -214,6 +233,9 @@ mod tests {
                 let taken = rng.between(0, all.len() as u64) as usize;
                 sent.extend_from_slice(&all[..taken]);
                 output.consume(taken);
+                if rng.below(3) == 0 {
+                    output.trim();
+                }
             }
             while output.waiting() > 0 {
                 let mut slices = [&[][..]; SLICES_MAX];

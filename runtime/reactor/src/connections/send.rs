@@ -64,6 +64,7 @@ impl<M> CoreContext<M> {
     pub(crate) fn send_through(&mut self, id: ConnId, bytes: &[u8]) -> usize {
         let is_ready = |conn: &&mut Connection| conn.kind == Kind::Socket && conn.can_send_now();
         let Some(conn) = self.connections.usable(id).filter(is_ready) else { return 0 };
+        conn.follow_pressure(self.budget.pressure);
         if conn.tls.is_some() {
             return bytes
                 .chunks(THROUGH_BYTES_MAX)
@@ -185,6 +186,7 @@ impl<M> CoreContext<M> {
                 }
             }
             for id in some {
+                self.trim_blocked_output(*id);
                 self.recount(*id, false);
             }
         }
@@ -203,6 +205,7 @@ impl<M> CoreContext<M> {
         if !conn.can_send_now() {
             return false;
         }
+        conn.follow_pressure(self.budget.pressure);
         let conn = if conn.must_encrypt() {
             self.encrypt_output(id);
             let Some(conn) = self.connections.table.get_mut(id.0).filter(|conn| conn.can_send_now()) else {

@@ -15,6 +15,16 @@ pub(crate) const UNSENT_MAX: u32 = 128 << 10;
 /// The limit for a socket that sends files. Their pages are shared with the page cache, so a long queue takes little memory.
 const UNSENT_FILE_MAX: u32 = 4 << 20;
 
+/// The limit while the buffer budget is under pressure. The kernel's buffers count towards a container's memory.
+const THROTTLED_UNSENT_MAX: u32 = 16 << 10;
+
+#[cold]
+pub(super) fn limit_unsent(socket: &impl AsFd, is_throttled: bool) {
+    let bytes = if is_throttled { THROTTLED_UNSENT_MAX } else { UNSENT_MAX };
+    // A Unix socket lacks this option.
+    let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(bytes);
+}
+
 /// Makes a connected socket non-blocking, because sendfile(2) has no flag like `MSG_DONTWAIT`. Receiving through io_uring is not affected.
 pub(super) fn prepare_for_files(socket: &impl AsFd) -> io::Result<()> {
     let socket = socket2::SockRef::from(socket);

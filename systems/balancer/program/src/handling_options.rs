@@ -11,6 +11,7 @@ use clap::builder::BoolishValueParser;
 use cli::options::values;
 use reactor::ExitError;
 use reactor::cgroup::ContainerLimits;
+use rustix::process::{Resource, getrlimit};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,6 +26,13 @@ const FILE_CACHE_PARTS: u64 = 16;
 pub(super) fn default_file_cache() -> usize {
     let limit = ContainerLimits::of_this_process().memory.unwrap_or(u64::MAX);
     FILE_CACHE_BYTES.min(limit / FILE_CACHE_PARTS) as usize
+}
+
+/// The rest of a memory limit is needed for the kernel's socket buffers, the state of connections and the allocator's overhead.
+pub(super) fn default_buffer_memory() -> usize {
+    let limits = [ContainerLimits::of_this_process().memory, getrlimit(Resource::Data).current];
+    let limit = limits.into_iter().flatten().min().unwrap_or(u64::MAX);
+    (limit / 8 * 3).clamp(16 << 20, 192 << 20) as usize
 }
 
 #[derive(Args, Clone)]

@@ -108,10 +108,11 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_HTTP2", default_value = "on", action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
     pub(super) http2: bool,
     /// Memory for the buffered requests and responses of all connections, at least 16mb. Transfers slow down once a quarter of it
-    /// is in use, and clients are disconnected if it is exceeded
-    #[arg(long, env = "RINGWISE_BUFFER_MEMORY", default_value = "192mb", value_name = "BYTES", value_parser = buffer_memory)]
-    pub(super) buffer_memory: usize,
-    /// Disk space for buffered requests and responses, in the state directory. Further bodies are streamed
+    /// is in use, and clients are disconnected if it is exceeded [default: 192mb, or at most 3/8 of the memory limit]
+    #[arg(long, env = "RINGWISE_BUFFER_MEMORY", value_name = "BYTES", value_parser = buffer_memory)]
+    pub(super) buffer_memory: Option<usize>,
+    /// Disk space for buffered requests and responses, in the state directory. Requests may use this much even if responses already do.
+    /// Further bodies are streamed
     #[arg(long, env = "RINGWISE_BUFFER_DISK", default_value = "1gb", value_name = "BYTES", value_parser = values::size)]
     pub(super) buffer_disk: usize,
     /// Memory for small static files and compressed ones, over all cores; 0 turns the cache off [default: 64mb, or at most a sixteenth of

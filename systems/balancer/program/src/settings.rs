@@ -335,7 +335,8 @@ impl Serve {
             settings.health_timeout = settings.health_timeout.max(HEALTH_TIMEOUT_MIN);
         }
         settings.http2 = self.http2;
-        settings.buffer_memory = self.buffer_memory;
+        settings.buffer_memory =
+            self.buffer_memory.unwrap_or_else(super::handling_options::default_buffer_memory);
         settings.file_cache_bytes =
             self.file_cache.unwrap_or_else(super::handling_options::default_file_cache);
         settings.buffer_disk = self.buffer_disk as u64;

@@ -10,6 +10,7 @@
 
 mod capture;
 mod output_log;
+mod response_space;
 mod user_sockets;
 
 use super::options::Serve;
@@ -292,6 +293,10 @@ impl Host for State {
             create_private_folder(&directory()?)?;
             tempfile::tempfile_in(directory()?)
         })
+    }
+
+    fn check_response_space(&self, file: &File, used: u64) -> io::Result<()> {
+        response_space::check(file, used)
     }
 
     fn output(&self, app: &str, query: &OutputQuery) -> Output {

@@ -29,6 +29,12 @@ pub trait Host: Debug + Send + Sync {
     fn temporary_file(&self) -> io::Result<File> {
         Err(io::ErrorKind::Unsupported.into())
     }
+
+    /// Fails if the file system of a temporary file cannot spare more space for responses, which already take `_used` bytes.
+    #[doc(hidden)]
+    fn check_response_space(&self, _file: &File, _used: u64) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// One run of a replica's process or container.

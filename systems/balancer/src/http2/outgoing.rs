@@ -193,8 +193,8 @@ impl Outgoing {
             self.buffer = self.meter.spare_buffers.take();
         }
         match self.parts.last_mut() {
-            None => self.buffer.extend_from_slice(bytes),
-            Some(Written::Copied(last)) => last.extend_from_slice(bytes),
+            None => append(&mut self.buffer, bytes),
+            Some(Written::Copied(last)) => append(last, bytes),
             Some(Written::Shared(_)) => self.parts.push(Written::Copied(bytes.into())),
         }
     }
@@ -258,6 +258,12 @@ impl Outgoing {
         let is_delivered = self.unsent_bytes() == 0;
         Progress { is_delivered, taken: self.meter.sent.load(Relaxed), unread: 0 }
     }
+}
+
+/// Grows the buffer to a power of two. Stalled streams would otherwise occupy pages of every large size class of the allocator.
+fn append(buffer: &mut Vec<u8>, bytes: &[u8]) {
+    buffer.reserve_exact((buffer.len() + bytes.len()).next_power_of_two() - buffer.len());
+    buffer.extend_from_slice(bytes);
 }
 
 fn unsent_max(pressure: BufferPressure) -> usize {

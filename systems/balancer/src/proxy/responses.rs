@@ -277,7 +277,9 @@ impl Proxy {
         let is_complete = body.is_done();
         upstream.trailers.extend_from_slice(&bytes[piece.trailers]);
         let trailers = is_complete.then_some(&upstream.trailers[..]);
-        client.write_response_body(to, &bytes[piece.payload], upstream.is_chunked, trailers, cx);
+        let payload = &bytes[piece.payload];
+        client.output.prepare_for(to, payload, &mut self.response_buffers, &self.spool_disk, cx);
+        client.write_response_body(to, payload, upstream.is_chunked, trailers, cx);
         input.consume(piece.used);
         if is_complete {
             upstream.keep_alive &= input.bytes().is_empty();

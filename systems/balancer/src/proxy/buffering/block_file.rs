@@ -7,15 +7,13 @@ use crate::config::Host;
 use crate::proxy::plan::Reservation;
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io;
+use std::io::{self, IoSlice, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::FileExt as _;
 
 /// The size of a slot. It is also that of a TLS record and of an HTTP/2 frame.
 pub(super) const BLOCK_BYTES: usize = 16 * 1024;
 /// A file grows to at most 1 GiB, which keeps its index below 1 MiB.
 const SLOTS_MAX: u32 = 65_536;
-/// Responses leave one part in this many of the disk budget to requests, some of which cannot be streamed.
-const REQUEST_SHARE: u64 = 16;
 
 #[derive(Debug)]
 pub(super) struct BlockFile {
@@ -52,8 +50,7 @@ impl BlockFile {
 
     /// Reserves slots for up to `count` blocks, and returns their number. A file leaves as much of the budget free as it takes, so a
     /// few endless responses cannot use up the disk.
-    pub(super) fn reserve(&mut self, count: usize, disk_max: u64) -> usize {
-        let budget = disk_max - disk_max / REQUEST_SHARE;
+    pub(super) fn reserve(&mut self, count: usize, budget: u64) -> usize {
         while self.free.len() < count
             && !self.has_failed
             && self.slots < SLOTS_MAX
@@ -67,26 +64,35 @@ impl BlockFile {
 
     /// Moves blocks to reserved slots, and may wait for the disk. After an error, `blocks` has those that were not stored.
     pub(super) fn write(&mut self, blocks: &mut VecDeque<Vec<u8>>, host: &dyn Host) -> io::Result<()> {
-        while let Some(block) = blocks.front() {
-            if let Err(error) = self.write_block(block, host) {
-                self.has_failed = true;
-                self.free.clear();
-                return Err(error);
-            }
-            blocks.pop_front();
-        }
-        Ok(())
+        self.write_runs(blocks, host).inspect_err(|_| {
+            self.has_failed = true;
+            self.free.clear();
+        })
     }
 
-    fn write_block(&mut self, block: &[u8], host: &dyn Host) -> io::Result<()> {
-        assert!(block.len() <= BLOCK_BYTES, "a block must fit its slot");
+    /// Writes each run of adjacent slots with one system call.
+    fn write_runs(&mut self, blocks: &mut VecDeque<Vec<u8>>, host: &dyn Host) -> io::Result<()> {
         let file = match &mut self.file {
             Some(file) => file,
             missing => missing.insert(host.temporary_file()?),
         };
-        let slot = self.free.pop_front().expect("a slot was reserved");
-        file.write_all_at(block, offset_of(slot))?;
-        self.stored.push_back((slot, block.len() as u16));
+        if !self.has_failed {
+            host.check_response_space(file, self.reservation.total() - (blocks.len() * BLOCK_BYTES) as u64)?;
+        }
+        assert!(
+            blocks.iter().rev().skip(1).all(|block| block.len() == BLOCK_BYTES),
+            "only the last block may be short"
+        );
+        while !blocks.is_empty() {
+            let first = *self.free.front().expect("a slot was reserved");
+            let slots = self.free.iter().take(blocks.len());
+            let count = slots.zip(first..).take_while(|(slot, adjacent)| *slot == adjacent).count();
+            let mut slices: Vec<_> = blocks.range(..count).map(|block| IoSlice::new(block)).collect();
+            file.seek(SeekFrom::Start(offset_of(first)))?;
+            write_all_vectored(file, &mut slices)?;
+            let lengths = blocks.drain(..count).map(|block| block.len() as u16);
+            self.stored.extend(self.free.drain(..count).zip(lengths));
+        }
         Ok(())
     }
 
@@ -104,6 +110,16 @@ impl BlockFile {
         self.free.extend(blocks.iter().map(|&(slot, _)| slot));
         Ok(bytes)
     }
+}
+
+fn write_all_vectored(file: &mut File, mut slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+    while !slices.is_empty() {
+        match file.write_vectored(slices)? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => IoSlice::advance_slices(&mut slices, written),
+        }
+    }
+    Ok(())
 }
 
 fn offset_of(slot: u32) -> u64 {

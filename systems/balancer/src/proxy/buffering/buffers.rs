@@ -19,7 +19,7 @@ const BACKLOGS_MAX: usize = 4096;
 const MEMORY_SHARE: usize = 16;
 /// Further jobs wait. Most only copy to or from the page cache, so more threads would merely cost memory.
 const JOBS_MAX: usize = 2;
-/// The length of a read while the buffer budget is under pressure.
+/// The length of a read while the buffer budget is under high pressure. Under critical pressure, it is one block.
 const THROTTLED_READ_BLOCKS: usize = 2;
 
 /// The bounds of [`ResponseBuffers::patience`]. The upper one covers a fast client that briefly waits for a CPU.
@@ -87,7 +87,7 @@ impl ResponseBuffers {
         self.patience = (self.patience(now) / 2).max(PATIENCE_MIN);
         self.calm_at = now + CALM_AFTER;
         let key = RequestKey { conn, ticket: self.total };
-        Some(Backlog::new(key, BlockFile::new(disk.new_reservation()), now).into())
+        Some(Backlog::new(key, BlockFile::new(disk.new_response_reservation()), now).into())
     }
 
     pub(super) fn release(&mut self, backlog: Backlog, cx: &mut impl Context) {
@@ -154,15 +154,18 @@ impl ResponseBuffers {
         let (Some(file), Some(host)) = (&mut backlog.file, &disk.host) else { return };
         if wanted > 0 && !file.is_empty() {
             let Some(mut file) = self.take_turn(backlog) else { return };
-            let count =
-                if pressure == BufferPressure::Low { wanted } else { wanted.min(THROTTLED_READ_BLOCKS) };
+            let count = match pressure {
+                BufferPressure::Low => wanted,
+                BufferPressure::High => wanted.min(THROTTLED_READ_BLOCKS),
+                _ => 1,
+            };
             // The core allocates, so that the pool's threads need no large heaps of their own.
-            let bytes = Vec::with_capacity(count * BLOCK_BYTES);
+            let bytes = Vec::with_capacity(count.next_power_of_two() * BLOCK_BYTES);
             self.run(
                 move || Some(DiskJob { key, outcome: Outcome::Read(file.read(count, bytes)), file }),
                 cx,
             );
-        } else if let count @ 1.. = file.reserve(excess, disk.bytes_max) {
+        } else if let count @ 1.. = file.reserve(excess, disk.response_bytes_max()) {
             let Some(mut file) = self.take_turn(backlog) else { return };
             let mut unwritten = backlog.memory.drain(..count).collect();
             backlog.writing = count;

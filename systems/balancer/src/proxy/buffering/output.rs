@@ -2,13 +2,17 @@
 //!
 //! Even a fast client is blocked now and then, and buffering for it would only add copies. A blocked client therefore gets a little time,
 //! and earns more with each byte that it takes. Its replica is read ahead only while that time is used up.
+//!
+//! Under pressure on the buffer budget, no client gets that time, and long parts of a body reach the connection one block at a time. Bytes
+//! that a connection has accepted can no longer move to the disk.
 
 use super::backlog::{Backlog, Ending};
+use super::block_file::BLOCK_BYTES;
 use super::buffers::{DiskJob, Outcome, ResponseBuffers};
 use crate::message::Context;
 use crate::proxy::framing::write_body_piece;
 use crate::proxy::plan::{RequestKey, SpoolDisk};
-use machine::{ConnId, Instant};
+use machine::{BufferPressure, ConnId, Instant};
 use std::io;
 use std::time::Duration;
 
@@ -52,15 +56,30 @@ impl Output {
         self.backlog.as_ref().is_some_and(|backlog| !backlog.is_empty())
     }
 
-    fn is_slow(&self, now: Instant) -> bool {
-        self.slow_at.is_some_and(|at| at <= now)
+    fn is_slow(&self, cx: &impl Context) -> bool {
+        cx.buffer_pressure() != BufferPressure::Low || self.slow_at.is_some_and(|at| at <= cx.now())
     }
 
     /// Whether the source of the body may continue.
     #[inline]
     pub(crate) fn has_room(&self, conn: ConnId, cx: &impl Context) -> bool {
         (!self.is_behind() && cx.writable_bytes(conn) > 0)
-            || self.backlog.as_ref().is_some_and(|backlog| self.is_slow(cx.now()) && backlog.has_room())
+            || self.backlog.as_ref().is_some_and(|backlog| self.is_slow(cx) && backlog.has_room())
+    }
+
+    /// Begins to buffer if a part that the replica has sent is too long to be written at once.
+    #[inline]
+    pub(crate) fn prepare_for(
+        &mut self,
+        conn: ConnId,
+        payload: &[u8],
+        buffers: &mut ResponseBuffers,
+        disk: &SpoolDisk,
+        cx: &impl Context,
+    ) {
+        if must_split(payload, cx) && self.may_buffer && self.backlog.is_none() {
+            self.backlog = buffers.create(conn, disk, cx.now());
+        }
     }
 
     /// Sends or queues a part of the body. `trailers` is `Some` only for the last part. Call [`Self::advance`] afterwards.
@@ -75,7 +94,8 @@ impl Output {
     ) {
         self.is_chunked = is_chunked;
         let must_queue = self.is_behind()
-            || (self.is_slow(cx.now()) && !payload.is_empty() && cx.writable_bytes(conn) == 0);
+            || must_split(payload, cx)
+            || (self.is_slow(cx) && !payload.is_empty() && cx.writable_bytes(conn) == 0);
         match &mut self.backlog {
             Some(backlog) if must_queue => {
                 backlog.push(payload);
@@ -115,10 +135,10 @@ impl Output {
         }
         let now = cx.now();
         let slow_at = *self.slow_at.get_or_insert_with(|| now + buffers.patience(now));
-        if slow_at <= now && self.backlog.is_none() {
+        if self.is_slow(cx) && self.backlog.is_none() {
             self.backlog = buffers.create(conn, disk, now);
         }
-        let due = if slow_at > now { slow_at } else { now + RETRY_INTERVAL };
+        let due = if self.is_slow(cx) { now + RETRY_INTERVAL } else { slow_at };
         if now < self.wake_at && self.wake_at <= due {
             return None;
         }
@@ -195,4 +215,9 @@ impl Output {
         buffers.release(*backlog, cx);
         unsent_bytes
     }
+}
+
+#[inline]
+fn must_split(payload: &[u8], cx: &impl Context) -> bool {
+    payload.len() > BLOCK_BYTES && cx.buffer_pressure() != BufferPressure::Low
 }

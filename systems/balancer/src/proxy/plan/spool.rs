@@ -22,24 +22,32 @@ pub(crate) struct SpoolDisk {
     pub(crate) bytes_max: u64,
     /// Each of this core's spools holds a clone, so the reference count is their number plus one.
     usage: Arc<Usage>,
+    response_bytes: Arc<AtomicU64>,
 }
 
-/// The bytes in the files of all cores.
+/// The bytes in the request files of all cores.
 #[derive(Debug)]
 struct Usage(Arc<AtomicU64>);
 
 impl SpoolDisk {
     pub(crate) fn new(settings: &Settings) -> Self {
-        let usage = Arc::new(Usage(settings.buffer_disk_used.clone()));
-        Self { host: settings.host.clone(), bytes_max: settings.buffer_disk, usage }
+        let usage = Arc::new(Usage(settings.request_disk_used.clone()));
+        let response_bytes = settings.response_disk_used.clone();
+        Self { host: settings.host.clone(), bytes_max: settings.buffer_disk, usage, response_bytes }
     }
 
     pub(crate) fn has_room(&self) -> bool {
         Arc::strong_count(&self.usage) <= COUNT_MAX
     }
 
-    pub(crate) fn new_reservation(&self) -> Reservation {
-        Reservation { bytes: 0, total: self.usage.0.clone() }
+    /// Returns the part of the budget that requests leave to responses. Requests ignore the files of responses, because a response can
+    /// always be streamed, whereas a request may fail without its file.
+    pub(crate) fn response_bytes_max(&self) -> u64 {
+        self.bytes_max.saturating_sub(self.usage.0.load(Relaxed))
+    }
+
+    pub(crate) fn new_response_reservation(&self) -> Reservation {
+        Reservation { bytes: 0, total: self.response_bytes.clone() }
     }
 
     pub(crate) fn new_spool(&self) -> Spool {
@@ -50,7 +58,7 @@ impl SpoolDisk {
             writing: None,
             tail: Vec::new(),
             sending: None,
-            reservation: self.new_reservation(),
+            reservation: Reservation { bytes: 0, total: usage.0.clone() },
             usage,
         }
     }
@@ -82,7 +90,7 @@ impl Spool {
     }
 }
 
-/// One file's part of the disk budget, which requests and responses share.
+/// One file's part of the disk space of all requests, or of all responses.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     bytes: u64,
@@ -90,6 +98,10 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
+    pub(crate) fn total(&self) -> u64 {
+        self.total.load(Relaxed)
+    }
+
     /// Returns false if all files together would exceed `total_max`.
     pub(crate) fn grow(&mut self, bytes: u64, total_max: u64) -> bool {
         let add = |used: u64| (used + bytes <= total_max).then_some(used + bytes);
