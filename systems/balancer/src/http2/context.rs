@@ -119,12 +119,17 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         if !is_stream(conn) {
             return self.runtime.writable_bytes(conn);
         }
-        self.multiplexer.streams.get(conn).map_or(0, |stream| stream.outgoing.writable_bytes())
+        self.multiplexer.streams.get(conn).map_or(0, |stream| stream.writable_bytes(self.runtime))
     }
 
     fn progress(&self, conn: ConnId) -> Progress {
         match self.multiplexer.streams.get(conn) {
-            Some(stream) => Progress { unread: stream.incoming.buffer.len(), ..stream.outgoing.progress() },
+            Some(stream) => {
+                let sent = stream.outgoing.progress();
+                // A stream that waits for its socket has a slow reader, even if it holds no output itself.
+                let is_delivered = sent.is_delivered && stream.writable_bytes(self.runtime) > 0;
+                Progress { is_delivered, unread: stream.incoming.buffer.len(), ..sent }
+            }
             None => self.runtime.progress(conn),
         }
     }

@@ -5,7 +5,7 @@
 use super::PROTOCOL;
 use super::limits::THROUGH_BYTES_MAX;
 use super::multiplexer::Multiplexer;
-use super::stream::{Role, Stream};
+use super::stream::Role;
 use super::transport::BLOCK_BYTES;
 use crate::config::Settings;
 use crate::message::{ArchivedMessage, Context, Message};
@@ -235,7 +235,7 @@ impl<S: Service<Message = Message>> Http2<S> {
             if self.multiplexer.remove_stream(id, cx) {
                 self.service.on_close(id, reason, &mut self.multiplexer.wrap(cx));
             }
-        } else if self.multiplexer.streams.get_open(id).is_some_and(Stream::take_writable) {
+        } else if self.multiplexer.streams.get_open(id).is_some_and(|stream| stream.take_writable(cx)) {
             self.service.on_writable(id, &mut self.multiplexer.wrap(cx));
         }
     }

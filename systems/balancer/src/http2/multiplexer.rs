@@ -146,6 +146,11 @@ impl Multiplexer {
     pub(super) fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(session) = self.sessions.get_mut(conn) else { return };
         session.flood_guard.unread_streams = 0;
+        // The streams come first, because the session's poll may fill the socket again.
+        let streams = session.streams.iter().filter_map(|id| self.streams.get(*id));
+        streams
+            .filter(|stream| stream.is_blocked && stream.outgoing.writable_bytes() > 0)
+            .for_each(|stream| stream.task.wake());
         session.task.wake();
         if !session.backlog.is_paused {
             cx.resume(conn);

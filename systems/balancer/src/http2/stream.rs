@@ -139,9 +139,18 @@ impl Stream {
         }
     }
 
+    /// Under pressure, a blocked stream also waits for its session's socket. Further output would only wait in memory.
+    #[inline]
+    pub(super) fn writable_bytes(&self, cx: &impl machine::Context) -> usize {
+        let awaits_socket = self.is_blocked
+            && cx.buffer_pressure() != BufferPressure::Low
+            && cx.writable_bytes(self.session) == 0;
+        if awaits_socket { 0 } else { self.outgoing.writable_bytes() }
+    }
+
     /// Returns whether an `on_writable` event is due, and marks it as delivered.
-    pub(super) fn take_writable(&mut self) -> bool {
-        let is_full = self.outgoing.writable_bytes() == 0;
+    pub(super) fn take_writable(&mut self, cx: &impl machine::Context) -> bool {
+        let is_full = self.writable_bytes(cx) == 0;
         std::mem::replace(&mut self.is_blocked, is_full) && !is_full
     }
 }
