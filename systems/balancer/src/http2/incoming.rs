@@ -29,10 +29,6 @@ pub(super) struct Incoming {
     unreleased: usize,
     /// The payload size of the body's latest chunk, or 0 before the first one.
     last_chunk: usize,
-    /// Whether `buffer` belongs to the core.
-    is_borrowed: bool,
-    /// An error from [`receive_early`](Self::receive_early), which the next poll reports.
-    failure: Option<Box<h2::Error>>,
 }
 
 impl Incoming {
@@ -52,9 +48,6 @@ impl Incoming {
     /// Moves the received frames into the buffer. The stream's flow-control window limits the size of that buffer. The frames
     /// must not stay queued in `h2`, because `h2` closes a connection on which many small frames are waiting.
     pub(super) fn receive(&mut self, task: &mut Context<'_>) -> Result<(), h2::Error> {
-        if let Some(error) = self.failure.take() {
-            return Err(*error);
-        }
         let Some(body) = &mut self.body else { return Ok(()) };
         // Growing the buffer for each frame would copy the earlier frames again.
         self.buffer.reserve(body.flow_control().used_capacity().saturating_sub(self.unreleased));
@@ -85,29 +78,6 @@ impl Incoming {
         Ok(())
     }
 
-    /// Receives frames into the core's `shared` buffer, unless another stream has it or much input is waiting. The stream must have been
-    /// woken, and its poll must end with [`return_buffer`](Self::return_buffer).
-    pub(super) fn receive_early(&mut self, shared: &mut Option<Vec<u8>>, task: &mut Context<'_>) {
-        if let Some(mut buffer) =
-            shared.take_if(|_| self.body.is_some() && self.buffer.len() <= BUFFER_KEPT_MAX)
-        {
-            buffer.clone_from(&self.buffer);
-            self.buffer = buffer;
-            self.is_borrowed = true;
-        }
-        if self.is_borrowed {
-            self.failure = self.receive(task).err().map(Box::new);
-        }
-    }
-
-    /// Moves the unconsumed input out of a borrowed buffer.
-    pub(super) fn return_buffer(&mut self, shared: &mut Option<Vec<u8>>) {
-        if std::mem::take(&mut self.is_borrowed) {
-            let own = self.buffer.clone();
-            *shared = Some(std::mem::replace(&mut self.buffer, own));
-        }
-    }
-
     /// Returns how many buffered bytes the service may see. The last byte of a message is held back until END_STREAM,
     /// because a further frame could still make the message invalid.
     pub(super) fn deliverable(&self) -> usize {
@@ -120,7 +90,7 @@ impl Incoming {
         if !self.buffer.is_empty() {
             return;
         }
-        if self.buffer.capacity() > BUFFER_KEPT_MAX && !self.is_borrowed {
+        if self.buffer.capacity() > BUFFER_KEPT_MAX {
             self.buffer = Vec::new();
         }
         if let Some(body) = &mut self.body {

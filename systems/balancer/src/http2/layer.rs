@@ -216,8 +216,6 @@ impl<S: Service<Message = Message>> Http2<S> {
             }
         }
         self.batch = batch;
-        // A stream that is reset drops the buffer that it has borrowed.
-        self.multiplexer.upload_buffer.get_or_insert_default();
         self.multiplexer.through_budget = THROUGH_BYTES_MAX;
     }
 
@@ -228,9 +226,6 @@ impl<S: Service<Message = Message>> Http2<S> {
             self.service.on_open(id, opened, &mut self.multiplexer.wrap(cx));
         }
         self.deliver_input(id, cx);
-        if let Some(stream) = self.multiplexer.streams.get_mut(id) {
-            stream.incoming.return_buffer(&mut self.multiplexer.upload_buffer);
-        }
         if let Err(reason) = result {
             if self.multiplexer.remove_stream(id, cx) {
                 self.service.on_close(id, reason, &mut self.multiplexer.wrap(cx));

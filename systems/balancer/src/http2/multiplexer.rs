@@ -3,7 +3,7 @@
 
 use super::limits::{LAST_OUTPUT_MAX, STALL_TIMEOUT, THROUGH_BYTES_MAX};
 use super::session::{Peer, Session};
-use super::stream::{Charge, Role, State, Streams, is_stream};
+use super::stream::{Charge, Role, State, Streams};
 use super::task::ReadyQueue;
 use super::transport::{BLOCK_BYTES, Transport};
 use crate::config::{Settings, Timeouts};
@@ -16,9 +16,6 @@ use machine::{
 use std::collections::BTreeMap;
 use std::task::Poll;
 use wire::http::Limits;
-
-/// The size of two full DATA frames.
-const INPUT_SLICE_BYTES: usize = 2 * (9 + 16 * 1024);
 
 /// The settings that the layer uses.
 #[derive(Debug)]
@@ -63,8 +60,6 @@ pub(super) struct Multiplexer {
     pub(super) transport: Transport,
     /// The unused part of [`THROUGH_BYTES_MAX`].
     pub(super) through_budget: usize,
-    /// The buffer that one stream at a time borrows until its next poll. It holds at most a stream's window.
-    pub(super) upload_buffer: Option<Vec<u8>>,
     pub(super) counters: Counters,
     pub(super) cores: usize,
     /// The pressure on the buffer budget to which the sessions have been adjusted.
@@ -89,7 +84,6 @@ impl Multiplexer {
             ready: ReadyQueue::default(),
             transport: Transport::default(),
             through_budget: THROUGH_BYTES_MAX,
-            upload_buffer: None,
             counters: Counters::default(),
             cores: shard.cores.into(),
             pressure: BufferPressure::Low,
@@ -108,7 +102,7 @@ impl Multiplexer {
         let Some(session) = self.sessions.get_mut(conn) else { return };
         session.received_at = cx.now();
         let has_read_all = if let Some(mut escaper) = session.escaper {
-            let has_read_all = escaper.feed(input, |bytes| self.read_from_client(conn, bytes, cx));
+            let has_read_all = escaper.feed(input, |bytes| self.poll_session(conn, bytes, cx));
             let Some(session) = self.sessions.get_mut(conn) else { return };
             session.escaper = Some(escaper);
             has_read_all
@@ -121,26 +115,6 @@ impl Multiplexer {
         if !has_read_all {
             cx.pause(conn);
         }
-    }
-
-    /// Passes input to a session in slices, and empties the frames of each slice before the next. `h2` can then reuse memory that is
-    /// still in the CPU's cache. Returns the number of bytes that were read.
-    fn read_from_client(&mut self, conn: ConnId, input: &[u8], cx: &mut impl Context) -> usize {
-        let mut consumed = 0;
-        for slice in input.chunks(INPUT_SLICE_BYTES) {
-            let count = self.poll_session(conn, slice, cx);
-            consumed += count;
-            if count < slice.len() || input.len() < INPUT_SLICE_BYTES {
-                break;
-            }
-            let woken = self.ready.lock().iter().rev().copied().find(|id| is_stream(*id));
-            if let Some(stream) =
-                woken.and_then(|id| self.streams.get_mut(id)).filter(|stream| stream.session == conn)
-            {
-                stream.incoming.receive_early(&mut self.upload_buffer, &mut stream.task.context());
-            }
-        }
-        consumed
     }
 
     pub(super) fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
