@@ -99,6 +99,15 @@ def test_replicas_learn_the_true_scheme():
             assert json.loads(subprocess.check_output(curl, timeout=WAIT_SECONDS_MAX))["X-Forwarded-Proto"] == "https"
 
 
+def test_large_responses_stay_intact_when_the_socket_fills():
+    body = os.urandom(12 << 20)
+    with mirror() as port, Balancer(*TLS, "--replica-address", f"127.0.0.1:{port}") as balancer:
+        for version in ["--http1.1", "--http2"]:
+            curl = ["curl", "-sS", version, "--limit-rate", "15M", "--cacert", CA.cert, "--data-binary", "@-"]
+            url = f"https://{balancer.keys['tls']}/"
+            assert subprocess.check_output([*curl, url], input=body, timeout=WAIT_SECONDS_MAX) == body
+
+
 def test_replicas_are_verified_and_may_require_a_client_certificate():
     context = replica_context()
     context.verify_mode = ssl.CERT_REQUIRED

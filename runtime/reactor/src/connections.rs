@@ -19,6 +19,7 @@ mod receive;
 mod resets;
 mod rx_timestamps;
 mod send;
+mod send_calls;
 mod socket;
 mod socket_file;
 mod tls_handshakes;
