@@ -76,4 +76,4 @@ pub use wire::advice::option_or_api;
 pub use wire::auth;
 pub use wire::cluster_auth::Key as ClusterKey;
 #[doc(hidden)]
-pub use work::keep_work_priority;
+pub use work::{keep_work_priority, set_work_stack_bytes};

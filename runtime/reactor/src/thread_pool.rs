@@ -29,7 +29,6 @@ type Job = Box<dyn FnOnce() + Send>;
 pub(crate) struct ThreadPool {
     thread_name: &'static str,
     threads_max: usize,
-    stack_bytes: usize,
     state: Mutex<State>,
     job_queued: Condvar,
 }
@@ -39,12 +38,18 @@ struct State {
     threads: usize,
     /// The number of threads that are running a job. A thread without a job checks `waiting` before it sleeps or exits.
     busy: usize,
+    stack_bytes: usize,
 }
 
 impl ThreadPool {
     pub(crate) const fn new(thread_name: &'static str, threads_max: usize, stack_bytes: usize) -> Self {
-        let state = Mutex::new(State { waiting: VecDeque::new(), threads: 0, busy: 0 });
-        Self { thread_name, threads_max, stack_bytes, state, job_queued: Condvar::new() }
+        let state = Mutex::new(State { waiting: VecDeque::new(), threads: 0, busy: 0, stack_bytes });
+        Self { thread_name, threads_max, state, job_queued: Condvar::new() }
+    }
+
+    /// Sets the stack size of the threads that start from now on.
+    pub(crate) fn set_stack_bytes(&self, bytes: usize) {
+        self.lock().stack_bytes = bytes;
     }
 
     /// Queues a job, and starts a thread for it if necessary.
@@ -80,7 +85,7 @@ impl ThreadPool {
         let wanted = (state.busy + state.waiting.len() + new_jobs).min(self.threads_max);
         while state.threads < wanted {
             let thread = std::thread::Builder::new().name(self.thread_name.to_owned());
-            thread.stack_size(self.stack_bytes).spawn(|| self.run_jobs())?;
+            thread.stack_size(state.stack_bytes).spawn(|| self.run_jobs())?;
             state.threads += 1;
         }
         Ok(())

@@ -33,6 +33,12 @@ pub fn keep_work_priority() {
     KEEPS_PRIORITY.store(true, Ordering::Relaxed);
 }
 
+/// Replaces the default stack size for blocking work. A whole stack counts towards `ulimit -d`, even if it is never touched. Call this
+/// function before the cores start.
+pub fn set_work_stack_bytes(bytes: usize) {
+    POOL.set_stack_bytes(bytes);
+}
+
 /// Lowers this thread's priority once, so that a pool full of computations does not starve the cores.
 fn lower_priority() {
     thread_local!(static IS_LOWERED: Cell<bool> = const { Cell::new(false) });

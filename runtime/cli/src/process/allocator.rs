@@ -22,6 +22,15 @@ const MALLOC_ALIGNMENT: usize = 16;
 /// See `mi_option_t` in mimalloc.h.
 const PURGE_DELAY: c_int = 15;
 
+/// The number of the option that makes a whole arena writable as soon as it is reserved.
+const ARENA_EAGER_COMMIT: c_int = 4;
+
+/// The number of the option that makes a page, of up to 4 MiB, writable only as far as its blocks are used.
+const PAGE_COMMIT_ON_DEMAND: c_int = 40;
+
+/// The address space that mimalloc reserves at a time.
+const ARENA_BYTES: libc::rlim_t = 1 << 30;
+
 const HUGE_PAGE: usize = 2 << 20;
 
 unsafe extern "C" {
@@ -89,6 +98,24 @@ unsafe impl GlobalAlloc for Unpadded {
         }
         // SAFETY: the caller has the same obligations.
         unsafe { MiMalloc.realloc(block, layout, size) }
+    }
+}
+
+// SAFETY: the function needs nothing from Rust's runtime, and does not unwind.
+#[unsafe(link_section = ".init_array")]
+#[used]
+static BEFORE_MAIN: extern "C" fn() = fit_data_limit;
+
+/// Makes the heap writable on demand if `ulimit -d` has no room for an arena. That limit counts untouched memory too, and mimalloc would
+/// spend 128 MiB of it on a smaller arena, whose parts each serve only some block sizes. The first allocation precedes `main`.
+extern "C" fn fit_data_limit() {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the kernel writes only to `limit`. mimalloc checks the options' numbers, and no other thread exists yet.
+    unsafe {
+        if libc::getrlimit(libc::RLIMIT_DATA, &raw mut limit) == 0 && limit.rlim_cur <= ARENA_BYTES {
+            mi_option_set_default(ARENA_EAGER_COMMIT, 0);
+            mi_option_set_default(PAGE_COMMIT_ON_DEMAND, 1);
+        }
     }
 }
 

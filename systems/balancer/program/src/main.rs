@@ -3,6 +3,10 @@
 #![forbid(unsafe_code)]
 
 use cli::process::allocator::{self, Unpadded};
+use rustix::process::{Resource, getrlimit};
+
+/// The receive buffers and stacks of a core take 24 MiB of `ulimit -d`, and most of that limit must remain for clients.
+const DATA_PER_CORE: u64 = 64 << 20;
 
 #[global_allocator]
 static ALLOCATOR: Unpadded = Unpadded;
@@ -13,6 +17,11 @@ fn main() -> ! {
     allocator::set_purge_delay_ms(10);
     // The heap grows further mainly for slow clients. Their buffers are scattered, so huge pages would add about 50 MiB for 1,000 of them.
     allocator::use_small_pages(32 << 20..512 << 20);
+    // The balancer's work runs no interpreter, so the stack size of a core is enough.
+    reactor::set_work_stack_bytes(2 << 20);
     reactor::fit_default_cores(reactor::MEMORY_PER_CORE);
+    if let Some(bytes) = getrlimit(Resource::Data).current {
+        reactor::limit_default_cores((bytes / DATA_PER_CORE) as usize, Some("ulimit -d"));
+    }
     ringwise_balancer::main()
 }
