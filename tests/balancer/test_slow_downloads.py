@@ -1,10 +1,12 @@
 """Tests that slow downloads are buffered, so that they occupy no replica. With --full, there are 1,000 of them, and `-s` shows the costs."""
 
 import contextlib
+import functools
 import gzip
 import http.client
 import os
 import random
+import re
 import resource
 import shutil
 import signal
@@ -16,6 +18,8 @@ from pathlib import Path
 
 import pytest
 from support import http2 as h2
+from support.certificates import Authority
+from support.ports import address as parse_address
 from support.ports import claim
 from support.processes import Process
 from support.stalled import connect, http2_requests, peak_mib
@@ -27,6 +31,9 @@ from balancer.routed import fetch, origin, serving, text_of
 from balancer.server import Balancer
 
 MEMORY_MAX_MIB = 256
+MARGIN_MIB = 48
+CA = Authority()
+CERTIFICATE = CA.issue("server")
 BODY = random.Random(1).randbytes(1 << 20)
 APPLICATION = """
 import random
@@ -47,6 +54,8 @@ events {{ worker_connections 4096; }}
 http {{
     access_log off;
     proxy_temp_path buffers;
+    ssl_certificate {pair.cert};
+    ssl_certificate_key {pair.key};
     server {{
         listen 127.0.0.1:{port} {protocol} backlog=2048 sndbuf=64k;
         listen 127.0.0.1:{visitors};
@@ -57,7 +66,7 @@ http {{
 
 
 class Http1Download:
-    """Sends a request, and reads nothing until `finish` is called."""
+    """Sends a request, and reads nothing until `parts` or `finish` is called."""
 
     def __init__(self, address, host="shop", path="/", encoding="identity"):
         self.socket = connect(address, segment_size=1460)
@@ -68,22 +77,36 @@ class Http1Download:
             response.begin()
             return response.read()
 
+    def parts(self):
+        with self.socket, http.client.HTTPResponse(self.socket) as response:
+            response.begin()
+            while part := response.read(16384):
+                yield part
+
 
 class Http2Download:
-    def __init__(self, address, host="shop"):
-        self.socket = connect(address, segment_size=1460)
+    def __init__(self, address, host="shop", tls=None):
+        self.socket = connect(address, tls, segment_size=1460)
         self.socket.sendall(http2_requests(1, False, host.encode()))
 
     def finish(self):
         body = bytearray()
+        try:
+            for part in self.parts():
+                body += part
+        except EOFError:
+            raise http.client.IncompleteRead(body) from None
+        return body
+
+    def parts(self):
         with self.socket, self.socket.makefile("rb") as stream:
             while (head := stream.read(9)) and head[3] != h2.RST_STREAM:
                 payload = stream.read(int.from_bytes(head[:3]))
                 if head[3] == h2.DATA:
-                    body += payload
+                    yield payload
                     if head[4] & h2.END_STREAM:
-                        return body
-        raise http.client.IncompleteRead(body)
+                        return
+        raise EOFError
 
 
 each_protocol = pytest.mark.parametrize("download", [Http1Download, Http2Download])
@@ -121,6 +144,23 @@ def unsent_mib(port):
     return sum(int(row[4].split(":")[0], 16) for row in rows if row[1].endswith(f":{port:04X}")) >> 20
 
 
+def mapped_mib(process):
+    """Returns the memory that counts towards `prlimit --data`. The heap's part of it never shrinks."""
+    return int(re.search(r"VmData:\s+(\d+)", Path(f"/proc/{process.pid}/status").read_text())[1]) >> 10
+
+
+def read_in_turns(downloads):
+    """Reads and checks one part of each download at a time, so that all of them stay slow until they end."""
+    offsets = {each.parts(): 0 for each in downloads}
+    while offsets:
+        for parts, offset in list(offsets.items()):
+            if (part := next(parts, None)) is None:
+                assert offsets.pop(parts) == len(BODY)
+            else:
+                assert BODY.startswith(part, offset)
+                offsets[parts] += len(part)
+
+
 def visit(name, address):
     seconds = []
     for _ in range(21):
@@ -131,27 +171,33 @@ def visit(name, address):
     print(f"{name}: the slowest visit took {max(seconds):.2f} s, and the median {sorted(seconds)[10] * 1000:.1f} ms")
 
 
-@each_protocol
-def test_visitors_are_served_beside_slow_downloads_as_by_nginx(gunicorn, download, full, tmp_path):
+@pytest.mark.parametrize("protocol", ["", "http2", "http2 ssl"], ids=["http1", "http2", "tls"])
+def test_visitors_are_served_beside_slow_downloads_as_by_nginx(gunicorn, protocol, full, tmp_path):
     count = 1000 if full else 40
     port, visitors = claim(), claim()
-    protocol = "http2" if download is Http2Download else ""
+    tls = CA.context() if "ssl" in protocol else None
+    if tls:
+        tls.set_alpn_protocols(["h2"])
+    download = functools.partial(Http2Download, tls=tls) if protocol else Http1Download
     (tmp_path / "nginx.conf").write_text(
-        NGINX.format(port=port, visitors=visitors, protocol=protocol, replica=gunicorn)
+        NGINX.format(port=port, visitors=visitors, protocol=protocol, replica=gunicorn, pair=CERTIFICATE)
     )
     with start_server(["nginx", "-p", ".", "-c", "nginx.conf"], visitors, cwd=tmp_path):
         downloads = [download(("127.0.0.1", port)) for _ in range(count)]
         visit("nginx", ("127.0.0.1", visitors))
         assert all(each.finish() == BODY for each in downloads)
-    with balancing(gunicorn, under=["prlimit", f"--data={MEMORY_MAX_MIB << 20}"]) as balancer:
-        downloads = [download(balancer.http) for _ in range(count)]
+    limit = ["prlimit", f"--data={MEMORY_MAX_MIB << 20}"]
+    with balancing(gunicorn, *CERTIFICATE.server_options(), "--tls-port", "0", under=limit) as balancer:
+        assert mapped_mib(balancer) < 80
+        address = parse_address(balancer.keys["tls" if tls else "http"])
+        downloads = [download(address) for _ in range(count)]
         visit("balancer", balancer.http)
         until(lambda: balancer.metric("balancer_in_flight") == 0, "the replica to be free")
-        unsent = unsent_mib(balancer.http[1])
-        assert all(each.finish() == BODY for each in downloads)
+        unsent = unsent_mib(address[1])
+        read_in_turns(downloads)
         await_buffered(balancer, 0)
-        print(f"peak {peak_mib(balancer.process)} MiB, and {unsent} MiB in sockets")
-        assert peak_mib(balancer.process) + unsent < MEMORY_MAX_MIB
+        print(f"peak {peak_mib(balancer.process)} MiB, {mapped_mib(balancer)} MiB mapped, and {unsent} MiB in sockets")
+        assert max(peak_mib(balancer.process) + unsent, mapped_mib(balancer)) < MEMORY_MAX_MIB - MARGIN_MIB
 
 
 @each_protocol

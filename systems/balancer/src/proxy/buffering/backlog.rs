@@ -46,6 +46,12 @@ pub(super) struct Backlog {
     pub(super) charged: usize,
     /// The usage when `charged` was last updated.
     pub(super) usage: Usage,
+    /// The bytes that are charged for the client's queue in the kernel, in addition to `charged`.
+    pub(super) socket_charge: usize,
+    /// When the last read ended, until the client has room for more.
+    pub(super) read_at: Option<Instant>,
+    /// The number of consecutive reads that the client has taken without a pause.
+    pub(super) prompt_reads: u8,
 }
 
 impl Backlog {
@@ -62,6 +68,9 @@ impl Backlog {
             is_waiting: false,
             charged: 0,
             usage: Usage::Low,
+            socket_charge: 0,
+            read_at: None,
+            prompt_reads: 0,
         }
     }
 

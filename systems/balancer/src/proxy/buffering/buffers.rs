@@ -19,8 +19,15 @@ const BACKLOGS_MAX: usize = 4096;
 const MEMORY_SHARE: usize = 16;
 /// Further jobs wait. Most only copy to or from the page cache, so more threads would merely cost memory.
 const JOBS_MAX: usize = 2;
-/// The length of a read while the buffer budget is under high pressure. Under critical pressure, it is one block.
+/// The length of a read for a fast client while the buffer budget is under high pressure. Other reads under pressure take one block.
 const THROTTLED_READ_BLOCKS: usize = 2;
+/// A client counts as fast after this many prompt reads, which is more than its socket absorbs.
+const PROMPT_READS_MIN: u8 = 8;
+/// A client that reads from a file is charged this much for its queue in the kernel. A crowd of throttled clients would otherwise hold so
+/// little that the pressure ends, and all their queues would grow again.
+const SOCKET_CHARGE: usize = 32 * 1024;
+/// Those charges add up to at most this many memory shares. That is enough to sustain pressure, but not to cause it.
+const SOCKET_SHARES_MAX: usize = 3;
 
 /// The bounds of [`ResponseBuffers::patience`]. The upper one covers a fast client that briefly waits for a CPU.
 const PATIENCE_MAX: Duration = Duration::from_millis(50);
@@ -51,6 +58,7 @@ pub(crate) struct ResponseBuffers {
     total: u64,
     memory_bytes: usize,
     memory_max: usize,
+    socket_charges: usize,
     jobs: usize,
     /// The files of ended responses. They take the next turn on the thread pool together.
     closing: Vec<BlockFile>,
@@ -93,7 +101,8 @@ impl ResponseBuffers {
     pub(super) fn release(&mut self, backlog: Backlog, cx: &mut impl Context) {
         self.count -= 1;
         self.memory_bytes -= backlog.charged;
-        cx.charge_buffers(backlog.key.conn, backlog.charged, 0);
+        self.socket_charges -= backlog.socket_charge;
+        cx.charge_buffers(backlog.key.conn, backlog.charged + backlog.socket_charge, 0);
         if backlog.is_waiting {
             self.waiting.retain(|conn| *conn != backlog.key.conn);
         }
@@ -153,10 +162,13 @@ impl ResponseBuffers {
         let excess = backlog.excess_blocks();
         let (Some(file), Some(host)) = (&mut backlog.file, &disk.host) else { return };
         if wanted > 0 && !file.is_empty() {
+            self.observe_reader(backlog, cx);
             let Some(mut file) = self.take_turn(backlog) else { return };
             let count = match pressure {
                 BufferPressure::Low => wanted,
-                BufferPressure::High => wanted.min(THROTTLED_READ_BLOCKS),
+                BufferPressure::High if backlog.prompt_reads >= PROMPT_READS_MIN => {
+                    wanted.min(THROTTLED_READ_BLOCKS)
+                }
                 _ => 1,
             };
             // The core allocates, so that the pool's threads need no large heaps of their own.
@@ -175,6 +187,18 @@ impl ResponseBuffers {
                 Some(DiskJob { key, file, outcome: Outcome::Written { result, unwritten } })
             };
             self.run(write, cx);
+        }
+    }
+
+    /// Records that a client has room for the next part of its file.
+    fn observe_reader(&mut self, backlog: &mut Backlog, cx: &mut impl Context) {
+        let Some(read_at) = backlog.read_at.take() else { return };
+        let is_prompt = cx.now().since(read_at) < PATIENCE_MAX;
+        backlog.prompt_reads = if is_prompt { backlog.prompt_reads.saturating_add(1) } else { 0 };
+        if backlog.socket_charge == 0 && self.socket_charges < self.memory_max * SOCKET_SHARES_MAX {
+            backlog.socket_charge = SOCKET_CHARGE;
+            self.socket_charges += SOCKET_CHARGE;
+            cx.charge_buffers(backlog.key.conn, 0, SOCKET_CHARGE);
         }
     }
 

@@ -185,6 +185,7 @@ impl Output {
         backlog.writing = 0;
         match job.outcome {
             Outcome::Read(result) => {
+                backlog.read_at = Some(cx.now());
                 result.map(|bytes| self.send_queued(job.key.conn, &bytes, cx)).map_err(DiskFault::Read)
             }
             Outcome::Written { result, unwritten } => {
