@@ -37,6 +37,8 @@ fn main() -> Result {
     cc::Build::new()
         .file(out.join("whole.c"))
         .define("LUA_USE_POSIX", None)
+        // Intel CPUs from Skylake to Cascade Lake do not cache a jump that crosses a 32-byte boundary, which slows the interpreter's loop.
+        .flag_if_supported("-Wa,-mbranches-within-32B-boundaries")
         .warnings(false)
         .link_lib_modifier("+whole-archive")
         .try_compile("lua")?;
