@@ -102,6 +102,10 @@ fn run(seed: u64, broken: BrokenGuarantees) -> Result<(u64, Counts), String> {
     // A transaction may borrow a key from the core that owns it. `ringwise_dht_keys` does not count a borrowed key, so wait until all keys
     // have been returned.
     simulation.run_for(Duration::from_secs(1));
+    // Nor does it count a store that is on its way to another core at this moment.
+    simulation.run_within(Duration::from_millis(100), |simulation| {
+        simulation.metrics(NODE).number("ringwise_dht_keys") >= keys as i64
+    });
     let metrics = simulation.metrics(NODE);
     if metrics.number("ringwise_dht_keys") != keys as i64 {
         return Err(format!("{keys} keys, and {} are counted", metrics.number("ringwise_dht_keys")));
