@@ -36,6 +36,7 @@ pub struct Directory {
 
 /// The result of a lookup.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "most lookups find a file, and a box would cost an allocation")]
 pub enum Found {
     /// The file, an index file or the fallback.
     File(OpenFile),

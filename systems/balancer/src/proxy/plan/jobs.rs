@@ -25,6 +25,7 @@ pub(crate) enum Job {
 }
 
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "most lookups find a file, and a box would cost an allocation")]
 pub(crate) enum Product {
     /// The result of a lookup, and the reason if it has refused a link.
     Found(Found, Option<String>),
