@@ -115,19 +115,11 @@ fn write_all(simulation: &mut Simulation<Dht>, client: Client, writes: impl Iter
     assert_eq!(replies.lines().find(|reply| reply.starts_with('-')), None);
 }
 
-/// Returns the size of the data. Unlike the metrics, INFO also counts a store that is on its way to another core.
-fn stored_bytes(simulation: &mut Simulation<Dht>) -> i64 {
-    let client = simulation.client();
-    let info = ask(simulation, client, "INFO memory", "\r\n\r\n");
-    let field = info.lines().find_map(|line| line.strip_prefix("used_memory_dataset:"));
-    field.and_then(|bytes| bytes.parse().ok()).expect("INFO reports the size")
-}
-
 /// Lets the node finish evicting, and checks that its data then nearly fill the limit.
 #[track_caller]
 fn check_settles_at(simulation: &mut Simulation<Dht>, limit: i64) {
     simulation.run_for(Duration::from_secs(1));
-    let bytes = stored_bytes(simulation);
+    let bytes = simulation.metrics(NODE).number("ringwise_dht_bytes");
     assert!((limit * 9 / 10..=limit + limit / 100).contains(&bytes), "{bytes} bytes with a limit of {limit}");
 }
 
@@ -195,7 +187,7 @@ fn lowering_the_limit_neither_refuses_nor_delays_writes() {
         let (mut simulation, client) = start(seed, 0, EvictionPolicy::AllKeysLru);
         let write = |key| format!("SET {{{}}}{key} value", key % 64);
         write_all(&mut simulation, client, (0..KEYS).map(write));
-        let limit = stored_bytes(&mut simulation) / 4;
+        let limit = simulation.metrics(NODE).number("ringwise_dht_bytes") / 4;
         // The reply to DBSIZE shows how much was evicted before the writes were answered.
         let requests = format!("CONFIG SET maxmemory {limit}\r\nSET a 1\r\nMSET b 1 c 1\r\nDBSIZE\r\nPING");
         let replies = ask(&mut simulation, client, &requests, "+PONG\r\n");
@@ -295,6 +287,6 @@ fn small_keys_in_many_slots_and_databases_take_little_memory() {
         (0..8_000).map(|key| format!("SELECT {}\r\nSET key:{key} value", key % 8)),
     );
     simulation.run_for(Duration::from_secs(1));
-    let bytes = stored_bytes(&mut simulation);
+    let bytes = simulation.metrics(NODE).number("ringwise_dht_bytes");
     assert!(bytes < 8_000 * 100, "{bytes} bytes");
 }
