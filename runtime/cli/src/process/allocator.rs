@@ -150,7 +150,8 @@ pub fn use_small_pages(range: std::ops::Range<usize>) {
 pub fn split_first_huge_pages() {
     const PAGE: usize = 4096;
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
-    let mut mappings = maps.lines().filter_map(|line| {
+    // Under `ulimit -d`, the unused parts of the heap are inaccessible.
+    let mut mappings = maps.lines().filter(|line| line.contains(" rw-p ")).filter_map(|line| {
         let mut bounds = line.split(['-', ' ']).map(|bound| usize::from_str_radix(bound, 16).ok());
         Some(bounds.next()??..bounds.next()??)
     });
