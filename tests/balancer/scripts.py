@@ -1,4 +1,4 @@
-"""A FastCGI replica that names the script which it was told to run, and a site whose files contain their own paths.
+"""A FastCGI replica that returns the name of the requested script, and a site whose files contain their own paths.
 
 The script `send.php` answers a request that has `X-Send: <PATH>` with an internal redirect.
 """
