@@ -116,18 +116,25 @@ impl<T> Locks<T> {
         self.open_gate();
     }
 
-    /// Requests an exclusive lock on one slot ahead of all waiting locks, including those at the gate.
-    pub(super) fn request_first(&mut self, slot: Slot, waiter: T) {
+    /// Requests an exclusive lock on distinct slots, ahead of all waiting locks, including those at the gate. Returns `waiter` if more
+    /// than one of the slots is in use, because skipping ahead in several queues could cause a deadlock.
+    pub(super) fn request_first(&mut self, slots: &[Slot], waiter: T) -> Result<(), T> {
+        if slots.iter().filter(|slot| !self.is_unheld(**slot)).count() > 1 {
+            return Err(waiter);
+        }
         let key = self.locks.insert(Lock {
             access: Access::Exclusive,
-            slots: vec![slot],
-            missing: 1,
+            slots: slots.to_vec(),
+            missing: slots.len(),
             waiter: Some(waiter),
         });
         self.slots.resize(Slot::COUNT, SlotLock::default());
-        self.slots[slot.index()].has_queue = true;
-        self.queues.entry(slot).or_default().push_front(key);
-        self.advance_queue(slot);
+        for &slot in slots {
+            self.slots[slot.index()].has_queue = true;
+            self.queues.entry(slot).or_default().push_front(key);
+            self.advance_queue(slot);
+        }
+        Ok(())
     }
 
     pub(super) fn next_granted(&mut self) -> Option<(Key, T)> {

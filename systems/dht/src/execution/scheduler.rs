@@ -224,10 +224,10 @@ impl Stops<'_> {
     /// `wake` is a transaction that serves the waiters of a key. Requests the lock on that key for `wake`, ahead of all other requests. The
     /// caller must then release its own lock on the key, and call [`next_granted`](Self::next_granted).
     pub(super) fn hand_over(&mut self, wake: Box<Transaction>) {
-        match &wake.stops[0].loans[..] {
-            [key] => self.scheduler.locks.request_first(key.slot, wake),
-            // A lock on two slots must not skip ahead in their queues, because that could cause a deadlock.
-            _ => self.send_on(wake),
+        let mut slots: Vec<_> = wake.stops[0].loans.iter().map(|loan| loan.slot).collect();
+        slots.dedup();
+        if let Err(wake) = self.scheduler.locks.request_first(&slots, wake) {
+            self.send_on(wake);
         }
     }
 

@@ -52,17 +52,23 @@ pub(crate) fn dump_through(simulation: &mut Simulation<impl Service>, mut connec
 
 /// Describes the keys in which two sets of data differ.
 pub(crate) fn differences(expected: &Data, found: &Data) -> Vec<String> {
-    let mut lines = Vec::new();
-    for (index, (expected, found)) in expected.iter().zip(found).enumerate() {
+    let describe = |(index, key): (usize, &Bytes)| {
+        let [expected, found] = [expected, found].map(|data| format!("{:?}", data[index].get(key)));
+        format!("{key:?} of database {index}:\n  expected {expected:.600}\n  found    {found:.600}")
+    };
+    differing_keys(expected, found).map(describe).collect()
+}
+
+/// Returns the keys whose entries differ, each with the number of its database.
+pub(crate) fn differing_keys<'a>(
+    expected: &'a Data,
+    found: &'a Data,
+) -> impl Iterator<Item = (usize, &'a Bytes)> {
+    expected.iter().zip(found).enumerate().flat_map(|(index, (expected, found))| {
         let unexpected = found.keys().filter(|key| expected.get(key).is_none());
-        for key in expected.keys().chain(unexpected).filter(|key| expected.get(key) != found.get(key)) {
-            let [expected, found] = [expected, found].map(|database| format!("{:?}", database.get(key)));
-            lines.push(format!(
-                "{key:?} of database {index}:\n  expected {expected:.600}\n  found    {found:.600}"
-            ));
-        }
-    }
-    lines
+        let keys = expected.keys().chain(unexpected);
+        keys.filter(|key| expected.get(key) != found.get(key)).map(move |key| (index, key))
+    })
 }
 
 fn hash(

@@ -4,10 +4,10 @@
 //! The search uses the algorithm of Wing and Gong. Each step applies an operation whose predecessors have been applied and whose reply the
 //! model allows. If there is no such operation, the search backtracks. As in Lowe's variant, each state is visited only once.
 
-use crate::dump::differences;
+use crate::dump::{differences, differing_keys};
 use crate::model::{Data, Model, is_read_only};
 use crate::resp::{Reply, Request};
-use machine::Seed;
+use machine::{Rng, Seed};
 use std::collections::BTreeMap;
 
 /// A set of operations, with one bit for each.
@@ -16,9 +16,11 @@ pub(crate) const OPERATIONS_MAX: usize = Operations::BITS as usize;
 /// An early choice between concurrent writes may show only in the final data, and the search then tries all later choices in vain. So after
 /// this many states it starts again, with other preferences and a quarter more states.
 const FIRST_ATTEMPT_STATES: usize = 1000;
-/// The check fails if this many attempts, with about 270,000 states in all, have found no order. Such a failure reports that the search
-/// gave up, and leaves the history undecided. A pass always means that an order was found.
+/// These attempts have about 270,000 states in all.
 const ATTEMPTS_MAX: usize = 19;
+/// If an order explains the replies but not the final data, the search then tries this many small changes of the preferences. After that
+/// it gives up, and the check fails with an undecided history. A pass always means that an order was found.
+const CHANGES_MAX: usize = 300;
 
 #[derive(Debug)]
 pub(crate) enum Action {
@@ -119,23 +121,24 @@ impl History {
             visited: BTreeMap::new(),
             states_left: 0,
             preferences: (0..self.len() as u64).collect(),
+            closest: None,
         };
         let mut states = FIRST_ATTEMPT_STATES;
         for attempt in 0..ATTEMPTS_MAX {
-            (search.visited, search.states_left) = (BTreeMap::new(), states);
-            if search.explore(0, initial.clone(), false) {
+            if search.attempt(initial, states) {
                 return Ok(());
             }
             if search.states_left > 0 {
-                break;
+                return Err(search.describe_failure());
             }
             states += states / 4;
             // A request that was delayed for long has probably been executed just before its reply.
-            let preference =
-                |operation: &Operation| if attempt == 0 { operation.end_rank } else { random.next_u64() };
+            let preference = |operation: &Operation| {
+                if attempt == 0 { operation.end_rank } else { random.below(self.len() as u64) }
+            };
             search.preferences = self.operations.iter().map(preference).collect();
         }
-        Err(search.describe_failure())
+        if search.climb(initial, &mut random) { Ok(()) } else { Err(search.describe_failure()) }
     }
 }
 
@@ -180,11 +183,40 @@ struct Search<'a> {
     /// so far has produced the data in `found`.
     visited: BTreeMap<(Operations, bool), Vec<Model>>,
     states_left: usize,
-    /// Among the operations that can be next, the one with the lowest of these numbers is tried first.
+    /// Among the operations that can be next, the one with the lowest of these numbers is tried first. An operation in doubt
+    /// with an odd number is first assumed to have been executed.
     preferences: Vec<u64>,
+    /// The fewest keys in which the result of a complete order differed from `found`, and the preferences that led to it.
+    closest: Option<(usize, Vec<u64>)>,
 }
 
 impl<'a> Search<'a> {
+    fn attempt(&mut self, initial: &Model, states: usize) -> bool {
+        (self.visited, self.states_left) = (BTreeMap::new(), states);
+        self.explore(0, initial.clone(), false)
+    }
+
+    /// Improves the closest order by hill climbing, which finds independent choices one at a time.
+    fn climb(&mut self, initial: &Model, random: &mut Rng) -> bool {
+        let count = self.history.len() as u64;
+        for _ in 0..CHANGES_MAX {
+            let Some((_, closest)) = &self.closest else { break };
+            let change = |old: &u64| if random.below(8) == 0 { random.below(count) } else { *old };
+            self.preferences = closest.iter().map(change).collect();
+            if self.attempt(initial, FIRST_ATTEMPT_STATES) {
+                return true;
+            }
+        }
+        false
+    }
+
+    fn record_complete_order(&mut self, model: &Model) {
+        let distance = differing_keys(&self.current_data(model), self.found).count();
+        if self.closest.as_ref().is_none_or(|(closest, _)| distance <= *closest) {
+            self.closest = Some((distance, self.preferences.clone()));
+        }
+    }
+
     fn explore(&mut self, applied: Operations, model: Model, has_matched: bool) -> bool {
         let has_matched =
             has_matched || (self.kept.always & !applied == 0 && self.current_data(&model) == *self.found);
@@ -200,12 +232,18 @@ impl<'a> Search<'a> {
         }
         models.push(model.clone());
         self.states_left -= 1;
+        if self.history.ended & !applied == 0 {
+            self.record_complete_order(&model);
+        }
         let mut candidates: Vec<_> = self.candidates(applied).collect();
         candidates.sort_by_key(|(index, operation)| {
             (!operation.is_read_only(), matches!(operation.ending, Ending::Unknown), self.preferences[*index])
         });
         for (index, operation) in candidates {
-            let Ok(outcomes) = operation.apply(&model) else { continue };
+            let Ok(mut outcomes) = operation.apply(&model) else { continue };
+            if self.preferences[index] % 2 == 1 {
+                outcomes.reverse();
+            }
             for next in outcomes {
                 let needs_longer_prefix =
                     self.kept.if_data_changed & 1 << index != 0 && next.data != model.data;

@@ -4,8 +4,8 @@
 use crate::concurrent::SETTLING_TIME;
 use crate::resp::{Bytes, Connection, Reply, Request};
 use crate::{Dht, ask, check, config, racing_setup};
-use dht::{Config, Durability, Limits};
-use sim::{Simulation, for_seeds};
+use dht::{Config, Durability, FullConfig, Limits, Spread};
+use sim::{Setup, Simulation, for_seeds};
 use std::time::Duration;
 
 const CONSUMERS: usize = 8;
@@ -47,11 +47,15 @@ const WRITES: &[&[&str]] = &[
     ],
 ];
 
-fn start(seed: u64) -> Simulation<Dht> {
+fn setup(seed: u64) -> Setup<FullConfig> {
     let durability = [Durability::Memory, Durability::Batch, Durability::Sync][(seed % 3) as usize];
     let config =
         Config { durability, has_data: durability != Durability::Memory, ..config(Limits::default()) };
-    Simulation::new(seed, racing_setup(seed, config))
+    racing_setup(seed, config)
+}
+
+fn start(seed: u64) -> Simulation<Dht> {
+    Simulation::new(seed, setup(seed))
 }
 
 fn run_for_up_to(simulation: &mut Simulation<Dht>, micros: u64) {
@@ -302,17 +306,16 @@ fn waiters_are_served_in_the_order_of_their_arrival() {
 }
 
 #[test]
-fn a_waiter_with_a_destination_on_another_core_is_served_before_the_next_command() {
+fn a_waiter_with_a_destination_is_served_before_the_next_command() {
     const PUSHES: [&[&str]; 3] = [
-        &["RPUSH queue a", "RPUSH queue b"],
-        &["WATCH queue", "MULTI", "RPUSH queue a b", "EXEC"],
-        &["EVAL redis.call('RPUSH',KEYS[1],'a','b') 1 queue"],
+        &["RPUSH queue a", "RPUSH queue b c"],
+        &["WATCH queue", "MULTI", "RPUSH queue a b c", "EXEC"],
+        &["EVAL redis.call('RPUSH',KEYS[1],'a','b','c') 1 queue"],
     ];
-    for_seeds(48, |seed| {
-        let mut simulation = start(seed);
-        for index in 0..2 {
+    let check_order = |mut simulation: Simulation<Dht>, destinations: [&str; 3]| {
+        for destination in destinations {
             let waiter = simulation.client();
-            simulation.send(waiter, format!("BLMOVE queue destination{index} LEFT LEFT 0\r\n"));
+            simulation.send(waiter, format!("BLMOVE queue {destination} LEFT LEFT 0\r\n"));
         }
         simulation.run_for(SETTLING_TIME);
         let pushes = simulation.workload().pick(&PUSHES).expect("there are choices").iter();
@@ -320,6 +323,13 @@ fn a_waiter_with_a_destination_on_another_core_is_served_before_the_next_command
         let replies = Connection::open(&mut simulation).ask(&mut simulation, &requests);
         assert_eq!(replies.last(), Some(&Reply::Nil));
         assert_no_waiters(&mut simulation);
+    };
+    for_seeds(48, |seed| {
+        // While stores move, the order is promised only for lists with the same hash tag.
+        check_order(start(seed), ["{queue}0", "{queue}1", "{queue}2"]);
+        let mut spread = setup(seed);
+        spread.config.spread = Spread::Always;
+        check_order(Simulation::new(seed, spread), ["destination0", "destination1", "{queue}2"]);
     });
 }
 

@@ -80,7 +80,10 @@ impl Evictor<'_> {
     pub(crate) fn on_request(&mut self, bytes: u64, may_maintain: bool) -> bool {
         let may_evict = may_maintain && !self.data.journal.are_removals_suspended && self.limit.is_enabled();
         if may_evict {
+            let expected = self.expected_yield(self.limit.shard.core, bytes);
+            let before = self.data.bytes();
             self.evict_batch(bytes, usize::MAX);
+            self.limit.is_report_due |= self.data.bytes() + expected > before;
         } else {
             self.limit.is_report_due = true;
         }
@@ -107,8 +110,16 @@ impl Evictor<'_> {
         }
     }
 
+    /// Estimates from the holder's last report how much a request for `bytes` frees. Even a small request evicts a whole key. If that
+    /// were ignored, each small write would cost another large key until the holder's next report arrives.
+    fn expected_yield(&self, holder: CoreId, bytes: u64) -> u64 {
+        let report = self.limit.shares.of(holder);
+        let key_bytes = report.bytes / report.evictable.max(1);
+        bytes.max(key_bytes.min(self.limit.max / EXCESS_SHARE))
+    }
+
     fn request_batch(&mut self, holder: CoreId, bytes: u64) {
-        self.limit.shares.expect_eviction(holder, bytes);
+        self.limit.shares.expect_eviction(holder, self.expected_yield(holder, bytes));
         self.outbox.ship(holder, Shipment::Evict(bytes));
     }
 

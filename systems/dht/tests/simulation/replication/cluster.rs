@@ -3,7 +3,7 @@
 use crate::dump::{differences, dump_through};
 use crate::model::Data;
 use crate::resp::{Connection, Reply, Request};
-use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, Standing, View};
+use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, Spread, Standing, View};
 use machine::{Address, CoreId, Instant, NodeId, Rng, Seed};
 use sim::{Counts, Faults, Simulation};
 use std::cell::RefCell;
@@ -108,6 +108,8 @@ pub(super) struct Cluster<'a> {
     hosts: Vec<Host>,
     pub(super) has_cluster_clients: bool,
     pub(super) cores_max: u64,
+    /// Whether the nodes change their arrangement at random. Otherwise they always use all cores.
+    pub(super) is_restless: bool,
     check_interval: Duration,
     pub(super) tail_bytes: usize,
     pub(super) job_queues: Vec<String>,
@@ -133,6 +135,7 @@ impl<'a> Cluster<'a> {
             sim,
             has_cluster_clients: false,
             cores_max: 3,
+            is_restless: true,
             check_interval: 1500 * MS,
             totals: BTreeMap::new(),
             tail_bytes: [0, 500, 5000, 1 << 20][rng.below(4) as usize],
@@ -266,6 +269,9 @@ impl<'a> Cluster<'a> {
             ..Config::default()
         };
         let mut config = crate::restless(self.sim.seed(), base);
+        if !self.is_restless {
+            config.spread = Spread::Always;
+        }
         config.replication = Some(replication);
         self.sim.set_config(host, config);
     }

@@ -52,7 +52,9 @@ fn an_isolated_leader_answers_no_read_after_its_successor_has_written() {
 
 #[test]
 fn an_isolated_follower_stops_answering_readonly_reads_within_a_second() {
-    with_nodes(3, 3, |cluster| {
+    for_clusters(6, Faults::none(), |cluster| {
+        cluster.is_restless = cluster.sim.seed() % 2 == 1;
+        cluster.form(3);
         let (leader, followers) = cluster.roles();
         assert_eq!(cluster.ask(leader, "SET key old"), Reply::ok());
         let mut reader = Connection::to(cluster.sim, followers[0]);
@@ -61,7 +63,9 @@ fn an_isolated_follower_stops_answering_readonly_reads_within_a_second() {
         cluster.run_for(50 * MS);
         cluster.isolate(followers[0]);
         assert_eq!(cluster.ask(leader, "SET key new"), Reply::ok());
-        assert_eq!(reader.ask(cluster.sim, &read), [bulk("old")], "the follower answers from its own data");
+        // The follower answers from its own data, unless the reader has moved to a core that slept when the lease was granted.
+        let reply = reader.ask(cluster.sim, &read).remove(0);
+        assert!(reply == bulk("old") || (cluster.is_restless && is_cluster_down(&reply)), "{reply:?}");
         cluster.run_for(1000 * MS);
         reader.send(cluster.sim, &read);
         cluster.run_for(5000 * MS);

@@ -85,7 +85,9 @@ fn ignored_watermark_is_detected() {
         let (damaged, lagging) = damage_one_of_two_copies(DiskDamage::TruncatedLog, cluster);
         // Raft itself notices some truncations.
         cluster.host(damaged).expected_failure = Some("");
-        if serves_without_the_write(lagging, cluster) {
+        cluster.host(lagging).expected_failure = Some("contradicts the leader's");
+        cluster.run_for(3000 * MS);
+        if cluster.sim.is_alive(lagging) && cluster.ask(lagging, "GET late") == Reply::Nil {
             cluster.count("lost write");
         }
     });
