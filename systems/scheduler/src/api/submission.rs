@@ -55,6 +55,7 @@ const FIELDS: &[(&str, Kind)] = &[
     ("soft_limits", Kind::Flag),
     ("notify", Kind::Text),
     ("user", Kind::Text),
+    ("like_cron", Kind::Flag),
 ];
 
 impl Kind {

@@ -67,6 +67,7 @@ pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
         "directory": options.directory,
         "user": options.user,
         "soft_limits": options.soft_limits,
+        "like_cron": spec.is_imported(),
         "secrets": options.secrets,
         "notify": options.notify.as_deref().map(|notify| if notify.starts_with(SEALED) { "***" } else { notify }),
         "history": history,

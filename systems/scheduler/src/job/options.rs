@@ -63,6 +63,8 @@ pub(crate) struct JobOptions {
     pub(crate) notify: Option<String>,
     /// The name of the user who runs the program.
     pub(crate) user: Option<String>,
+    /// Whether the job behaves as under cron. Read it through [`JobSpec::is_imported`].
+    pub(crate) like_cron: Option<bool>,
 }
 
 impl JobOptions {
@@ -117,6 +119,18 @@ impl JobSpec {
     /// Parses the job's options.
     pub(crate) fn options(&self) -> JobOptions {
         self.option(OPTIONS).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    }
+
+    /// Whether the job came from a crontab, and must behave as under cron. Release 6e15616 had no option for that, so its imports are
+    /// recognized by the settings that all of them have.
+    pub(crate) fn is_imported(&self) -> bool {
+        let options = self.options();
+        options.like_cron.unwrap_or_else(|| {
+            options.soft_limits
+                && ["SHELL", "PATH", "LOGNAME", "USER", "TMPDIR"]
+                    .iter()
+                    .all(|name| self.variable(name).is_some())
+        })
     }
 
     pub(crate) fn demand(&self) -> Demand {

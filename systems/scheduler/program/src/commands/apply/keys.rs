@@ -81,6 +81,7 @@ const KEYS: &[Key] = &[
     key("cpu", Scope::Jobs, Kind::Number),
     key("memory-mb", Scope::Jobs, Kind::Number),
     key("soft-limits", Scope::Jobs, Kind::Flag),
+    key("like-cron", Scope::Jobs, Kind::Flag),
     key("retries", Scope::Jobs, Kind::Number),
     key("retry-delay", Scope::Jobs, Kind::Time),
     key("at-most-once", Scope::Jobs, Kind::Flag),
