@@ -30,7 +30,7 @@ impl Node {
             && self.raft.leader().is_some()
             && self.is_active();
         // A registration just before the level rises would lose the former host name.
-        let is_due = is_due && (self.store.is_upgraded() || self.outdated_member().is_some());
+        let is_due = is_due && (self.store.is_upgraded() || self.outdated_member(1).is_some());
         let Some(worker) = self.worker.as_ref().filter(|_| is_due && self.shutdown.is_none()) else { return };
         let mut labels = self.settings.labels.clone();
         labels.insert("node".into(), self.me.name.to_string());

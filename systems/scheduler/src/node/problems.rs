@@ -77,7 +77,7 @@ impl Node {
                 problems.push(format!("the disk of {name} is full"));
             }
         }
-        if let Some(name) = self.outdated_member().filter(|_| topics.level < LEVEL) {
+        if let Some(name) = self.outdated_member(LEVEL).filter(|_| topics.level < LEVEL) {
             problems.push(format!(
                 "the features of this release are off until {name} has been upgraded or removed"
             ));

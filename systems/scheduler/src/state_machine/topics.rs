@@ -23,8 +23,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// The highest feature level of this release. Level 1 adds longer timeouts for single attempts, the records of defined jobs, alarms, mail
-/// and `@reboot`.
-pub(crate) const LEVEL: u32 = 1;
+/// and `@reboot`. Level 2 adds the rules for imported jobs, and the reports of hung jobs.
+pub(crate) const LEVEL: u32 = 2;
 
 /// The replicated state of each topic.
 #[derive(Clone, Debug, Default)]
@@ -80,6 +80,8 @@ pub(crate) enum Operation {
     RetryRun(JobId),
     Definitions(DefinitionChange),
     RaiseLevel(u32),
+    /// Raises the level to 2. A node of level 1 would accept `RaiseLevel(2)`, and then apply entries differently. It stops at this entry.
+    Level2,
     /// Like [`Change::Assigned`](super::Change::Assigned), with a timeout that replaces the worker's for this attempt.
     Assign {
         id: JobId,
@@ -118,12 +120,19 @@ pub(super) enum Part {
     Definitions(DefinitionsPart),
     Level { level: u32, timeouts: Vec<(JobId, (u32, WorkerTimeout))>, lost_nodes: BTreeSet<u16> },
     Records(String, Arc<VecDeque<Record>>),
+    // Like `Operation::Level2`, this part stops a node of level 1.
+    Level2,
 }
 
 impl JobStore {
-    /// Whether the features of this release are on.
+    /// Whether the features of level 1 are on.
     pub(crate) fn is_upgraded(&self) -> bool {
-        self.topics.level >= LEVEL
+        self.has_level(1)
+    }
+
+    /// Whether the features of this level are on.
+    pub(crate) fn has_level(&self, level: u32) -> bool {
+        self.topics.level >= level
     }
 
     pub(super) fn dispatch(&mut self, at: AppliedEntry, operation: Operation) -> Reply {
@@ -163,6 +172,7 @@ impl JobStore {
                 self.topics.level = self.topics.level.max(level);
                 Reply::ok(json!({}))
             }
+            Operation::Level2 => self.dispatch(at, Operation::RaiseLevel(2)),
             Operation::Assign { id, attempt, worker, boot_id, why, timeout } => {
                 if self.assign(at, (id, attempt), (worker, boot_id), &why) == ApplyResult::Changed(id) {
                     self.topics.timeouts.insert(id, (attempt, timeout));
@@ -204,6 +214,7 @@ impl JobStore {
             timeouts: self.topics.timeouts.clone().into_iter().collect(),
             lost_nodes: self.topics.lost_nodes.clone(),
         }));
+        parts.extend(self.has_level(2).then_some(Part::Level2));
         parts.extend(self.topics.records.all().map(|(name, all)| Part::Records(name.clone(), all.clone())));
         parts
     }
@@ -226,6 +237,7 @@ impl JobStore {
                 self.topics.timeouts = timeouts.into_iter().collect();
                 self.topics.lost_nodes = lost_nodes;
             }
+            Part::Level2 => {}
             Part::Records(name, records) => self.topics.records.insert(name, records),
         }
     }

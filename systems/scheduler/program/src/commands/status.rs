@@ -20,6 +20,9 @@ pub(crate) struct Status {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    /// Print only the problems, and exit with status 1 if there are any
+    #[arg(long, conflicts_with_all = ["name", "offset"])]
+    check: bool,
 }
 
 pub(crate) fn status(args: &Status) -> Result<(), ExitError> {
@@ -31,9 +34,22 @@ pub(crate) fn status(args: &Status) -> Result<(), ExitError> {
     let reply = args.server.json(request)?;
     print_reply(&reply, args.json, |reply| match args.name {
         Some(_) => history(&reply["jobs"][0]),
+        None if args.check => problems(reply),
         None => overview(reply, args),
     });
-    Ok(())
+    match items(&reply["problems"]).len() {
+        count @ 1.. if args.check => {
+            let noun = if count == 1 { "problem" } else { "problems" };
+            Err(ExitError { status: 1, sentence: format!("the check found {count} {noun}") })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn problems(reply: &Value) -> String {
+    let lines: Vec<String> =
+        items(&reply["problems"]).iter().map(|each| format!("  - {}\n", text(each))).collect();
+    if lines.is_empty() { "Nothing is wrong.\n".into() } else { format!("Problems:\n{}", lines.concat()) }
 }
 
 /// Formats Unix milliseconds in this machine's time zone.
@@ -69,8 +85,7 @@ fn overview(reply: &Value, args: &Status) -> String {
         count if count > end => lines += &format!("There are {count} jobs. For more, add --offset {end}.\n"),
         _ => {}
     }
-    lines += if items(&reply["problems"]).is_empty() { "\nNothing is wrong.\n" } else { "\nProblems:\n" };
-    lines.extend(items(&reply["problems"]).iter().map(|problem| format!("  - {}\n", text(problem))));
+    lines += &format!("\n{}", problems(reply));
     if reply["notifies"] == false && !jobs.is_empty() {
         let options = args.server.options();
         lines += &format!(
