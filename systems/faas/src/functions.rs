@@ -1,5 +1,11 @@
 //! Registered functions. Every core knows all of them, because there are few and each is called often.
 
+mod rate_limit;
+mod retry_filter;
+
+pub(crate) use rate_limit::{INTERVAL_US_MAX, RateLimit};
+pub(crate) use retry_filter::{RetryFilter, split_classes};
+
 use crate::encoding::{BodyReader, InvalidBody, write_text};
 use crate::pickle;
 use crate::uuid::Uuid;
@@ -8,9 +14,13 @@ use machine::{Blob, CoreId, Instant};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The sizes of the fixed fields in the encoding of a function, and of each of its environment variables.
-const FUNCTION_BYTES: usize = 18;
-const VARIABLE_BYTES: usize = 4;
+/// The sizes of the fixed fields in the encoding of a function, and of the length of each text in its settings.
+const FUNCTION_BYTES: usize = 16;
+const LENGTH_BYTES: usize = 2;
+
+/// Takes the place of the queue in encoded settings that have a rate limit or a retry filter. An older service reads it as a label that no
+/// worker can have, and the four texts after it as variables. It therefore keeps the settings and the tasks, but does not run the tasks.
+const EXTENDED: &str = "(this function needs a newer faas)";
 
 /// Where and how a function's tasks run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,17 +31,35 @@ pub(crate) struct FunctionSettings {
     pub env: Arc<[(Box<str>, Box<str>)]>,
     /// The maximum number of running tasks. The tasks of all functions with the same name count towards this limit.
     pub concurrency: Option<u32>,
+    /// How often tasks may start. The starts of all functions with the same name and any rate limit count towards this limit.
+    pub rate_limit: Option<RateLimit>,
+    pub retry_filter: RetryFilter,
 }
 
 impl FunctionSettings {
+    /// Whether a task may have to wait although a slot is free.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.concurrency.is_some() || self.rate_limit.is_some()
+    }
+
+    /// Whether the settings need a service and a worker with version 4 of the dispatch protocol.
+    pub(crate) fn are_extended(&self) -> bool {
+        self.rate_limit.is_some() || !self.retry_filter.is_empty()
+    }
+
+    /// Returns the texts of the encoding.
+    fn texts(&self) -> impl Iterator<Item = &str> {
+        let rate = self.rate_limit.as_ref().map_or("", |limit| &limit.text);
+        let extension = [EXTENDED, rate, &self.retry_filter.retry_on, &self.retry_filter.dont_retry_on];
+        let env = self.env.iter().flat_map(|(name, value)| [&**name, &**value]);
+        let queue = self.queue.as_deref().unwrap_or_default();
+        self.are_extended().then_some(extension).into_iter().flatten().chain([queue]).chain(env)
+    }
+
     /// Encodes the settings. Stored data uses this encoding, so it must not change.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = self.concurrency.unwrap_or(0).to_le_bytes().to_vec();
-        write_text(self.queue.as_deref().unwrap_or_default(), &mut bytes);
-        for (name, value) in &*self.env {
-            write_text(name, &mut bytes);
-            write_text(value, &mut bytes);
-        }
+        self.texts().for_each(|text| write_text(text, &mut bytes));
         bytes
     }
 
@@ -39,12 +67,19 @@ impl FunctionSettings {
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, InvalidBody> {
         let mut rest = BodyReader(bytes);
         let limit = rest.u32()?;
-        let queue = non_empty(rest.text()?);
+        let mut settings = Self { concurrency: (limit > 0).then_some(limit), ..Self::default() };
+        let mut queue = rest.text()?;
+        if queue == EXTENDED {
+            settings.rate_limit = RateLimit::parse(rest.text()?);
+            settings.retry_filter =
+                RetryFilter { retry_on: rest.text()?.into(), dont_retry_on: rest.text()?.into() };
+            queue = rest.text()?;
+        }
         let mut env = Vec::new();
         while !rest.0.is_empty() {
             env.push((rest.text()?.into(), rest.text()?.into()));
         }
-        Ok(Self { queue, env: env.into(), concurrency: (limit > 0).then_some(limit) })
+        Ok(Self { queue: non_empty(queue), env: env.into(), ..settings })
     }
 }
 
@@ -93,10 +128,12 @@ impl Function {
 
     /// Returns the size that counts towards the limit on all functions, which is the length of the function's record in the shared store.
     pub(crate) fn bytes(&self) -> usize {
-        let FunctionSettings { queue, env, .. } = &self.settings;
-        let texts = [self.python.as_deref(), queue.as_deref()].map(|text| text.map_or(0, str::len));
-        let env: usize = env.iter().map(|(name, value)| VARIABLE_BYTES + name.len() + value.len()).sum();
-        FUNCTION_BYTES + self.name.len() + texts[0] + texts[1] + env + self.code.len()
+        let settings: usize = self.settings.texts().map(|text| LENGTH_BYTES + text.len()).sum();
+        FUNCTION_BYTES
+            + self.name.len()
+            + self.python.as_deref().map_or(0, str::len)
+            + settings
+            + self.code.len()
     }
 }
 
@@ -106,17 +143,33 @@ pub(crate) struct Functions {
     /// The names of evicted functions whose results are still stored, so that listings can be filtered by name. They are not logged.
     pub evicted_names: BTreeMap<Uuid, Box<str>>,
     last_use: Instant,
+    /// For each name, the number of functions with a concurrency limit, if there are any.
+    limited_names: BTreeMap<Box<str>, usize>,
+    /// Set when a name is added to `limited_names`.
+    pub has_new_limit: bool,
 }
 
 impl Functions {
     pub(crate) fn add(&mut self, id: Uuid, function: Function) {
         let used = function.used;
+        self.remove(id);
+        if function.settings.concurrency.is_some() {
+            let count = self.limited_names.entry(function.name.clone()).or_default();
+            self.has_new_limit |= *count == 0;
+            *count += 1;
+        }
         self.by_id.insert(id, function);
         self.mark_used(id, used);
     }
 
-    pub(crate) fn remove(&mut self, id: Uuid) {
-        self.by_id.remove(&id);
+    pub(crate) fn remove(&mut self, id: Uuid) -> Option<Function> {
+        let function = self.by_id.remove(&id)?;
+        if function.settings.concurrency.is_some()
+            && let Some((name, count @ 2..)) = self.limited_names.remove_entry(&function.name)
+        {
+            self.limited_names.insert(name, count - 1);
+        }
+        Some(function)
     }
 
     /// Restores a function's Python version during recovery.
@@ -137,8 +190,9 @@ impl Functions {
         own.is_some_and(|own| **own == *name)
     }
 
-    pub(crate) fn concurrency(&self, id: Uuid) -> Option<u32> {
-        self.get(id)?.settings.concurrency
+    /// Whether any function with this function's name has a concurrency limit.
+    pub(crate) fn is_counted(&self, id: Uuid) -> bool {
+        !self.limited_names.is_empty() && self.limited_names.contains_key(self.name(id))
     }
 
     /// Finds a registered function with the same name, Python version, code and settings.

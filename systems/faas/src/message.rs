@@ -36,7 +36,7 @@ pub enum Message {
     Submission { number: u64, message: SubmissionMessage },
     /// A message about tasks whose results other tasks take as inputs.
     Pipeline(PipelineMessage),
-    /// A message about a task's permit to run under a concurrency limit. `name` is the hash of the name of the task's function.
+    /// A message about a task's permit to run under a limit. `name` is the hash of the name of the task's function.
     Permit { name: u64, task: u128, message: PermitMessage },
     /// The response to an HTTP request that arrived on the receiving core, which sends it on to the client.
     Response { requester: Requester, status: u16, body: Vec<u8> },
@@ -71,6 +71,7 @@ pub enum Message {
         output: String,
         traceback: String,
         error: String,
+        classes: String,
         data: Vec<[u8; 32]>,
         value: Vec<u8>,
     },

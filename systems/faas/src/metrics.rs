@@ -70,7 +70,11 @@ pub(crate) fn write(core: CoreId, api: &Api, dispatcher: &Dispatcher, into: &mut
     into.counter("faas_logged_bytes_total", "bytes appended to the log", store.log.appended_bytes);
     into.gauge("faas_tasks_ready", "tasks waiting for a slot", sizes.ready as i64);
     into.gauge("faas_tasks_delayed", "tasks waiting for their start time or a retry", sizes.delayed as i64);
-    into.gauge("faas_tasks_held", "tasks waiting for an input or a concurrency limit", sizes.held as i64);
+    into.gauge(
+        "faas_tasks_held",
+        "tasks waiting for an input, a concurrency limit or a rate limit",
+        sizes.held as i64,
+    );
     into.gauge("faas_tasks_running", "tasks running in a slot", sizes.running as i64);
     into.gauge("faas_tasks", "stored tasks, including ended ones", sizes.tasks as i64);
     into.gauge("faas_bytes", "bytes of payloads and results", (sizes.task_bytes + sizes.result_bytes) as i64);

@@ -13,6 +13,8 @@ mod permits;
 mod pipelines;
 mod record;
 mod recovery;
+mod semaphore;
+mod semaphores;
 mod snapshot;
 mod submissions;
 
@@ -197,7 +199,7 @@ impl Store {
     /// Leases the next task to `holder`. If the holder is another core, tasks that its free workers cannot run are
     /// skipped.
     ///
-    /// A task is held back instead if it still needs another task's result, or a permit under its function's concurrency limit. If `holder`
+    /// A task is held back instead if it still needs another task's result, or a permit under its function's limits. If `holder`
     /// is a worker, this method then returns `None` even if more tasks are ready, because the next task may need a different worker.
     pub(crate) fn lease_next(&mut self, holder: LeaseHolder, cx: &mut impl Context) -> Option<LeasedTask> {
         if let LeaseHolder::Core(core) = holder {
@@ -207,6 +209,7 @@ impl Store {
         }
         let task = self.tasks.lease_next(holder, self.core, cx.wall_time())?;
         self.log.append(&Record::Sent { id: task.attempt.task, attempt: task.attempt.number }, None, cx);
+        self.count_lease(task.attempt.task, task.call.function);
         Some(task)
     }
 
@@ -244,6 +247,7 @@ impl Store {
     /// Requeues a task that its holder has not started.
     pub(crate) fn give_back(&mut self, attempt: Attempt, holder: LeaseHolder, cx: &mut impl Context) {
         if self.tasks.give_back(attempt, holder) {
+            self.return_permit(attempt.task);
             self.log.append(&Record::Returned { id: attempt.task, attempt: attempt.number }, None, cx);
         }
     }
@@ -253,6 +257,7 @@ impl Store {
     pub(crate) fn complete(&mut self, result: &AttemptResult, holder: LeaseHolder, cx: &mut impl Context) {
         self.stalled.remove(&result.attempt.task);
         if result.outcome == Outcome::Failed
+            && self.tasks.may_retry(result, &self.functions)
             && let Some((retried, not_before)) = self.tasks.retry_later(result.attempt, holder, cx.clocks())
         {
             let id = result.attempt.task;

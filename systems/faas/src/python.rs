@@ -19,6 +19,7 @@ pub(crate) const MODULES: &str = concat!(
     module!("versions"),
     module!("limits"),
     module!("pickling"),
+    module!("exception_classes"),
     module!("recalls"),
     module!("live_output"),
     module!("output"),

@@ -253,7 +253,7 @@ impl<C> Faas<C> {
                 dispatcher.store.on_pipeline_message(from, message, blob, cx)
             }
             ArchivedMessage::Permit { name, task, message } => {
-                dispatcher.store.on_permit_message(name.to_native(), uuid(task), message, cx.clocks());
+                dispatcher.store.on_permit_message(name.to_native(), uuid(task), message, cx);
             }
             ArchivedMessage::Response { requester, status, body } => {
                 let body = blob.map_or(ResponseBody::Bytes(body), ResponseBody::Blob);
@@ -349,6 +349,7 @@ impl<C> Faas<C> {
             ArchivedMessage::Workers { kinds } => {
                 let kinds = kinds.iter().map(WorkerKind::from).collect();
                 dispatcher.store.worker_kinds.set(from, kinds, cx.now());
+                dispatcher.store.recheck_permits();
             }
             ArchivedMessage::Query { number, topic } => {
                 api.on_query(from, (number.to_native(), *topic), dispatcher, cx)
@@ -393,7 +394,9 @@ impl<C> Faas<C> {
         }
         api.follow_up(&mut dispatcher.store, cx);
         dispatcher.complete_held(cx);
-        dispatcher.store.tasks.end_pauses(cx.now());
+        if dispatcher.store.tasks.end_pauses(cx.now()) {
+            dispatcher.store.recheck_permits();
+        }
         dispatcher.store.end_passes();
         if let Some(store) = api.shared_store() {
             store.lend(dispatcher, cx.now());
@@ -410,12 +413,15 @@ impl<C> Faas<C> {
         let pause = dispatcher.store.tasks.next_pause_end();
         let expiry = dispatcher.store.expire_results(cx);
         let inputs = dispatcher.store.poll_pipelines(cx);
+        let permits = dispatcher.store.poll_permits(cx.now());
         // This sends the messages that the steps above have queued in the store.
         let data = dispatcher.store.poll_data(cx);
         let start = dispatcher.start_local_worker(cx);
         let snapshot = dispatcher.store.continue_snapshot(cx);
         let waits = api.next_due(cx.now());
-        let due = [pause, recheck, leases, shared, data, expiry, inputs, start, snapshot, followers, waits];
+        let due = [
+            pause, recheck, leases, shared, data, expiry, inputs, permits, start, snapshot, followers, waits,
+        ];
         let due = due.into_iter().flatten().min();
         if due != self.timer_at
             && (due.is_none() || self.timer_at.is_none_or(|at| Some(at) > due || at <= cx.now()))

@@ -17,7 +17,7 @@ mod waiters;
 use groups::Groups;
 use inputs::Inputs;
 pub(crate) use links::{Links, Membership, TaskInput};
-pub(crate) use queue::at_concurrency_limit;
+pub(crate) use queue::at_limit;
 pub(crate) use results::failure;
 pub(crate) use resuming::RESUME_GRACE;
 use retention::EndedTasks;

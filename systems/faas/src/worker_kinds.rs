@@ -22,6 +22,10 @@ const WORKER_WAIT_AFTER_RESTART: Duration = Duration::from_secs(300);
 const WITH_DATA: u16 = 2;
 const WITH_INPUTS: u16 = 3;
 
+/// The first version that supports retry filters and rate limits. A rate limit needs nothing from the worker. However, an older service
+/// sees no worker as having this version, so it leaves such tasks in a shared store instead of ignoring their limit.
+const WITH_LIMITS: u16 = 4;
+
 /// A task's requirements for a worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Needs<'a> {
@@ -36,7 +40,9 @@ pub(crate) struct Needs<'a> {
 impl<'a> Needs<'a> {
     pub(crate) fn new(function: Option<&'a Function>, call: &Call) -> Self {
         let has_env = function.is_some_and(|function| !function.settings.env.is_empty());
-        let version = if has_env || call.has_inputs() {
+        let version = if function.is_some_and(|function| function.settings.are_extended()) {
+            WITH_LIMITS
+        } else if has_env || call.has_inputs() {
             WITH_INPUTS
         } else if call.data.is_empty() {
             0
@@ -87,8 +93,11 @@ impl<'a> Needs<'a> {
                  from Python {known}, or start workers with --python python{python}"
             ));
         }
-        let feature =
-            if self.version == WITH_DATA { "large arguments" } else { "inputs or environment variables" };
+        let feature = match self.version {
+            WITH_DATA => "large arguments",
+            WITH_INPUTS => "inputs or environment variables",
+            _ => "rate_limit, retry_on or dont_retry_on",
+        };
         Some(format!(
             "the task has {feature}, which workers of an earlier version do not support: upgrade the workers"
         ))
@@ -161,8 +170,9 @@ impl WorkerKinds {
     /// Returns `None` if the task should keep waiting instead. That is the case if the task requires a label, if a suitable worker has been
     /// connected at some time, or if no workers are connected at all.
     pub(crate) fn fails_at(&self, needs: Needs<'_>) -> Option<Instant> {
+        let version = if needs.version == WITH_LIMITS { 0 } else { needs.version.min(WITH_DATA) };
         let waits = needs.queue.is_some()
-            || Needs { version: needs.version.min(WITH_DATA), ..needs }.are_met_by_any(&self.seen)
+            || Needs { version, ..needs }.are_met_by_any(&self.seen)
             || self.by_core.iter().all(BTreeSet::is_empty);
         (!waits).then_some(self.complete_at)
     }

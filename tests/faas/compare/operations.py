@@ -2,7 +2,7 @@
 
 The operations avoid the choices that a store is free to make. The worker has a slot for every task, so the order in which
 functions take turns does not matter. A function's tasks with data, inputs or retries may overtake its other tasks or fall
-behind them, so tasks under a concurrency limit have none of these.
+behind them, so tasks under a concurrency limit have none of these. shared_names.py covers limits that functions share.
 """
 
 import base64

@@ -18,7 +18,7 @@ from faas.server import Faas
 from faas.worker import ACK, NEW_TASK, OPENING, REGISTRATION, RESULT_READY, counted, frame, text
 
 DATA, JOIN, INPUTS = 10, 12, 15
-SPEAKS_VERSION_3, WELCOME_WITH_VERSION = 0xC000, 3
+SPEAKS_VERSION_4, WELCOME_WITH_VERSION = 0xE000, 3
 HAS_CODE, HAS_DATA, HAS_MORE = 1, 2, 0x80
 SLOTS = 1000
 
@@ -40,8 +40,10 @@ class ScriptedWorker:
         self.file = self.socket.makefile("rb")
         self.attempts: dict[bytes, list[bytes]] = {}
         self.inputs: dict[bytes, bytes] = {}
+        # The names of the classes that the worker reports with an exception.
+        self.classes = b""
         identity = uuid.uuid4().bytes + struct.pack("<BHHI", 2, SLOTS, 0, os.getpid())
-        abilities = text("3.11.0") + text("") + text("") + struct.pack("<H", SPEAKS_VERSION_3) + text("")
+        abilities = text("3.11.0") + text("") + text("") + struct.pack("<H", SPEAKS_VERSION_4) + text("")
         self.socket.sendall(OPENING + frame(REGISTRATION, identity + abilities) + frame(JOIN))
         assert self.file.read(len(OPENING)) == OPENING
         kind, welcome = self.read_frame()
@@ -83,9 +85,12 @@ class ScriptedWorker:
         """Reports that an attempt has `completed` or `failed`, or was `lost`. A result may refer to `data`."""
         digest = hashlib.sha256(data).digest()
         before = frame(DATA, digest + struct.pack("<QQ", len(data), 0) + data) if data else b""
+        exception = (b"\x80\x04B" + counted(self.classes) + b"0" if self.classes else b"") + pickle.dumps(
+            ValueError(value)
+        )
         end = {
             "completed": bytes([HAS_MORE if data else 0]) + counted(value),
-            "failed": bytes([1 | HAS_MORE, 1]) + text("ValueError: no") + counted(pickle.dumps(ValueError(value))),
+            "failed": bytes([1 | HAS_MORE, 1]) + text("ValueError: no") + counted(exception),
             "lost": bytes([2, 4]) + text("its slot was killed"),
         }[outcome]
         end += counted(printed)

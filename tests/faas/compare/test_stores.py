@@ -15,6 +15,7 @@ from support.waiting import until
 from faas.compare.operations import Operations, choose_limits
 from faas.compare.pair import ABSENT, Pair
 from faas.compare.service import Service
+from faas.compare.shared_names import SharedNames
 from faas.server import Faas
 from faas.stores import Stores
 
@@ -26,6 +27,8 @@ SEEDS = selected_seeds(BLOCK)
 # The kinds of keys that do not belong to tasks. Each is bounded by a limit, or by the number of services.
 LASTING_KEYS = {"totals", "leases", "dispatchers", "worker_lists", "seen_kinds", "receipts", "receipt_times"}
 LASTING_KEYS |= {"functions", "code", "function_digests", "function_use", "run_times"}
+# A start under a rate limit is remembered for a day.
+LASTING_KEYS |= {"last_starts"}
 # An upload is protected for 30 s, which the test does not wait for.
 LASTING_KEYS |= {"data", "chunks", "unused_data"}
 
@@ -40,15 +43,15 @@ OUTCOMES |= {
 }
 
 
-def compare(seed: int, log: str, shared: str) -> collections.Counter[str]:
+def compare(seed: int, log: str, shared: str, kind: type[Operations] = Operations) -> collections.Counter[str]:
     """Runs one seed, cancels its remaining tasks, and returns the outcomes that have occurred."""
     rng = random.Random(seed)
-    limits = choose_limits(rng)
+    limits = choose_limits(rng) if kind is Operations else {"bytes-max": 1_000_000, "data-max": 1000}
     options = ["--api-profile=lax", "--created-status=201", *(f"--{name}={value}" for name, value in limits.items())]
     # The log divides its limits among the cores, so each service gets one.
     core = random.choice(list(os.sched_getaffinity(0)))
     with Service(log, options, core) as first, Service(shared, options, core) as second:
-        operations = Operations(Pair(first, second), limits, rng)
+        operations = kind(Pair(first, second), limits, rng)
         try:
             operations.run(STEPS)
             operations.ask("POST", "/cancel", {"task_ids": [ABSENT, *operations.pair.tasks]})
@@ -87,3 +90,14 @@ def test_stores_agree_and_keep_nothing_of_expired_tasks(shared_stores: Stores, s
                     check_nothing_remains(url)
     if seeds == range(BLOCK):
         assert not OUTCOMES - seen.keys(), "the first seeds should reach every limit"
+
+
+@pytest.mark.parametrize("seeds", [SEEDS[at : at + BLOCK : 3] for at in range(0, len(SEEDS), BLOCK)], ids=str)
+def test_stores_agree_on_the_limits_and_retries_of_functions(shared_stores: Stores, seeds: range) -> None:
+    seen: collections.Counter[str] = collections.Counter()
+    for seed in seeds:
+        url = shared_stores.new()
+        seen += compare(seed, "memory", url, SharedNames)
+    check_nothing_remains(url)
+    if seeds == range(0, BLOCK, 3):
+        assert {"concurrency limit", "rate limit", "retried", "not retried"} <= (+seen).keys()

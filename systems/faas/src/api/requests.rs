@@ -40,7 +40,8 @@ pub(super) fn registration(body: &[u8], config: &Config, now: Instant) -> Result
 /// Checks that the runtime is supported. The default is Python.
 fn check_runtime(runtime: Option<&str>) -> Result<(), Response> {
     match runtime {
-        None | Some("python") => Ok(()),
+        // An older service ignores unknown settings, but refuses an unknown runtime. Clients use the second name to get that refusal.
+        None | Some("python" | "python+limits") => Ok(()),
         Some("wasm") => Err(refusal(400, "WebAssembly functions are not supported yet")),
         Some(_) => Err(refusal(400, "the runtime is unknown: only \"python\" is supported")),
     }

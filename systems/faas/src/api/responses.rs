@@ -387,7 +387,8 @@ pub(super) fn function_list(functions: impl Iterator<Item = (Uuid, String, Optio
 /// Formats the JSON fields of a function that never change.
 pub(super) fn function_fields(function: &Function) -> String {
     format!(
-        "\"name\":{},\"bytes\":{},\"protocol\":{},\"python\":{},\"queue\":{},\"concurrency\":{},\"env\":{}",
+        "\"name\":{},\"bytes\":{},\"protocol\":{},\"python\":{},\"queue\":{},\"concurrency\":{},\"env\":{},\
+         \"rate_limit\":{},\"retry_on\":{},\"dont_retry_on\":{}",
         serde_json::Value::from(&*function.name),
         function.code.len(),
         serde_json::Value::from(function.protocol),
@@ -395,6 +396,9 @@ pub(super) fn function_fields(function: &Function) -> String {
         serde_json::Value::from(function.settings.queue.as_deref()),
         serde_json::Value::from(function.settings.concurrency),
         function.settings.env.iter().map(|(name, _)| &**name).collect::<serde_json::Value>(),
+        serde_json::Value::from(function.settings.rate_limit.as_ref().map(|limit| &*limit.text)),
+        function.settings.retry_filter.retry_on.lines().collect::<serde_json::Value>(),
+        function.settings.retry_filter.dont_retry_on.lines().collect::<serde_json::Value>(),
     )
 }
 
@@ -408,7 +412,7 @@ pub(super) fn summary(mode: Mode, cores: u16, functions: usize, sums: [u64; 10])
          \"completed\":{completed},\"failed\":{failed},\"cancelled\":{cancelled}}},\
          \"workers\":{workers},\"slots\":{slots},\"bytes\":{},\
          \"task_bytes\":{task_bytes},\"result_bytes\":{result_bytes},\
-         \"features\":[\"task_id\",\"inputs\",\"groups\",\"routing\",\"output\"]}}",
+         \"features\":[\"task_id\",\"inputs\",\"groups\",\"routing\",\"output\",\"limits\"]}}",
         env!("CARGO_PKG_VERSION"),
         mode.name(),
         task_bytes + result_bytes,

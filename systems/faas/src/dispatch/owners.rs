@@ -37,7 +37,7 @@ impl Dispatcher {
         }
         let holder = LeaseHolder::Worker(conn);
         match event {
-            LeaseEvent::Started(attempt) => self.store.tasks.mark_running(attempt, holder),
+            LeaseEvent::Started(attempt) => self.store.mark_running(attempt, holder),
             LeaseEvent::Result(result) => self.store.complete(&result, holder, cx),
             LeaseEvent::Lost(attempt, reason) => self.store.lose_attempt(attempt, holder, &reason, cx),
             LeaseEvent::Returned(attempt) => self.store.give_back(attempt, holder, cx),
@@ -121,7 +121,7 @@ impl Dispatcher {
             }
             ArchivedDispatchMessage::NextPriority(next) => self.urgent.on_published(from, next.into()),
             ArchivedDispatchMessage::Started { task, attempt: number } => {
-                self.store.tasks.mark_running(attempt(*task, *number), LeaseHolder::Core(from));
+                self.store.mark_running(attempt(*task, *number), LeaseHolder::Core(from));
             }
             ArchivedDispatchMessage::OfferAnswered if self.urgent.is_offering => {
                 self.urgent.is_offering = false

@@ -79,6 +79,9 @@ pub const VERSION_WITH_PARTS: u16 = 2;
 /// The first protocol version that supports [`Extension`] frames. It appears only in a registration or a welcome.
 pub const VERSION_WITH_EXTENSIONS: u16 = 3;
 
+/// The version whose workers report the classes of exceptions, and whose services apply retry filters and rate limits. It adds no frames.
+pub(crate) const VERSION_WITH_CLASSES: u16 = 4;
+
 /// The size of the opening, in bytes.
 pub const OPENING: usize = 8;
 
@@ -185,7 +188,7 @@ pub enum Ack<'a> {
         heartbeat: Duration,
         /// The new session.
         session: Session,
-        /// The negotiated version, from [`VERSION`] to [`VERSION_WITH_EXTENSIONS`].
+        /// The negotiated version, which is at least [`VERSION`].
         version: u16,
     },
     /// The registration is refused for this reason. The service closes the connection.

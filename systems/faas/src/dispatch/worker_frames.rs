@@ -8,6 +8,7 @@ use super::worker_registry::{Worker, WorkerInfo};
 use super::{Dispatcher, LeaseEvent};
 use crate::config::FailureFormat;
 use crate::data::{self, DataId, add_piece};
+use crate::functions::split_classes;
 use crate::live_output::OutputPiece;
 use crate::message::Cx;
 use crate::pickle;
@@ -212,11 +213,17 @@ impl Dispatcher {
         let Some(worker) = self.workers.get_mut(&conn) else { return };
         let Some(lease) = worker.end_lease(attempt) else { return self.store.tasks.count_late_result() };
         worker.done += 1;
+        let mut classes = Box::default();
         let (outcome, value, error) = match report.end {
             AttemptEnd::Completed(value) => (Outcome::Completed, value.to_vec(), ""),
             AttemptEnd::Failed { kind, message, exception } => {
                 worker.failed += 1;
                 worker.cancelled += u64::from(kind == protocol::FailureKind::Cancelled);
+                let (names, exception) = split_classes(exception, kind == FailureKind::TimedOut);
+                let function = lease.function.and_then(|id| self.store.functions.get(id));
+                if function.is_none_or(|function| !function.settings.retry_filter.is_empty()) {
+                    classes = names.into();
+                }
                 let is_text = self.config.compatibility.failure_format == FailureFormat::Text;
                 let value =
                     if is_text || exception.is_empty() { pickle::text(message) } else { exception.to_vec() };
@@ -262,7 +269,7 @@ impl Dispatcher {
             error: error.into(),
         };
         let value = Blob::from(value);
-        let mut result = AttemptResult { attempt, outcome, value, queued_us, run_us, output, data };
+        let mut result = AttemptResult { attempt, outcome, value, queued_us, run_us, output, data, classes };
         self.store.detach_value(&mut result, cx);
         self.complete_with_data(result, lease.owner, conn, cx);
     }

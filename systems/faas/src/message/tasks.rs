@@ -2,7 +2,7 @@
 //!
 //! A *submission* is a request to create tasks. The core that receives it is the *coordinator*. The calls whose tasks belong to the same
 //! core form a *part*, which the coordinator sends to that owner. The owner *stages* the part: it holds the part until the coordinator's
-//! decision arrives. In a *pipeline*, a task takes the results of other tasks as *inputs*. A task under a concurrency limit needs a
+//! decision arrives. In a *pipeline*, a task takes the results of other tasks as *inputs*. A task under a concurrency or rate limit needs a
 //! *permit* to run.
 
 use super::{PackedCall, Response};
@@ -69,11 +69,15 @@ pub enum PipelineMessage {
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum PermitMessage {
     /// The task waits for a permit.
-    Request { limit: u32, priority: i8, accepted: u64, number: u64 },
+    Request { limit: u32, interval_us: u64, priority: i8, accepted: u64, number: u64 },
     /// The reply to the `Request` with this number.
     Grant { number: u64 },
     /// The task is already running, and counts towards the limit.
     Take,
+    /// The task has a rate limit, and has got a slot.
+    Started,
+    /// Like `Release`, for a task that its worker has not run after all.
+    Returned,
     /// The task no longer holds or wants a permit.
     Release,
 }

@@ -139,6 +139,7 @@ impl Store {
 
     /// Removes functions that no core needs.
     pub(crate) fn remove_functions(&mut self, removed: impl Iterator<Item = Uuid>, cx: &mut impl Context) {
+        self.permits.semaphores.prune(cx.now());
         let mut names = core::mem::take(&mut self.functions.evicted_names);
         for id in removed {
             names.insert(id, self.functions.name(id).into());

@@ -1,30 +1,30 @@
-//! Concurrency limits. If a function has a concurrency limit, each of its tasks needs a *permit* to run.
+//! Concurrency and rate limits. If a function has either limit, each of its tasks needs a *permit* to run.
 //!
 //! The hash of the function's name determines which core grants its permits. That core serves tasks in order of priority, and then of age.
 //! A task requests its permit only when a worker could take it, so it does not block other tasks while it waits for its start time, an
-//! input (another task's result) or a suitable worker. The task releases the permit when its attempt ends.
+//! input (another task's result) or a suitable worker. The task releases the permit when its attempt ends. A task without limits takes a
+//! permit without waiting, and only if another function of the same name has a concurrency limit.
 //!
 //! Permits are not logged. After a restart, no permit is granted until every core has reported its running tasks.
 
 use super::Store;
+use super::record::Record;
+use super::semaphores::Semaphores;
 use crate::message::{ArchivedPermitMessage, Message, PermitMessage};
-use crate::tasks::{Task, TaskState, at_concurrency_limit};
+use crate::tasks::{Attempt, LeaseHolder, Task, TaskState, at_limit};
 use crate::uuid::Uuid;
-use core::cmp::Reverse;
-use machine::Now;
+use machine::{Context, Instant};
 use state::hash::hash64;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The sort key that orders waiting requests: the task's priority, its acceptance time, and the request's number on the task's core.
-type Rank = (Reverse<i8>, u64, u64);
+use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(super) struct Permits {
     /// The requests of this core's tasks.
     requests: BTreeMap<Uuid, Request>,
     last_number: u64,
-    /// The permits that this core grants, by the hash of the function's name.
-    semaphores: BTreeMap<u64, Semaphore>,
+    /// The tasks that may hold a permit that they cannot use. The list is emptied after each event.
+    unchecked: Vec<Uuid>,
+    pub semaphores: Semaphores,
 }
 
 #[derive(Debug)]
@@ -32,6 +32,7 @@ struct Request {
     name: u64,
     /// Distinguishes this request's grant from a late grant for an earlier attempt.
     number: u64,
+    has_rate_limit: bool,
     state: PermitState,
 }
 
@@ -39,36 +40,8 @@ struct Request {
 enum PermitState {
     Requested,
     Granted,
-    /// The permit was taken for an attempt that was already running. It does not allow another attempt.
+    /// The permit belongs to an attempt that is already on a worker. It does not allow another attempt.
     Taken,
-}
-
-#[derive(Debug, Default)]
-struct Semaphore {
-    holders: BTreeSet<Uuid>,
-    /// The waiting tasks, each with its function's concurrency limit. Functions that share a name may have different limits.
-    waiting: BTreeMap<(Rank, Uuid), u32>,
-    ranks: BTreeMap<Uuid, Rank>,
-}
-
-impl Semaphore {
-    fn remove(&mut self, task: Uuid) {
-        self.holders.remove(&task);
-        if let Some(rank) = self.ranks.remove(&task) {
-            self.waiting.remove(&(rank, task));
-        }
-    }
-
-    /// Grants a permit to the first waiting task if its limit allows. Returns the task and its request's number.
-    fn grant_next(&mut self) -> Option<(Uuid, u64)> {
-        let (&((_, _, number), task), &limit) = self.waiting.first_key_value()?;
-        if self.holders.len() >= limit as usize {
-            return None;
-        }
-        self.remove(task);
-        self.holders.insert(task);
-        Some((task, number))
-    }
 }
 
 impl Store {
@@ -76,7 +49,8 @@ impl Store {
     pub(super) fn hold_next(&mut self) -> bool {
         let Some(task) = self.tasks.front() else { return false };
         let id = task.id;
-        let is_limited = self.functions.concurrency(task.call.function).is_some();
+        let is_limited =
+            self.functions.get(task.call.function).is_some_and(|function| function.settings.is_limited());
         if !self.tasks.inputs.is_waiting(id) {
             if !is_limited
                 || self.permits.requests.get(&id).is_some_and(|request| request.state == PermitState::Granted)
@@ -89,21 +63,33 @@ impl Store {
         true
     }
 
-    /// Requests a permit if the task's function has a limit. If `is_running` is true, the task takes a permit at once, even if that exceeds
-    /// the limit.
+    /// Counts a leased task that needed no permit towards the concurrency limits of its function's name.
+    pub(super) fn count_lease(&mut self, id: Uuid, function: Uuid) {
+        if self.functions.is_counted(function) && !self.permits.requests.contains_key(&id) {
+            self.request_permit(id, true);
+        }
+    }
+
+    /// Requests a permit if a limit concerns the task. If `is_running` is true, the task takes a permit at once, even if that exceeds the
+    /// limit.
     pub(super) fn request_permit(&mut self, id: Uuid, is_running: bool) {
         let Some((Task { call, times, .. }, _)) = self.tasks.find(id) else { return };
-        let Some(limit) = self.functions.concurrency(call.function) else { return };
-        let name = hash64(self.functions.name(call.function).as_bytes(), 0);
+        let Some(function) = self.functions.get(call.function) else { return };
+        if !function.settings.is_limited() && !self.functions.is_counted(call.function) {
+            return;
+        }
+        let name = hash64(function.name.as_bytes(), 0);
+        let interval_us = function.settings.rate_limit.as_ref().map_or(0, |limit| limit.interval_us);
         self.permits.last_number += 1;
         let number = self.permits.last_number;
         let state = if is_running { PermitState::Taken } else { PermitState::Requested };
-        self.permits.requests.insert(id, Request { name, number, state });
+        self.permits.requests.insert(id, Request { name, number, has_rate_limit: interval_us > 0, state });
         let message = if is_running {
             PermitMessage::Take
         } else {
             PermitMessage::Request {
-                limit,
+                limit: function.settings.concurrency.unwrap_or(u32::MAX),
+                interval_us,
                 priority: call.options.priority,
                 accepted: times.accepted,
                 number,
@@ -112,11 +98,40 @@ impl Store {
         self.send_to_semaphore(name, id, message);
     }
 
-    /// After recovery, takes the permits of the tasks that may still be running on remote workers.
-    pub(super) fn restore_permits(&mut self) {
-        let running = self.tasks.iter().filter(|(_, state)| *state == TaskState::Running);
-        for id in running.map(|(task, _)| task.id).collect::<Vec<_>>() {
-            self.request_permit(id, true);
+    /// If a name has got its first concurrency limit, by recovery or by a registration, counts the tasks that are already on workers.
+    pub(super) fn count_earlier_leases(&mut self) {
+        if core::mem::take(&mut self.functions.has_new_limit) {
+            let open = self.tasks.iter().filter(|(_, state)| state.result().is_none());
+            let leased = open.filter(|(task, _)| self.tasks.is_dispatched(task.id));
+            for (id, function) in leased.map(|(task, _)| (task.id, task.call.function)).collect::<Vec<_>>() {
+                self.count_lease(id, function);
+            }
+        }
+    }
+
+    /// Records that an attempt has got a slot, which begins the next interval of its rate limit.
+    pub(crate) fn mark_running(&mut self, attempt: Attempt, holder: LeaseHolder) {
+        self.tasks.mark_running(attempt, holder);
+        if let Some(request) = self.permits.requests.get_mut(&attempt.task)
+            && request.has_rate_limit
+            && request.state == PermitState::Granted
+            && !matches!(self.tasks.find(attempt.task), Some((_, TaskState::Queued)))
+        {
+            request.state = PermitState::Taken;
+            let name = request.name;
+            self.send_to_semaphore(name, attempt.task, PermitMessage::Started);
+        }
+    }
+
+    /// Handles a task that was requeued without having run.
+    pub(super) fn return_permit(&mut self, id: Uuid) {
+        match self.permits.requests.get(&id) {
+            Some(&Request { name, state: PermitState::Taken, .. }) => {
+                self.permits.requests.remove(&id);
+                self.send_to_semaphore(name, id, PermitMessage::Returned);
+            }
+            Some(_) => self.permits.unchecked.push(id),
+            None => {}
         }
     }
 
@@ -137,53 +152,66 @@ impl Store {
         name: u64,
         task: Uuid,
         message: &ArchivedPermitMessage,
-        now: Now,
+        cx: &mut impl Context,
     ) {
-        let Permits { requests, semaphores, .. } = &mut self.permits;
+        let Permits { requests, semaphores, unchecked, .. } = &mut self.permits;
         if let ArchivedPermitMessage::Grant { number } = message {
             if let Some(request) = requests.get_mut(&task).filter(|request| request.number == *number) {
                 request.state = PermitState::Granted;
-                self.tasks.end_hold(task, now);
+                unchecked.push(task);
+                self.tasks.end_hold(task, cx.clocks());
             }
             return;
         }
-        let semaphore = semaphores.entry(name).or_default();
-        semaphore.remove(task);
-        match message {
-            ArchivedPermitMessage::Request { limit, priority, accepted, number } => {
-                let rank = (Reverse(*priority), accepted.to_native(), number.to_native());
-                semaphore.ranks.insert(task, rank);
-                semaphore.waiting.insert((rank, task), limit.to_native());
+        semaphores.on_message(name, task, message, cx.now());
+        if matches!(message, ArchivedPermitMessage::Started) {
+            self.log.append(&Record::LimitedStart { name, at: cx.wall_time().micros() }, None, cx);
+        }
+    }
+
+    /// Schedules a check of all permits, because workers may have gone.
+    pub(crate) fn recheck_permits(&mut self) {
+        let held =
+            self.permits.requests.iter().filter(|(_, request)| request.state != PermitState::Requested);
+        self.permits.unchecked.extend(held.map(|(id, _)| *id));
+    }
+
+    /// Whether a queued task holds a permit of an earlier attempt, or one that no connected worker can use.
+    fn has_useless_permit(&self, id: Uuid) -> bool {
+        let (Some(request), Some((task, _))) = (self.permits.requests.get(&id), self.tasks.find(id)) else {
+            return false;
+        };
+        !self.tasks.is_dispatched(id)
+            && match request.state {
+                PermitState::Requested => false,
+                PermitState::Granted => self.missing_kind(task).is_some(),
+                PermitState::Taken => true,
             }
-            ArchivedPermitMessage::Take => drop(semaphore.holders.insert(task)),
-            ArchivedPermitMessage::Release | ArchivedPermitMessage::Grant { .. } => {}
-        }
-        self.grant_permits(name);
     }
 
-    pub(super) fn grant_all_permits(&mut self) {
-        for name in self.permits.semaphores.keys().copied().collect::<Vec<_>>() {
-            self.grant_permits(name);
+    /// Releases useless permits, and grants those that are due. Call this after assigning tasks. Returns when to call it again.
+    pub(crate) fn poll_permits(&mut self, now: Instant) -> Option<Instant> {
+        self.count_earlier_leases();
+        while let Some(id) = self.permits.unchecked.pop() {
+            if self.has_useless_permit(id) {
+                self.release_permit(id);
+            }
         }
-    }
-
-    fn grant_permits(&mut self, name: u64) {
-        let Some(mut semaphore) = self.permits.semaphores.remove(&name) else { return };
-        while self.recovering_cores == 0
-            && let Some((task, number)) = semaphore.grant_next()
-        {
+        if self.recovering_cores > 0 {
+            return None;
+        }
+        while let Some((name, task, number)) = self.permits.semaphores.grant_next(now) {
             let message = PermitMessage::Grant { number };
             self.send(self.ownership.owner(task), Message::Permit { name, task: task.0, message }, None);
         }
-        if !semaphore.holders.is_empty() || !semaphore.waiting.is_empty() {
-            self.permits.semaphores.insert(name, semaphore);
-        }
+        self.permits.semaphores.next_due()
     }
 
     /// If the task is waiting for a permit, returns the explanation that `GET /status/{id}` shows.
     pub(crate) fn missing_permit(&self, task: &Task) -> Option<String> {
         let is_waiting = self.permits.requests.get(&task.id)?.state == PermitState::Requested;
-        let limit = self.functions.concurrency(task.call.function)?;
-        is_waiting.then(|| at_concurrency_limit(self.functions.name(task.call.function), limit))
+        let function = self.functions.get(task.call.function)?;
+        let rate = function.settings.rate_limit.as_ref().map_or("", |limit| &limit.text);
+        is_waiting.then(|| at_limit(&function.name, function.settings.concurrency.unwrap_or(0), rate))
     }
 }

@@ -180,7 +180,6 @@ impl Store {
             }
             ArchivedPipelineMessage::Recovered => {
                 self.recovering_cores = self.recovering_cores.saturating_sub(1);
-                self.grant_all_permits();
             }
         }
     }

@@ -50,6 +50,8 @@ pub(crate) enum Record<'a> {
     Cause { id: Uuid, at: u64, cause: Uuid },
     /// A task has left its group.
     LeftGroup { id: Uuid },
+    /// A task with a rate limit has started. `name` is the hash of its function's name. Nothing waits for this record to become durable.
+    LimitedStart { name: u64, at: u64 },
     /// One piece of a large argument or result. `length` is the size of the complete data, and `offset` is the position of `bytes` in it.
     Data { id: DataId, length: u64, offset: u64, bytes: &'a [u8] },
     /// Data was removed.
@@ -145,6 +147,7 @@ impl Record<'_> {
             Self::Links { id, accepted, links } => put(18, &uuid(id), &[&accepted.to_le_bytes(), links]),
             Self::Cause { id, at, cause } => put(19, &uuid(id), &[&at.to_le_bytes(), &uuid(cause)]),
             Self::LeftGroup { id } => put(20, &uuid(id), &[]),
+            Self::LimitedStart { name, at } => put(21, &name.to_le_bytes(), &[&at.to_le_bytes()]),
             Self::Data { id, length, offset, bytes } => {
                 put(13, &id.0, &[&length.to_le_bytes(), &offset.to_le_bytes(), bytes]);
             }
@@ -182,6 +185,9 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
             14 => Record::DataRemoved { id },
             _ => Record::DataInFile { id, length: rest.u64()? },
         });
+    }
+    if kind == 21 {
+        return Ok(Record::LimitedStart { name: rest.u64()?, at: rest.u64()? });
     }
     let id = read_id(&mut rest)?;
     Ok(match kind {
@@ -258,6 +264,7 @@ mod tests {
             Record::Links { id, accepted: 4, links: b"links" },
             Record::Cause { id, at: 8, cause: function },
             Record::LeftGroup { id },
+            Record::LimitedStart { name: 7, at: 8 },
             Record::Data { id: DataId([7; 32]), length: 9, offset: 4, bytes: b"bytes" },
             Record::DataRemoved { id: DataId([7; 32]) },
             Record::DataInFile { id: DataId([7; 32]), length: 9 },

@@ -56,10 +56,15 @@ impl Store {
                     .add(id, Function::new(name, "", code, FunctionSettings::default(), Instant::ZERO));
             }
             Record::Settings { id, settings } => {
-                if let (Some(function), Ok(settings)) =
-                    (self.functions.get_mut(id), FunctionSettings::from_bytes(settings))
+                if let Ok(settings) = FunctionSettings::from_bytes(settings)
+                    && let Some(function) = self.functions.remove(id)
                 {
-                    function.settings = settings;
+                    self.functions.add(id, Function { settings, ..function });
+                }
+            }
+            Record::LimitedStart { name, at } => {
+                if self.ownership.owner_of_key(&name.to_le_bytes()) == self.core {
+                    self.permits.semaphores.recover_start(name, at);
                 }
             }
             Record::Task { id, function, timeout_ms, accepted, key, payload } => {
@@ -144,7 +149,8 @@ impl Store {
             self.worker_kinds.on_restart(cx.now());
         }
         self.distribute_data(cx);
-        self.restore_permits();
+        self.permits.semaphores.start(cx.clocks());
+        self.count_earlier_leases();
         self.start_pipelines(cx);
     }
 }

@@ -18,6 +18,7 @@ from contextvars import copy_context
 from typing import Any, Callable
 
 from . import data, initializer, inputs, limits, records
+from .exception_classes import classes_prefix
 from .libraries import Main
 from .live_output import HEAD, OutputFile
 from .nested import RELAY
@@ -290,13 +291,13 @@ class Slot:
 
     def raised(self, error: BaseException, pickler: Any, ran: int) -> Ended:
         self.retires |= isinstance(error, MemoryError)
-        message, traceback = message_of(error), traceback_of(error)
+        message, traceback, classes = message_of(error), traceback_of(error), classes_prefix(error)
         limit = self.exceeded_limit(error)
         if limit:
             message, traceback = f"{message} ({limit})", traceback + f"({limit})\n".encode()
             with contextlib.suppress(Exception):  # A user-defined exception class may raise here.
                 error = limits.annotated(error, limit)
-        return Ended(FAILED, RAISED, message, pickled_error(error, pickler), ran, traceback)
+        return Ended(FAILED, RAISED, message, classes + pickled_error(error, pickler), ran, traceback)
 
     def exceeded_limit(self, error: BaseException) -> str:
         try:

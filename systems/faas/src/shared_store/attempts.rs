@@ -193,9 +193,11 @@ impl Attempts {
         batch.fold(operation, |operation, (attempt, report)| {
             let begin = |kind: &str| operation.bytes(kind).text(attempt.number);
             match report {
+                Report::Event(LeaseEvent::Result(result)) if result.outcome == Outcome::Completed => {
+                    begin("result").bytes("completed").result(result)
+                }
                 Report::Event(LeaseEvent::Result(result)) => {
-                    let state = if result.outcome == Outcome::Completed { "completed" } else { "failed" };
-                    begin("result").bytes(state).result(result)
+                    begin("result").bytes("failed").result(result).text(&result.classes)
                 }
                 Report::Event(LeaseEvent::Lost(_, reason)) => {
                     let limit = config.limits.retries.attempts_max;

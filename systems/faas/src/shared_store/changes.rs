@@ -4,7 +4,7 @@ use super::records::{write_call, write_function};
 use super::script::{Operation, Reply};
 use crate::config::Config;
 use crate::data::DataId;
-use crate::dispatch::protocol::{VERSION, VERSION_WITH_EXTENSIONS};
+use crate::dispatch::protocol::{VERSION, VERSION_WITH_CLASSES, VERSION_WITH_EXTENSIONS};
 use crate::functions::Function;
 use crate::tasks::{Call, CallOptions, Full, Submission};
 use crate::uuid::Uuid;
@@ -74,6 +74,13 @@ impl Operation {
         let mut record = Vec::new();
         write_function(function, &mut record);
         let settings = &function.settings;
+        let level = if settings.are_extended() {
+            VERSION_WITH_CLASSES
+        } else if settings.env.is_empty() {
+            VERSION
+        } else {
+            VERSION_WITH_EXTENSIONS
+        };
         Self::new("register")
             .text(id)
             .flag(may_reuse)
@@ -82,9 +89,13 @@ impl Operation {
             .text(&function.name)
             .joined(&function.python)
             .joined(&settings.queue)
-            .text(if settings.env.is_empty() { VERSION } else { VERSION_WITH_EXTENSIONS })
+            .text(level)
             .text(settings.concurrency.unwrap_or(0))
             .text(description)
+            .joined(settings.rate_limit.as_ref().map(|limit| limit.interval_us))
+            .joined(settings.rate_limit.as_ref().map(|limit| &limit.text))
+            .text(&settings.retry_filter.retry_on)
+            .text(&settings.retry_filter.dont_retry_on)
     }
 
     /// Submits calls as the tasks `ids`. An empty `key` means that the request has no idempotency key.

@@ -5,7 +5,7 @@ use super::script::{Operation, Reply};
 use super::worker_list::explain_route;
 use crate::live_output::OutputWindow;
 use crate::message::TaskFilter;
-use crate::tasks::{Outcome, StateName, TaskResult, TaskState, Times, at_concurrency_limit};
+use crate::tasks::{Outcome, StateName, TaskResult, TaskState, Times, at_limit};
 use crate::uuid::Uuid;
 
 impl Operation {
@@ -138,7 +138,7 @@ impl Status {
         let waiting_for = reply.ids();
         let no_worker = explain_route(reply.list()).map(|(_, why)| local_problem.unwrap_or(why));
         let limit =
-            reply.optional_number().map(|limit| at_concurrency_limit(&description.function, limit as u32));
+            reply.optional_number().map(|limit| at_limit(&description.function, limit as u32, &reply.text()));
         Self { description, inputs, waiting_for, missing: no_worker.or(limit) }
     }
 }

@@ -23,6 +23,7 @@ pub(super) const SOURCE: &str = concat!(
     include_str!("lua/data.lua"),
     include_str!("lua/tasks.lua"),
     include_str!("lua/queue.lua"),
+    include_str!("lua/rates.lua"),
     include_str!("lua/groups.lua"),
     include_str!("lua/results.lua"),
     block!("lua/retention.lua"),

@@ -121,7 +121,7 @@ impl Tasks {
         }
     }
 
-    /// Returns the number of tasks that are waiting for an input, or for a permit to run under their function's concurrency limit.
+    /// Returns the number of tasks that are waiting for an input, or for a permit to run under their function's limits.
     pub(crate) fn held(&self) -> usize {
         self.queue.counts().dead
     }
@@ -230,9 +230,14 @@ impl Tasks {
     }
 }
 
-/// Returns the reason why a task of a function with a concurrency limit is not running.
-pub(crate) fn at_concurrency_limit(function: &str, limit: u32) -> String {
-    format!("the function {function} has reached its concurrency limit of {limit}")
+/// Returns the reason why a task of a function with limits is not running. A limit that the function lacks is 0 or empty.
+pub(crate) fn at_limit(function: &str, concurrency: u32, rate: &str) -> String {
+    let limit = match (concurrency, rate) {
+        (_, "") => format!("concurrency limit of {concurrency}"),
+        (0, _) => format!("rate limit of {rate}"),
+        _ => format!("concurrency limit of {concurrency} or its rate limit of {rate}"),
+    };
+    format!("the function {function} has reached its {limit}")
 }
 
 #[cfg(test)]

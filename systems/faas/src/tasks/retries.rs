@@ -2,7 +2,8 @@
 //! and only a client can retry it. A task that raised an exception is retried as often as its options allow.
 
 use super::Tasks;
-use super::task::{Attempt, LastAttempt, LeaseHolder, Outcome, Stage};
+use super::task::{Attempt, AttemptResult, LastAttempt, LeaseHolder, Outcome, Stage};
+use crate::functions::Functions;
 use crate::uuid::Uuid;
 use core::time::Duration;
 use machine::{Instant, Now};
@@ -30,6 +31,12 @@ impl Tasks {
         self.prefetched.remove(&attempt.task);
         self.get_mut(attempt.task)?.last_attempt = LastAttempt::Lost;
         Some((lost, self.queue.tried(item)))
+    }
+
+    /// Whether the task's function allows a retry after this type of exception.
+    pub(crate) fn may_retry(&self, result: &AttemptResult, functions: &Functions) -> bool {
+        let function = self.get(result.attempt.task).and_then(|task| functions.get(task.call.function));
+        function.is_none_or(|function| function.settings.retry_filter.allows(&result.classes))
     }
 
     /// Schedules a retry of an attempt that raised an exception. Returns the number of retries so far and the end of
@@ -81,10 +88,11 @@ impl Tasks {
         }
     }
 
-    /// Marks delayed tasks as ready once their delay is over. Also requeues the tasks whose workers have not reconnected in time.
-    pub(crate) fn end_pauses(&mut self, now: Instant) {
+    /// Marks delayed tasks as ready once their delay is over. Also requeues the tasks whose workers have not reconnected in time, and
+    /// returns whether there were any.
+    pub(crate) fn end_pauses(&mut self, now: Instant) -> bool {
         self.queue.wake(now);
-        self.end_grace(now);
+        self.end_grace(now)
     }
 
     /// Returns when `end_pauses` must be called next.

@@ -145,7 +145,7 @@ impl Task {
 /// A task's internal state.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
-    /// The task is in the queue under this key: ready, delayed, leased, or held back for an input or a concurrency limit.
+    /// The task is in the queue under this key: ready, delayed, leased, or held back for an input or a permit.
     Queued(Key),
     /// The task has ended, but its result is not durable yet. Clients still see it as running.
     Ending(Box<TaskResult>),
@@ -400,6 +400,8 @@ pub(crate) struct AttemptResult {
     pub output: TaskOutput,
     /// The large data that the value refers to.
     pub data: Arc<[DataId]>,
+    /// The classes of the exception, for the function's `RetryFilter`. The list may be empty if the function has no filter.
+    pub classes: Box<str>,
 }
 
 impl AttemptResult {
@@ -416,6 +418,7 @@ impl AttemptResult {
             output: output.to_string(),
             traceback: traceback.to_string(),
             error: error.to_string(),
+            classes: self.classes.to_string(),
             data: data::hashes(&self.data),
             value,
         };
@@ -433,6 +436,7 @@ impl AttemptResult {
             output,
             traceback,
             error,
+            classes,
             data,
             value,
         } = message
@@ -451,6 +455,7 @@ impl AttemptResult {
                 error: error.as_str().into(),
             },
             data: data::ids(data),
+            classes: classes.as_str().into(),
         })
     }
 }

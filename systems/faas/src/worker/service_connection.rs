@@ -6,7 +6,7 @@ use super::kept_reports::{KeptReport, KeptReports, ResultData};
 use super::zygote::PythonInfo;
 use crate::dispatch::protocol::{
     self, AnyFrame, Extension, FrameParts, FrameSender, Heartbeat, ITEMS_MAX, Registration, Report, Session,
-    VERSION_WITH_EXTENSIONS, next_frame,
+    VERSION_WITH_CLASSES, next_frame,
 };
 use crate::live_output::WINDOW_BYTES;
 use crate::uuid::Uuid;
@@ -144,7 +144,7 @@ impl ServiceConnection {
         let mut bytes = Vec::new();
         protocol::write_opening(&mut bytes);
         let registration = Registration {
-            version: VERSION_WITH_EXTENSIONS,
+            version: VERSION_WITH_CLASSES,
             worker: self.worker,
             mode: config.mode,
             slots: config.slots,

@@ -126,7 +126,7 @@ impl ScriptedService {
         match frame {
             Frame::Registration(registration) => {
                 assert_eq!((registration.slots, registration.python), (1, "3.11.7"));
-                assert_eq!(registration.version, protocol::VERSION_WITH_EXTENSIONS);
+                assert_eq!(registration.version, 4);
                 protocol::write_opening(&mut bytes);
                 let heartbeat = Duration::from_millis(500);
                 protocol::write_welcome(&mut bytes, heartbeat, Session(1), VERSION_WITH_PARTS);

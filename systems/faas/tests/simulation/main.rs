@@ -10,6 +10,7 @@ mod disks;
 mod fairness;
 mod features;
 mod http;
+mod limits;
 mod pipelines;
 mod played;
 mod resuming;

@@ -136,6 +136,13 @@ impl Played {
         at
     }
 
+    /// Connects a worker of protocol version 4 that accepts tasks in advance.
+    pub(crate) fn newest_worker(&mut self, slots: u16, labels: &[&str]) -> usize {
+        let at = self.worker_with_window(4, "3.11.7", slots, 16);
+        self.simulation.send(self.workers[at].client, Extension::Join { labels: labels.to_vec() }.to_bytes());
+        at
+    }
+
     pub(crate) fn is_granted(&self, worker: usize, attempt: (Uuid, u32)) -> bool {
         self.workers[worker].answers.contains(&(attempt, true))
     }

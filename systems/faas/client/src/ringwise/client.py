@@ -20,7 +20,7 @@ from .calls import Call
 from .connection import AWAY_SECONDS_MAX, Connection, deadline, request_deadline, sentence
 from .data import DataStore
 from .errors import NoServiceError, ServiceError
-from .function import Function, TaskOptions, unwrapped
+from .function import Exceptions, Function, TaskOptions, unwrapped
 from .futures import TaskFuture
 from .groups import Group, member_fields
 from .initializer import Initializer
@@ -120,9 +120,14 @@ class Client(concurrent.futures.Executor, Tracker):
         queue: str | None = None,
         env: Mapping[str, str] | None = None,
         concurrency: int | None = None,
+        rate_limit: str | float | None = None,
+        retry_on: Exceptions | None = None,
+        dont_retry_on: Exceptions | None = None,
     ) -> Any:
         """Decorates a function so that it can also run on workers. See `TaskOptions` for the options."""
-        options = TaskOptions(retries, retry_delay, timeout, delay, priority, queue, env, concurrency)
+        options = TaskOptions(
+            retries, retry_delay, timeout, delay, priority, queue, env, concurrency, rate_limit, retry_on, dont_retry_on
+        )
         if function is not None:
             return Function(self, function, options)
         return lambda function: Function(self, function, options)
@@ -164,6 +169,8 @@ class Client(concurrent.futures.Executor, Tracker):
         until = None if timeout is None else time.monotonic() + timeout
         ahead = tasks_ahead(iterables, chunksize, buffersize)
         plain, options = unwrapped(function)
+        if options.rate_limit is not None:
+            chunksize = 1  # The service limits tasks, so the calls of a chunk would escape the limit.
         requests_until = request_deadline(timeout)
         with deadline(requests_until):
             prepared = self._prepare(in_chunks(plain) if chunksize > 1 else plain, options)
@@ -302,6 +309,8 @@ class Client(concurrent.futures.Executor, Tracker):
         self._connect()
         if settings := self._initializer.added_to(options.settings()):
             self._service.require("routing", "the options queue, env and concurrency")
+            if "runtime" in settings:
+                self._service.require("limits", "the options rate_limit, retry_on and dont_retry_on")
         return self._functions.prepare(function, settings, self._initializer.prefix)
 
     def _on_broken(self, error: BaseException, culprit: TaskFuture[Any]) -> None:

@@ -6,13 +6,34 @@ import functools
 import inspect
 import math
 import types
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
 
 from .futures import TaskFuture
 from .nested import reduce_function
 
 T = TypeVar("T")
+
+if TYPE_CHECKING:
+    Exceptions = type[BaseException] | str | Collection[type[BaseException] | str]
+else:
+    Exceptions = Any  # Python 3.8 cannot evaluate the type above.
+
+# The default of `retries` for a function with `retry_on`. It is Celery's default of `max_retries`.
+RETRIES_WITH_RETRY_ON = 3
+
+
+def class_names(classes: Exceptions | None) -> list[str]:
+    """Returns the names under which workers report these exception classes."""
+    if classes is None:
+        return []
+    if isinstance(classes, str):
+        return [classes]
+    if isinstance(classes, type) and issubclass(classes, BaseException):
+        return [f"{classes.__module__}.{classes.__qualname__}"]
+    if isinstance(classes, (tuple, list, set, frozenset)):
+        return sorted({name for each in classes for name in class_names(each)})
+    raise TypeError(f"retry_on and dont_retry_on take an exception class or a tuple of them, not {classes!r}")
 
 
 class TaskOptions(NamedTuple):
@@ -34,6 +55,12 @@ class TaskOptions(NamedTuple):
     """Environment variables that are set while the task runs."""
     concurrency: int | None = None
     """The maximum number of tasks that run at once. All functions with the same name share this limit."""
+    rate_limit: str | float | None = None
+    """How often tasks may start in the whole service, such as "10/s", "100/m" or "5/h". A number is per second."""
+    retry_on: Exceptions | None = None
+    """Only these exception classes and their subclasses are retried. `retries` then defaults to 3."""
+    dont_retry_on: Exceptions | None = None
+    """These exception classes and their subclasses are never retried, even if they match `retry_on`."""
 
     def changed_by(self, other: TaskOptions) -> TaskOptions:
         """Returns these options, overridden by those of `other` that are not None."""
@@ -42,15 +69,32 @@ class TaskOptions(NamedTuple):
     def fields(self) -> dict[str, Any]:
         """Returns the options that belong to a call, as JSON fields."""
         names = ("retries", "retry_delay_s", "timeout_s", "delay_s", "priority")
-        return {name: value for name, value in zip(names, self) if value is not None}
+        fields = {name: value for name, value in zip(names, self) if value is not None}
+        if self.retry_on is not None:
+            fields["retries"] = fields.get("retries", RETRIES_WITH_RETRY_ON) if class_names(self.retry_on) else 0
+        return fields
 
     def settings(self) -> dict[str, Any]:
         """Returns the options that belong to the function's registration, as JSON fields."""
-        settings = {"queue": self.queue, "env": dict(self.env) if self.env else None, "concurrency": self.concurrency}
+        env = dict(self.env) if self.env else None
+        settings: dict[str, Any] = {"queue": self.queue, "env": env, "concurrency": self.concurrency}
+        if self.rate_limit is not None or self.retry_on or self.dont_retry_on:
+            settings.update(
+                # The registration may reach an older service of a cluster, which refuses this runtime.
+                runtime="python+limits",
+                rate_limit=self.rate_limit,
+                retry_on=class_names(self.retry_on) or None,
+                dont_retry_on=class_names(self.dont_retry_on) or None,
+            )
         return {name: value for name, value in settings.items() if value is not None}
 
     def check(self) -> None:
         """Raises an error for values that JSON cannot represent. The service checks the ranges."""
+        rate = self.rate_limit
+        if not (rate is None or isinstance(rate, str) or (isinstance(rate, (int, float)) and math.isfinite(rate))):
+            raise TypeError(f'rate_limit must be a finite number or a string such as "10/s", not {rate!r}')
+        class_names(self.retry_on)
+        class_names(self.dont_retry_on)
         for name, value in self._asdict().items():
             if isinstance(value, float) and not math.isfinite(value):
                 raise ValueError(f"{name}={value} is not a finite number of seconds")
@@ -100,7 +144,7 @@ class Function(Generic[T]):
         return f"<ringwise function {getattr(self.function, '__qualname__', self.function)}>"
 
     def __reduce__(self) -> tuple[Any, ...]:
-        options = {**self.task_options._asdict(), **self.task_options.settings()}
+        options = {**self.task_options._asdict(), **self.task_options.settings(), "runtime": None}
         return reduce_function(self.function, {name: value for name, value in options.items() if value is not None})
 
     def submit(self, /, *args: Any, **kwargs: Any) -> TaskFuture[T]:
@@ -134,10 +178,15 @@ class Function(Generic[T]):
         queue: str | None = None,
         env: Mapping[str, str] | None = None,
         concurrency: int | None = None,
+        rate_limit: str | float | None = None,
+        retry_on: Exceptions | None = None,
+        dont_retry_on: Exceptions | None = None,
     ) -> Function[T]:
         """Returns the same function with different options, as in `area.options(priority=5).submit(3)`."""
         self._check_bound()
-        options = TaskOptions(retries, retry_delay, timeout, delay, priority, queue, env, concurrency)
+        options = TaskOptions(
+            retries, retry_delay, timeout, delay, priority, queue, env, concurrency, rate_limit, retry_on, dont_retry_on
+        )
         return Function(self._client, self.function, self.task_options.changed_by(options))
 
     def __set_name__(self, owner: type, name: str) -> None:

@@ -88,7 +88,7 @@ class StallWarnings:
                 break
             task_id = status["waiting_for"][0]
         reason = status.get("missing")
-        # A task that waits for its function's concurrency limit needs no attention.
-        if reason and "concurrency limit" not in reason and (reason != self.reason or now >= self.repeat_at):
+        # A task that waits for its function's concurrency or rate limit needs no attention.
+        if reason and "has reached its" not in reason and (reason != self.reason or now >= self.repeat_at):
             self.reason, self.repeat_at = reason, now + REPEAT_SECONDS_MIN
             LOG.warning("task %s of %s is waiting: %s", task_id, status.get("function", "a function"), reason)

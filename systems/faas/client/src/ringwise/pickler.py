@@ -55,6 +55,9 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
             self.functions.append(value)
         if isinstance(value, type) and reduced is not NotImplemented:
             SENT_CLASSES.add(value)
+            if issubclass(value, BaseException) and reduced[1][0] is kind:
+                # `retry_on` identifies a class by its qualified name, which cloudpickle omits.
+                reduced[1][3]["__qualname__"] = value.__qualname__
         slots = value.__dict__.get("__slots__") if isinstance(value, type) else None
         if slots and type(reduced) is tuple and reduced[1][0] is kind:
             # `__slots__` must be set when the class is created. cloudpickle sets it later, which changes the layout.

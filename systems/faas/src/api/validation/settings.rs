@@ -1,8 +1,8 @@
-//! The fields `queue`, `env` and `concurrency` of `POST /register_function`.
+//! The function's settings in `POST /register_function`.
 
 use super::ValidationError;
 use super::field_errors::{self, FieldErrors};
-use crate::functions::FunctionSettings;
+use crate::functions::{FunctionSettings, RateLimit, RetryFilter};
 use serde_json::Value;
 
 /// The maximum length of the worker label in the `queue` field, in bytes.
@@ -14,6 +14,9 @@ const ENV_BYTES_MAX: usize = 64 * 1024 - 1;
 
 /// The highest concurrency limit.
 const CONCURRENCY_MAX: i64 = 1_000_000;
+
+/// The maximum number of classes in `retry_on` or `dont_retry_on`. Their names have the same rules as labels.
+const CLASSES_MAX: usize = 100;
 
 /// Parses the settings in the body of a registration.
 pub(crate) fn function_settings(body: &[u8]) -> Result<FunctionSettings, ValidationError> {
@@ -28,6 +31,12 @@ pub(crate) fn function_settings(body: &[u8]) -> Result<FunctionSettings, Validat
     }
     let env = fields.get("env").filter(|env| !env.is_null()).map(|env| variables(env, &mut errors));
     let concurrency = errors.integer(fields, &["body", "concurrency"], (1, CONCURRENCY_MAX));
+    let given = |name: &str| fields.get(name).filter(|value| !value.is_null());
+    let rate_limit = given("rate_limit").and_then(|value| rate_limit(value, &mut errors));
+    // An empty `retry_on` is refused, because it could mean either all exceptions or none.
+    let [retry_on, dont_retry_on] = [("retry_on", 1), ("dont_retry_on", 0)].map(|(field, count_min)| {
+        given(field).and_then(|value| classes(value, field, count_min, &mut errors)).unwrap_or_default()
+    });
     if !errors.is_empty() {
         return Err(errors.finish());
     }
@@ -35,7 +44,34 @@ pub(crate) fn function_settings(body: &[u8]) -> Result<FunctionSettings, Validat
         queue: queue.map(Box::from),
         env: env.unwrap_or_default().into(),
         concurrency: concurrency.map(|limit| limit as u32),
+        rate_limit,
+        retry_filter: RetryFilter { retry_on, dont_retry_on },
     })
+}
+
+fn rate_limit(value: &Value, errors: &mut FieldErrors) -> Option<RateLimit> {
+    let limit =
+        value.as_str().map_or_else(|| RateLimit::parse(&value.as_number()?.to_string()), RateLimit::parse);
+    if limit.is_none() {
+        let message =
+            "a rate limit has the form 10/s, 100/m or 0.5/h, from one task a day to a million a second";
+        errors.add(&["body", "rate_limit"], message, "value_error.rate_limit");
+    }
+    limit
+}
+
+/// Returns the names of exception classes, one on each line.
+fn classes(value: &Value, field: &str, count_min: usize, errors: &mut FieldErrors) -> Option<Box<str>> {
+    let list = value.as_array().filter(|list| (count_min..=CLASSES_MAX).contains(&list.len()));
+    let names: Option<Vec<&str>> =
+        list.and_then(|list| list.iter().map(|name| name.as_str().filter(|name| is_label(name))).collect());
+    if names.is_none() {
+        let message = format!(
+            "ensure this value is a list of {count_min} to {CLASSES_MAX} class names, such as shop.errors.Busy"
+        );
+        errors.add(&["body", field], &message, "value_error.classes");
+    }
+    names.map(|names| names.join("\n").into())
 }
 
 fn is_label(text: &str) -> bool {

@@ -1,7 +1,7 @@
 //! The first frame that a worker sends, with its identity and capacity.
 
 use super::frame_writer::FrameWriter;
-use super::{VERSION, VERSION_WITH_EXTENSIONS, VERSION_WITH_PARTS};
+use super::{VERSION, VERSION_WITH_CLASSES, VERSION_WITH_EXTENSIONS, VERSION_WITH_PARTS};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
 
@@ -11,6 +11,9 @@ const SPEAKS_PARTS: u16 = 1 << 15;
 
 /// Like `SPEAKS_PARTS`, for [`VERSION_WITH_EXTENSIONS`].
 const SPEAKS_EXTENSIONS: u16 = 1 << 14;
+
+/// Like `SPEAKS_PARTS`, for [`VERSION_WITH_CLASSES`].
+const SPEAKS_CLASSES: u16 = 1 << 13;
 
 /// How a worker gets its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +27,7 @@ pub enum WorkerMode {
 /// A worker's identity and capacity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Registration<'a> {
-    /// The worker's protocol version, from [`VERSION`] to [`VERSION_WITH_EXTENSIONS`].
+    /// The worker's protocol version, which is at least [`VERSION`].
     pub version: u16,
     /// The worker's ID, which is constant for the life of its process.
     pub worker: Uuid,
@@ -70,12 +73,14 @@ impl<'a> Registration<'a> {
             restrictions: body.u16()?,
             remarks: body.text()?,
         };
-        if registration.restrictions & SPEAKS_EXTENSIONS != 0 {
+        if registration.restrictions & SPEAKS_CLASSES != 0 {
+            registration.version = VERSION_WITH_CLASSES;
+        } else if registration.restrictions & SPEAKS_EXTENSIONS != 0 {
             registration.version = VERSION_WITH_EXTENSIONS;
         } else if registration.restrictions & SPEAKS_PARTS != 0 {
             registration.version = VERSION_WITH_PARTS;
         }
-        registration.restrictions &= !(SPEAKS_PARTS | SPEAKS_EXTENSIONS);
+        registration.restrictions &= !(SPEAKS_PARTS | SPEAKS_EXTENSIONS | SPEAKS_CLASSES);
         Ok(registration)
     }
 
@@ -84,7 +89,8 @@ impl<'a> Registration<'a> {
         let speaks = match self.version {
             ..=VERSION => 0,
             VERSION_WITH_PARTS => SPEAKS_PARTS,
-            _ => SPEAKS_PARTS | SPEAKS_EXTENSIONS,
+            VERSION_WITH_EXTENSIONS => SPEAKS_PARTS | SPEAKS_EXTENSIONS,
+            _ => SPEAKS_PARTS | SPEAKS_EXTENSIONS | SPEAKS_CLASSES,
         };
         frame
             .text(self.python)

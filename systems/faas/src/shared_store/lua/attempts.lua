@@ -22,6 +22,26 @@ local function backoff(first, count, longest)
   return math.min(first * 2 ^ math.min(count, 20), longest)
 end
 
+-- Whether the task's function allows a retry after an exception with these classes. See functions/retry_filter.rs.
+local function may_retry(task, classes)
+  local called = classes ~= '' and load_function(task.function_id)
+  if not called then
+    return true
+  end
+  local is_class = {}
+  for class in string.gmatch(classes, '[^\n]+') do
+    is_class[class], is_class[string.match(class, '^.*%.(.*)') or class] = true, true
+  end
+  local function has_any(names)
+    for name in string.gmatch(names, '[^\n]+') do
+      if is_class[name] then
+        return true
+      end
+    end
+  end
+  return (not called.retry_on or has_any(called.retry_on)) and not has_any(called.dont_retry_on or '')
+end
+
 -- Each of these functions reads the rest of one report. It returns a reason if it refuses the report.
 local reports = {}
 
@@ -34,6 +54,7 @@ end
 
 function reports.result(task, attempt)
   local state, result = next_text(), next_result()
+  local classes = state == 'failed' and next_text()
   if not is_open(task, attempt) then
     return add(totals, 'all_late', 1)
   elseif result.data ~= '' and next(find_missing_data(result.data, {})) then
@@ -45,7 +66,7 @@ function reports.result(task, attempt)
   task.attempts = attempt
   local extra = task.extra
   local retried = extra.retried or 0
-  if state ~= 'failed' or retried >= (extra.retries or 0) then
+  if state ~= 'failed' or retried >= (extra.retries or 0) or not may_retry(task, classes) then
     return finish(task, state, result)
   end
   enqueue(task, now + backoff(extra.retry_delay or 0, retried, RETRY_DELAY_MAX))
@@ -73,6 +94,9 @@ function reports.returned(task, attempt)
   if is_held(task, attempt) then
     enqueue(task)
     task.attempts, task.holder = attempt - 1, ''
+    if task.extra.start then
+      rates.undo_start(task)
+    end
   end
 end
 

@@ -51,14 +51,18 @@ end
 
 -- Claims up to `count` tasks of a lane, and ends the lane's turn. The first `free` tasks get a slot, and their
 -- positions are added to `claim.running`. The others are prefetched. Returns the number of tasks that it took.
-local function claim_from(route, lane, count, free, claim)
+local function claim_from(route, lane, called, count, free, claim)
   local key, taken = 'lane:' .. lane, 0
+  local has_rate_limit = called and called.interval
   for _, id in ipairs(prefetch_tasks(call('ZRANGE', key, '0', count - 1))) do
     local task = load_task(id)
     taken = taken + 1
     if task and task.state == 'queued' then
       hold(task, task.attempts + 1, caller, taken > free)
       task.sent = now
+      if has_rate_limit then
+        rates.record_start(called, task)
+      end
       claim.ids[#claim.ids + 1], claim.attempts[#claim.attempts + 1] = id, task.attempts
       claim.running[#claim.running + 1] = taken <= free and #claim.ids or nil
       claim.bytes = claim.bytes + task.call_bytes
@@ -88,16 +92,20 @@ local function claim_for(kind, offer, is_short, routes, claim)
     end
     local function_id = parse_lane(lane)
     local called = load_function(function_id)
-    -- A prefetched task would use up its function's concurrency limit without running.
-    local may_prefetch = is_short[function_id] and concurrency_left(called) == math.huge
+    local places = concurrency_left(called)
+    local allowed = called and called.interval and math.min(places, rates.left(called)) or places
+    -- A prefetched task would use up its function's limits without running.
+    local may_prefetch = is_short[function_id] and allowed == math.huge
     local room = math.min((may_prefetch and offer.reserve or offer.free) - taken, STEP - #claim.ids)
-    if concurrency_left(called) <= 0 then
+    if places <= 0 then
       block_lane(route, lane, called.scope)
+    elseif allowed <= 0 then
+      rates.throttle_lane(route, lane, called)
     elseif room <= 0 or claim.bytes >= CLAIM_BYTES then
       break
     else
-      local count = math.min(math.ceil(room / lanes), concurrency_left(called))
-      taken = taken + claim_from(route, lane, count, offer.free - taken, claim)
+      local count = math.min(math.ceil(room / lanes), allowed)
+      taken = taken + claim_from(route, lane, called, count, offer.free - taken, claim)
     end
   end
   return true

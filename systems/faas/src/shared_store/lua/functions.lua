@@ -93,7 +93,12 @@ function operations.register()
     level = next_number(),
     concurrency = next_number(),
     description = next_text(),
+    interval = next_number(),
   }
+  for _, name in ipairs({ 'rate_limit', 'retry_on', 'dont_retry_on' }) do
+    local text = next_text()
+    new[name] = text ~= '' and text or nil
+  end
   local known = may_reuse and call('HGET', 'function_digests', new.digest)
   if known then
     ignore_memory_limit()

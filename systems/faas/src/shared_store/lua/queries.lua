@@ -21,12 +21,15 @@ function operations.status()
     return {}
   end
   local called = not HAS_ENDED[task.state] and not is_leased(task) and load_function(task.function_id)
+  local is_limited = called and task.state == 'queued'
+    and (concurrency_left(called) <= 0 or called.interval and rates.left(called) <= 0)
   return {
     describe_task(task),
     task.extra.first_inputs or '',
     table.concat(call('ZRANGE', 'awaited:' .. task.sequence, 0, LISTED_INPUTS_MAX - 1)),
     called and { route_of(called, task.extra.level or 0), live_kinds() } or false,
-    called and concurrency_left(called) <= 0 and called.concurrency or false,
+    is_limited and called.concurrency or false,
+    is_limited and called.rate_limit or '',
   }
 end
 

@@ -56,6 +56,20 @@ local function open_lane(lane)
   end
 end
 
+-- Opens lanes that have waited for a limit. The lane with the oldest task gets the first turn, so that none starves.
+local function open_oldest_first(lanes)
+  if #lanes > 1 then
+    local oldest = {}
+    for _, lane in ipairs(lanes) do
+      oldest[lane] = select(2, lowest('lane:' .. lane)) or 0
+    end
+    table.sort(lanes, function(first, second) return oldest[first] < oldest[second] end)
+  end
+  for _, lane in ipairs(lanes) do
+    open_lane(lane)
+  end
+end
+
 local function close_lane(route, lane)
   open_lanes[lane] = nil
   call('ZREM', 'route:' .. route.name, lane)
@@ -79,9 +93,7 @@ local function unblock_lanes(scope)
   local counts = scope_counts[scope]
   if counts.is_blocked == 1 then
     counts.is_blocked = 0
-    for _, lane in ipairs(call('SMEMBERS', 'blocked:' .. scope)) do
-      open_lane(lane)
-    end
+    open_oldest_first(call('SMEMBERS', 'blocked:' .. scope))
     call('DEL', 'blocked:' .. scope)
   end
 end
@@ -101,6 +113,9 @@ local function close_if_empty(route, lane, called)
   close_lane({ name = route }, lane)
   if called then
     write('SREM', 'blocked:' .. called.scope, lane)
+    if called.interval then
+      write('ZREM', 'throttled', lane)
+    end
   end
   return true
 end

@@ -30,6 +30,7 @@ local RECORD = '<sssssddddddd'
 --   data, result_data        the concatenated IDs of large data
 --   group, group_name        the scope and the name of the group
 --   lost, retried            the numbers of attempts that were lost, and that raised an exception
+--   start                    the latest start under a rate limit, see rates.lua
 --   waiting_for              the number of unfinished inputs, if the task has inputs
 --   first_inputs             the concatenated IDs of the inputs that a status shows
 --   pins                     the number of tasks that need this task's result

@@ -1,0 +1,60 @@
+//! Retries by exception type.
+//!
+//! The service never unpickles an exception. A slot therefore reports the names of the exception's class and of all its base classes, and
+//! the task's owner compares them with the names in the function's settings. Every list of names has one name on each line.
+
+use crate::encoding::BodyReader;
+
+/// The opcodes PROTO 4 and BINBYTES, with which `python/exception_classes.py` begins the names. POP follows the names.
+const CLASSES_OPENING: &[u8] = b"\x80\x04B";
+
+const TIMEOUT_CLASSES: &str =
+    "builtins.TimeoutError\nbuiltins.OSError\nbuiltins.Exception\nbuiltins.BaseException";
+/// The classes of any other failure that the function did not raise, such as a crash.
+const OTHER_CLASSES: &str = "builtins.Exception\nbuiltins.BaseException";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RetryFilter {
+    /// The classes that are retried. If the list is empty, all classes are.
+    pub retry_on: Box<str>,
+    /// The classes that are never retried.
+    pub dont_retry_on: Box<str>,
+}
+
+impl RetryFilter {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.retry_on.is_empty() && self.dont_retry_on.is_empty()
+    }
+
+    /// Whether an exception with these classes may be retried. A name without a dot matches a class of any module. `may_retry` in
+    /// `shared_store/lua/attempts.lua` must agree with this method.
+    pub(crate) fn allows(&self, classes: &str) -> bool {
+        let has =
+            |name: &str| classes.lines().any(|class| class == name || class.rsplit('.').next() == Some(name));
+        (self.retry_on.is_empty() || self.retry_on.lines().any(has)) && !self.dont_retry_on.lines().any(has)
+    }
+}
+
+/// Splits the exception in a worker's report into the names of its classes and its pickle.
+pub(crate) fn split_classes(exception: &[u8], is_timeout: bool) -> (&str, &[u8]) {
+    let reported = exception.strip_prefix(CLASSES_OPENING).and_then(|rest| {
+        let mut rest = BodyReader(rest);
+        let classes = core::str::from_utf8(rest.bytes().ok()?).ok()?;
+        Some((classes, rest.0.strip_prefix(b"0")?))
+    });
+    reported.unwrap_or((if is_timeout { TIMEOUT_CLASSES } else { OTHER_CLASSES }, exception))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn incomplete_names_leave_the_exception_unchanged() {
+        let exception = b"\x80\x04B\x03\0\0\0a.B0pickle";
+        assert_eq!(split_classes(exception, false), ("a.B", &b"pickle"[..]));
+        for end in 0..=10 {
+            assert_eq!(split_classes(&exception[..end], false), (OTHER_CLASSES, &exception[..end]));
+        }
+    }
+}

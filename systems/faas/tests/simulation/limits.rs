@@ -1,0 +1,122 @@
+//! Tests rate limits, and concurrency limits among functions that share a name, on several cores.
+
+use crate::played::{Played, call, function};
+use crate::scenario::NODE;
+use faas::config::Limits;
+use serde_json::{Value, json};
+use sim::for_seeds;
+use std::time::Duration;
+
+const SEEDS: u64 = 8;
+const SECOND: Duration = Duration::from_secs(1);
+
+fn start(seed: u64) -> Played {
+    Played::new(seed, 1 + (seed % 4) as u16, Limits::default())
+}
+
+/// Registers a function with these settings, and submits `count` tasks, each of which may be retried once.
+fn submit(played: &mut Played, name: &str, mut settings: Value, count: usize) {
+    settings["name"] = name.into();
+    settings["payload"] = function(name, None)["payload"].take();
+    let answer = played.ask("POST", "/register_function", settings).1;
+    let body = call(answer["function_id"].as_str().expect("registration failed"), &json!({"retries": 1}));
+    assert_eq!(played.ask("POST", "/execute_functions", json!({"tasks": vec![body; count]})).0, 201);
+}
+
+#[test]
+fn rate_is_reached_but_not_exceeded_by_tasks_and_their_retries() {
+    for_seeds(SEEDS, |seed| {
+        let mut played = start(seed);
+        let workers = [(); 3].map(|()| played.newest_worker(2, &[]));
+        let until = played.simulation.now() + 4 * SECOND;
+        submit(&mut played, "f", json!({"rate_limit": "10/s"}), 30);
+        submit(&mut played, "f", json!({"rate_limit": "600/m"}), 30);
+        let mut starts = 0;
+        while played.simulation.now() < until {
+            for worker in workers {
+                if let Some(task) = played.task_within(worker, Duration::from_millis(1)) {
+                    starts += 1;
+                    played.fail(worker, task);
+                }
+            }
+        }
+        assert!((36..=41).contains(&starts), "{starts} tasks have started");
+    });
+}
+
+#[test]
+fn interval_outlasts_restarts_and_clock_steps_and_delays_no_other_function() {
+    for_seeds(SEEDS, |seed| {
+        let mut played = start(seed);
+        let mut worker = played.newest_worker(1, &[]);
+        submit(&mut played, "f", json!({"rate_limit": "6/m"}), 5);
+        let task = played.task(worker);
+        played.complete(worker, task, b"value");
+        for cores in [3, 2] {
+            assert_eq!(played.task_within(worker, 2 * SECOND), None);
+            played.simulation.kill(NODE);
+            played.simulation.set_cores(NODE, cores);
+            played.simulation.restart(NODE);
+            worker = played.newest_worker(1, &[]);
+        }
+        submit(&mut played, "other", json!({}), 1);
+        let task = played.task_within(worker, SECOND).expect("the other function should not wait");
+        played.complete(worker, task, b"value");
+        played.simulation.step_clocks(&[NODE]);
+        assert_eq!(played.task_within(worker, 4 * SECOND), None);
+        assert!(played.task_within(worker, 3 * SECOND).is_some(), "the interval has begun again");
+    });
+}
+
+#[test]
+fn no_burst_follows_busy_workers_and_a_returned_task_keeps_its_start() {
+    for_seeds(SEEDS, |seed| {
+        let mut played = start(seed);
+        let busy = played.newest_worker(1, &[]);
+        submit(&mut played, "f", json!({"rate_limit": "1/s"}), 9);
+        let task = played.task(busy);
+        played.complete(busy, task, b"value");
+        played.task(busy);
+        assert_eq!(played.task_within(busy, 2 * SECOND + SECOND / 2), None, "a task was prefetched");
+        let idle = played.newest_worker(8, &[]);
+        let task = played.task(idle);
+        assert_eq!(played.task_within(idle, SECOND / 4), None);
+        played.return_task(idle, task);
+        let next = played.newest_worker(8, &[]);
+        assert!(played.task_within(next, SECOND / 4).is_some());
+    });
+}
+
+#[test]
+fn task_whose_worker_has_gone_does_not_keep_the_permit() {
+    for_seeds(SEEDS, |seed| {
+        let mut played = start(seed);
+        let labelled = played.newest_worker(1, &["gpu"]);
+        submit(&mut played, "f", json!({"rate_limit": "1/s", "queue": "gpu"}), 4);
+        let task = played.task(labelled);
+        played.complete(labelled, task, b"value");
+        played.simulation.run_for(SECOND / 2);
+        played.lose(labelled);
+        let plain = played.newest_worker(1, &[]);
+        submit(&mut played, "f", json!({"rate_limit": "1/s"}), 1);
+        assert!(played.task_within(plain, 2 * SECOND).is_some());
+    });
+}
+
+#[test]
+fn concurrency_counts_all_tasks_of_a_name_against_the_limit_of_each() {
+    for_seeds(SEEDS, |seed| {
+        let mut played = start(seed);
+        let worker = played.newest_worker(8, &[]);
+        submit(&mut played, "f", json!({}), 1);
+        let unlimited = played.task(worker);
+        submit(&mut played, "f", json!({"concurrency": 1}), 1);
+        assert_eq!(played.task_within(worker, SECOND / 4), None);
+        submit(&mut played, "f", json!({"concurrency": 2}), 1);
+        let looser = played.task(worker);
+        played.complete(worker, looser, b"value");
+        assert_eq!(played.task_within(worker, SECOND / 4), None);
+        played.complete(worker, unlimited, b"value");
+        played.task(worker);
+    });
+}
