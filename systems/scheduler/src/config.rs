@@ -154,6 +154,9 @@ pub struct Settings {
     pub serves_front_page: bool,
     /// The command-line options that a replacement of this node should have.
     pub options: Vec<String>,
+    /// The number of programs for which the node has descriptors and process IDs, if that is known.
+    #[doc(hidden)]
+    pub slots: Option<u64>,
 }
 
 impl From<Config> for Settings {
@@ -182,6 +185,7 @@ impl From<Config> for Settings {
             sendmail: "/usr/sbin/sendmail".into(),
             serves_front_page: false,
             options: Vec::new(),
+            slots: None,
         }
     }
 }

@@ -10,20 +10,24 @@
 mod liveness;
 mod placement;
 mod reservation;
+mod shares;
 #[cfg(test)]
 mod tests;
 mod worker_status;
 
 pub(crate) use placement::{Candidate, exclude_leader, waiting_reason};
+pub(crate) use shares::Shares;
 
 use crate::job::{Demand, Job, JobId, JobState, Size};
 use crate::lease::{Confirmations, LEASE};
 use crate::message::Heartbeat;
+use crate::state_machine::hung::HungJobs;
 use crate::state_machine::{Change, JobStore, Origin};
 use core::time::Duration;
 use machine::{Instant, Now, Rng};
 use reservation::{HeldJob, RESERVE_AFTER, Reservations};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use worker_status::WorkerStatus;
 
 /// The maximum number of uncommitted assignments. At this limit, the leader assigns no more jobs until some assignments have been
@@ -66,8 +70,7 @@ struct Stamp {
 struct PendingAssignment {
     worker: u16,
     proposed: Stamp,
-    cpu_milli: u64,
-    memory_mb: u64,
+    size: Size,
 }
 
 /// The state that a node keeps while it is the leader. It is reset for each term.
@@ -101,6 +104,9 @@ pub(crate) struct Leader {
     /// For each demand, the time since which its jobs have been skipped. A demand is skipped when no worker
     /// has room for it, although some worker still has room for smaller jobs.
     passed_since: BTreeMap<Demand, Instant>,
+    /// The jobs that hang, and the time of the next search for them.
+    pub(crate) hung: Arc<HungJobs>,
+    pub(crate) search_hung_at: Instant,
     purge_at: Instant,
     /// This is false after a step of the cluster's time, which can make new results look old.
     pub(crate) are_ages_known: bool,
@@ -126,6 +132,8 @@ impl Leader {
             missing: BTreeMap::new(),
             backing_off: BTreeMap::new(),
             passed_since: BTreeMap::new(),
+            hung: Arc::default(),
+            search_hung_at: now,
             purge_at: now,
             are_ages_known: true,
             store_clock: (0, now),
@@ -223,8 +231,15 @@ impl Leader {
             return;
         }
         let mut workers = self.candidates(now, store, takes_jobs);
-        if workers.iter().all(Candidate::is_full) {
+        let hung = Arc::clone(&self.hung);
+        let needs_room = hung.is_empty() && !store.waiting_demands().any(|demand| demand.size.is_zero());
+        let is_full = |workers: &[Candidate]| needs_room && workers.iter().all(Candidate::is_full);
+        if is_full(&workers) {
             return;
+        }
+        let mut shares = Shares::new(store, &hung);
+        for (id, pending) in &self.assigning {
+            store.job(*id).into_iter().for_each(|job| shares.add(job, pending.worker));
         }
         let (mut skipped, mut reservations) = (0, Reservations::default());
         let passed_before = core::mem::take(&mut self.passed_since);
@@ -233,8 +248,7 @@ impl Leader {
         let mut waiting =
             store.waiting_that(|demand| workers.iter().any(|each| each.suits(demand, profiles)));
         while let Some(job) = waiting.next().and_then(|id| store.job(id)) {
-            let is_full = workers.iter().all(Candidate::is_full);
-            if is_full || self.assigning.len() >= ASSIGNING_MAX {
+            if is_full(&workers) || self.assigning.len() >= ASSIGNING_MAX {
                 break;
             }
             if self.assigning.contains_key(&job.id)
@@ -248,17 +262,29 @@ impl Leader {
             let demand = job.spec.demand();
             let size = demand.size;
             let mut eligible = placement::eligible(&demand, &workers, profiles, self.me);
-            if !eligible.iter().any(|each| each.has_room_for(size)) {
+            eligible.retain(|each| shares.has_slot(job, each.worker));
+            let has_room = |workers: &[Candidate]| workers.iter().any(|each| each.has_room_for(size));
+            if !has_room(&eligible) {
+                eligible.iter_mut().for_each(|each| shares.lend(job, each));
+            }
+            if !has_room(&eligible) {
+                // A job that waits for its own runs must not hold up other jobs of its size, or reserve a worker.
+                if eligible.is_empty() || shares.is_hung(job) {
+                    continue;
+                }
                 let since = passed_before.get(&demand).copied().unwrap_or(now);
                 self.passed_since.insert(demand, since);
                 if now.since(since) >= RESERVE_AFTER && skipped < SKIPPED_MAX {
-                    reservations.reserve(size, &eligible, self.held_jobs(now, store));
+                    reservations.reserve(size, &eligible, self.held_jobs(now, store, &shares));
                 }
                 waiting.skip_demand();
             }
             eligible.retain(|each| reservations.allow(&job.spec, each.worker));
             match placement::choose(&job.spec, &eligible, &mut self.rng) {
-                Some(choice) => actions.push(self.assign(now, job, choice, &mut workers)),
+                Some(choice) => {
+                    shares.add(job, choice.0);
+                    actions.push(self.assign(now, job, choice, &mut workers));
+                }
                 None if skipped < SKIPPED_MAX => skipped += 1,
                 None => waiting.skip_demand(),
             }
@@ -273,24 +299,23 @@ impl Leader {
         (worker, why): (u16, String),
         workers: &mut [Candidate],
     ) -> Action {
-        let Size { cpu_milli, memory_mb } = job.spec.size();
+        let size = job.spec.size();
         let chosen = workers
             .iter_mut()
             .find(|each| each.worker == worker)
             .expect("the chosen worker is among the candidates");
-        chosen.assigned_cpu_milli += cpu_milli;
-        chosen.assigned_memory_mb += memory_mb;
+        chosen.add(size);
         let (id, attempt) = (job.id, job.attempt + 1);
         let proposed = Stamp { attempt, at: now };
-        self.assigning.insert(id, PendingAssignment { worker, proposed, cpu_milli, memory_mb });
+        self.assigning.insert(id, PendingAssignment { worker, proposed, size });
         let boot_id = self.workers.get(&worker).map_or(0, |worker| worker.heartbeat.boot_id);
         Action::Propose(Change::Assigned { id, attempt, worker, boot_id, why })
     }
 
-    /// Returns the jobs that workers hold. This leader does not know how long the jobs started by a previous leader have been running, so
-    /// it assumes that they have just begun.
-    fn held_jobs(&self, now: Instant, store: &JobStore) -> Vec<HeldJob> {
-        let held = store.with_workers().filter_map(|job| {
+    /// Returns the jobs that workers hold, except those that hang. This leader does not know how long the jobs started by a previous leader
+    /// have been running, so it assumes that they have just begun.
+    fn held_jobs(&self, now: Instant, store: &JobStore, shares: &Shares<'_>) -> Vec<HeldJob> {
+        let held = store.with_workers().filter(|job| !shares.is_hung(job)).filter_map(|job| {
             let ran = self.run_sent.get(&job.id).map_or(Duration::ZERO, |sent| now.since(sent.at));
             let left = Duration::from_millis(job.spec.timeout_ms).saturating_sub(ran);
             Some(HeldJob { left, worker: job.worker?, size: job.spec.size() })
@@ -330,14 +355,11 @@ impl Leader {
                 found.insert(*number, candidate);
             }
         }
-        let assigned = store
-            .with_workers()
-            .filter_map(|job| Some((job.worker?, job.spec.cpu_milli, job.spec.memory_mb)));
-        let assigning = self.assigning.values().map(|each| (each.worker, each.cpu_milli, each.memory_mb));
-        for (worker, cpu_milli, memory_mb) in assigned.chain(assigning) {
+        let assigned = store.with_workers().filter_map(|job| Some((job.worker?, job.spec.size())));
+        let assigning = self.assigning.values().map(|each| (each.worker, each.size));
+        for (worker, size) in assigned.chain(assigning) {
             if let Some(candidate) = found.get_mut(&worker) {
-                candidate.assigned_cpu_milli += cpu_milli;
-                candidate.assigned_memory_mb += memory_mb;
+                candidate.add(size);
             }
         }
         let has_full_disk = found.keys().any(|worker| store.topics.workers.is_disk_low(*worker));

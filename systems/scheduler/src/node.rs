@@ -8,11 +8,13 @@ pub(crate) mod bulk;
 mod clock;
 mod crash;
 mod discovery;
+mod disk_notices;
 mod files;
 mod leases;
 mod logs;
 mod mail;
 mod membership;
+mod pace;
 mod peer_messages;
 mod problems;
 mod proposals;
@@ -24,12 +26,14 @@ mod schedules;
 mod shutdown;
 mod status;
 mod storage;
+mod unlogged_starts;
 mod upgrade;
 mod waiting;
 mod webhooks;
 
 pub(crate) use requests::{ReadKind, RequestOutcome};
 pub(crate) use status::MemberStatus;
+pub(crate) use unlogged_starts::UNLOGGED_STARTS;
 pub(crate) use waiting::WaitingReasons;
 
 use crate::chunks::ChunkStore;
@@ -42,7 +46,6 @@ use crate::state_machine::JobStore;
 use crate::worker::Worker;
 use crate::workspace::Workspaces;
 use consensus::Group;
-use core::time::Duration;
 use discovery::Discovery;
 use files::CopyGoal;
 use logs::Logs;
@@ -50,6 +53,7 @@ use machine::{
     ChildEvent, ChildId, ConnId, Context, CoreId, DisconnectReason, Input, Instant, NodeId, PipeKind, Rng,
     Seed, ShardInfo, TimerId,
 };
+use pace::Pace;
 use peer_messages::Peer;
 use proposals::Proposals;
 use reconfiguration::Reconfiguration;
@@ -59,6 +63,7 @@ use shutdown::Shutdown;
 use state::clock_steps::ClockSteps;
 use std::collections::BTreeMap;
 use storage::Storage;
+use unlogged_starts::UnloggedStarts;
 use web::RequestId;
 
 /// The core on which the node runs.
@@ -70,18 +75,6 @@ pub(crate) const ADVANCE: TimerId = TimerId(1);
 pub(crate) const RAFT: TimerId = TimerId(2);
 /// The timer for [`Node::tick`].
 pub(crate) const TICK: TimerId = TimerId(3);
-
-/// The tick interval while there is work to do. Each tick sends a heartbeat.
-const TICK_EVERY: Duration = Duration::from_millis(100);
-
-/// The tick interval while the cluster is idle. It is longer than `TICK_EVERY`, because each heartbeat wakes every other node. It is less
-/// than half of `LEASE`, the period of silence after which a node is considered dead. When a job arrives in an idle cluster, all nodes tick
-/// immediately.
-const IDLE_TICK_EVERY: Duration = Duration::from_millis(700);
-
-/// The factor by which Raft's own heartbeats slow down while the cluster is idle. The election timeout, which is up to
-/// 600 ms, grows by the same factor. The factor cannot be larger, because a dead leader must be detected within 2 s.
-const IDLE_SLOWDOWN: u32 = 3;
 
 /// The maximum number of rounds in [`Node::advance`] before it yields to other events.
 const ROUNDS_MAX: usize = 16;
@@ -103,6 +96,9 @@ pub struct Node {
     logged_joining_reason: Option<String>,
     store: JobStore,
     storage: Storage,
+    pub(crate) unlogged_starts: UnloggedStarts,
+    /// Whether the disk was full when `watch_disk` last examined it.
+    reported_disk_low: Option<bool>,
     pub(crate) chunks: ChunkStore,
     pub(crate) workspaces: Workspaces,
     copy_goal: CopyGoal,
@@ -122,6 +118,7 @@ pub struct Node {
     discovery: Discovery,
     reconfiguration: Reconfiguration,
     heartbeats: u64,
+    pace: Pace,
     /// The time of the last tick. Setting it to zero triggers a tick immediately.
     ticked_at: Instant,
     /// A recent wall-clock time, in Unix milliseconds. It is used only for display.
@@ -163,6 +160,8 @@ impl Node {
             logged_joining_reason: None,
             store: JobStore::default(),
             storage: Storage::default(),
+            unlogged_starts: UnloggedStarts::default(),
+            reported_disk_low: None,
             chunks: ChunkStore::new(number, boot_id, settings.data_dir.clone(), config.result_ttl),
             workspaces: Workspaces::new(settings, seed.stream("workspaces")),
             copy_goal: CopyGoal::default(),
@@ -180,6 +179,7 @@ impl Node {
             discovery,
             reconfiguration: Reconfiguration::default(),
             heartbeats: 0,
+            pace: Pace::default(),
             ticked_at: Instant::ZERO,
             wall_ms: 0,
             clock_steps: ClockSteps::default(),
@@ -221,6 +221,7 @@ impl Node {
     /// Starts the node once its data has been recovered.
     pub(crate) fn start(&mut self, cx: &mut impl Cx) {
         self.restore_jobs();
+        self.unlogged_starts = UnloggedStarts::open(&self.settings, cx);
         self.raft.on_start(cx.now());
         self.check_identity();
         self.connect_members(cx);
@@ -250,7 +251,9 @@ impl Node {
             (self.config.hooks.crash)(point);
         }
         if self.is_active() {
-            self.raft.set_slowdown(cx.now(), if self.is_idle() { IDLE_SLOWDOWN } else { 1 });
+            let leads_all = self.is_leader() && self.peers.values().all(|peer| peer.is_alive(cx.now()));
+            let slowdown = self.pace.slowdown(cx.now(), self.is_idle(), leads_all);
+            self.raft.set_slowdown(cx.now(), slowdown);
         }
         let is_done = (0..ROUNDS_MAX).any(|_| !self.advance_once(cx));
         self.continue_snapshot(cx);
@@ -261,8 +264,7 @@ impl Node {
         self.send_log_lines(cx);
         self.complete_shutdown(cx);
         self.wall_ms = cx.clocks().wall.millis();
-        let tick_every = if self.is_idle() { IDLE_TICK_EVERY } else { TICK_EVERY };
-        let tick_at = self.ticked_at + tick_every;
+        let tick_at = self.ticked_at + self.pace.tick_interval(self.is_idle());
         cx.set_timer_at(
             TICK,
             self.schedule_timer.due_at.take().map_or(tick_at, |due_at| due_at.min(tick_at)),
@@ -305,6 +307,7 @@ impl Node {
 
     /// Sends a heartbeat, and fails requests that have timed out.
     pub(crate) fn tick(&mut self, cx: &mut impl Cx) {
+        self.pace.on_tick(cx.clocks());
         let previous = core::mem::replace(&mut self.ticked_at, cx.now());
         if !self.is_stopped {
             if previous != Instant::ZERO {

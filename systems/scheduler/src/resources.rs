@@ -63,10 +63,15 @@ pub(crate) struct LoadSensor {
     pub(crate) process: Option<ChildId>,
     output: Option<ConnId>,
     /// Whether the last line had the word `full`, which means that a disk of the node has almost no space.
-    pub(crate) is_disk_low: bool,
+    is_disk_low: Option<bool>,
 }
 
 impl LoadSensor {
+    /// Returns `None` while the first sample is pending.
+    pub(crate) fn is_disk_low(&self) -> Option<bool> {
+        self.is_disk_low.or(self.process.is_none().then_some(false))
+    }
+
     /// Registers a child's pipe if it belongs to the sensor, and returns whether it does.
     pub(crate) fn on_open(&mut self, conn: ConnId, child: ChildId) -> bool {
         let is_own = self.process == Some(child);
@@ -90,7 +95,7 @@ impl LoadSensor {
         let end = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         for line in String::from_utf8_lossy(&bytes[..end]).lines() {
             resources.update(line);
-            self.is_disk_low = line.contains(" full");
+            self.is_disk_low = Some(line.contains(" full"));
         }
         let is_too_long = bytes.len() - end > LINE_MAX;
         input.consume(if is_too_long { bytes.len() } else { end });

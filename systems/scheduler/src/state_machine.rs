@@ -42,7 +42,9 @@ mod transitions;
 pub(crate) mod workers;
 
 pub use apply_result::{ApplyResult, Rejection};
-pub(crate) use definitions::{DefinitionChange, DefinitionFile, Definitions, JobDefinition, Schedule};
+pub(crate) use definitions::{
+    Cause, DefinitionChange, DefinitionFile, Definitions, JobDefinition, Schedule, hung,
+};
 pub use entry::{Change, Entry, Origin};
 pub use job_store::Counts;
 pub(crate) use operation::{OPERATION_BYTES_MAX, OperationEntry};

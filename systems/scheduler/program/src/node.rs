@@ -3,6 +3,7 @@
 pub(super) mod isolation;
 mod join;
 pub(super) mod removal;
+mod slots;
 
 use super::cluster::{self, ClusterNode};
 use super::{CLIENTS, Work, load_monitor};
@@ -277,6 +278,7 @@ fn settings(args: &NodeOptions, config: Config, key: Option<Key>) -> Settings {
     settings.options.extend(
         work.logins.read_token_file.iter().map(|file| format!("--read-token-file={}", file.display())),
     );
+    settings.slots = Some(slots::of_this_process());
     settings.cluster_key = key;
     let key_file = args.key_file.as_ref().and_then(|path| std::path::absolute(path).ok());
     settings.key_file = key_file.map(|path| path.to_string_lossy().into());

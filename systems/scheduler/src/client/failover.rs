@@ -119,6 +119,10 @@ pub(super) struct Failover<P> {
 }
 
 impl<P> Failover<P> {
+    pub(super) fn has_paused(&self) -> bool {
+        !self.paused.is_empty()
+    }
+
     pub(super) fn new(nodes: Vec<Address>) -> Self {
         let mut config = ClientConfig::default();
         config.timeout = NODE_TIMEOUT;

@@ -69,6 +69,10 @@ impl NodeSupervisor {
         self.children.iter().all(|child| child.is_ready || child.is_removed)
     }
 
+    pub(super) fn are_all_running(&self) -> bool {
+        self.children.iter().all(|child| child.process.is_some() || child.is_removed)
+    }
+
     pub(super) fn start_due(&mut self, cx: &mut impl Context) {
         for child in self.children.iter_mut().filter(|child| child.process.is_none()) {
             if child.start_at <= cx.now() && !self.is_stopping && !child.is_removed {

@@ -25,6 +25,8 @@ use web::{HttpEvent, HttpServer, RequestId, Response};
 
 const TICK: TimerId = TimerId(1);
 const TICK_EVERY: Duration = Duration::from_millis(100);
+/// The tick interval while nothing waits for a tick. Any event restores `TICK_EVERY`.
+const IDLE_TICK_EVERY: Duration = Duration::from_secs(1);
 
 /// The minimum interval between polls of the nodes.
 const POLL_EVERY: Duration = Duration::from_millis(300);
@@ -86,6 +88,7 @@ pub struct ClientPageService<C> {
     log: EventLog,
     log_page: LogPage,
     is_ready: bool,
+    ticked_at: Instant,
     is_checking_health: bool,
     is_shutting_down: bool,
     config_type: PhantomData<fn(C)>,
@@ -150,6 +153,7 @@ impl<C> ClientPageService<C> {
     /// Handles all completed responses. A handler may send another request. If that request fails immediately, this call handles its
     /// failure too.
     fn handle_responses(&mut self, cx: &mut impl Context) {
+        cx.set_timer_at(TICK, self.ticked_at + TICK_EVERY);
         self.continue_downloads(cx);
         while let Some(response) = self.failover.next_response(cx) {
             self.handle_response(response, cx);
@@ -238,14 +242,16 @@ impl<C> ClientPageService<C> {
     }
 
     fn tick(&mut self, cx: &mut impl Context) {
-        cx.set_timer_at(TICK, cx.now() + TICK_EVERY);
+        self.ticked_at = cx.now();
         self.supervisor.start_due(cx);
         self.failover.tick(cx);
         self.refresh_members(members::REFRESH_EVERY, cx);
         for payload in core::mem::take(&mut self.refused) {
             self.submit(payload, cx);
         }
-        if self.view.is_waiting() || self.server.has_listeners(UPDATES) || !self.page_requests.is_empty() {
+        let is_watched =
+            self.view.is_waiting() || self.server.has_listeners(UPDATES) || !self.page_requests.is_empty();
+        if is_watched {
             self.poll(cx);
         }
         if self.page_requests.iter().any(|(_, since)| cx.now().since(*since) >= PAGE_TIMEOUT) {
@@ -259,6 +265,11 @@ impl<C> ClientPageService<C> {
         }
         self.log_page.send_new_lines(&self.log, &mut self.server, cx);
         self.log_page.end_expired(&mut self.server, cx);
+        self.handle_responses(cx);
+        let is_steady = self.is_ready && self.supervisor.are_all_running() && !self.is_shutting_down;
+        if is_steady && !is_watched && self.refused.is_empty() && !self.failover.has_paused() {
+            cx.set_timer(TICK, IDLE_TICK_EVERY);
+        }
         self.finish_shutdown(cx);
     }
 
@@ -300,6 +311,7 @@ impl<C: Clone + Into<ClientPageSettings> + 'static> Service for ClientPageServic
             log: EventLog::default(),
             log_page: LogPage::default(),
             is_ready: false,
+            ticked_at: cx.now(),
             is_checking_health: false,
             is_shutting_down: false,
             config,
@@ -385,7 +397,7 @@ impl<C: Clone + Into<ClientPageSettings> + 'static> Service for ClientPageServic
 
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = ()>) {
         match timer {
-            TICK => self.tick(cx),
+            TICK => return self.tick(cx),
             other if self.failover.http.on_timer(other, cx) => {}
             other => assert!(self.server.on_timer(other, cx), "unknown timer {other:?}"),
         }
@@ -393,6 +405,7 @@ impl<C: Clone + Into<ClientPageSettings> + 'static> Service for ClientPageServic
     }
 
     fn on_child(&mut self, child: ChildId, event: ChildEvent, cx: &mut impl Context<Message = ()>) {
+        cx.set_timer_at(TICK, self.ticked_at + TICK_EVERY);
         if let Some(line) = self.supervisor.on_child(cx.now(), child, &event) {
             (self.config.print_line)(&line);
         }

@@ -43,6 +43,10 @@ impl JobId {
 }
 
 impl JobSpec {
+    pub(crate) fn is_element(&self) -> bool {
+        self.option(ELEMENT_OF).is_some()
+    }
+
     pub(crate) fn set_run(&mut self, run: JobId) {
         self.set_option(RUN, run.to_string());
     }

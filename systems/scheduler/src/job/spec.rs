@@ -49,13 +49,20 @@ pub struct JobSpec {
 }
 
 /// The resources that a job declares or a worker offers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Size {
     pub(crate) cpu_milli: u64,
     pub(crate) memory_mb: u64,
 }
 
 impl Size {
+    /// The size that the import of a crontab gives to each job.
+    const IMPORTED: Self = Self { cpu_milli: 100, memory_mb: 64 };
+
+    pub(crate) fn is_zero(self) -> bool {
+        self == Self::default()
+    }
+
     pub(crate) fn fits_in(self, room: Self) -> bool {
         self.cpu_milli <= room.cpu_milli && self.memory_mb <= room.memory_mb
     }
@@ -117,8 +124,11 @@ impl JobSpec {
         self.env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
+    /// Returns the resources that the job reserves. As under cron, an imported job reserves none, unless its owner has raised its size.
     pub(crate) fn size(&self) -> Size {
-        Size { cpu_milli: self.cpu_milli, memory_mb: self.memory_mb }
+        let size = Size { cpu_milli: self.cpu_milli, memory_mb: self.memory_mb };
+        let is_free = size.fits_in(Size::IMPORTED) && self.is_imported() && !self.is_element();
+        if is_free { Size::default() } else { size }
     }
 
     /// Whether `again` is a resubmission of this job. The first release ignored `#!` lines, so a job that it stored has the default

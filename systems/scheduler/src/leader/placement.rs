@@ -28,6 +28,11 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
+    pub(crate) fn add(&mut self, size: Size) {
+        self.assigned_cpu_milli += size.cpu_milli;
+        self.assigned_memory_mb += size.memory_mb;
+    }
+
     fn free_cpu_milli(&self) -> u64 {
         let used = self.resources.cpu_milli * self.resources.cpu_used / 1000;
         self.resources.cpu_milli.saturating_sub(self.assigned_cpu_milli.max(used))
@@ -41,8 +46,9 @@ impl Candidate {
     /// Whether the worker has room for a job of this size. Only declared resources count here. The machine's actual
     /// load fluctuates, so it only lowers the score.
     pub(super) fn has_room_for(&self, size: Size) -> bool {
-        self.assigned_cpu_milli + size.cpu_milli <= self.resources.cpu_milli
-            && self.assigned_memory_mb + size.memory_mb <= self.resources.memory_mb
+        size.is_zero()
+            || (self.assigned_cpu_milli + size.cpu_milli <= self.resources.cpu_milli
+                && self.assigned_memory_mb + size.memory_mb <= self.resources.memory_mb)
     }
 
     /// Whether the worker could take a job of this size if it were idle.

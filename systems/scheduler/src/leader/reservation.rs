@@ -39,7 +39,9 @@ impl Reservations {
 
     /// Whether a later job may be assigned to `worker` without delaying a reservation.
     pub(super) fn allow(&self, spec: &JobSpec, worker: u16) -> bool {
-        self.0.get(&worker).is_none_or(|after| Duration::from_millis(spec.timeout_ms) < *after)
+        self.0
+            .get(&worker)
+            .is_none_or(|after| spec.size().is_zero() || Duration::from_millis(spec.timeout_ms) < *after)
     }
 }
 

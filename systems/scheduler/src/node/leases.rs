@@ -22,10 +22,14 @@ impl Node {
     /// `boot_id`, which changes at each start of the node.
     pub(super) fn register_worker(&mut self, now: Instant) {
         let replaces = self.store.topics.workers.boot_id(self.me.node.0);
-        let is_disk_low = self.load_sensor.is_disk_low || self.storage.is_deferring();
+        let was_low = self.store.topics.workers.is_disk_low(self.me.node.0);
+        // The stored value stays until `watch_disk` has compared it with the disk.
+        let is_disk_low = if self.store.has_level(2) { self.reported_disk_low } else { self.is_disk_low() }
+            .unwrap_or(was_low);
+        let slots = self.settings.slots.filter(|_| self.store.has_level(2));
         let stored = self.store.topics.workers.details(self.me.node.0);
-        let is_outdated =
-            self.store.is_upgraded() && stored.is_none_or(|stored| stored.is_disk_low != is_disk_low);
+        let is_outdated = self.store.is_upgraded()
+            && stored.is_none_or(|stored| (stored.is_disk_low, stored.slots) != (is_disk_low, slots));
         let is_due = (replaces != Some(self.boot_id) || is_outdated)
             && self.raft.leader().is_some()
             && self.is_active();
@@ -44,6 +48,7 @@ impl Node {
                 scheduled_timeout: WorkerTimeout::new(self.settings.scheduled_timeout),
                 former_hosts: self.former_hosts(),
                 is_disk_low,
+                slots: self.settings.slots,
                 options: self.settings.options.clone(),
                 token_secrets: self.settings.token_secrets.clone(),
             }),

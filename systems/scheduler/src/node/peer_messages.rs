@@ -180,7 +180,9 @@ impl Node {
             cx.send_to_node(from, CORE, ack);
         }
         if let Some(peer) = self.peers.get_mut(&from.0) {
-            peer.heartbeat = Some((cx.now(), heartbeat.clone()));
+            if let Some((before, _)) = peer.heartbeat.replace((cx.now(), heartbeat.clone())) {
+                self.pace.on_heartbeat(cx.now(), cx.now().since(before));
+            }
             peer.is_connected = true;
             peer.silence = Duration::ZERO;
             self.is_changed = true;

@@ -3,10 +3,10 @@
 use super::{CORE, Node};
 use crate::config::port;
 use crate::crash_point::CrashPoint;
-use crate::job::JobId;
+use crate::job::{Job, JobId};
 use crate::leader::Action;
 use crate::message::{Cx, Message};
-use crate::state_machine::Change;
+use crate::state_machine::{Change, Operation};
 use crate::worker::WorkerEvent;
 use consensus::Standing;
 use machine::NodeId;
@@ -18,6 +18,8 @@ impl Node {
             return false;
         }
         self.raise_level(cx.now());
+        self.watch_disk(cx.clocks());
+        self.watch_jobs(cx.clocks());
         self.register_worker(cx.now());
         self.raise_alarms(cx.clocks());
         self.deliver_notifications(cx);
@@ -62,7 +64,33 @@ impl Node {
         self.send_proposals(cx) || has_transferred || has_file_work
     }
 
+    /// Returns whether an action may be carried out now, without the risk that a full disk makes an imported job run twice. The leader
+    /// repeats an action that is held back.
+    fn admit(&mut self, action: &Action, cx: &mut impl Cx) -> bool {
+        if self.config.members.len() > 1 {
+            return true;
+        }
+        let imported = |id| self.store.job(id).filter(|job: &&Job| job.spec.is_imported());
+        match *action {
+            Action::Propose(Change::Assigned { id, attempt, .. }) => {
+                let Some(job) = imported(id) else { return true };
+                let has_started = self.unlogged_starts.has(job, &self.store);
+                if has_started {
+                    self.propose_operation(cx.now(), &Operation::Forgotten { id, attempt });
+                }
+                !has_started && !self.unlogged_starts.is_loading()
+            }
+            Action::RunJob { id, .. } if self.storage.has_unlogged() => {
+                imported(id).is_none_or(|job| self.unlogged_starts.record(job, &self.store, cx))
+            }
+            Action::Propose(_) | Action::RunJob { .. } | Action::ReportDeadWorker => true,
+        }
+    }
+
     fn carry_out(&mut self, action: Action, cx: &mut impl Cx) {
+        if !self.admit(&action, cx) {
+            return;
+        }
         match action {
             Action::Propose(change) => {
                 if matches!(change, Change::Assigned { .. }) {
@@ -72,7 +100,7 @@ impl Node {
             }
             // After a crash, the log would not show that this job has started.
             Action::RunJob { id, .. }
-                if self.storage.is_deferring()
+                if self.storage.has_unlogged()
                     && self.store.job(id).is_some_and(|job| job.spec.at_most_once) => {}
             Action::RunJob { worker, id, attempt, index, boot_id } => {
                 self.crash_at(CrashPoint::BeforeSending);

@@ -58,6 +58,8 @@ pub(super) struct Storage {
     /// The size of the records that the latest snapshot does not cover.
     logged_bytes: u64,
     deferred: Option<Deferred>,
+    /// The end of the formerly deferred records, until they are durable.
+    catching_up_to: Option<LogPosition>,
     /// The index of the last entry in the latest snapshot.
     pub(super) snapshot_index: u64,
     snapshot: SnapshotStage,
@@ -85,6 +87,11 @@ impl Storage {
             self.logged_bytes += record.len() as u64;
         }
         self.log_end
+    }
+
+    /// Whether a crash would lose entries that have been applied.
+    pub(super) fn has_unlogged(&self) -> bool {
+        self.is_deferring() || self.catching_up_to.is_some()
     }
 
     pub(super) fn is_deferring(&self) -> bool {
@@ -186,9 +193,13 @@ impl Node {
         match event {
             StorageEvent::LogDurable(upto) => {
                 self.storage.is_full = false;
-                for record in self.storage.deferred.take().into_iter().flat_map(|deferred| deferred.records) {
-                    self.storage.append(&record, cx);
+                if let Some(deferred) = self.storage.deferred.take() {
+                    for record in deferred.records {
+                        self.storage.append(&record, cx);
+                    }
+                    self.storage.catching_up_to = Some(self.storage.log_end);
                 }
+                self.storage.catching_up_to.take_if(|end| *end <= upto);
                 self.raft.on_logged(cx.now(), upto);
             }
             StorageEvent::SnapshotCommitted(_) => self.storage.snapshot = SnapshotStage::None,

@@ -4,7 +4,8 @@
 use super::Node;
 use crate::config::NodeKind;
 use crate::job::{Job, JobId, JobState, labels};
-use crate::leader::{Candidate, exclude_leader, waiting_reason};
+use crate::leader::{Candidate, Shares, exclude_leader, waiting_reason};
+use crate::state_machine::hung::HungJobs;
 use core::cell::OnceCell;
 use machine::Instant;
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ pub(crate) struct WaitingReasons<'a> {
     now: Instant,
     /// The workers, and the number of jobs ahead of each waiting job.
     shared: OnceCell<(Vec<Candidate>, BTreeMap<JobId, usize>)>,
+    shares: OnceCell<Shares<'a>>,
 }
 
 impl WaitingReasons<'_> {
@@ -68,13 +70,20 @@ impl WaitingReasons<'_> {
             return Some(format!("waits for a worker with {labels}: no live worker matches (--label)"));
         }
         exclude_leader(&mut workers, node.raft.leader()?.0);
+        let shares = self.shares.get_or_init(|| Shares::new(store, const { &HungJobs::new() }));
+        if !workers.is_empty() && !workers.iter().any(|each| shares.has_slot(job, each.worker)) {
+            return Some(
+                "waits for other runs to end: it has used its share of the worker's processes and open files"
+                    .into(),
+            );
+        }
         Some(waiting_reason(&job.spec, &workers, ahead.get(&job.id).copied().unwrap_or(AHEAD_MAX)))
     }
 }
 
 impl Node {
     pub(crate) fn waiting_reasons(&self, now: Instant) -> WaitingReasons<'_> {
-        WaitingReasons { node: self, now, shared: OnceCell::new() }
+        WaitingReasons { node: self, now, shared: OnceCell::new(), shares: OnceCell::new() }
     }
 
     /// Whether there is a waiting job for which at least one worker is large enough and has the required labels.
@@ -108,8 +117,7 @@ impl Node {
             .collect();
         for job in self.store.with_workers() {
             if let Some(each) = workers.iter_mut().find(|each| Some(each.worker) == job.worker) {
-                each.assigned_cpu_milli += job.spec.cpu_milli;
-                each.assigned_memory_mb += job.spec.memory_mb;
+                each.add(job.spec.size());
             }
         }
         workers

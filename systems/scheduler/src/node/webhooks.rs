@@ -2,6 +2,7 @@
 //! backoff, so each receives its notifications in order, and a dead webhook does not delay the other webhooks.
 
 use super::Node;
+use super::disk_notices::{self, DiskNotices};
 use super::mail::{Failure, Mailer};
 use crate::job::secrets::Webhook;
 use crate::state_machine::Operation;
@@ -56,10 +57,25 @@ enum Delivery {
     },
 }
 
+/// A webhook has two independent queues, because the outbox makes no progress on a full disk.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Queue {
+    Outbox(String),
+    Disk(String),
+}
+
+impl Queue {
+    fn of(notification: &Notification) -> Self {
+        let webhook = notification.webhook.clone();
+        if notification.number == disk_notices::NUMBER { Self::Disk(webhook) } else { Self::Outbox(webhook) }
+    }
+}
+
 pub(crate) struct Webhooks {
     pub(crate) client: HttpClient<Arc<Notification>>,
     pub(super) mailer: Mailer,
-    deliveries: BTreeMap<String, Delivery>,
+    pub(super) disk_notices: DiskNotices,
+    deliveries: BTreeMap<Queue, Delivery>,
     /// Why the last delivery failed, for some of the webhooks for which it did.
     pub(super) failures: BTreeMap<String, (Instant, String)>,
     /// The time of the last check, and the outbox's totals at that time.
@@ -77,6 +93,7 @@ impl Default for Webhooks {
             client: HttpClient::new(config),
             mailer: Mailer::default(),
             failures: BTreeMap::new(),
+            disk_notices: DiskNotices::default(),
             deliveries: BTreeMap::new(),
             checked: Default::default(),
         }
@@ -96,16 +113,18 @@ impl Node {
         self.webhooks.failures.retain(|_, (at, _)| cx.now().since(*at) < FAILURE_SHOWN_FOR);
         let outbox = &self.store.topics.outbox;
         let (checked_at, totals) = self.webhooks.checked;
-        if self.leader.is_none() || (totals == outbox.totals && cx.now().since(checked_at) < CHECK_EVERY) {
+        if totals == outbox.totals && cx.now().since(checked_at) < CHECK_EVERY {
             return;
         }
         self.webhooks.checked = (cx.now(), outbox.totals);
         let is_sending = |delivery: &Delivery| matches!(delivery, Delivery::Sending { .. });
-        self.webhooks
-            .deliveries
-            .retain(|webhook, delivery| is_sending(delivery) || outbox.has_queue(webhook));
-        for head in outbox.heads().cloned().collect::<Vec<_>>() {
-            match self.webhooks.deliveries.get(&head.webhook).copied() {
+        self.webhooks.deliveries.retain(|queue, delivery| match queue {
+            Queue::Outbox(webhook) => is_sending(delivery) || outbox.has_queue(webhook),
+            Queue::Disk(_) => true,
+        });
+        let replicated = self.is_leader().then(|| outbox.heads()).into_iter().flatten();
+        for head in self.webhooks.disk_notices.heads().chain(replicated).cloned().collect::<Vec<_>>() {
+            match self.webhooks.deliveries.get(&Queue::of(&head)).copied() {
                 Some(Delivery::Settled { number, is_delivered }) if number == head.number => {
                     self.settle(cx.now(), &head, is_delivered);
                 }
@@ -127,7 +146,7 @@ impl Node {
             .topics
             .secrets
             .reveal_webhook(self.settings.cluster_key.as_ref(), &notification.webhook);
-        let webhook = notification.webhook.clone();
+        let queue = Queue::of(&notification);
         match url.as_deref().map(|url| (url, Webhook::of(url))) {
             Ok((_, Webhook::Mail(_))) if !self.webhooks.mailer.has_room() => return,
             Ok((_, Webhook::Mail(to))) => {
@@ -139,16 +158,19 @@ impl Node {
                 self.webhooks.client.send(request.body(notification.body.clone()), notification, cx);
             }
             Err(why) => {
-                self.webhooks.deliveries.insert(webhook, Delivery::Sending { failures });
+                self.webhooks.deliveries.insert(queue, Delivery::Sending { failures });
                 return self.on_delivery(cx.clocks(), &notification, Err(Failure::Temporary(why.clone())));
             }
         }
-        self.webhooks.deliveries.insert(webhook, Delivery::Sending { failures });
+        self.webhooks.deliveries.insert(queue, Delivery::Sending { failures });
     }
 
     fn on_delivery(&mut self, now: Now, notification: &Notification, outcome: Result<(), Failure>) {
         let Notification { number, webhook, at_ms, .. } = notification;
-        let Some(&Delivery::Sending { failures }) = self.webhooks.deliveries.get(webhook) else { return };
+        let Some(&Delivery::Sending { failures }) = self.webhooks.deliveries.get(&Queue::of(notification))
+        else {
+            return;
+        };
         let target = match Webhook::of(webhook) {
             Webhook::Secret(name) => name,
             Webhook::Mail(_) => "mail",
@@ -179,12 +201,17 @@ impl Node {
         let delay = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(failures)).min(BACKOFF_MAX);
         self.log(&format!("Notification {number} ({target}) is retried in {} s: {why}", delay.as_secs()));
         let delivery = Delivery::BackingOff { failures: failures + 1, until: now.at + delay };
-        self.webhooks.deliveries.insert(webhook.clone(), delivery);
+        self.webhooks.deliveries.insert(Queue::of(notification), delivery);
     }
 
     fn settle(&mut self, now: Instant, notification: &Notification, is_delivered: bool) {
         let Notification { number, ref webhook, .. } = *notification;
-        self.webhooks.deliveries.insert(webhook.clone(), Delivery::Settled { number, is_delivered });
+        let queue = Queue::of(notification);
+        if let Queue::Disk(_) = queue {
+            self.webhooks.deliveries.remove(&queue);
+            return self.webhooks.disk_notices.settle(webhook);
+        }
+        self.webhooks.deliveries.insert(queue, Delivery::Settled { number, is_delivered });
         self.propose_operation(now, &Operation::Notified { webhook: webhook.clone(), number, is_delivered });
     }
 }

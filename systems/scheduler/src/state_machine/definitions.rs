@@ -7,13 +7,15 @@
 mod alarms;
 mod file;
 mod history;
+pub(crate) mod hung;
 mod occurrences;
 mod schedules;
 
 pub(crate) use file::{DefinitionFile, JobDefinition};
-pub(crate) use occurrences::ScheduleStep;
+pub(crate) use occurrences::{Cause, ScheduleStep};
 pub(crate) use schedules::Schedule;
 
+use super::notifications::Receivers;
 use super::transitions::AppliedEntry;
 use super::{JobStore, Reply, RunState};
 use crate::job::{JobId, JobSpec};
@@ -237,6 +239,14 @@ impl Definitions {
 impl JobStore {
     pub(crate) fn definitions(&self) -> &Definitions {
         &self.topics.definitions
+    }
+
+    /// Returns the receivers of all defined jobs and schedules.
+    pub(crate) fn defined_receivers(&self) -> Receivers {
+        let schedules = self.definitions().files.values().flat_map(|file| file.contents.schedules.values());
+        let mut receivers = self.receivers(None, self.definitions().job_specs());
+        receivers.extend(schedules.map(|schedule| schedule.notify.clone()));
+        receivers
     }
 
     pub(super) fn record_run_outcome(&mut self, id: JobId) {

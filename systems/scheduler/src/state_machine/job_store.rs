@@ -196,7 +196,8 @@ impl JobStore {
                 })
             }
             Change::WorkerLost { id, attempt, why } => {
-                let result = self.change(at, *id, |job| job.lose_worker(at, *attempt, why));
+                let runs_once = self.has_level(2) && self.job(*id).is_some_and(|job| job.spec.is_imported());
+                let result = self.change(at, *id, |job| job.lose_worker(at, *attempt, why, runs_once));
                 let is_waiting = self.job(*id).is_some_and(|job| job.state == JobState::Accepted);
                 if result == ApplyResult::Changed(*id) && is_waiting && self.is_upgraded() {
                     self.notify_of_job(

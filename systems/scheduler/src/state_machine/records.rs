@@ -80,11 +80,18 @@ impl Records {
         last.filter(|record| record.is_success() == Some(false))
     }
 
+    fn successes_ms(&self, name: &str) -> impl Iterator<Item = u64> {
+        self.of(name).filter(|record| record.is_success() == Some(true)).filter_map(|record| record.took_ms)
+    }
+
     pub(super) fn longest_success_ms(&self, name: &str) -> Option<u64> {
-        self.of(name)
-            .filter(|record| record.is_success() == Some(true))
-            .filter_map(|record| record.took_ms)
-            .max()
+        self.successes_ms(name).max()
+    }
+
+    pub(super) fn median_success_ms(&self, name: &str) -> Option<u64> {
+        let mut all: Vec<u64> = self.successes_ms(name).collect();
+        all.sort_unstable();
+        all.get(all.len().checked_sub(1)? / 2).copied()
     }
 
     pub(super) fn insert(&mut self, name: String, records: Arc<VecDeque<Record>>) {

@@ -41,7 +41,24 @@ fn back_off(workers_lost: u32) -> Duration {
 }
 
 impl Job {
-    pub(super) fn lose_worker(&mut self, at: AppliedEntry, attempt: u32, why: &str) -> ApplyResult {
+    /// Ends a waiting job whose next attempt has already been started, although the log does not show it.
+    pub(super) fn end_forgotten(&mut self, at: AppliedEntry, attempt: u32) -> ApplyResult {
+        if self.state != JobState::Accepted || attempt != self.attempt + 1 {
+            return ApplyResult::Stale;
+        }
+        self.attempt = attempt;
+        let why = "it may have been interrupted, and is not repeated: its node restarted with a full disk, and has no result";
+        self.finish(at, JobState::Lost, why)
+    }
+
+    /// With `runs_once`, only a user can start the job again. The job itself may have caused the loss, for example with a reboot.
+    pub(super) fn lose_worker(
+        &mut self,
+        at: AppliedEntry,
+        attempt: u32,
+        why: &str,
+        runs_once: bool,
+    ) -> ApplyResult {
         if !self.state.is_with_worker() || attempt != self.attempt {
             return ApplyResult::Stale;
         }
@@ -52,6 +69,13 @@ impl Job {
                 at,
                 JobState::Lost,
                 "it may be started at most once, and may already have started",
+            );
+        }
+        if runs_once {
+            return self.finish(
+                at,
+                JobState::Lost,
+                &format!("it was interrupted, and is not repeated: {why}"),
             );
         }
         if self.workers_lost >= ATTEMPTS_MAX {

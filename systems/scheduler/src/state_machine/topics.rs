@@ -96,6 +96,16 @@ pub(crate) enum Operation {
         now_ms: u64,
         runs: Vec<(JobId, Option<String>)>,
     },
+    /// These runs of one job hang.
+    Hung {
+        runs: Vec<JobId>,
+        why: String,
+    },
+    /// This attempt was started while the log could not be written, and the node has restarted since.
+    Forgotten {
+        id: JobId,
+        attempt: u32,
+    },
     SetLost {
         node: u16,
         name: String,
@@ -181,6 +191,14 @@ impl JobStore {
             }
             Operation::Alarm { now_ms, runs } => {
                 runs.iter().for_each(|(run, waits)| self.on_alarm(at, now_ms, *run, waits.as_deref()));
+                Reply::ok(json!({}))
+            }
+            Operation::Hung { runs, why } => {
+                runs.into_iter().for_each(|run| self.on_hung(run, &why));
+                Reply::ok(json!({}))
+            }
+            Operation::Forgotten { id, attempt } => {
+                self.change(at, id, |job| job.end_forgotten(at, attempt));
                 Reply::ok(json!({}))
             }
             Operation::SetLost { node, name, is_lost } => {

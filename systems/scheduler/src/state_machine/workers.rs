@@ -34,6 +34,9 @@ pub(crate) struct Details {
     pub(crate) options: Vec<String>,
     /// See `Settings::token_secrets`.
     pub(crate) token_secrets: BTreeMap<String, BTreeSet<String>>,
+    /// See `Settings::slots`. Stored from feature level 2 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) slots: Option<u64>,
 }
 
 /// Replaces a worker's profile.
@@ -90,13 +93,17 @@ impl Workers {
 impl JobStore {
     pub(super) fn register(&mut self, at: AppliedEntry, mut registration: Registration) {
         registration.profile.details.take_if(|_| !self.is_upgraded());
+        if let Some(details) = &mut registration.profile.details {
+            details.slots.take_if(|_| !self.has_level(2));
+        }
         let worker = registration.worker;
         let before = self.topics.workers.clone();
         self.topics.workers.register(registration);
         let workers = &self.topics.workers;
         let boot = |workers: &Workers| workers.profile(worker)?.pid_space.clone();
         let new_boot = boot(workers).filter(|new| boot(&before).is_some_and(|old| old != *new));
-        if workers.is_disk_low(worker) && !before.is_disk_low(worker) {
+        // From level 2 on, each node reports its own disk.
+        if !self.has_level(2) && workers.is_disk_low(worker) && !before.is_disk_low(worker) {
             self.notify_of_node(&format!("node-{worker}"), "disk_full", "has a full disk");
         }
         if let Some(boot) = new_boot {

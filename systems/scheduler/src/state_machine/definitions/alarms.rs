@@ -54,6 +54,23 @@ impl JobStore {
         runs.into_iter().filter_map(|id| self.run(id)).filter(|run| run.deadlines.is_slow)
     }
 
+    fn has_slow_run(&self, name: &str) -> bool {
+        self.slow_runs().any(|run| run.name == name)
+    }
+
+    /// Marks a run of a hung job as slow, and reports it unless an earlier run with its name is still slow.
+    pub(in crate::state_machine) fn on_hung(&mut self, id: JobId, why: &str) {
+        let Some(run) = self.run(id).filter(|_| self.is_run_active(id)) else { return };
+        if !self.has_slow_run(&run.name) {
+            let spec = self.definitions().schedule_spec(&run.name);
+            let receivers = self.receivers(spec, self.jobs_of(run).map(|job| &job.spec));
+            let text = format!("The run {id} of {} has not ended: {why}", run.name);
+            let body = json!({"run": id.to_string(), "schedule": run.name, "why": why});
+            self.notify(receivers, "slow", &text, body);
+        }
+        self.change_run(id, |run| run.deadlines.is_slow = true);
+    }
+
     /// Whether the run has missed its deadline to start, and has still not started.
     pub(crate) fn is_overdue(&self, run: &Run) -> bool {
         run.deadlines.overdue.is_some() && !self.has_started(run)
@@ -72,6 +89,7 @@ impl JobStore {
         let is_late = deadlines.start_ms.take_if(|ms| *ms <= now_ms).is_some() && !self.has_started(&run);
         let is_slow = deadlines.end_ms.take_if(|ms| *ms <= now_ms).is_some();
         deadlines.is_slow |= is_slow;
+        let is_known = self.has_level(2) && self.has_slow_run(&run.name);
         if is_late {
             deadlines.overdue = Some(waits.unwrap_or("the cluster was unavailable").to_owned());
         }
@@ -86,7 +104,7 @@ impl JobStore {
         }
         let count = |_: &mut Self, schedule: &mut Schedule| schedule.trouble.add(now_ms);
         let is_repeated = is_overdue && self.change_schedule(at, &run.name, count) == Some(false);
-        if (is_late && !is_repeated) || is_slow {
+        if (is_late && !is_repeated && (is_overdue || !is_known)) || (is_slow && !is_known) {
             let (event, verb) = if is_late { ("late", "started") } else { ("slow", "ended") };
             let seconds = now_ms.saturating_sub(run.started_ms) / 1000;
             let reason = waits.map(|why| format!(": {why}")).unwrap_or_default();

@@ -7,7 +7,7 @@
 
 use super::history::{Event, EventKind};
 use super::schedules::Schedule;
-use crate::job::{JobId, JobSpec};
+use crate::job::{Job, JobId, JobSpec};
 use crate::schedule::{CATCH_UP_MAX, MissedPolicy, Occurrence, OverlapPolicy, Step};
 use crate::state_machine::records::{OVERDUE, Record};
 use crate::state_machine::transitions::AppliedEntry;
@@ -30,6 +30,14 @@ pub(crate) struct ScheduleStep {
     pub(crate) id: Arc<str>,
     pub(crate) version: u64,
     step: Step,
+}
+
+/// The reason why a job was accepted.
+pub(crate) enum Cause {
+    /// An occurrence at this time, in Unix milliseconds.
+    Time(u64),
+    Boot,
+    User,
 }
 
 impl JobStore {
@@ -213,6 +221,20 @@ impl JobStore {
             self.change_schedule(at, &id, |store, schedule| {
                 store.apply_overlap_policy(at, schedule, occurrence, false)
             });
+        }
+    }
+
+    pub(crate) fn cause_of(&self, job: &Job) -> Cause {
+        let Some(run) = job.run().and_then(|id| self.run(id)) else { return Cause::User };
+        if let Some(at_ms) = run.deadlines.occurrence_ms {
+            return Cause::Time(at_ms);
+        }
+        let schedule = self.definitions().schedules.get(&run.name);
+        let mut events = schedule.into_iter().flat_map(|schedule| &schedule.history.events);
+        if events.any(|event| event.run == Some(run.id) && event.why != BY_USER) {
+            Cause::Boot
+        } else {
+            Cause::User
         }
     }
 

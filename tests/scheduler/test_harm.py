@@ -1,0 +1,132 @@
+"""Tests that hung jobs, restarts and full disks neither stop nor repeat other work, and that each is reported."""
+
+import subprocess
+import time
+
+import pytest
+from dht.disks import memory_disk
+from support.processes import stop
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from scheduler.cluster import FOUNDERS, LEAP_DAY, Cluster
+from scheduler.single import Single
+from scheduler.webhooks import receiver
+
+HANG = "echo $SCHEDULED_TIME. >> $HOME/marks; sleep 600"
+
+
+def marks(node, name="marks"):
+    return (node.home / name).read_text().split()
+
+
+def imported(node, crontab):
+    return node.run("import-crontab", "-", text=crontab)
+
+
+def mail_about(node, text):
+    until(lambda: text in str(node.take_mail()), f"a mail with {text!r}")
+
+
+def fill(disk, node, **how):
+    """Fills the disk, and also the space that the log has reserved."""
+    subprocess.run(f"cat /dev/zero > {disk}/filler", shell=True, check=False, capture_output=True)
+    (node.home / "big").write_text("x" * 250_000)
+    big = ["submit", "--stdin", node.home / "big", "--label", "zone=none", "-"]
+    until(lambda: node.attempt(*big, text="pass", **how).returncode, "a refusal")
+
+
+@pytest.mark.parametrize(
+    "keys", ["cpu = 1, overlap = 'allow'", "cpu = 0.1, memory-mb = 2500, overlap = 'allow'", "cpu = 4"]
+)
+def test_other_jobs_borrow_the_reservations_of_a_hung_job(keys):
+    with Single("--cpu=4", "--memory-mb=10000") as node:
+        hung = f"command = '{HANG}', schedule = '* * * * * *', timeout = '1d', notify = 'mailto:ann', {keys}"
+        node.serve().apply(f"job.poll = {{ {hung} }}\njob.backup = {{ command = 'true', timeout = '2d' }}")
+        count = 4 if "allow" in keys else 1
+        until(lambda: len(marks(node)) == count, "a full node")
+        node.run("run", "--wait", "backup")
+        node.submit("true", "--cpu=4", "--wait")
+        assert len(marks(node)) == count
+        mail_about(node, "seems to hang" if count > 1 else "had not ended")
+        assert "mine:poll seems to hang" in node.attempt("status", "--check").stdout
+
+
+def test_hung_imported_runs_and_a_hung_mailer_leave_descriptors_for_others():
+    with Single() as node:
+        (node.home / "sendmail").write_text("#!/bin/sh\nexec sleep 600\n")
+        node.serve("prlimit", "--nofile=160:160")
+        node.apply(imported(node, f"MAILTO=ann\n{LEAP_DAY} tail -f /dev/null\n{LEAP_DAY} echo done"))
+        assert node.run("status", "--check") == "Nothing is wrong."
+        runs = [node.run("run", "tail") for _ in range(70)]
+        for _ in range(3):
+            node.run("run", "--wait", "echo")
+        node.submit("true", "--cpu=4", "--wait")
+        assert "its share" in node.run("show", runs[-1])
+        until(lambda: "70 unfinished runs" in node.attempt("status", "--check").stdout, "the problem")
+        assert "found 1 problem" in node.run("status", "--check", status=1)
+        until(lambda: node.query("webhook")["pending"] == 4, "three outputs and one report")
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_restart_repeats_only_jobs_that_were_not_imported(is_killed):
+    with Single("--drain-timeout=1s") as node:
+        node.serve().apply(imported(node, f"MAILTO=ann\n{LEAP_DAY} {HANG}"))
+        run = node.run("run", "mine")
+        node.submit("echo . >> $HOME/other; sleep 600")
+        until(lambda: marks(node) and marks(node, "other"), "both jobs")
+        if is_killed:
+            node.kill(1)
+        else:
+            stop(node.processes[1])
+        mail_about(node.serve(), "was interrupted")
+        until(lambda: len(marks(node, "other")) == 2, "the second attempt")
+        assert "not repeated" in node.attempt("status", "--check").stdout
+        assert len(marks(node)) == 1
+        node.run("retry", run)
+        until(lambda: len(marks(node)) == 2, "the retry")
+
+
+@pytest.mark.root
+def test_a_full_disk_is_reported_and_a_restart_repeats_no_imported_job():
+    def more_runs():
+        since = time.strftime("%FT%T", time.gmtime(time.time() + 1))
+        until(lambda: max(marks(node)) > since, "a new run")
+
+    with memory_disk("40m") as disk, Single("--drain-timeout=1s", data=disk / "data") as node:
+        node.env["TMPDIR"] = str(disk)
+        jobs = imported(node.serve(), f"MAILTO=ann\nCRON_TZ=UTC\n{LEAP_DAY} {HANG}")
+        node.apply(jobs.replace(f'"{LEAP_DAY}"', '"* * * * * *"'))
+        fill(disk, node)
+        mail_about(node, "has a full disk")
+        more_runs()
+        stop(node.processes[1])
+        node.start(1)
+        more_runs()
+        assert "restarted with a full disk" in node.run("status", "echo")
+        mail_about(node, "interrupted")
+        node.kill(1)
+        (disk / "filler").unlink()
+        node.serve()
+        more_runs()
+        assert len(marks(node)) == len(set(marks(node)))
+        mail_about(node, "has disk space again")
+
+
+@pytest.mark.root
+def test_a_cluster_that_cannot_commit_reports_its_disks():
+    def check(event):
+        received = [bodies.get(timeout=WAIT_SECONDS_MAX) for _ in FOUNDERS]
+        assert {(body["event"], body["node"]) for body in received} == {(event, f"node-{n}") for n in FOUNDERS}
+
+    with memory_disk("60m") as disk, Cluster("--key-file=key") as cluster, receiver() as (url, bodies):
+        for node in FOUNDERS:
+            cluster.start(node, *cluster.founder_words(node, FOUNDERS, disk / str(node)))
+        cluster.wait_for_members(*FOUNDERS, at=1)
+        cluster.run("webhook", "set", url, at=1)
+        fill(disk, cluster, at=1)
+        check("disk_full")
+        assert "is full" in cluster.attempt("status", "--check", at=1).stdout
+        (disk / "filler").unlink()
+        check("disk_recovered")
+        until(lambda: cluster.attempt("status", "--check", at=1).returncode == 0, "a healthy cluster")
