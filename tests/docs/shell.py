@@ -136,10 +136,15 @@ def populate(folder: pathlib.Path, files: dict[str, str]) -> None:
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
     for entry in ROOT.iterdir():
-        if entry.name != "target" and not (folder / entry.name).exists():
+        if entry.name not in ("target", "venv") and not (folder / entry.name).exists():
             (folder / entry.name).symlink_to(entry)
     (folder / "target").mkdir()
     (folder / "target/release").symlink_to(PROGRAMS)
+    # This stands in for the reader's virtual environment, because a job of the scheduler does not inherit PYTHONPATH.
+    python = folder / "venv/bin/python3"
+    python.parent.mkdir(parents=True)
+    python.write_text(f'#!/bin/sh\nPYTHONPATH="{environment(folder)["PYTHONPATH"]}" exec "{sys.executable}" "$@"\n')
+    python.chmod(0o755)
 
 
 def pages() -> list[str]:

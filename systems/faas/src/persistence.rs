@@ -38,7 +38,7 @@ use data_files::{DataFiles, Loads};
 use functions::Removal;
 use log::Log;
 use machine::{Blob, Context, CoreId, Instant, Now, Rng, StorageEvent, WallTime};
-use permits::Permits;
+use permits::{Claim, Permits};
 use pipelines::Watches;
 use record::Record;
 use recovery::Recovery;
@@ -236,9 +236,10 @@ impl Store {
 
     /// Lets `holder` continue an attempt that a worker began before it reconnected. Returns `false` if the attempt is no longer wanted.
     pub(crate) fn resume(&mut self, attempt: Attempt, holder: LeaseHolder, cx: &mut impl Context) -> bool {
+        let claim = if self.tasks.is_dispatched(attempt.task) { Claim::Take } else { Claim::Retake };
         let is_granted = self.tasks.reassign(attempt, holder, cx.clocks());
         if is_granted {
-            self.request_permit(attempt.task, true);
+            self.request_permit(attempt.task, claim);
             self.log.append(&Record::Sent { id: attempt.task, attempt: attempt.number }, None, cx);
         }
         is_granted

@@ -74,6 +74,10 @@ pub enum PermitMessage {
     Grant { number: u64 },
     /// The task is already running, and counts towards the limit.
     Take,
+    /// Like `Take`, for a resumed attempt that had lost its permit. If the concurrency limit has been reached, the reply is `Revoke`.
+    Retake { limit: u32, number: u64 },
+    /// The attempt of the `Retake` with this number must stop.
+    Revoke { number: u64 },
     /// The task has a rate limit, and has got a slot.
     Started,
     /// Like `Release`, for a task that its worker has not run after all.

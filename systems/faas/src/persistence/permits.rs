@@ -44,6 +44,16 @@ enum PermitState {
     Taken,
 }
 
+/// How a task gets its permit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Claim {
+    Wait,
+    /// The task is on a worker, and takes a permit even if that exceeds the limit.
+    Take,
+    /// A worker has resumed the task after it was requeued. The attempt is stopped if it exceeds the limit.
+    Retake,
+}
+
 impl Store {
     /// If the task at the front of the queue lacks an input or a permit, holds it back and returns `true`.
     pub(super) fn hold_next(&mut self) -> bool {
@@ -57,7 +67,7 @@ impl Store {
             {
                 return false;
             }
-            self.request_permit(id, false);
+            self.request_permit(id, Claim::Wait);
         }
         self.tasks.hold(id);
         true
@@ -66,13 +76,12 @@ impl Store {
     /// Counts a leased task that needed no permit towards the concurrency limits of its function's name.
     pub(super) fn count_lease(&mut self, id: Uuid, function: Uuid) {
         if self.functions.is_counted(function) && !self.permits.requests.contains_key(&id) {
-            self.request_permit(id, true);
+            self.request_permit(id, Claim::Take);
         }
     }
 
-    /// Requests a permit if a limit concerns the task. If `is_running` is true, the task takes a permit at once, even if that exceeds the
-    /// limit.
-    pub(super) fn request_permit(&mut self, id: Uuid, is_running: bool) {
+    /// Requests a permit if a limit concerns the task.
+    pub(super) fn request_permit(&mut self, id: Uuid, claim: Claim) {
         let Some((Task { call, times, .. }, _)) = self.tasks.find(id) else { return };
         let Some(function) = self.functions.get(call.function) else { return };
         if !function.settings.is_limited() && !self.functions.is_counted(call.function) {
@@ -82,18 +91,16 @@ impl Store {
         let interval_us = function.settings.rate_limit.as_ref().map_or(0, |limit| limit.interval_us);
         self.permits.last_number += 1;
         let number = self.permits.last_number;
-        let state = if is_running { PermitState::Taken } else { PermitState::Requested };
+        let state = if claim == Claim::Wait { PermitState::Requested } else { PermitState::Taken };
         self.permits.requests.insert(id, Request { name, number, has_rate_limit: interval_us > 0, state });
-        let message = if is_running {
-            PermitMessage::Take
-        } else {
-            PermitMessage::Request {
-                limit: function.settings.concurrency.unwrap_or(u32::MAX),
-                interval_us,
-                priority: call.options.priority,
-                accepted: times.accepted,
-                number,
+        let limit = function.settings.concurrency.unwrap_or(u32::MAX);
+        let priority = call.options.priority;
+        let message = match claim {
+            Claim::Wait => {
+                PermitMessage::Request { limit, interval_us, priority, accepted: times.accepted, number }
             }
+            Claim::Take => PermitMessage::Take,
+            Claim::Retake => PermitMessage::Retake { limit, number },
         };
         self.send_to_semaphore(name, id, message);
     }
@@ -155,17 +162,42 @@ impl Store {
         cx: &mut impl Context,
     ) {
         let Permits { requests, semaphores, unchecked, .. } = &mut self.permits;
-        if let ArchivedPermitMessage::Grant { number } = message {
-            if let Some(request) = requests.get_mut(&task).filter(|request| request.number == *number) {
-                request.state = PermitState::Granted;
-                unchecked.push(task);
-                self.tasks.end_hold(task, cx.clocks());
+        match message {
+            ArchivedPermitMessage::Grant { number } => {
+                if let Some(request) = requests.get_mut(&task).filter(|request| request.number == *number) {
+                    request.state = PermitState::Granted;
+                    unchecked.push(task);
+                    self.tasks.end_hold(task, cx.clocks());
+                }
             }
-            return;
-        }
-        semaphores.on_message(name, task, message, cx.now());
-        if matches!(message, ArchivedPermitMessage::Started) {
-            self.log.append(&Record::LimitedStart { name, at: cx.wall_time().micros() }, None, cx);
+            ArchivedPermitMessage::Revoke { number } => {
+                if requests.get(&task).is_some_and(|request| request.number == *number)
+                    && let Some((attempt, holder)) = self.tasks.revoke(task)
+                {
+                    let core = if let LeaseHolder::Core(core) = holder { core } else { self.core };
+                    self.send(core, Message::CancelAttempt { task: task.0, attempt }, None);
+                    self.release_permit(task);
+                }
+            }
+            ArchivedPermitMessage::Retake { limit, number } => {
+                semaphores.on_message(name, task, message, cx.now());
+                if semaphores.holders(name) > limit.to_native() as usize {
+                    let message = PermitMessage::Revoke { number: number.to_native() };
+                    self.send(
+                        self.ownership.owner(task),
+                        Message::Permit { name, task: task.0, message },
+                        None,
+                    );
+                }
+            }
+            ArchivedPermitMessage::Started => {
+                semaphores.on_message(name, task, message, cx.now());
+                self.log.append(&Record::LimitedStart { name, at: cx.wall_time().micros() }, None, cx);
+            }
+            ArchivedPermitMessage::Request { .. }
+            | ArchivedPermitMessage::Take
+            | ArchivedPermitMessage::Returned
+            | ArchivedPermitMessage::Release => semaphores.on_message(name, task, message, cx.now()),
         }
     }
 

@@ -41,6 +41,10 @@ impl Semaphore {
         self.holders.is_empty() && self.requests.is_empty()
     }
 
+    pub(super) fn holders(&self) -> usize {
+        self.holders.len()
+    }
+
     pub(super) fn request(&mut self, task: Uuid, limits: TaskLimits, rank: Rank) {
         self.release(task);
         self.requests.insert(task, (limits, rank));

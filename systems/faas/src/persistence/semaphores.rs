@@ -73,12 +73,16 @@ impl Semaphores {
                     (Reverse(*priority), accepted.to_native(), number.to_native()),
                 );
             }
-            ArchivedPermitMessage::Take => semaphore.take(task),
+            ArchivedPermitMessage::Take | ArchivedPermitMessage::Retake { .. } => semaphore.take(task),
             ArchivedPermitMessage::Started => semaphore.record_start(task, time),
             ArchivedPermitMessage::Returned => semaphore.undo_start(task),
             ArchivedPermitMessage::Release => semaphore.release(task),
-            ArchivedPermitMessage::Grant { .. } => {}
+            ArchivedPermitMessage::Grant { .. } | ArchivedPermitMessage::Revoke { .. } => {}
         });
+    }
+
+    pub(super) fn holders(&self, name: u64) -> usize {
+        self.by_name.get(&name).map_or(0, Semaphore::holders)
     }
 
     /// Grants a permit that is due. Returns the semaphore's name, the task and its request's number.

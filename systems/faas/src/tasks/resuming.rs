@@ -46,6 +46,16 @@ impl Tasks {
         true
     }
 
+    /// Requeues a leased task, whose attempt does not count towards `--max-attempts`. Returns the attempt's number and its holder.
+    pub(crate) fn revoke(&mut self, id: Uuid) -> Option<(u32, LeaseHolder)> {
+        let item = self.queue_key(id)?;
+        let State::Leased(holder) = self.queue.state(item)? else { return None };
+        let task = self.get_mut(id)?;
+        task.last_attempt = LastAttempt::Reported;
+        let number = task.attempts;
+        self.queue.give_back(item, number, holder).then_some((number, holder))
+    }
+
     /// After recovery, reserves each task that was running, so that its worker can reconnect and resume it.
     pub(crate) fn await_workers(&mut self, now: Now) {
         let sent = self.tasks.iter().filter(|(_, task)| task.last_attempt == LastAttempt::Sent);

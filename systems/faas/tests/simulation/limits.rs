@@ -120,3 +120,25 @@ fn concurrency_counts_all_tasks_of_a_name_against_the_limit_of_each() {
         played.task(worker);
     });
 }
+
+#[test]
+fn resumed_attempt_is_revoked_if_another_task_has_taken_its_place() {
+    for_seeds(SEEDS, |seed| {
+        let mut played = start(seed);
+        let lost = played.join(1, &[], &[]);
+        submit(&mut played, "f", json!({"concurrency": 1}), 1);
+        let first = played.task(lost);
+        let other = played.join(1, &["gpu"], &[]);
+        submit(&mut played, "f", json!({"concurrency": 1, "queue": "gpu"}), 1);
+        played.simulation.run_for(SECOND / 4);
+        played.lose(lost);
+        let second = played.task(other);
+        let back = played.join(2, &[], &[first]);
+        played.simulation.run_for(SECOND / 4);
+        assert_eq!(played.status(first.0)["status"], "QUEUED");
+        played.fail(back, first);
+        played.complete(other, second, b"value");
+        let again = played.task_within(back, SECOND).or_else(|| played.task_within(other, SECOND));
+        assert_eq!(again, Some((first.0, 2)));
+    });
+}

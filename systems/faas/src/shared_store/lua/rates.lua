@@ -11,7 +11,11 @@ local rates = { LATENESS_MAX = 20000, INTERVAL_MAX = 24 * 3600 * SECOND }
 function rates.next_start(called)
   local last = tonumber(call('ZSCORE', 'last_starts', called.scope) or 0)
   local at = last + called.interval
-  return now - at > rates.LATENESS_MAX and now or at, last
+  if now - at > rates.LATENESS_MAX then
+    -- A high rate must still allow several starts in each exchange, or a slow round trip would reduce it to one.
+    at = now - math.max(0, rates.LATENESS_MAX - called.interval)
+  end
+  return at, last
 end
 
 -- Returns how many tasks of a function with a rate limit may start now.
