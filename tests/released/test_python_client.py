@@ -1,4 +1,4 @@
-"""The tests and examples of the Python client of release 9e792de pass with the current client and service."""
+"""The tests and examples of the Python client of each release pass with the current client and service."""
 
 import os
 import re
@@ -12,29 +12,55 @@ from support.programs import FAAS, ROOT
 
 from released.programs import run, serving
 
-RELEASE = "9e792de"
+EXAMPLES_RELEASE = "9e792de"
 CLIENT = "systems/faas/client"
 CURRENT_CLIENT = f"{ROOT}/{CLIENT}/src"
-# Three test cases match the wording of these messages, which is not part of the API. They run with the current wording.
-REWORDED = {
-    "is no number of seconds": "is not a finite number of seconds",
-    "looks like http://127": "such as http://127",
+# The only changes to the tests of each release. Add a change of behaviour only if another release requires the
+# opposite, and list it in CHANGELOG.md.
+EDITS = {
+    "9e792de": {
+        # The wording of messages is not part of the API.
+        "is no number of seconds": "is not a finite number of seconds",
+        "looks like http://127": "such as http://127",
+    },
+    "3780d8d": {
+        # The tests patch a private constant, which has another name now.
+        '"CHUNKS_AHEAD_MIN"': '"UNSIZED_AHEAD_MAX"',
+        # The other releases accept 0.
+        '{"buffersize": 0}': '{"buffersize": -1}',
+        # In the other releases, a finished future needs no service.
+        "    large = ours.submit(operator.mul, unit,": (
+            "    ours = ringwise.Client(ours.url, lazy_results=True)\n    large = ours.submit(operator.mul, unit,"
+        ),
+        # In the other releases, a future has an ID only once the service has the task.
+        "with ringwise.Client(proxy.url) as client:": "with ringwise.Client(proxy.url, early_ids=True) as client:",
+    },
+    "6e15616": {},
+}
+# CI runs the tests in which the releases differ, except for one that waits for the grace period of `shutdown`.
+SHORT = {
+    "9e792de": "not older",
+    "3780d8d": "(test_executor or large_intermediate or an_id_can) and not (older or processes)",
+    "6e15616": "(endless or huge or exit_does_not or needs_no_service or id_is_none) and not older",
 }
 EXAMPLE_URL = "http://127.0.0.1:8000"
 
 
 def git(*words):
     done = subprocess.run(["git", *words], cwd=ROOT, check=False, capture_output=True, text=True)
-    assert done.returncode == 0, f"If this clone lacks {RELEASE}, run `git fetch --unshallow`. {done.stderr}"
+    assert done.returncode == 0, f"If this clone lacks the release, run `git fetch --unshallow`. {done.stderr}"
     return done.stdout
 
 
-def test_the_tests_of_the_release_pass(tmp_path, full):
-    """With --full, the tests run a second time through a proxy that imitates an even older service."""
-    unused = set(REWORDED)
-    for name in git("ls-tree", "--name-only", f"{RELEASE}:{CLIENT}/tests").split():
-        text = git("show", f"{RELEASE}:{CLIENT}/tests/{name}")
-        for old, new in REWORDED.items():
+@pytest.mark.parametrize("extent", ["short", pytest.param("whole", marks=pytest.mark.extended)])
+@pytest.mark.parametrize("release", EDITS)
+def test_the_tests_of_the_release_pass(release, extent, tmp_path):
+    """The whole suite runs many tests a second time, through a proxy that imitates an even older service."""
+    unused = set(EDITS[release])
+    names = set(git("ls-tree", "--name-only", f"{release}:{CLIENT}/tests").split())
+    for name in names - {"test_notebooks.py"}:  # That module needs Jupyter.
+        text = git("show", f"{release}:{CLIENT}/tests/{name}")
+        for old, new in EDITS[release].items():
             if old in text:
                 unused.remove(old)
                 text = text.replace(old, new)
@@ -43,7 +69,17 @@ def test_the_tests_of_the_release_pass(tmp_path, full):
     (tmp_path / "pytest.ini").touch()
     python = python_with(TESTS / "faas/requirements-client.txt")
     env = {**os.environ, "RINGWISE_FAAS": FAAS, "PYTHONPATH": CURRENT_CLIENT}
-    command = [python, "-B", "-m", "pytest", "-q", "-ra", "--tb=short", "-k", "" if full else "not older"]
+    command = [
+        python,
+        "-B",
+        "-m",
+        "pytest",
+        "-q",
+        "-ra",
+        "--tb=short",
+        "-k",
+        SHORT[release] if extent == "short" else "",
+    ]
     suite = Process(command, cwd=tmp_path, env=env)
     assert suite.wait() == 0, suite.logged()
     assert "SKIPPED" not in suite.logged()
@@ -58,7 +94,7 @@ def test_the_tests_of_the_release_pass(tmp_path, full):
     ids=["manual", "readme"],
 )
 def test_the_examples_of_the_release_run(page, pattern, tmp_path):
-    example = re.search(pattern, git("show", f"{RELEASE}:{page}"), re.DOTALL)
+    example = re.search(pattern, git("show", f"{EXAMPLES_RELEASE}:{page}"), re.DOTALL)
     assert EXAMPLE_URL in example["code"]
     options = ["--port", "0", "--store", "memory", "--workers", "2", "--python", sys.executable]
     with serving(FAAS, "serve", *options) as ready:

@@ -49,8 +49,8 @@ macro_rules! client {
 
 /// The client package, which tasks import to submit tasks. The worker sends the package to the zygote together with the zygote's settings.
 pub(crate) const CLIENT: &[(&str, &str)] = client! {
-    __init__ _version addresses background calls children client connection data errors function futures
-    generators groups initializer inner_imports inspection kinds mapping modules nested notebook outcomes pickler
+    __init__ _version addresses background backlog calls children client connection data errors exiting function futures
+    generators groups initializer inner_imports inspection kinds mapping modules nested notebook open_maps outcomes pickler
     pickling progress registration states task_ids tasks tls tracking unchanged
 };
 

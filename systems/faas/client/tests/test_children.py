@@ -5,8 +5,6 @@ import ringwise
 PROGRAM = """
     import multiprocessing, os
 
-    client = ringwise.Client(client.url, wait_at_exit=True)
-
     def submit(_=None):
         client.submit(abs, -1)
         client.map(abs, range(4))

@@ -9,7 +9,7 @@ import types
 
 import pytest
 import ringwise
-from ringwise import mapping, tasks
+from ringwise import mapping, tasks, tracking
 
 
 def wait_for(path):
@@ -33,7 +33,7 @@ def executor(request, service):
 
 
 def test_map_consumes_its_iterable_before_it_returns(executor):
-    count = 4000 if isinstance(executor, ringwise.Client) else 50
+    count = 4200 if isinstance(executor, ringwise.Client) else 50
     items = (number for number in range(-count, 0))
     results = executor.map(abs, items)
     assert next(items, None) is None
@@ -143,7 +143,7 @@ def test_waits_time_out_while_a_future_is_running(executor, gate):
 
 
 @pytest.mark.skipif(sys.version_info < (3, 9), reason="ProcessPoolExecutor has no cancel_futures")
-def test_cancel_futures_can_spare_running_calls(executor, gate):
+def test_cancel_futures_lets_running_calls_finish(executor, gate):
     futures = []
     for _ in range(2):
         futures.append(executor.submit(wait_for, gate.name))
@@ -151,8 +151,7 @@ def test_cancel_futures_can_spare_running_calls(executor, gate):
     futures += [executor.submit(wait_for, gate.name) for _ in range(10)]
     assert not futures[-1].running()
     futures[-1].add_done_callback(lambda _: gate.close())
-    options = {"cancel_running": False} if isinstance(executor, ringwise.Client) else {}
-    executor.shutdown(cancel_futures=True, **options)
+    executor.shutdown(cancel_futures=True)
     assert [future.result(0) for future in futures[:2]] == ["ended", "ended"]
     assert futures[-1].cancelled() and all(future.done() for future in futures)
 
@@ -170,11 +169,16 @@ def test_cancel_futures_cancels_accepted_tasks_in_the_service(client, gate):
     assert running.result(60) == "ended"
 
 
-def test_cancel_futures_cancels_running_calls_by_default(ours, gate):
+@pytest.mark.parametrize("options", [{}, {"wait": False}, {"cancel_running": True}])
+def test_cancel_futures_cancels_calls_that_outlast_the_grace_period(ours, gate, monkeypatch, caplog, options):
+    is_at_once = "cancel_running" in options
+    monkeypatch.setattr(tracking, "GRACE_SECONDS", 3600 if is_at_once else 0.1)
     running = ours.submit(wait_for, gate.name)
     eventually(running.running)
-    ours.shutdown(cancel_futures=True)
-    assert running.cancelled()
+    ours.shutdown(cancel_futures=True, **options)
+    assert "wait" in options or running.cancelled()
+    eventually(running.cancelled)
+    assert caplog.text.count("cancel_running=False") == (not is_at_once)
     eventually(lambda: ours.service()["tasks"]["running"] == 0)
 
 
@@ -182,17 +186,6 @@ def test_a_task_that_another_client_cancels_fails(ours):
     future = ours.function(abs, delay=3600).submit(1)
     assert ringwise.Client(ours.url).future(future.task_id).cancel()
     assert "cancelled" in str(future.exception(60))
-
-
-def test_exit_does_not_wait_for_results_by_default(ours, run_script):
-    program = """
-        future = client.function(abs, delay=3600).submit(1)
-        future.add_done_callback(print)
-        client.shutdown(wait=False)
-        print(future.task_id)
-    """
-    future = ours.future(run_script(ours.url, program))
-    assert future.status()["status"] == "QUEUED" and future.cancel()
 
 
 def test_shutdown_waits_for_callbacks_and_refuses_calls(executor, gate):

@@ -108,6 +108,7 @@ class BackgroundQueue(Generic[Item]):
                     items = self.take()
                 if items:
                     self.handle(items, connection)
+                    items.clear()  # An idle thread must not keep futures and their results alive.
         finally:
             connection.close()
 

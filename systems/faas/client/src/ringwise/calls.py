@@ -51,6 +51,6 @@ class Call:
         """
         for each in self.future._inputs:
             if each.done() and not each._is_accepted:
-                self.future.cause = each.cause or each._accepted_id
+                self.future.cause = each.cause or each.task_id
                 error = None if each.cancelled() else each.exception()
                 return self.fail(error or RemoteError("an input task was cancelled before it was sent"))

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 
 from . import children, inspection, nested, task_ids
 from .addresses import Service
+from .backlog import Backlog
 from .calls import Call
 from .connection import AWAY_SECONDS_MAX, Connection, deadline, request_deadline, sentence
 from .data import DataStore
@@ -24,8 +25,9 @@ from .function import Exceptions, Function, TaskOptions, unwrapped
 from .futures import TaskFuture
 from .groups import Group, member_fields
 from .initializer import Initializer
-from .mapping import Calls, in_chunks, tasks_ahead
+from .mapping import Calls, Late, in_chunks, late_after, tasks_ahead
 from .outcomes import deliver
+from .pickling import PickledCall
 from .progress import Progress
 from .registration import Functions, Prepared
 from .tls import TlsSettings
@@ -57,7 +59,10 @@ class Client(concurrent.futures.Executor, Tracker):
 
     With `lazy_results`, a result above 256 KiB stays in the service until the program reads it or calls `shutdown`.
     With `outlast_outages`, futures stay pending instead of failing when the service has not responded for a minute.
-    With `wait_at_exit`, the program's exit waits for futures with callbacks, and for all futures after `shutdown`.
+    With `early_ids`, a future has its `task_id` before the service has the task.
+
+    The program's exit waits for futures with callbacks unless their tasks cannot start soon, and briefly for all futures
+    after `shutdown`. With `wait_at_exit=True`, both waits are unlimited. With `False`, it waits for no future.
 
     `initializer(*initargs)` runs once in each worker process before the process loads a function of this client. If it
     raises an exception, the unfinished futures and all later calls raise BrokenProcessPool.
@@ -74,7 +79,8 @@ class Client(concurrent.futures.Executor, Tracker):
         tls_server_name: str | None = None,
         lazy_results: bool = False,
         outlast_outages: bool = False,
-        wait_at_exit: bool = False,
+        wait_at_exit: bool | None = None,
+        early_ids: bool = False,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[Any] = (),
     ) -> None:
@@ -84,9 +90,10 @@ class Client(concurrent.futures.Executor, Tracker):
         self._service = nested.RelayedService() if self._is_relayed else Service(url, token, tls)
         self.url = self._service.url
         self._has_lazy_results = lazy_results
+        self._has_early_ids = early_ids
         # The waits of a task are bounded by its timeout, and the task must survive a restart of the service.
         self._service.outlasts_outages = outlast_outages or self._is_relayed
-        self._waits_at_exit = wait_at_exit or self._is_relayed
+        self._waits_at_exit = self._is_relayed or wait_at_exit
         self._initializer = Initializer(initializer, initargs, self._is_relayed)
         self._start()
 
@@ -140,8 +147,9 @@ class Client(concurrent.futures.Executor, Tracker):
         process, this method blocks until the service has accepted the call.
         """
         plain, options = unwrapped(function)
-        future = self._submit(self._prepare(plain, options), options.fields(), args, kwargs)
-        if self._is_child:
+        prepared = self._prepare(plain, options)
+        future = self._submit(prepared, options.fields(), prepared.call(args, kwargs, self._data))
+        if self._may_exit_abruptly():
             self._submissions.wait_until_sent(future)
         return future
 
@@ -159,7 +167,8 @@ class Client(concurrent.futures.Executor, Tracker):
 
         `chunksize` combines that many calls into one task, which helps if a call takes less than a millisecond. At
         most `buffersize` tasks are submitted ahead of the results that have been read. The default is 100,000, or 4,096
-        for iterables without a length, which may be infinite.
+        for iterables without a length, which may be infinite. Without `buffersize`, up to 262,144 further items are
+        read before this method returns, and all calls run even if the results are never read.
         `timeout` is in seconds from this call. `progress` shows a progress line on standard error.
 
         With `name`, the tasks form a group, which any process can look up with `Client.group`. The group replaces any
@@ -186,38 +195,44 @@ class Client(concurrent.futures.Executor, Tracker):
                 group.forget()
         is_mapped = name is None or not self._has_lazy_results
 
-        def submit(*args: Any) -> TaskFuture[Any] | None:
+        def pickle(args: tuple[Any, ...]) -> PickledCall:
+            if until is None:
+                return prepared.call(args, {}, self._data)
+            with late_after(requests_until):
+                return prepared.call(args, {}, self._data)
+
+        def submit(call: PickledCall) -> TaskFuture[Any]:
             try:
                 if not self._submissions.wait_for_room(until):
-                    return None
-                if until is None:
-                    return self._submit(prepared, next(fields), args, {}, is_mapped)
-                with deadline(requests_until):
-                    return self._submit(prepared, next(fields), args, {}, is_mapped)
-            except concurrent.futures.TimeoutError:
-                return None
+                    raise Late()
+                if not call.inputs:  # Only an input can cause a request in this thread.
+                    return self._submit(prepared, next(fields), call, is_mapped)
+                with late_after(requests_until):
+                    return self._submit(prepared, next(fields), call, is_mapped)
             except KeyboardInterrupt:
                 self._on_interrupt()
                 raise
 
         line = Progress.of(getattr(function, "__name__", "map"), iterables) if progress else None
-        calls = Calls(submit, iterables, chunksize, line, until)
+        calls = Calls(chunksize, line, until, Backlog(iterables, chunksize, pickle), submit)
         try:
             calls.submit_next(ahead)
+            if not buffersize:
+                calls.read_ahead()
             if name is not None:
                 self._hand_over(calls)
-            elif self._is_child:
+            elif self._may_exit_abruptly():
                 for future in calls.futures:
                     self._submissions.wait_until_sent(future, until)
         except BaseException:
             calls.cancel()
             raise
-        if not buffersize and len(calls.futures) == ahead:
-            self._unread.add(calls)
-        results = calls.results(self._unread.discard)
         if name is not None:  # A program that drops the iterator leaves the results to other tasks or processes.
-            weakref.finalize(results, calls.leave_results_in_service)
-        return results
+            return calls.results(calls.leave_results_in_service)
+        if not calls.backlog:
+            return calls.results()
+        self._maps.add(calls)
+        return calls.results(lambda: self._maps.on_dropped(calls, self._may_exit_abruptly()))
 
     def future(self, task_id: str | uuid.UUID) -> TaskFuture[Any]:
         """Returns a future for a task that any process has submitted. Raises NotFoundError if there is no such task.
@@ -248,10 +263,11 @@ class Client(concurrent.futures.Executor, Tracker):
         with contextlib.closing(Connection(self._service)) as connection:
             return [group["name"] for group in inspection.get(connection, "/groups")["groups"]]
 
-    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False, cancel_running: bool = True) -> None:
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False, cancel_running: bool | None = None) -> None:
         """Stops accepting new calls. With `cancel_futures`, also cancels the unfinished tasks.
 
-        With `cancel_running=False`, `cancel_futures` spares the tasks that have started, as a process pool does.
+        Tasks that have started get 10 seconds to end, and are then cancelled with a warning. `cancel_running=True`
+        cancels them at once, and `cancel_running=False` lets them finish, as a process pool does.
         With `wait`, this method blocks until all futures are done and their callbacks have run. If the service is
         unavailable for a minute during that wait, the unfinished futures fail with NoServiceError.
         """
@@ -261,8 +277,11 @@ class Client(concurrent.futures.Executor, Tracker):
                 self.cancel_all()
             elif cancel_futures:
                 self._cancel_pending()
-            self._submit_unread()
+                if cancel_running is None:
+                    self._begin_grace()
+            self._maps.submit_rest()
             if wait:
+                self._end_grace()
                 self._wait_for(self._awaited_at_exit())
                 self._download_unread()
         except NoServiceError as error:
@@ -278,7 +297,7 @@ class Client(concurrent.futures.Executor, Tracker):
             self._on_interrupt()
             self._is_interrupted = True
         if kind is not None:
-            self._unread.clear()  # Submit no more items, because the input of a `map` may be endless.
+            self._maps.on_failure()
         self.shutdown(wait=True)
 
     def service(self) -> dict[str, Any]:
@@ -303,6 +322,9 @@ class Client(concurrent.futures.Executor, Tracker):
             children.at_multiprocessing_exit(_at_exit)
             self._has_answered = True
 
+    def _may_exit_abruptly(self) -> bool:
+        return self._is_child or self._has_exited
+
     def _prepare(self, function: Callable[..., Any], options: TaskOptions) -> Prepared:
         if self._is_shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
@@ -316,28 +338,22 @@ class Client(concurrent.futures.Executor, Tracker):
     def _on_broken(self, error: BaseException, culprit: TaskFuture[Any]) -> None:
         if self._initializer.failure is None and self._unfinished.get(culprit):
             self._initializer.failure = error
-            self._unread.clear()
+            self._maps.clear(error)
             for future, call in self._unfinished.copy().items():
                 if call and future is not culprit and not future.done():
                     call.fail(error)
                     self.cancel_task(future)
 
     def _submit(
-        self,
-        function: Prepared,
-        fields: dict[str, Any],
-        args: tuple[Any, ...],
-        kwargs: dict[str, Any],
-        is_mapped: bool = False,
+        self, function: Prepared, fields: dict[str, Any], pickled: PickledCall, is_mapped: bool = False
     ) -> TaskFuture[Any]:
-        pickled = function.call(args, kwargs, self._data)
-        if self._is_relayed or "priority" in fields:
-            pickled.payload, fields = nested.with_lineage(self._service, pickled.payload, fields)
         future: TaskFuture[Any] = TaskFuture(self)
         future._is_mapped = is_mapped
         future._inputs = pickled.inputs
         for each in pickled.inputs:
             self._use_as_input(each)
+        if self._is_relayed or "priority" in fields:
+            pickled.payload, fields = nested.with_lineage(self._service, pickled.payload, fields)
         if "task_id" in self._service.features:
             future._id = task_ids.new()
             if self._is_relayed:
@@ -348,29 +364,6 @@ class Client(concurrent.futures.Executor, Tracker):
         else:  # The initializer failed after the function was prepared, for example during a `map`.
             call.fail(self._initializer.failure)
         return future
-
-    def _use_as_input(self, future: TaskFuture[Any]) -> None:
-        """Ensures that the task of `future` reaches the service before the task that takes it as an argument.
-
-        This client sends its own calls in order, so the method waits only for a task that was submitted elsewhere.
-        """
-        self._service.require("inputs", "futures as arguments")
-        future._is_input = True
-        if not future._is_accepted and future not in self._unfinished and not future.done():
-            with contextlib.closing(Connection(self._service)) as connection:
-                inspection.find(connection, str(future._id))
-
-    def _hand_over(self, calls: Calls) -> None:
-        """Waits until the service has accepted all tasks of a group.
-
-        If the service refuses a task, the error is raised here, because the program may never read the results.
-        """
-        for future in calls.futures:
-            future._detach()
-        for future in calls.futures:
-            self._wait_until_accepted(future, calls.until)
-        if calls.is_late:
-            raise concurrent.futures.TimeoutError()
 
 
 @atexit.register
@@ -385,6 +378,7 @@ def _at_exit() -> None:
             is_interrupted = True
         if is_interrupted:
             client._on_interrupt()
+    Tracker._has_exited = nested.RELAY is None  # A worker calls this function at the end of a task.
 
 
 def _after_fork() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pickle
+
 
 class ServiceError(Exception):
     """The service is unreachable, or rejected a request."""
@@ -23,7 +25,7 @@ class NotFoundError(ServiceError, LookupError):
     """The service has no task with this ID, or no group with this name."""
 
 
-class PicklingError(TypeError):
+class PicklingError(TypeError, pickle.PicklingError):
     """A function or an argument cannot be pickled. The message names the variable at fault."""
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
+import math
 import os
 import threading
 import time
@@ -29,7 +30,7 @@ else:  # Before Python 3.9 `Future` was not generic.
 class Owner:
     """The interface that a future needs from its client."""
 
-    _has_lazy_results = False
+    _has_lazy_results = _has_early_ids = False
 
     def cancel_task(self, future: TaskFuture[Any]) -> None:
         """Cancels the future's task, whether it is queued or running."""
@@ -58,6 +59,15 @@ class Owner:
 
     def _wait_for_id(self, future: TaskFuture[Any]) -> None:
         """Waits until the service has accepted or refused the future's call, unless the service is stalled."""
+
+    def _wait_until_sent(self, future: TaskFuture[Any]) -> None:
+        """Waits until the service has accepted or refused the future's call. Raises NoServiceError in a long outage."""
+
+    def _help_out(self) -> None:
+        """Sends calls and polls for results in the calling thread, if no background thread could be started."""
+
+    def _on_callback_added(self) -> None:
+        """Called when the program has added a callback to a future."""
 
     def _status(self, future: TaskFuture[Any]) -> dict[str, Any]:
         raise NotImplementedError
@@ -141,7 +151,10 @@ class TaskFuture(_Future[T]):
 
         It is None if the call was refused, or cancelled before it was sent. It is also None while the service has kept
         the client's submissions waiting for 10 seconds or more; `Client.flush` waits longer.
+        With `Client(early_ids=True)`, the ID is available without waiting, before the service has the task.
         """
+        if self._owner._has_early_ids and self._id:
+            return self._id
         if self._accepted_id is None:
             self._owner._wait_for_id(self)
         return self._accepted_id
@@ -192,9 +205,10 @@ class TaskFuture(_Future[T]):
         return self._is_accepted and not self.done() and self._owner.is_task_running(self) and not self.done()
 
     def add_done_callback(self, fn: Callable[[concurrent.futures.Future[T]], object]) -> None:
-        """Calls `fn` with the future when it is done. With `wait_at_exit`, the program's exit waits for the call."""
+        """Calls `fn` with the future when it is done. The program's exit waits for the call; see `Client`."""
         self._has_callbacks = True
         super().add_done_callback(fn)
+        self._owner._on_callback_added()
 
     def cancel(self) -> bool:
         """Cancels the task, even if it is running.
@@ -267,11 +281,16 @@ class TaskFuture(_Future[T]):
     def _wait(self, timeout: float | None) -> None:
         """Blocks until the future is done or the timeout expires."""
         began_at = self._begin_wait()
-        while not self._is_done_within(OUTAGE_CHECK_SECONDS if timeout is None else timeout) and timeout is None:
-            self._owner._check_outage(self, began_at)
+        until = began_at + (math.inf if timeout is None else timeout)
+        while (seconds := until - time.monotonic()) > 0:
+            if self._is_done_within(min(seconds, OUTAGE_CHECK_SECONDS)):
+                return
+            if timeout is None:
+                self._owner._check_outage(self, began_at)
 
     def _is_done_within(self, seconds: float) -> bool:
         try:
+            self._owner._help_out()
             super().exception(seconds)
         except (concurrent.futures.TimeoutError, concurrent.futures.CancelledError):
             return self.done()

@@ -72,7 +72,7 @@ class Group:
                 "or results have expired; `group.futures` has the remaining tasks"
             )
         line = Progress(self.name, len(futures), sys.stderr) if progress else None
-        calls = Calls(lambda: None, (), self._summary.get("chunksize") or 1, line, until)
+        calls = Calls(self._summary.get("chunksize") or 1, line, until)
         for future in futures:
             calls.add(future, 1)
         return calls.results()

@@ -4,23 +4,41 @@ from __future__ import annotations
 
 import collections
 import concurrent.futures
+import contextlib
 import functools
-import itertools
 import math
-import sys
+import threading
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator, Sized
+from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Any, NamedTuple
 
-from .connection import LOG
+from .backlog import Backlog, is_sized
+from .connection import LOG, deadline
 from .errors import NoServiceError
 from .futures import TaskFuture
 from .kinds import UNSHOWN, finisher
+from .pickling import PickledCall
 from .progress import DRAW_SECONDS, Progress
 
 # How many tasks are submitted ahead of the results that have been read. The lower limit, which keeps several hundred
 # slots busy, is for iterables without a length, because they may be slow or infinite.
 AHEAD_MAX, UNSIZED_AHEAD_MAX = 100_000, 4096
+# Beyond those tasks, `map` reads this many times `UNSIZED_AHEAD_MAX` items into its backlog before it returns.
+BACKLOG_FACTOR = 64
+
+
+class Late(Exception):
+    """The timeout of a `map` has expired during a submission. A TimeoutError could also come from the iterables."""
+
+
+@contextlib.contextmanager
+def late_after(until: float | None) -> Iterator[None]:
+    """Makes the calling thread's requests raise `Late` once `time.monotonic()` has passed `until`."""
+    try:
+        with deadline(until):
+            yield
+    except concurrent.futures.TimeoutError:
+        raise Late() from None
 
 
 def in_chunks(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -46,7 +64,7 @@ def tasks_ahead(iterables: tuple[Iterable[Any], ...], chunksize: int, buffersize
     if chunksize < 1:
         raise ValueError("chunksize must be at least 1")
     if not buffersize:
-        return AHEAD_MAX if _is_finite(iterables) else UNSIZED_AHEAD_MAX
+        return AHEAD_MAX if is_sized(iterables) else UNSIZED_AHEAD_MAX
     if not isinstance(buffersize, int):
         raise TypeError("buffersize must be an integer or None")
     if buffersize < 1:
@@ -54,50 +72,109 @@ def tasks_ahead(iterables: tuple[Iterable[Any], ...], chunksize: int, buffersize
     return buffersize
 
 
-def _is_finite(iterables: tuple[Iterable[Any], ...]) -> bool:
-    return any(isinstance(iterable, Sized) for iterable in iterables)
-
-
 class Calls:
     """The pending calls of a `map`.
 
-    The `submit` callback submits one task. It returns None if the deadline `until` passes while it has to wait.
+    The `submit` callback submits one task. Like the backlog, it raises `Late` if the deadline `until` passes while it
+    has to wait. The tasks of a group already exist, so a group has neither.
     """
 
     def __init__(
         self,
-        submit: Callable[..., TaskFuture[Any] | None],
-        iterables: tuple[Iterable[Any], ...],
         chunksize: int,
         progress: Progress | None,
-        until: float | None = None,
+        until: float | None,
+        backlog: Backlog | None = None,
+        submit: Callable[[PickledCall], TaskFuture[Any]] | None = None,
     ) -> None:
         self.submit, self.progress, self.size, self.until = submit, progress, chunksize, until
+        self.backlog = backlog
+        """None once there is nothing more to submit."""
         self.futures: collections.deque[TaskFuture[Any]] = collections.deque()
-        self.items: Iterator[tuple[Any, ...]] = zip(*iterables)
-        self.is_late, self.is_finite = False, _is_finite(iterables)
-        if chunksize > 1:
-            self.items = _chunks(self.items, chunksize)
+        self.lock = threading.RLock()  # `shutdown` may submit calls while another thread reads results.
+        self.on_closed: Callable[[], object] = lambda: None
+        self.submitted = 0
+        self.error: BaseException | None = None
+        """The reason why some results are missing. The iterator raises it after the last of `futures`."""
+        self.runs_to_end = False
+        """Whether the iterables are read to their end even if nobody asks for the results."""
+        self.is_dropped = False
+
+    def read_ahead(self) -> None:
+        """Fills the backlog, and promises to run all calls. It leaves most of the map's timeout for the results."""
+        if self.backlog and not self.error:
+            self.runs_to_end = True
+            self.backlog.read_ahead(BACKLOG_FACTOR * UNSIZED_AHEAD_MAX // self.size + 1, self._seconds_left() / 4)
+
+    def is_read_ahead(self) -> bool:
+        """Whether the remaining calls can be submitted without using the program's iterables."""
+        backlog = self.backlog
+        return backlog is not None and backlog.is_complete
 
     def submit_next(self, count: int) -> None:
         """Submits up to `count` more tasks."""
-        for args in itertools.islice(self.items, 0 if self.is_late else count):
-            try:
-                future = self.submit(*args)
-            except NoServiceError:
-                self.items = itertools.chain([args], self.items)
-                raise
-            if future is None:
-                self.is_late = True
-                return
-            self.add(future, len(args) if self.size > 1 else 1)
+        with self.lock:
+            while count and (backlog := self.backlog) and self.submit and not self.error:
+                try:
+                    if not backlog.ready and not backlog.refill():
+                        return self._close()
+                    call, items = backlog.ready[0]
+                    future = self.submit(call)
+                except Late:
+                    self.error = concurrent.futures.TimeoutError()
+                    return
+                backlog.ready.popleft()
+                self.add(future, items)
+                self.submitted += 1
+                count -= 1
+                if not self.backlog:  # Another thread has called `abort`, and may have missed this future.
+                    future.cancel()
 
-    def submit_rest(self) -> None:
-        """Submits the remaining items, but at most `AHEAD_MAX` tasks if the items may be infinite."""
-        before = len(self.futures)
-        self.submit_next(sys.maxsize if self.is_finite else AHEAD_MAX)
-        if not self.is_finite and len(self.futures) - before == AHEAD_MAX:
-            LOG.warning("a map was stopped after %d tasks, and continues if its results are read", len(self.futures))
+    def submit_rest(self, is_final: bool = False) -> None:
+        """Submits the calls whose results the program has not asked for. With `is_final`, it never will.
+
+        If the items may be endless and the program can still read the results, this stops after `AHEAD_MAX` tasks.
+        """
+        with self.lock:
+            backlog = self.backlog
+            if not backlog or not (self.runs_to_end or backlog.is_complete):
+                return
+            is_finite = backlog.is_sized or backlog.is_complete
+            is_unreadable = self.is_dropped or (is_final and not backlog.is_complete)
+            if not is_finite and (backlog.is_endless or not is_unreadable):
+                self.submit_next(AHEAD_MAX)
+                self.runs_to_end = self.runs_to_end and not backlog.is_endless
+                if self.backlog:
+                    LOG.warning("a map was stopped after %d tasks, and continues if it is read", self.submitted)
+                return
+            if not is_finite:
+                LOG.warning("running all items of an unread map; if they are endless, pass buffersize to map")
+            if is_unreadable:
+                self._submit_and_forget(is_finite)
+            while self.backlog and not self.error:
+                self.submit_next(AHEAD_MAX)
+
+    def _submit_and_forget(self, is_finite: bool) -> None:
+        """Submits all calls without keeping their results. Endless items must not outrun the workers."""
+        while self.backlog and not self.error:
+            if not is_finite and self.futures:
+                with contextlib.suppress(concurrent.futures.CancelledError):
+                    if isinstance(error := self.futures[0].exception(), NoServiceError):
+                        raise error
+            self.is_dropped = True
+            self.futures.clear()
+            self.submit_next(UNSIZED_AHEAD_MAX)
+            if self.futures:
+                self.futures[-1]._owner._wait_until_sent(self.futures[-1])
+
+    def abort(self, error: BaseException | None) -> None:
+        """Discards the calls that have not been submitted."""
+        self.error = error or concurrent.futures.CancelledError()
+        self._close()
+
+    def _close(self) -> None:
+        self.backlog = None
+        self.on_closed()
 
     def leave_results_in_service(self) -> None:
         """Stops downloading large results as they become ready."""
@@ -111,36 +188,42 @@ class Calls:
             future._observe(functools.partial(self.progress.add, items))
             self.progress.draw()
 
-    def results(self, on_first_read: Callable[[Calls], None] = lambda _: None) -> Iterator[Any]:
-        """Returns the results in order. Each time a task's result is read, one more task is submitted."""
-        return _Results(self._results(on_first_read))
+    def results(self, on_dropped: Callable[[], None] = lambda: None) -> Iterator[Any]:
+        """Returns the results in order. Each time a task's result is read, one more task is submitted.
 
-    def _results(self, on_first_read: Callable[[Calls], None]) -> Generator[Any, None, None]:
-        on_first_read(self)
+        `on_dropped` is called when the program no longer references the iterator.
+        """
+        return _Results(self, on_dropped)
+
+    def _results(self) -> Generator[Any, None, None]:
+        if self.is_dropped:
+            raise RuntimeError("the results of this map were discarded when the program began to exit")
+        self.runs_to_end = False
         try:
             while self.futures:
                 try:
-                    result = self._first_result()
-                    self.submit_next(1)
+                    # The results are popped from a list, so that no variable keeps one alive after it was yielded.
+                    results = self._first_result()[::-1] if self.size > 1 else [self._first_result()]
+                    if self.backlog:
+                        self.submit_next(1)
                 except NoServiceError as error:
                     if error is self.futures[0]._exception:
                         raise
                     yield _Interruption(error)
                     continue
                 self.futures.popleft()
-                if self.size > 1:
-                    yield from result
-                else:
-                    yield result
-            if self.is_late:
-                raise concurrent.futures.TimeoutError()
+                while results:
+                    yield results.pop()
+            if self.error:
+                raise self.error
         finally:
             self.cancel()
 
     def cancel(self) -> None:
         """Cancels the remaining tasks, which are unwanted after an error, a timeout or a `break` by the caller."""
+        self._close()
         # Cancel the last task first. If a running task were cancelled first, its slot would start the next queued task.
-        for future in reversed(self.futures):
+        for future in reversed(self.futures.copy()):
             if not future._is_detached:
                 future.cancel()
         if self.progress:
@@ -172,10 +255,14 @@ class _Results:
     # If this iterator is passed to a task, pickling fails, and `pickling._culprit` looks for the cause inside any
     # object that has a `__dict__`. With `__slots__`, the error message mentions the user's argument instead of the
     # private attribute `_results`.
-    __slots__ = ("__weakref__", "_results")
+    __slots__ = ("__weakref__", "_calls", "_on_dropped", "_results")
 
-    def __init__(self, results: Generator[Any, None, None]) -> None:
-        self._results = results
+    def __init__(self, calls: Calls, on_dropped: Callable[[], None]) -> None:
+        self._calls, self._on_dropped, self._results = calls, on_dropped, calls._results()
+
+    def __del__(self) -> None:
+        self._results.close()  # This cancels the remaining tasks only if the program has begun to read.
+        self._on_dropped()
 
     def __iter__(self) -> _Results:
         return self
@@ -192,8 +279,5 @@ class _Results:
     def close(self) -> None:
         """Ends the iteration, like the `close` method of a generator."""
         self._results.close()
-
-
-def _chunks(items: Iterator[tuple[Any, ...]], size: int) -> Iterator[tuple[Any, ...]]:
-    while chunk := tuple(itertools.islice(items, size)):
-        yield chunk
+        if (backlog := self._calls.backlog) and not backlog.is_sized:
+            self._calls.runs_to_end = False

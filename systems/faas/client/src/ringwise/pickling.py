@@ -67,6 +67,13 @@ class PickledCall:
             self.data.append(each)
             self.size += added
 
+    @classmethod
+    def of_payload(cls, payload: bytes) -> PickledCall:
+        """Rebuilds a call that has neither large data nor inputs."""
+        call = cls.__new__(cls)
+        call.data, call.inputs, call.payload, call.size = [], (), payload, len(payload)
+        return call
+
 
 def guarded(dumps: Callable[[Any], Any], value: Any, name: str) -> Any:
     """Pickles a value, or raises a PicklingError that names the part that cannot be pickled."""
@@ -132,7 +139,7 @@ def loaded(result: str, contents: list[bytearray]) -> Any:
         return data.loads(base64.b64decode(result), contents)
     except ModuleNotFoundError as error:
         raise RemoteError(f"the result cannot be loaded here, as this Python has no module {error.name}") from error
-    except Exception as error:
+    except (Exception, SystemExit) as error:
         raise RemoteError(f"the result cannot be loaded here: {type(error).__name__}: {error}") from error
 
 

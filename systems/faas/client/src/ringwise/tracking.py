@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from . import inspection, notebook
@@ -17,21 +17,27 @@ from .background import RECHECK_SECONDS, current_queue
 from .calls import Call
 from .connection import LOG, Connection
 from .errors import NoServiceError, RemoteError, ServiceError
+from .exiting import ExitPolicy
 from .futures import Owner, TaskFuture
 from .mapping import Calls
+from .open_maps import OpenMaps
 from .outcomes import fail
 from .states import States
 from .tasks import SENDS_MAX, Cancellations, Results, Submissions
 
 # How long cancellation waits for the service to confirm.
 CANCEL_FLUSH_SECONDS_MAX = 3.0
+# By default, `shutdown(cancel_futures=True)` gives running tasks this long to end before it cancels them too.
+GRACE_SECONDS = 10.0
 
 
 class Tracker(Owner):
     """The part of `Client` that owns the futures and the background queues."""
 
     _service: Service
-    _waits_at_exit: bool
+    _waits_at_exit: bool | None
+    # True once the exit handler has run. Other exit handlers can still submit calls, and must then wait for them.
+    _has_exited = False
 
     def _start(self) -> None:
         self._all_finished = threading.Condition()
@@ -43,8 +49,10 @@ class Tracker(Owner):
         self._unfinished: dict[TaskFuture[Any], Call | None] = {}
         # The completed calls of `submit` whose large results were left in the service.
         self._deferred: weakref.WeakSet[TaskFuture[Any]] = weakref.WeakSet()
-        # The `map` calls that still have items to submit, and whose results the program has not started to read.
-        self._unread: set[Calls] = set()
+        self._maps = OpenMaps()
+        self._is_finishing = False
+        # The time at which the tasks that `shutdown(cancel_futures=True)` has spared are cancelled.
+        self._grace_until: float | None = None
         self._states = States(self._service)
         self._results = Results(self._service, self._resubmit)
         self._submissions = Submissions(self._service, self._on_accepted)
@@ -52,12 +60,14 @@ class Tracker(Owner):
 
     def flush(self) -> None:
         """Waits until the service has accepted or refused every call so far. Raises NoServiceError in a long outage."""
+        self._maps.flush()
         for future in list(self._unfinished):
             self._submissions.wait_until_sent(future)
 
     def cancel_all(self) -> None:
         """Cancels every unfinished task that this client has submitted, and waits for the service to confirm."""
-        self._cancel([future for future, call in self._unfinished.copy().items() if call])
+        self._maps.clear()
+        self._cancel(self._own_futures())
 
     def is_task_running(self, future: TaskFuture[Any]) -> bool:
         """Whether a worker has the task of a future. False if the service does not answer."""
@@ -77,8 +87,10 @@ class Tracker(Owner):
         if future._is_accepted:
             self._cancellations.put([str(future._id)])
 
+    def _own_futures(self) -> list[TaskFuture[Any]]:
+        return [future for future, call in self._unfinished.copy().items() if call]
+
     def _cancel(self, futures: list[TaskFuture[Any]]) -> None:
-        self._unread.clear()
         for future in reversed(futures):
             future.cancel()
         self._submissions.flush(CANCEL_FLUSH_SECONDS_MAX)
@@ -87,6 +99,8 @@ class Tracker(Owner):
     def _on_interrupt(self) -> None:
         if notebook.is_closing():
             self._detach_all()
+        else:
+            self._maps.clear()
         self._cancel([future for future in list(self._unfinished) if not future._is_detached])
 
     def _detach_all(self) -> None:
@@ -103,6 +117,18 @@ class Tracker(Owner):
     def _wait_for_id(self, future: TaskFuture[Any]) -> None:
         if future in self._unfinished:
             self._submissions.wait_unless_stalled(future)
+
+    def _wait_until_sent(self, future: TaskFuture[Any]) -> None:
+        self._submissions.wait_until_sent(future)
+
+    def _help_out(self) -> None:
+        for queue in (self._submissions, self._results):
+            if not queue.threads:
+                queue.help_out()
+
+    def _on_callback_added(self) -> None:
+        if self._has_exited and not self._is_finishing and current_queue() is None:
+            self._finish()
 
     def _status(self, future: TaskFuture[Any]) -> dict[str, Any]:
         self._wait_until_accepted(future)
@@ -124,6 +150,29 @@ class Tracker(Owner):
             raise concurrent.futures.TimeoutError()
         if not future._is_accepted:
             future.result(0)
+
+    def _use_as_input(self, future: TaskFuture[Any]) -> None:
+        """Ensures that the task of `future` reaches the service before the task that takes it as an argument.
+
+        This client sends its own calls in order, so the method waits only for a task that was submitted elsewhere.
+        """
+        self._service.require("inputs", "futures as arguments")
+        future._is_input = True
+        if not future._is_accepted and future not in self._unfinished and not future.done():
+            with contextlib.closing(Connection(self._service)) as connection:
+                inspection.find(connection, str(future._id))
+
+    def _hand_over(self, calls: Calls) -> None:
+        """Waits until the service has accepted all tasks of a group.
+
+        If the service refuses a task, the error is raised here, because the program may never read the results.
+        """
+        for future in calls.futures:
+            future._detach()
+        for future in calls.futures:
+            self._wait_until_accepted(future, calls.until)
+        if calls.error:
+            raise calls.error
 
     def _foreign_future(self, task_id: str) -> TaskFuture[Any]:
         future: TaskFuture[Any] = TaskFuture(self)
@@ -153,13 +202,8 @@ class Tracker(Owner):
         self._submissions.submit(call)
         return True
 
-    def _submit_unread(self) -> None:
-        """Submits the remaining items of unread maps, because every call must run even if its result is never read."""
-        while self._unread:
-            self._unread.pop().submit_rest()
-
     def _cancel_pending(self) -> None:
-        self._unread.clear()
+        self._maps.clear()
         for unsent in self._submissions.drain():
             unsent.future.cancel()
         # Wait until the batch that is being sent is accepted, so that the service can decide which tasks have started.
@@ -175,7 +219,31 @@ class Tracker(Owner):
         except ServiceError as error:
             LOG.warning("%d tasks could not be cancelled: %s", len(accepted), error)
 
-    def _wait_for(self, futures: list[TaskFuture[Any]]) -> None:
+    def _begin_grace(self) -> None:
+        if self._grace_until is None:
+            self._grace_until = time.monotonic() + GRACE_SECONDS
+            with contextlib.suppress(RuntimeError):  # The interpreter is exiting, and `_finish` ends the period.
+                threading.Thread(target=self._end_grace, name="ringwise shutdown", daemon=True).start()
+
+    def _end_grace(self) -> None:
+        """Waits for the spared tasks until the grace period is over, if there is one, and cancels the rest."""
+        until = self._grace_until
+        if until is None or current_queue() is not None:
+            return
+        futures = [future for future in self._own_futures() if future._is_withdrawn]
+        with contextlib.suppress(NoServiceError):
+            self._wait_for(futures, lambda future: future.done() or time.monotonic() >= until)
+        with self._all_finished:  # Several threads may get here, and only the first logs the warning.
+            running = [future for future in futures if not future.done()]
+            if running and self._grace_until is not None:
+                advice = "pass cancel_running=False to let them finish"
+                LOG.warning("cancelling %d tasks that still run after shutdown; %s", len(running), advice)
+            self._grace_until = None
+        self._cancel(running)
+
+    def _wait_for(
+        self, futures: list[TaskFuture[Any]], gives_up: Callable[[TaskFuture[Any]], bool] = lambda _: False
+    ) -> None:
         """Waits until the futures are done and their callbacks have returned. Raises NoServiceError in an outage."""
         began_at = time.monotonic()
         if current_queue() is not None:
@@ -184,10 +252,10 @@ class Tracker(Owner):
         for future in futures:
             # Do not wait for a cancelled future. Its callbacks run in the thread that cancelled it, so the caller may
             # be one of those callbacks.
-            while future in self._unfinished and not future.cancelled():
+            while future in self._unfinished and not future.cancelled() and not gives_up(future):
                 for queue in (self._submissions, self._results):
                     queue.outage.check(began_at)
-                    queue.help_out()
+                self._help_out()
                 with self._all_finished:
                     self._all_finished.wait_for(lambda: not self._unfinished, RECHECK_SECONDS)
 
@@ -215,21 +283,34 @@ class Tracker(Owner):
             each for each, call in calls if (each._has_callbacks or (call and self._is_shut)) and not each.cancelled()
         ]
 
-    def _finish(self) -> None:
-        """Sends all pending calls when the program exits.
+    def _wait_at_exit(self) -> None:
+        """Waits for the futures that have a callback, or for all of them after `shutdown`."""
+        gives_up = ExitPolicy(self._states).gives_up if self._waits_at_exit is None else lambda _: False
+        left: set[TaskFuture[Any]] = set()
+        # Callbacks may submit further calls.
+        while awaited := [future for future in self._awaited_at_exit() if future not in left]:
+            self._wait_for(awaited, gives_up)
+            left = {future for future in (*left, *awaited) if not future.done()}
+            self._maps.finish()
+        if lost := sum(future._has_callbacks for future in left):
+            advice = "the tasks stay queued, and Client(wait_at_exit=True) would wait for them"
+            LOG.warning("exiting without the callbacks of %d tasks that cannot start soon; %s", lost, advice)
 
-        With `wait_at_exit`, it also waits for the futures that have a callback, or for all of them after `shutdown`.
-        """
-        if hasattr(sys, "last_type"):
-            self._unread.clear()  # The program has failed. Submit no more items, because a map may be endless.
+    def _finish(self) -> None:
+        """Sends all pending calls when the program exits, and waits for callbacks."""
+        if hasattr(sys, "last_type") and not hasattr(sys, "ps1"):
+            self._maps.on_failure()
+        self._is_finishing = True
         try:
-            self._submit_unread()
-            # Callbacks may submit further calls.
-            while self._waits_at_exit and (awaited := self._awaited_at_exit()):
-                self._wait_for(awaited)
+            self._end_grace()
+            self._maps.finish()
+            if self._waits_at_exit is not False:
+                self._wait_at_exit()
             self.flush()
         except NoServiceError as error:
             return self._give_up(error)
+        finally:
+            self._is_finishing = False
         self._detach_all()
         self._submissions.flush(CANCEL_FLUSH_SECONDS_MAX)
         self._cancellations.flush(CANCEL_FLUSH_SECONDS_MAX)

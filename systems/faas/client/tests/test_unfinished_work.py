@@ -1,0 +1,172 @@
+"""Calls and callbacks run even if the program does not wait for them. Otherwise, the client logs a warning."""
+
+import concurrent.futures
+import itertools
+import tempfile
+import threading
+import weakref
+
+import pytest
+import ringwise
+from ringwise import backlog, mapping
+from test_executor import eventually
+
+# A map submits at most 10 tasks at once, and reads 257 more. The client logs to standard output.
+SMALL_LIMITS = """
+        import atexit, logging, os, sys
+        logging.basicConfig(stream=sys.stdout)
+        ringwise.mapping.AHEAD_MAX, ringwise.mapping.UNSIZED_AHEAD_MAX = 10, 4
+        ringwise.exiting.NO_WORKER_SECONDS_MAX = ringwise.exiting.UNOBSERVED_SECONDS_MAX = 0
+"""
+
+
+@pytest.fixture(autouse=True)
+def small_limits(monkeypatch):
+    monkeypatch.setattr(mapping, "AHEAD_MAX", 10)
+    monkeypatch.setattr(mapping, "UNSIZED_AHEAD_MAX", 4)
+    monkeypatch.setattr(backlog, "BLOCK_BYTES", 2000)
+    monkeypatch.setattr(backlog, "READ_SECONDS_MAX", 3600)
+
+
+def accepted(client):
+    return client.service()["tasks"]["accepted"]
+
+
+@pytest.mark.parametrize("chunksize", [1, 7])
+def test_the_input_of_a_map_may_be_closed_or_cleared_as_with_a_pool(ours, tmp_path, chunksize):
+    def use(executor):
+        items = list(range(100))
+        with open(tmp_path / "lines") as file:
+            maps = [executor.map(int, each, chunksize=chunksize) for each in (file, items)]
+        items.clear()
+        return list(map(list, maps))
+
+    (tmp_path / "lines").write_text("\n".join(map(str, range(100))))
+    with concurrent.futures.ProcessPoolExecutor(1) as pool:
+        assert use(ours) == use(pool)
+
+
+def test_a_list_that_is_cleared_before_it_was_read_raises(ours):
+    items = list(range(300))
+    results = ours.map(abs, items)
+    items.clear()
+    with pytest.raises(RuntimeError, match="shortened"):
+        list(results)
+
+
+def test_the_backlog_keeps_the_order_of_futures_large_items_and_reused_buffers(ours):
+    def items():
+        reused = []
+        for _ in range(10):
+            reused.append(0)
+            yield from (reused, future, bytes(2 << 20))
+
+    future = ours.submit(str, 123)
+    assert list(ours.map(len, items())) == [length for n in range(1, 11) for length in (n, 3, 2 << 20)]
+
+
+@pytest.mark.parametrize(
+    "limit", [(backlog, "FILE_BYTES_MAX", 0), (backlog, "READ_SECONDS_MAX", 0), (tempfile, "tempdir", "/dev/null")]
+)
+def test_items_beyond_a_limit_of_the_backlog_are_read_later(ours, monkeypatch, limit):
+    taken = []
+    with monkeypatch.context() as patch:
+        patch.setattr(*limit)
+        results = ours.map(abs, (taken.append(number) or number for number in range(50)))
+    assert len(taken) < 20 and list(results) == list(range(50))
+
+
+@pytest.mark.parametrize(
+    ("last", "error"), [(lambda: 1 / 0, ZeroDivisionError), (threading.Lock, ringwise.PicklingError)]
+)
+def test_a_bad_item_in_the_backlog_does_not_hide_earlier_results(ours, last, error):
+    results = ours.map(abs, (number if number < 30 else last() for number in itertools.count()))
+    assert list(itertools.islice(results, 20)) == list(range(20))
+    with pytest.raises(error):
+        list(results)
+
+
+def test_a_dropped_map_runs_without_a_shutdown(ours):
+    before = accepted(ours)
+    ringwise.Client(ours.url).map(abs, iter(range(50)))
+    eventually(lambda: accepted(ours) - before == 50)
+
+
+def test_a_cancelled_map_does_not_look_complete(ours):
+    results = ours.map(abs, range(50))
+    eventually(lambda: not ours._unfinished)
+    ours.cancel_all()
+    with pytest.raises(concurrent.futures.CancelledError):
+        list(results)
+
+
+def test_results_arrive_when_no_thread_can_start(ours, monkeypatch):
+    def refuse(_):
+        raise RuntimeError("can't create new thread at interpreter shutdown")
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    assert ours.submit(abs, -1).result(60) == 1
+
+
+def test_a_map_keeps_no_result_alive(ours):
+    results = ours.map(set, ["a", "b"])
+    reference = weakref.ref(next(results))
+    eventually(lambda: reference() is None)
+
+
+@pytest.mark.parametrize(
+    ("text", "count"),
+    [
+        ("client.map(abs, iter(range(300)))", 300),
+        ("with client: results = client.map(abs, iter(range(300)))", 300),
+        ("results = client.map(abs, iter(range(50))); next(results)", 50),
+        ("results = client.map(abs, iter(range(50))); client.flush(); os._exit(0)", 50),
+        ("os.wait() if os.fork() else os._exit(not client.map(abs, iter(range(300))))", 300),
+    ],
+)
+def test_every_call_of_an_unread_map_is_submitted(ours, run_script, text, count):
+    before = accepted(ours)
+    assert "did not run" not in run_script(ours.url, f"{SMALL_LIMITS}        {text}")
+    assert accepted(ours) - before == count
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "import itertools; client.map(abs, itertools.count())",
+        "client.map(abs, range(50), buffersize=2)",
+        "results = client.map(abs, iter(int, 1)); next(results)",
+        "client.map(abs, iter(int, 1)).close()",
+        "client.map(abs, (1 / number for number in range(-20, 20)))",
+    ],
+)
+def test_the_exit_reports_an_incomplete_map(service, run_script, text):
+    assert "did not run" in run_script(service.url, f"{SMALL_LIMITS}        {text}")
+
+
+@pytest.mark.parametrize("option", ["delay=3600", "queue='nobody'"])
+def test_the_exit_runs_callbacks_and_reports_those_that_are_far_off(start, run_script, option):
+    program = f"""{SMALL_LIMITS}
+        client.submit(abs, 0).result()
+        held_up = client.function(abs, {option}).submit(1)
+        for future in (client.submit(abs, held_up), client.function(abs, delay=1).submit(-7)):
+            future.add_done_callback(lambda future: print(future.result()))
+        client.shutdown(wait=False)
+    """
+    result, warning = run_script(start().url, program).splitlines()
+    assert result == "7" and "callbacks of 1 tasks" in warning
+
+
+def test_a_later_exit_handler_can_submit_calls(ours, run_script):
+    program = f"""{SMALL_LIMITS}
+        @atexit.register
+        def last():
+            client.submit(abs, -7).add_done_callback(lambda future: print(future.result()))
+            client.map(abs, range(20))
+            client.submit(abs, 1)
+
+        atexit.unregister(ringwise.client._at_exit)
+        atexit.register(ringwise.client._at_exit)
+    """
+    before = accepted(ours)
+    assert run_script(ours.url, program) == "7\n" and accepted(ours) - before == 22
