@@ -7,6 +7,7 @@
 //! - The worker reports on each task once in the session (the connection to the service) in which it received the task. If the session ends
 //!   before the service has acknowledged the result, the worker keeps the task or its result. After the worker has reconnected, the service
 //!   either resumes or refuses the attempt.
+//! - An attempt starts at most once. See `recall`.
 //! - A function that exits, hangs or corrupts its process affects only its own task.
 //! - No slot process survives when the worker is killed. The runtime's supervisor and the kernel's parent-death signal
 //!   ensure this. If the worker runs as root, each slot also has its own PID namespace, whose processes end with the slot.
@@ -18,6 +19,7 @@ mod incoming_task;
 mod kept_reports;
 mod output_stream;
 mod pool;
+mod recall;
 mod relayed_request;
 mod run_times;
 mod service;

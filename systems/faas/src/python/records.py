@@ -12,8 +12,8 @@ record of its own, with a count (2) of hashes, the hashes, and a pickle.
 
 Report, from the slot: task ID (16), attempt (4), outcome (1), failure kind (1), flags (1),
 run time in microseconds (8), message length (2), output length (4), traceback length (4), number of hashes (2),
-hashes (32 each), message, output, traceback, and finally the pickled value or exception. The flag RETIRES means that
-the slot is about to exit, and SKIPS that it skips the tasks that the worker has recalled (see recalls.py).
+hashes (32 each), message, output, traceback, and finally the pickled value or exception. The flag 1 means that
+the slot is about to exit.
 
 A report with the outcome PRINTED may precede the final report. Its value field holds the last part of the task's
 output, and its run time field holds the offset at which that part begins.
@@ -40,7 +40,6 @@ HELLO = struct.Struct("<Q16s")
 RELAY = struct.Struct("<16sBB")
 
 COMPLETED, FAILED, PRINTED = 0, 1, 2
-RETIRES, SKIPS = 1, 2
 RAISED, FUNCTION, ARGUMENTS, RESULT, OUTPUT = 1, 2, 3, 4, 8
 HAS_CODE, FORGET_OTHERS, HAS_DATA, READS_DATA, HAS_ENV, HAS_INPUTS = 1, 2, 4, 8, 16, 32
 

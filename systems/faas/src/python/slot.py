@@ -84,7 +84,6 @@ class Slot:
         self.env = b""
         self.globals: initializer.SharedGlobals | None = None
         self.preloaded = config["preloaded"]
-        self.skips = 0  # How many of the next tasks the worker has recalled.
         self.main = sys.modules["__main__"]
         self.data = os.path.join(config["directory"], "data")
 
@@ -164,8 +163,7 @@ class Slot:
             pass
 
     def run(self, task: Task) -> None:
-        if self.skips:
-            self.skips -= 1
+        if not self.output.file.recalls.start_next():
             return
         if task.flags & records.FORGET_OTHERS:
             self.functions.clear()
@@ -204,8 +202,7 @@ class Slot:
             self.writer.remove(written)
         RELAY.end_task()
         self.retires |= not self.state.is_alone() or RELAY.is_used
-        self.skips = self.output.file.recalls.end_task()
-        records.send_report(self.conn, task, ended, self.retires | (self.skips and records.SKIPS), printed)
+        records.send_report(self.conn, task, ended, self.retires, printed)
         if not self.retires:
             # Clean up while the worker reads the report.
             try:

@@ -5,7 +5,7 @@ number that identifies a slot's process:
     start LAUNCH SECRET
     kill LAUNCH
     output LAUNCH TASK POSITION
-    recall LAUNCH NUMBER COUNT     (see recalls.py)
+    recall LAUNCH KEPT LAST     (see recalls.py)
     import MODULE
 
 The zygote writes these events to the worker, one per line:
@@ -14,7 +14,9 @@ The zygote writes these events to the worker, one per line:
     ended LAUNCH exit|signal NUMBER
     gone LAUNCH
     unstarted LAUNCH MESSAGE
-    recalled LAUNCH NUMBER
+    recalled LAUNCH STARTED
+    refused LAUNCH                         (the other answer to `recall`)
+    started LAUNCH STARTED                 (the last task that an ended slot has started)
     output LAUNCH TASK POSITION BASE64     (an answer ends with a line whose BASE64 is empty)
     printed LAUNCH TASK POSITION BASE64    (the output for the result of a task whose slot has ended)
 """
@@ -101,8 +103,9 @@ class Zygote:
         if line[0] == b"output":
             return self.send_output(launch, line[2].decode(), int(line[3]))
         if line[0] == b"recall":
-            if launch in self.outputs and self.outputs[launch].recalls.request(int(line[2]), int(line[3])):
-                send_event(f"recalled {launch} {int(line[2])}")
+            if launch in self.outputs:
+                started = self.outputs[launch].recalls.recall(int(line[2]), int(line[3]))
+                send_event(f"refused {launch}" if started is None else f"recalled {launch} {started}")
             return
         if line[0] == b"kill":
             if launch in self.pids:
@@ -182,6 +185,7 @@ class Zygote:
                 end_group(pid)
                 processes.end_strays(self.launches)
                 send_event(f"ended {launch} {describe_status(status)}")
+            send_event(f"started {launch} {self.outputs[launch].recalls.started()}")
             self.send_last_output(launch)
             empty(os.path.join(self.config["directory"], str(launch)), is_whole=True)
             send_event(f"gone {launch}")

@@ -160,6 +160,8 @@ impl SlotPool {
         }
         let takes_more = |slot: &Slot| {
             slot.sent.len() < AHEAD_MAX
+                && !slot.recall.is_pending()
+                && slot.sent.iter().all(|task| !task.is_cancelled)
                 && now - slot.since < RunTimes::QUICK
                 && slot.sent.front().is_some_and(|task| self.run_times.is_quick_function(task.function))
         };
@@ -167,7 +169,7 @@ impl SlotPool {
         open.min_by_key(|(_, slot)| slot.sent.len()).map(|(at, _)| at)
     }
 
-    fn send(&mut self, at: usize, task: AssignedTask, cx: &mut impl Context) {
+    fn send(&mut self, at: usize, mut task: AssignedTask, cx: &mut impl Context) {
         let slot = &mut self.slots[at];
         let conn = slot.conn.expect("a ready slot has a connection");
         self.scratch.clear();
@@ -178,6 +180,8 @@ impl SlotPool {
         if slot.sent.is_empty() {
             slot.since = cx.now();
         }
+        slot.last_sequence += 1;
+        task.sequence = slot.last_sequence;
         slot.sent.push_back(task);
         self.send_inputs(at, cx);
     }
@@ -269,7 +273,7 @@ impl SlotPool {
         }
     }
 
-    /// Reports a task that was cancelled before it started.
+    /// Reports a task that was cancelled, and is not running.
     fn report_cancelled(&mut self, task: &AssignedTask, cx: &mut impl Context) {
         let message = "the task was cancelled";
         let exception = &pickle::exception("RuntimeError", message);

@@ -344,6 +344,7 @@ impl<C> Worker<C> {
             reads_data: task.reads_data,
             timeout: task.timeout,
             received: cx.now(),
+            sequence: 0,
             is_cancelled: false,
         };
         let missing = task.all_data().filter(|id| !self.pool.data.mark_used(*id));

@@ -6,6 +6,7 @@
 use super::config::SlotLimits;
 use super::function_cache::Environment;
 use super::output_stream::OutputStream;
+use super::recall::Recall;
 use super::zygote::ExitStatus;
 use crate::data::DataId;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Report, ReturnReason, Session};
@@ -18,6 +19,9 @@ use std::sync::Arc;
 
 /// The exit status of a slot if a task's function has closed the slot's connection to the worker.
 const CONNECTION_CLOSED: i32 = 113;
+
+/// The exit status of a slot whose own code has raised an exception, for example because a task's record exceeds the memory limit.
+const SLOT_FAILED: i32 = 1;
 
 /// The signals with which the kernel enforces the limits on CPU time and file size.
 const SIGXCPU: i32 = 24;
@@ -61,7 +65,9 @@ pub(super) struct AssignedTask {
     /// The timeout. Zero means no timeout.
     pub timeout: Duration,
     pub received: Instant,
-    /// The task was cancelled. If it is queued in a slot, the slot is killed once this task is the next to run.
+    /// The task's position among all tasks that were sent to its slot's process, from 1.
+    pub sequence: u64,
+    /// The task was cancelled. If it is in a slot, it is recalled, or the slot is killed.
     pub is_cancelled: bool,
 }
 
@@ -141,10 +147,9 @@ pub(super) struct Slot {
     pub sent: VecDeque<AssignedTask>,
     /// When the running task started. If the slot is idle, this is when it last finished a task or was started.
     pub since: Instant,
-    /// How many tasks the process has reported.
-    pub reported: u64,
-    /// Whether the tasks behind the running one have been recalled.
-    pub is_recalling: bool,
+    /// The sequence number of the last task that was sent to the process.
+    pub last_sequence: u64,
+    pub recall: Recall,
     /// How many inputs of the last task in `sent` have yet to be written to the connection.
     pub inputs_left: usize,
     /// The environment variables of the process's first task, or `None` before that task. All later tasks must have the same variables.
@@ -160,8 +165,10 @@ pub(super) struct Slot {
     /// The tasks that the running task has submitted.
     pub children: VecDeque<Uuid>,
     kill_reason: Option<KillReason>,
-    /// The process is exiting voluntarily, and has reported every task that it started.
-    is_retired: bool,
+    /// The sequence number of the task because of which the process was killed.
+    killed_for: Option<u64>,
+    /// The sequence number of the last task that an ending process has started. It stays unknown if the zygote dies.
+    last_started: Option<u64>,
     /// The exit status of the process, unless the worker killed it.
     exit: Option<ExitStatus>,
     conn_closed: Option<Instant>,
@@ -214,29 +221,39 @@ impl Slot {
         (true, forgets)
     }
 
-    /// Removes the tasks from position `first` on, which the process skips. The process also skips their functions' code.
-    pub(super) fn take_skipped(&mut self, first: usize) -> VecDeque<AssignedTask> {
-        let skipped = self.sent.split_off(first.min(self.sent.len()));
+    /// Ends a recall, and removes the recalled tasks after `started`. The process also skips their functions' code.
+    pub(super) fn take_recalled(&mut self, started: u64) -> VecDeque<AssignedTask> {
+        let last = self.recall.on_recalled();
+        let skipped: VecDeque<_>;
+        (skipped, self.sent) =
+            self.sent.drain(..).partition(|task| started < task.sequence && task.sequence <= last);
+        if self.sent.is_empty() {
+            self.output = OutputStream::default();
+        }
         self.known_functions.retain(|id| skipped.iter().all(|task| task.function != *id));
         skipped
     }
 
-    /// Records that the process is exiting voluntarily after its last report.
-    pub(super) fn retire(&mut self) {
-        self.is_retired = true;
+    /// Whether a task behind the first one is still wanted. The process may already be running it.
+    pub(super) fn has_neighbours(&self) -> bool {
+        self.sent.iter().skip(1).any(|task| !task.is_cancelled)
+    }
+
+    /// Records that the process ends without starting any task after the sequence number `started`.
+    pub(super) fn end_after(&mut self, started: u64) {
+        self.last_started = Some(started);
         self.stage = Stage::Ending;
     }
 
     /// Marks the slot as killed, keeping the first reason. Returns whether the caller must still kill the process.
     pub(super) fn kill(&mut self, reason: KillReason) -> bool {
         let is_first = self.kill_reason.is_none();
-        self.kill_reason.get_or_insert(reason);
+        if is_first {
+            self.kill_reason = Some(reason);
+            self.killed_for = self.sent.front().map(|task| task.sequence);
+        }
         self.stage = Stage::Ending;
         is_first && self.gone.is_none()
-    }
-
-    pub(super) fn is_killed(&self) -> bool {
-        self.kill_reason.is_some()
     }
 
     pub(super) fn on_conn_closed(&mut self, now: Instant) {
@@ -264,6 +281,9 @@ impl Slot {
             Stage::Absent(at) => Some(at),
             Stage::Starting(since) => Some(since + START_MAX),
             Stage::Ready => match self.sent.front()? {
+                task if self.recall.kill_at(task).is_some() && self.has_neighbours() => {
+                    self.recall.kill_at(task)
+                }
                 task if task.is_cancelled => Some(self.since),
                 task => (!task.timeout.is_zero()).then(|| self.since + task.timeout),
             },
@@ -278,13 +298,34 @@ impl Slot {
         self.stage == Stage::Ending && self.gone.is_some() && is_silent
     }
 
-    /// After the slot has ended, returns the outcome of the first task in `sent`, or `None` if there is no task or it had not started.
-    pub(super) fn task_end(&self, limits: &SlotLimits) -> Option<TaskEnd> {
-        let task = self.sent.front().filter(|_| !self.is_retired)?;
+    /// Returns the sequence number of the task that caused the end of the process, if there is such a task.
+    fn culprit(&self) -> Option<u64> {
+        let first = self.sent.front()?.sequence;
+        match self.last_started {
+            // A task that a process cannot even receive must fail, or it would end one process after another.
+            Some(started) if started < first => {
+                let has_failed = self.exit == Some(ExitStatus::Exit(SLOT_FAILED));
+                (first == 1 || has_failed).then_some(first)
+            }
+            _ if self.kill_reason.is_some() => self.killed_for,
+            started => started.or(Some(first)),
+        }
+    }
+
+    /// After the slot has ended, returns the outcome of a task in `sent`, or `None` if the task is known not to have started.
+    pub(super) fn task_end(&self, task: &AssignedTask, limits: &SlotLimits) -> Option<TaskEnd> {
+        let is_culprit = self.culprit() == Some(task.sequence);
+        if !is_culprit && self.last_started.is_some_and(|started| started < task.sequence) {
+            return None;
+        }
+        let cancelled =
+            || TaskEnd::Failed(FailureKind::Cancelled, "RuntimeError", "the task was cancelled".into());
         let died = |why: String| TaskEnd::Failed(FailureKind::Died, "RuntimeError", why);
         let timed_out = |why: String| TaskEnd::Failed(FailureKind::TimedOut, "TimeoutError", why);
         let lost = |why: &str| TaskEnd::Returned(ReturnReason::SlotLost, why.into());
         Some(match (self.kill_reason, self.exit) {
+            _ if !is_culprit && task.is_cancelled => cancelled(),
+            _ if !is_culprit => lost("the process that ran the function was killed"),
             (Some(KillReason::TimedOut), _) => timed_out(format!(
                 "the function ran longer than its limit of {:?} (the task's timeout, or else --task-timeout){}",
                 task.timeout,
@@ -294,9 +335,7 @@ impl Slot {
                 "the function waited for other tasks, but its worker already had {BLOCKED_MAX} waiting tasks: \
                  set the function's concurrency, add workers, or pass futures as arguments instead of waiting"
             )),
-            (Some(KillReason::Cancelled), _) => {
-                TaskEnd::Failed(FailureKind::Cancelled, "RuntimeError", "the task was cancelled".into())
-            }
+            (Some(KillReason::Cancelled), _) => cancelled(),
             (Some(KillReason::Stopped), _) => lost("its worker was stopped"),
             (Some(KillReason::InvalidRecord), _) => {
                 died("the function wrote into its slot's connection, and its process was ended".into())
@@ -362,140 +401,4 @@ fn signal_name(signal: i32) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(millis: u64) -> Instant {
-        Instant::from_nanos(millis * 1_000_000)
-    }
-
-    fn task(id: u128) -> AssignedTask {
-        let (code, payload) = (Blob::from(Vec::new()), Blob::from(Vec::new()));
-        let (function, timeout) = (Uuid(1), Duration::from_secs(2));
-        AssignedTask {
-            id: Uuid(id),
-            attempt: 1,
-            session: Session(1),
-            function,
-            code,
-            payload,
-            data: Arc::default(),
-            inputs: Arc::default(),
-            env: Arc::default(),
-            reads_data: false,
-            timeout,
-            received: at(0),
-            is_cancelled: false,
-        }
-    }
-
-    fn conn() -> ConnId {
-        ConnId(machine::id::Key { index: 1, generation: 1 })
-    }
-
-    /// Returns a slot with one running and one queued task.
-    fn busy() -> Slot {
-        let mut slot = Slot::default();
-        slot.start(7, [3; 16], at(0));
-        slot.connect(conn());
-        slot.since = at(10);
-        slot.sent.extend([task(1), task(2)]);
-        slot
-    }
-
-    fn over(mut slot: Slot) -> Slot {
-        slot.on_conn_closed(at(20));
-        slot.on_gone(at(20));
-        assert!(slot.is_over(at(20)));
-        slot
-    }
-
-    #[test]
-    fn task_outcome_depends_on_how_its_slot_ended() {
-        let check = |kill: Option<KillReason>, exit: Option<ExitStatus>, expected: &str| {
-            let mut slot = busy();
-            if let Some(reason) = kill {
-                slot.kill(reason);
-            }
-            if let Some(exit) = exit {
-                slot.on_exit(exit);
-            }
-            let found = format!(
-                "{:?}",
-                over(slot).task_end(&SlotLimits::default()).expect("the slot should have a task outcome")
-            );
-            assert!(found.contains(expected), "{kill:?} {exit:?}: {found}");
-        };
-        check(None, Some(ExitStatus::Exit(3)), "exit status 3");
-        check(None, Some(ExitStatus::Exit(CONNECTION_CLOSED)), "closed the descriptors");
-        check(None, Some(ExitStatus::Signal(11)), "SIGSEGV");
-        check(None, Some(ExitStatus::Signal(SIGXCPU)), "--slot-cpu 300s");
-        check(None, Some(ExitStatus::Signal(SIGXFSZ)), "--slot-file-mib 1024");
-        check(None, Some(ExitStatus::Signal(6)), "--slot-memory-mib 2048");
-        check(None, Some(ExitStatus::Signal(9)), "SlotLost");
-        check(None, None, "SlotLost");
-        check(Some(KillReason::TimedOut), None, "longer than its limit of 2s");
-        check(Some(KillReason::TimedOut), Some(ExitStatus::Signal(9)), "longer than its limit of 2s");
-        check(Some(KillReason::Cancelled), None, "Cancelled");
-        check(Some(KillReason::ConnectionClosed), None, "closed the descriptors");
-        check(Some(KillReason::InvalidRecord), None, "wrote into its slot");
-        check(Some(KillReason::Stopped), None, "SlotLost");
-    }
-
-    #[test]
-    fn retired_slot_leaves_its_remaining_tasks_unstarted() {
-        let mut slot = busy();
-        slot.retire();
-        slot.on_exit(ExitStatus::Exit(0));
-        let slot = over(slot);
-        assert_eq!((slot.task_end(&SlotLimits::default()), slot.sent.len()), (None, 2));
-    }
-
-    #[test]
-    fn slot_ends_once_its_process_is_gone_and_its_output_is_read() {
-        let mut slot = busy();
-        slot.on_gone(at(20));
-        assert!(!slot.is_over(at(20)), "output may still be unread");
-        assert!(slot.is_over(at(20) + LINGER), "the wait for output is bounded");
-        let mut slot = busy();
-        slot.on_conn_closed(at(20));
-        assert!(!slot.is_over(at(5000)), "the process may still be running");
-        assert_eq!(slot.due(), Some(at(20) + LINGER));
-    }
-
-    #[test]
-    fn failed_starts_back_off() {
-        let mut slot = Slot::default();
-        let mut pauses = Vec::new();
-        for launch in 0..20 {
-            slot.start(launch, [0; 16], at(0));
-            slot.on_gone(at(0));
-            slot.restart(at(0));
-            let Stage::Absent(next) = slot.stage else { panic!("{:?}", slot.stage) };
-            pauses.push(next - at(0));
-        }
-        assert!(pauses.is_sorted() && pauses[0] > Duration::ZERO && pauses[19] == PAUSE_MAX, "{pauses:?}");
-        assert!(!slot.is_reliable());
-        slot.start(99, [0; 16], at(0));
-        slot.connect(conn());
-        slot.on_conn_closed(at(1));
-        slot.on_gone(at(1));
-        slot.restart(at(1));
-        assert_eq!(slot.stage, Stage::Absent(at(1)), "a slot that had connected restarts immediately");
-    }
-
-    #[test]
-    fn function_is_sent_once_and_a_full_cache_is_cleared() {
-        let mut slot = busy();
-        assert_eq!(slot.add_function(Uuid(1)), (true, false));
-        assert_eq!(slot.add_function(Uuid(1)), (false, false));
-        let mut forgot = 0;
-        for number in 0..FUNCTIONS_MAX as u32 {
-            let (is_new, forgets) = slot.add_function(Uuid(1000 + u128::from(number)));
-            assert!(is_new);
-            forgot += usize::from(forgets);
-        }
-        assert_eq!(forgot, 1);
-        assert_eq!(slot.add_function(Uuid(1)), (true, false), "the function should have been evicted");
-    }
-}
+mod tests;

@@ -32,9 +32,8 @@ const READS_DATA: u8 = 8;
 const HAS_ENV: u8 = 16;
 const HAS_INPUTS: u8 = 32;
 
-/// The flags of a report. See `SlotReport::retires` and `SlotReport::skips`.
+/// The flag of a report. See `SlotReport::retires`.
 const RETIRES: u8 = 1;
-const SKIPS: u8 = 2;
 
 /// The value of the outcome field in a report that carries only output, from a task that has not ended yet.
 const PRINTED: u8 = 2;
@@ -75,8 +74,6 @@ pub(super) struct SlotReport<'a> {
     pub failure: Option<FailureKind>,
     /// The slot is exiting, because the function left it in a state that is unfit for other tasks.
     pub retires: bool,
-    /// The slot skips the tasks that the worker has recalled.
-    pub skips: bool,
     /// How long the function ran, in microseconds.
     pub run_us: u64,
     /// A human-readable error message.
@@ -200,7 +197,6 @@ fn report(bytes: &[u8]) -> Result<SlotReport<'_>, InvalidBody> {
         output_position: (outcome == PRINTED).then_some(run_us),
         failure,
         retires: flags & RETIRES != 0,
-        skips: flags & SKIPS != 0,
         run_us,
         message,
         output,

@@ -51,6 +51,7 @@ pub fn request() -> Vec<u8> {
         reads_data: false,
         timeout: Duration::ZERO,
         received: Instant::ZERO,
+        sequence: 1,
         is_cancelled: false,
     };
     let mut bytes = Vec::new();

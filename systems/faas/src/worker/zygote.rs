@@ -3,6 +3,7 @@
 //! backoff.
 
 use super::config::Config;
+use super::recall::RecallEvent;
 use crate::dispatch::PAYLOAD_MAX;
 use crate::restrictions::RESTRICTIONS;
 use crate::uuid::Uuid;
@@ -72,8 +73,8 @@ pub(super) struct OutputRead {
 pub(super) struct Zygote {
     /// The reads that `on_output` has parsed. The caller of `on_output` must remove and handle them.
     pub(super) reads: Vec<OutputRead>,
-    /// The recalls that the zygote has confirmed, as launch and task numbers. The caller of `on_output` must also handle these.
-    pub(super) recalls: Vec<(u64, u64)>,
+    /// The events about recalls, with their launch numbers. The caller of `on_output` must also handle these.
+    pub(super) recalls: Vec<(u64, RecallEvent)>,
     child: Option<ChildId>,
     input: Option<ConnId>,
     output: Option<ConnId>,
@@ -170,10 +171,10 @@ impl Zygote {
         }
     }
 
-    /// Asks the zygote to make a slot skip the `count` tasks that follow its task `number`.
-    pub(super) fn recall(&self, launch: u64, number: u64, count: usize, cx: &mut impl Context) {
+    /// Asks the zygote to make a slot skip its unstarted tasks up to `last`, provided that it has started task `kept`.
+    pub(super) fn recall(&self, launch: u64, kept: u64, last: u64, cx: &mut impl Context) {
         if let Some(conn) = self.input {
-            cx.write(conn, format!("recall {launch} {number} {count}\n").as_bytes());
+            cx.write(conn, format!("recall {launch} {kept} {last}\n").as_bytes());
         }
     }
 
@@ -197,7 +198,7 @@ impl Zygote {
                 log_line(&format!("python: {line}"));
             } else if let Some(read) = parse_output(&line) {
                 self.reads.push(read);
-            } else if let Some(recall) = parse_recall(&line) {
+            } else if let Some(recall) = RecallEvent::parse(&line) {
                 self.recalls.push(recall);
             } else {
                 events.extend(parse_event(&line));
@@ -238,11 +239,6 @@ pub fn parse_event(line: &str) -> Option<ZygoteEvent> {
         }
         _ => return None,
     })
-}
-
-fn parse_recall(line: &str) -> Option<(u64, u64)> {
-    let (launch, number) = line.strip_prefix("recalled ")?.split_once(' ')?;
-    Some((launch.parse().ok()?, number.parse().ok()?))
 }
 
 fn parse_output(line: &str) -> Option<OutputRead> {

@@ -3,6 +3,7 @@
 #[path = "../../../../fuzz/src/corpus_files.rs"]
 mod corpus_files;
 mod pickle_oracle;
+mod recalls;
 mod request_oracle;
 mod worker;
 

@@ -39,7 +39,7 @@ struct Received {
 
 /// The worker's directory.
 #[derive(Debug, Default)]
-struct InMemory(Mutex<BTreeMap<String, Vec<u8>>>);
+pub(crate) struct InMemory(Mutex<BTreeMap<String, Vec<u8>>>);
 
 impl InMemory {
     fn take_file(&self, path: &str) -> Option<Vec<u8>> {
@@ -196,23 +196,11 @@ fn attempts(numbers: RangeInclusive<u32>, payload: &[u8], data: &[[u8; 32]]) -> 
     bytes
 }
 
-/// Starts a worker, and runs until it has registered and sent its task to a slot.
-fn start(seed: u64) -> (Simulation<Worker>, Rc<RefCell<Received>>, Client) {
-    start_with(seed, task(b"arguments", &[]), b"functionarguments", &Arc::default())
-}
-
-/// Like `start`, but the service sends the frames in `first`, and the slot's input must end with `end`.
-fn start_with(
-    seed: u64,
-    first: Vec<u8>,
-    end: &[u8],
-    files: &Arc<InMemory>,
-) -> (Simulation<Worker>, Rc<RefCell<Received>>, Client) {
-    let service: Address = Address::Ip(([10, 9, 9, 9], 5555).into());
-    let config = Config {
+pub(crate) fn config(files: &Arc<InMemory>) -> Config {
+    Config {
         mode: WorkerMode::Push,
         slots: 1,
-        service: service.clone(),
+        service: Address::Ip(([10, 9, 9, 9], 5555).into()),
         token: "token".into(),
         python: "python3".into(),
         preload: Vec::new(),
@@ -228,7 +216,23 @@ fn start_with(
         user_base: 0,
         pid: 1,
         log_line: |_| {},
-    };
+    }
+}
+
+/// Starts a worker, and runs until it has registered and sent its task to a slot.
+fn start(seed: u64) -> (Simulation<Worker>, Rc<RefCell<Received>>, Client) {
+    start_with(seed, task(b"arguments", &[]), b"functionarguments", &Arc::default())
+}
+
+/// Like `start`, but the service sends the frames in `first`, and the slot's input must end with `end`.
+fn start_with(
+    seed: u64,
+    first: Vec<u8>,
+    end: &[u8],
+    files: &Arc<InMemory>,
+) -> (Simulation<Worker>, Rc<RefCell<Received>>, Client) {
+    let config = config(files);
+    let service = config.service.clone();
     let log = Rc::new(RefCell::new(Received::default()));
     let mut simulation = Simulation::new(seed, Setup::new(config));
     let zygote = log.clone();

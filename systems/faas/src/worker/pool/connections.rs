@@ -79,14 +79,8 @@ impl SlotPool {
         let launch = slot.launch;
         slot.since = cx.now();
         self.last_progress = cx.now();
-        // If the slot is exiting or being killed, record that it has not started the other tasks that were sent to it.
-        if report.retires || slot.is_killed() {
-            slot.retire();
-        }
-        slot.reported += 1;
-        if core::mem::take(&mut slot.is_recalling) && report.skips {
-            let skipped = slot.take_skipped(0);
-            self.requeue(skipped, cx);
+        if report.retires {
+            slot.end_after(task.sequence);
         }
         self.run_times.record(task.function, report.run_us);
         let end = match report.failure {

@@ -19,8 +19,8 @@ impl SlotPool {
         }
         let events = self.zygote.on_output(conn, input.bytes(), self.config.log_line);
         input.consume(input.bytes().len());
-        for (launch, number) in core::mem::take(&mut self.zygote.recalls) {
-            self.on_recalled(launch, number, cx);
+        for (launch, event) in core::mem::take(&mut self.zygote.recalls) {
+            self.on_recall_event(launch, event, cx);
         }
         for event in events {
             self.on_zygote_event(event, cx.now());
@@ -150,10 +150,7 @@ impl SlotPool {
             Stage::Absent(_) if self.can_start() => self.start_slot(at, cx),
             Stage::Absent(_) => {}
             Stage::Starting(_) => self.kill(at, KillReason::Stopped, cx),
-            Stage::Ready if self.slots[at].sent.front().is_some_and(|task| task.is_cancelled) => {
-                self.kill(at, KillReason::Cancelled, cx);
-            }
-            Stage::Ready => self.kill(at, KillReason::TimedOut, cx),
+            Stage::Ready => self.stop_first_task(at, cx),
             // The connection is closed but the process is still alive, so a function must have closed the slot's
             // descriptor.
             Stage::Ending => {
@@ -172,19 +169,19 @@ impl SlotPool {
         self.zygote.start_slot(self.launches, &secret, cx);
     }
 
-    /// Cleans up after a slot has ended. Reports the outcome of the task that was running, and requeues the slot's
-    /// other tasks, which had not started.
+    /// Cleans up after a slot has ended. Reports the tasks that may have started, and requeues the others.
     fn end_slot(&mut self, at: usize, cx: &mut impl Context) {
         let (now, slot) = (cx.now(), &mut self.slots[at]);
-        let end = slot.task_end(&self.config.slot_limits);
+        let ends: Vec<_> =
+            slot.sent.iter().map_while(|task| slot.task_end(task, &self.config.slot_limits)).collect();
         let run_us = now.nanos_since(slot.since) / 1000;
         let mut left = core::mem::take(&mut slot.sent);
-        let printed = &core::mem::take(&mut slot.printed);
+        let mut printed = core::mem::take(&mut slot.printed);
         slot.restart(now);
-        if let Some(end) = end
-            && let Some(task) = left.pop_front()
-        {
+        for (task, end) in left.drain(..ends.len()).zip(ends) {
             self.cancel_children(at, cx);
+            // Only the output of the first task is known.
+            let printed = &core::mem::take(&mut printed);
             let times = ((now.nanos_since(task.received) / 1000).saturating_sub(run_us), run_us);
             match end {
                 TaskEnd::Failed(kind, class, message) => {

@@ -1,18 +1,13 @@
 //! Takes back the tasks that wait behind a long one: first from their slot, and then from this worker.
 //!
-//! A slot reads nothing while it runs a task, so a *recall* goes through the zygote (see `python/recalls.py`). A task leaves its slot only
-//! when the slot is certain to skip it, so no task runs twice. Either the zygote or the slot's next report confirms this, whichever comes
-//! first.
+//! A slot reads nothing while it runs a task, so a *recall* goes through the zygote. `worker/recall.rs` states the rules.
 
 use super::SlotPool;
 use crate::dispatch::protocol::ReturnReason;
-use crate::worker::slot::Stage;
+use crate::worker::recall::RecallEvent;
+use crate::worker::slot::{KillReason, Stage};
 use core::time::Duration;
 use machine::{Context, Instant};
-
-/// Once a task has run for this long, the tasks behind it in its slot are recalled. The time is well above a time slice of the kernel, so
-/// that a busy machine causes few recalls.
-const RECALL_AFTER: Duration = Duration::from_millis(20);
 
 /// If no slot finishes a task for this long, the waiting tasks are returned to the service, because another worker may have room for them.
 const STUCK: Duration = Duration::from_millis(50);
@@ -22,17 +17,16 @@ const STUCK: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
 impl SlotPool {
-    /// Recalls the tasks behind each long task. Returns when to call this again.
+    /// Recalls the unstarted tasks of each slot that has a long, cancelled or timed-out task. Returns when to call this again.
     pub(super) fn recall_from_slots(&mut self, cx: &mut impl Context) -> Option<Instant> {
         let mut next = None;
-        for slot in &mut self.slots {
-            if slot.stage != Stage::Ready || slot.sent.len() < 2 || slot.is_recalling {
-                continue;
-            }
-            let due = slot.since + RECALL_AFTER;
+        for slot in self.slots.iter_mut().filter(|slot| slot.stage == Stage::Ready) {
+            let Some(due) = slot.recall.due(&slot.sent, slot.since) else { continue };
             if due <= cx.now() {
-                slot.is_recalling = true;
-                self.zygote.recall(slot.launch, slot.reported + 1, slot.sent.len() - 1, cx);
+                // A wanted first task stays in the slot, so that its timeout ends a process that has stopped reading.
+                let kept = if slot.sent[0].is_cancelled { 0 } else { slot.sent[0].sequence };
+                slot.recall.on_request(slot.last_sequence);
+                self.zygote.recall(slot.launch, kept, slot.last_sequence, cx);
             } else {
                 next = Some(due.min(next.unwrap_or(due)));
             }
@@ -40,11 +34,25 @@ impl SlotPool {
         next
     }
 
-    /// Handles the zygote's confirmation that a slot will skip the tasks behind its task `number`.
-    pub(super) fn on_recalled(&mut self, launch: u64, number: u64, cx: &mut impl Context) {
-        if let Some(slot) = self.launched(launch).filter(|slot| slot.reported + 1 == number) {
-            let skipped = slot.take_skipped(1);
-            self.requeue(skipped, cx);
+    pub(super) fn on_recall_event(&mut self, launch: u64, event: RecallEvent, cx: &mut impl Context) {
+        let Some(slot) = self.launched(launch) else { return };
+        match event {
+            RecallEvent::Recalled { started } => {
+                let skipped = slot.take_recalled(started);
+                self.requeue(skipped, cx);
+            }
+            RecallEvent::Refused => slot.recall.on_refused(cx.now()),
+            RecallEvent::Ended { started } => slot.end_after(started),
+        }
+    }
+
+    /// Kills a slot whose first task is cancelled or has timed out, unless other tasks must be recalled first.
+    pub(super) fn stop_first_task(&mut self, at: usize, cx: &mut impl Context) {
+        let slot = &mut self.slots[at];
+        let Some(task) = slot.sent.front() else { return };
+        let reason = if task.is_cancelled { KillReason::Cancelled } else { KillReason::TimedOut };
+        if !(slot.has_neighbours() && slot.recall.delay_kill(task, cx.now())) {
+            self.kill(at, reason, cx);
         }
     }
 
