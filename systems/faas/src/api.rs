@@ -219,6 +219,10 @@ impl Api {
                 AfterCommit::Wait(requester, id, wait_ms) => {
                     self.await_result(id, requester, wait_ms, store, cx);
                 }
+                AfterCommit::AttemptLogged(attempt, core) => {
+                    let logged = DispatchMessage::Logged { task: attempt.task.0, attempt: attempt.number };
+                    cx.send_to_core(core, Message::Dispatch(logged));
+                }
                 AfterCommit::ResultsStored(core) => {
                     cx.send_to_core(core, Message::Dispatch(DispatchMessage::ResultsStored));
                 }
@@ -257,7 +261,7 @@ impl Api {
     /// Handles an action whose change cannot become durable because the disk is full. The requests that wait for the action get 503.
     fn on_stalled(&mut self, stalled: AfterCommit, store: &mut Store, cx: &mut impl Cx) {
         match stalled {
-            AfterCommit::ResultsStored(_) => {}
+            AfterCommit::AttemptLogged(..) | AfterCommit::ResultsStored(_) => {}
             AfterCommit::Respond(requester, _) | AfterCommit::Wait(requester, ..) => {
                 self.respond(requester, refusal(503, DISK_FULL), cx);
             }

@@ -141,6 +141,12 @@ pub enum DispatchMessage {
     Resumed { answers: Vec<(u128, u32, bool)> },
     /// A worker has disconnected from the sender while it held this attempt of the receiver's task. The worker is expected to reconnect.
     Detached { task: u128, attempt: u32 },
+    /// A lost worker of the sender had prefetched this attempt of the receiver's task, and may have started it.
+    Abandoned { task: u128, attempt: u32 },
+    /// The sender is about to lend this attempt, which no worker may receive until `Logged` arrives.
+    Unlogged { task: u128, attempt: u32 },
+    /// The number of the attempt is durable.
+    Logged { task: u128, attempt: u32 },
     /// Asks for a `ResultsStored` once all results that the sender has delivered so far are durable.
     ConfirmResults,
     /// The reply to `ConfirmResults`.

@@ -5,6 +5,7 @@
 //! an action attached, such as a response. [`Store::next_committed`] returns that action once the record is durable, or immediately if
 //! there is no log.
 
+mod attempt_numbers;
 mod data;
 mod data_files;
 mod functions;
@@ -26,6 +27,7 @@ use crate::config::{Config, Workers};
 use crate::data::{DataId, DataStore};
 use crate::functions::Functions;
 use crate::live_output::OutputWindows;
+use crate::message::{Cx, DispatchMessage, Message};
 use crate::ownership::Ownership;
 use crate::tasks::{
     Attempt, AttemptResult, LeaseHolder, LeasedTask, Outcome, Task, TaskOutput, TaskResult, TaskState, Tasks,
@@ -33,6 +35,7 @@ use crate::tasks::{
 };
 use crate::uuid::Uuid;
 use crate::worker_kinds::{Needs, WorkerKind, WorkerKinds};
+use attempt_numbers::{Reservations, UnloggedAttempts};
 use core::time::Duration;
 use data_files::{DataFiles, Loads};
 use functions::Removal;
@@ -91,6 +94,8 @@ pub(crate) struct Store {
     /// Maps each idempotency key to its task.
     idempotency_keys: Keys<Uuid>,
     clock_steps: ClockSteps,
+    reservations: Reservations,
+    pub unlogged: UnloggedAttempts,
     pub log: Log,
     snapshot: Snapshot,
     recovery: Recovery,
@@ -118,6 +123,8 @@ impl Store {
             refused: (0, None),
             idempotency_keys: Keys::new(),
             clock_steps: ClockSteps::default(),
+            reservations: Reservations::default(),
+            unlogged: UnloggedAttempts::default(),
             log: Log::new(config.is_durable),
             snapshot: Snapshot::default(),
             recovery: Recovery::default(),
@@ -201,7 +208,7 @@ impl Store {
     ///
     /// A task is held back instead if it still needs another task's result, or a permit under its function's limits. If `holder`
     /// is a worker, this method then returns `None` even if more tasks are ready, because the next task may need a different worker.
-    pub(crate) fn lease_next(&mut self, holder: LeaseHolder, cx: &mut impl Context) -> Option<LeasedTask> {
+    pub(crate) fn lease_next(&mut self, holder: LeaseHolder, cx: &mut impl Cx) -> Option<LeasedTask> {
         if let LeaseHolder::Core(core) = holder {
             while self.next_priority_for(core).is_some() && self.hold_next() {}
         } else if self.hold_next() {
@@ -210,7 +217,45 @@ impl Store {
         let task = self.tasks.lease_next(holder, self.core, cx.wall_time())?;
         self.log.append(&Record::Sent { id: task.attempt.task, attempt: task.attempt.number }, None, cx);
         self.count_lease(task.attempt.task, task.call.function);
+        if self.config.is_durable {
+            self.await_number(&task, holder, cx);
+        }
         Some(task)
+    }
+
+    /// Keeps a leased task from its worker until its attempt number is durable. See the module `attempt_numbers`.
+    fn await_number(&mut self, task: &LeasedTask, holder: LeaseHolder, cx: &mut impl Cx) {
+        let attempt = task.attempt;
+        let position = self.reservations.position(attempt);
+        let must_wait = position.is_none_or(|position| position > self.log.durable_end);
+        if must_wait {
+            let core = if let LeaseHolder::Core(core) = holder {
+                let unlogged = DispatchMessage::Unlogged { task: attempt.task.0, attempt: attempt.number };
+                cx.send_to_core(core, Message::Dispatch(unlogged));
+                core
+            } else {
+                self.unlogged.add(attempt);
+                self.core
+            };
+            let then = AfterCommit::AttemptLogged(attempt, core);
+            match position {
+                Some(position) => self.log.after(position, then),
+                None => self.log.after_all(then),
+            }
+        }
+        if attempt.number == 1 {
+            // Each wait adds a reservation, until the reservations cover the duration of an fsync.
+            self.reservations.reserve(&task.call, 1 + usize::from(must_wait), &self.tasks, &mut self.log, cx);
+        }
+    }
+
+    /// Releases the reserved attempt numbers that are no longer needed. Returns when to call this again.
+    pub(crate) fn poll_reservations(
+        &mut self,
+        is_shutting_down: bool,
+        cx: &mut impl Context,
+    ) -> Option<Instant> {
+        self.reservations.poll(is_shutting_down, &self.tasks, &mut self.log, cx)
     }
 
     /// Skips the tasks that the free workers of `core` cannot run, and returns the priority of the next task.
@@ -245,6 +290,13 @@ impl Store {
         is_granted
     }
 
+    /// Requeues a task that a lost worker had prefetched, and may have started.
+    pub(crate) fn abandon(&mut self, attempt: Attempt, holder: LeaseHolder) {
+        if self.tasks.abandon(attempt, holder) {
+            self.release_permit(attempt.task);
+        }
+    }
+
     /// Requeues a task that its holder has not started.
     pub(crate) fn give_back(&mut self, attempt: Attempt, holder: LeaseHolder, cx: &mut impl Context) {
         if self.tasks.give_back(attempt, holder) {
@@ -257,6 +309,9 @@ impl Store {
     /// result that arrives after its lease has ended is ignored.
     pub(crate) fn complete(&mut self, result: &AttemptResult, holder: LeaseHolder, cx: &mut impl Context) {
         self.stalled.remove(&result.attempt.task);
+        if self.config.is_durable {
+            self.reservations.on_result(cx.now());
+        }
         if result.outcome == Outcome::Failed
             && self.tasks.may_retry(result, &self.functions)
             && let Some((retried, not_before)) = self.tasks.retry_later(result.attempt, holder, cx.clocks())
@@ -327,6 +382,7 @@ impl Store {
 
     fn log_end(&mut self, id: Uuid, cx: &mut impl Context) {
         if let Some((task, result)) = self.tasks.ending(id) {
+            self.reservations.remove(id);
             record::of_result(task, result, |record| self.log.append(record, None, cx));
             self.log.after_all(AfterCommit::TaskEnded(id));
         }
@@ -396,6 +452,10 @@ impl Store {
                 AfterCommit::TaskEnded(id) => {
                     self.release_permit(id);
                     self.publish_result(id);
+                }
+                AfterCommit::AttemptLogged(attempt, core) if core == self.core => {
+                    self.unlogged.on_logged(attempt);
+                    continue;
                 }
                 AfterCommit::DataStored(id, from) => self.on_data_stored(id, from),
                 _ => {}

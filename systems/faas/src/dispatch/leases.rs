@@ -75,18 +75,21 @@ impl Dispatcher {
         }
     }
 
-    /// Ends all leases of a lost worker. An attempt that cannot have started yet does not count towards its task's
-    /// limit on attempts.
+    /// Ends all leases of a lost worker. A prefetched attempt does not count towards its task's limit on attempts. Its number is used up
+    /// nevertheless, because the worker may have run any number of tasks whose reports have not arrived.
     pub(super) fn lose_worker(&mut self, conn: ConnId, reason: &str, cx: &mut impl Cx) {
         let Some(worker) = self.workers.remove(&conn) else { return };
         self.workers_changed |= worker.info.is_some();
         let can_resume = worker.can_resume;
+        let unsent: Vec<_> = worker.batch.iter().map(|task| task.attempt).collect();
         let (leases, begun) = worker.into_leases();
         for (index, (attempt, lease)) in leases.into_iter().enumerate() {
             let owner = lease.owner;
             let is_long = lease.function.is_none() || lease.since + RECONNECT_WAIT <= cx.now();
-            if index >= begun {
+            if unsent.contains(&attempt) {
                 self.notify_owner(owner, conn, LeaseEvent::Returned(attempt), cx);
+            } else if index >= begun {
+                self.notify_owner(owner, conn, LeaseEvent::Abandoned(attempt), cx);
             } else if can_resume && is_long {
                 let lost_at = cx.now() + RECONNECT_WAIT;
                 self.resuming.interrupted.push_back(Interrupted {
@@ -110,6 +113,7 @@ impl Dispatcher {
             self.hand_off(cx),
             self.report_starts(cx),
             self.confirmations.poll(cx),
+            self.store.poll_reservations(self.shutdown_by.is_some(), cx),
         ];
         // If a worker has left, request another event immediately, during which the other cores are notified of the change.
         due.into_iter().flatten().chain(self.workers_changed.then(|| cx.now())).min()

@@ -21,6 +21,8 @@ pub(crate) enum LeaseEvent {
     Lost(Attempt, String),
     /// The attempt has not started, and will not start.
     Returned(Attempt),
+    /// The attempt was prefetched by a lost worker. It may have started, but does not count towards `--max-attempts`.
+    Abandoned(Attempt),
     /// The worker continues the attempt without a connection, and is expected to resume it.
     Detached(Attempt),
     /// A worker asks to continue the attempt. It gets no tasks until [`Dispatcher::on_resume_answer`] is called.
@@ -41,6 +43,7 @@ impl Dispatcher {
             LeaseEvent::Result(result) => self.store.complete(&result, holder, cx),
             LeaseEvent::Lost(attempt, reason) => self.store.lose_attempt(attempt, holder, &reason, cx),
             LeaseEvent::Returned(attempt) => self.store.give_back(attempt, holder, cx),
+            LeaseEvent::Abandoned(attempt) => self.store.abandon(attempt, holder),
             LeaseEvent::Detached(attempt) => self.store.tasks.detach(attempt, holder, cx.clocks()),
             LeaseEvent::Output(piece) => self.store.output.append(&piece),
             LeaseEvent::Resume(attempt) => {
@@ -66,6 +69,10 @@ impl Dispatcher {
                 cx.send_to_core(core, Message::AttemptLost { task: task.0, attempt: number, reason });
             }
             LeaseEvent::Returned(attempt) => self.lending.return_task(attempt, core, cx),
+            LeaseEvent::Abandoned(Attempt { task, number }) => {
+                let abandoned = DispatchMessage::Abandoned { task: task.0, attempt: number };
+                cx.send_to_core(core, Message::Dispatch(abandoned));
+            }
             LeaseEvent::Detached(Attempt { task, number }) => {
                 cx.send_to_core(
                     core,
@@ -102,6 +109,15 @@ impl Dispatcher {
             }
             ArchivedDispatchMessage::Detached { task, attempt: number } => {
                 self.store.tasks.detach(attempt(*task, *number), LeaseHolder::Core(from), cx.clocks());
+            }
+            ArchivedDispatchMessage::Abandoned { task, attempt: number } => {
+                self.store.abandon(attempt(*task, *number), LeaseHolder::Core(from));
+            }
+            ArchivedDispatchMessage::Unlogged { task, attempt: number } => {
+                self.store.unlogged.add(attempt(*task, *number));
+            }
+            ArchivedDispatchMessage::Logged { task, attempt: number } => {
+                self.store.unlogged.on_logged(attempt(*task, *number));
             }
             ArchivedDispatchMessage::ConfirmResults => {
                 self.store.log.after_all(AfterCommit::ResultsStored(from))

@@ -30,6 +30,17 @@ impl Dispatcher {
         let mut failed = Vec::new();
         for worker in workers.values_mut().filter(|worker| !worker.batch.is_empty()) {
             let mut batch = core::mem::take(&mut worker.batch);
+            // The tasks behind an unlogged one wait too, so that the worker starts its tasks in the order of their assignment.
+            let logged = batch.iter().take_while(|task| !store.unlogged.contains(task.attempt)).count();
+            if batch.len() == worker.tasks() as usize && logged < batch.len() {
+                // The worker is idle, and sends heartbeats at the slower rate.
+                worker.last_seen = cx.now();
+            }
+            if logged == 0 {
+                worker.batch = batch;
+                continue;
+            }
+            let unlogged = batch.split_off(logged);
             let has_attachments = |task: &mut LeasedTask| {
                 !task.call.data.is_empty()
                     || task.call.has_inputs()
@@ -47,6 +58,7 @@ impl Dispatcher {
                     }
                 }
             }
+            worker.batch.extend(unlogged);
             worker.is_congested = cx.writable_bytes(worker.conn) == 0;
         }
         for (conn, task, why) in failed {

@@ -66,8 +66,8 @@ pub(crate) struct Worker {
     /// The number of finished tasks that failed, including the cancelled ones.
     pub failed: u64,
     pub cancelled: u64,
-    /// Tasks that are assigned but not sent yet. They are sent at the end of this event, except that a task stays here until its large
-    /// arguments and its inputs (the results of other tasks) have been sent.
+    /// Tasks that are assigned but not sent yet. They are sent at the end of this event, except that a task stays here until its attempt
+    /// number is durable, and its large arguments and its inputs (the results of other tasks) have been sent.
     pub(super) batch: Vec<LeasedTask>,
     /// The task in `batch` whose inputs are being sent, and how many of its inputs have been sent so far.
     pub(super) inputs_sent: Option<(Attempt, usize)>,
@@ -286,6 +286,8 @@ impl Worker {
     /// task instead.
     pub(super) fn withdraw(&mut self, attempt: Attempt) {
         self.batch.retain(|task| task.attempt != attempt);
+        // The flag may have been set for this task's payload. The next batch that is sent updates it.
+        self.is_congested = false;
         self.inputs_sent.take_if(|(sending, _)| *sending == attempt);
         self.end_lease(attempt);
         self.requested += u32::from(self.info.as_ref().is_some_and(|info| info.mode == WorkerMode::Pull));
@@ -317,8 +319,8 @@ impl Worker {
         tasks.into_iter().take(count as usize).map(|(_, task)| task)
     }
 
-    /// Returns a lost worker's leases in the order of assignment, and how many tasks at the front of that list the
-    /// worker may have started.
+    /// Returns a lost worker's leases in the order of assignment, and how many tasks at the front of that list
+    /// count as running.
     pub(super) fn into_leases(self) -> (Vec<(Attempt, Lease)>, usize) {
         let mut leases: Vec<_> = self.leases.into_iter().collect();
         leases.sort_unstable_by_key(|(_, lease)| lease.order);

@@ -6,6 +6,7 @@
 use super::record::Record;
 use crate::data::DataId;
 use crate::message::{Requester, Response};
+use crate::tasks::Attempt;
 use crate::uuid::Uuid;
 use machine::{Context, CoreId, LogPosition, StorageEvent};
 use std::collections::VecDeque;
@@ -20,6 +21,8 @@ pub(crate) enum AfterCommit {
     /// This core has stored its share of the tasks that a client submitted in one request. The fields are the core that received the
     /// request, and the request's number on that core.
     PartStored((CoreId, u64)),
+    /// The given core may send the attempt to a worker.
+    AttemptLogged(Attempt, CoreId),
     /// A task has ended.
     TaskEnded(Uuid),
     /// The results that the given core has delivered so far are durable.
@@ -39,9 +42,11 @@ impl AfterCommit {
     fn is_response(&self) -> bool {
         match self {
             Self::Respond(..) | Self::Wait(..) | Self::PartStored(_) | Self::Changed { .. } => true,
-            Self::TaskEnded(_) | Self::ResultsStored(_) | Self::FunctionStored(_) | Self::DataStored(..) => {
-                false
-            }
+            Self::AttemptLogged(..)
+            | Self::TaskEnded(_)
+            | Self::ResultsStored(_)
+            | Self::FunctionStored(_)
+            | Self::DataStored(..) => false,
         }
     }
 }
@@ -63,7 +68,7 @@ pub(crate) struct Log {
     /// The position after the last record.
     pub(super) end: LogPosition,
     /// Everything before this position is durable.
-    durable_end: LogPosition,
+    pub(super) durable_end: LogPosition,
     waiting: VecDeque<(LogPosition, AfterCommit)>,
     /// Records that could not be appended because the disk was full or had failed.
     unwritten: VecDeque<(Vec<u8>, Option<AfterCommit>)>,
@@ -132,6 +137,12 @@ impl Log {
         } else {
             self.waiting.push_back((self.end, then));
         }
+    }
+
+    /// Schedules an action to run once the log is durable up to `position`, which must not be durable yet.
+    pub(super) fn after(&mut self, position: LogPosition, then: AfterCommit) {
+        let at = self.waiting.partition_point(|(other, _)| *other <= position);
+        self.waiting.insert(at, (position, then));
     }
 
     pub(super) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context) {

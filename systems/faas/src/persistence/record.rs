@@ -17,10 +17,12 @@ pub(crate) enum Record<'a> {
     Task { id: Uuid, function: Uuid, timeout_ms: u32, accepted: u64, key: &'a [u8], payload: &'a [u8] },
     /// A task ended.
     Ended { id: Uuid, outcome: Outcome, at: u64, times: Times, attempts: u32, value: &'a [u8] },
-    /// An attempt was sent to a worker, so the next attempt gets a new number. Nothing waits for this record to become durable. If a power
-    /// failure loses the record, the next attempt reuses the number. The two attempts still cannot be confused, because each result carries
-    /// a session number that is unique to the worker's connection.
+    /// An attempt was sent to a worker, so the next attempt gets a new number.
     Sent { id: Uuid, attempt: u32 },
+    /// The task's first attempt may be sent before its `Sent` record is durable. See the module `attempt_numbers`.
+    Reserved { id: Uuid },
+    /// Undoes `Reserved`.
+    Unreserved { id: Uuid },
     /// An attempt was returned to the queue before it started, so the next attempt has the same number.
     Returned { id: Uuid, attempt: u32 },
     /// An attempt's worker or slot was lost, and the task will run again. `attempts` is the number of attempts used so far, out of
@@ -123,6 +125,8 @@ impl Record<'_> {
             Self::Lost { id, attempts } => put(4, &uuid(id), &[&attempts.to_le_bytes()]),
             Self::Sent { id, attempt } => put(8, &uuid(id), &[&attempt.to_le_bytes()]),
             Self::Returned { id, attempt } => put(16, &uuid(id), &[&attempt.to_le_bytes()]),
+            Self::Reserved { id } => put(24, &uuid(id), &[]),
+            Self::Unreserved { id } => put(25, &uuid(id), &[]),
             Self::Retried { id } => put(5, &uuid(id), &[]),
             Self::Removed { id } => put(6, &uuid(id), &[]),
             Self::Key { id, at, key } => put(7, &uuid(id), &[&at.to_le_bytes(), key]),
@@ -233,6 +237,8 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
         18 => Record::Links { id, accepted: rest.u64()?, links: rest.0 },
         19 => Record::Cause { id, at: rest.u64()?, cause: read_id(&mut rest)? },
         20 => Record::LeftGroup { id },
+        24 => Record::Reserved { id },
+        25 => Record::Unreserved { id },
         _ => return Err("unknown record kind"),
     })
 }
@@ -253,6 +259,8 @@ mod tests {
             Record::Sent { id, attempt: 2 },
             Record::Returned { id, attempt: 2 },
             Record::Lost { id, attempts: 1 },
+            Record::Reserved { id },
+            Record::Unreserved { id },
             Record::Retried { id },
             Record::Removed { id },
             Record::Key { id, at: 3, key: b"key" },

@@ -79,9 +79,12 @@ impl Store {
             Record::Ended { id, outcome, at, times, attempts, value } => {
                 let accepted = tasks.find(id).map_or(at, |(task, _)| task.times.accepted);
                 let result = self.recovery.result(id, at, outcome, value);
+                self.reservations.remove(id);
                 tasks.recover_end(id, result, Times { accepted, ..times }, attempts);
             }
             Record::Sent { id, attempt } => tasks.recover_attempt(id, attempt, None),
+            Record::Reserved { id } => self.reservations.recover(id),
+            Record::Unreserved { id } => self.reservations.remove(id),
             Record::Returned { id, attempt } => tasks.release_number(Attempt { task: id, number: attempt }),
             Record::Lost { id, attempts } => tasks.recover_attempt(id, attempts, Some(attempts)),
             Record::Retried { id } => drop(tasks.retry(id)),
@@ -141,6 +144,7 @@ impl Store {
     /// Finishes recovery and starts the service.
     pub(crate) fn on_ready(&mut self, cx: &mut impl Cx) {
         self.override_leftovers(cx);
+        self.reservations.on_recovered(&mut self.tasks);
         self.tasks.start(cx.clocks());
         if matches!(self.config.workers, Workers::External(_)) {
             self.tasks.await_workers(cx.clocks());

@@ -103,7 +103,7 @@ impl Store {
     /// Writes the records that reproduce a task's current state. A task whose result is not durable yet
     /// (`Stage::Ending`) is written as ended.
     fn write_task(&mut self, id: Uuid, cx: &mut impl Context) {
-        let Self { tasks, snapshot, .. } = self;
+        let Self { tasks, snapshot, reservations, .. } = self;
         let Some((task, _)) = tasks.find(id) else { return };
         record::of_call(id, &task.call, task.times.accepted, b"", |record| snapshot.write(record, cx));
         match &task.stage {
@@ -112,10 +112,13 @@ impl Store {
             }
             Stage::Queued(_) => {
                 let (attempt, attempts) = (task.attempts, tasks.attempts_used(id));
+                if reservations.contains(id) {
+                    snapshot.write(&Record::Reserved { id }, cx);
+                }
                 if attempt > 0 {
                     snapshot.write(&Record::Sent { id, attempt }, cx);
                 }
-                if attempts > 0 {
+                if attempts > 0 || task.last_attempt == LastAttempt::Lost {
                     snapshot.write(&Record::Lost { id, attempts }, cx);
                 }
                 let (retried, not_before) = (task.retried, task.not_before);

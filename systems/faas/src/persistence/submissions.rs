@@ -137,6 +137,9 @@ impl Store {
         let is_delayed = call.options.delay_ms > 0;
         let links = call.links.clone();
         self.tasks.accept(id, call, accepted);
+        if self.config.is_durable {
+            self.reservations.on_accepted(id, &self.tasks, &mut self.log, cx);
+        }
         if is_delayed {
             self.tasks.pause(id, cx.clocks());
         }

@@ -28,7 +28,6 @@ const OUTPUT_BACKLOG_MAX: usize = 1000;
 enum Report {
     Event(LeaseEvent),
     Kept,
-    Abandoned,
 }
 
 /// The function and the large data that an attempt needs from this core's cache.
@@ -115,9 +114,10 @@ impl Attempts {
                 cache.tasks.data_uses.add(&result.data);
                 (result.attempt, true)
             }
-            LeaseEvent::Lost(attempt, _) | LeaseEvent::Returned(attempt) | LeaseEvent::Detached(attempt) => {
-                (*attempt, self.release(*attempt, cache, now))
-            }
+            LeaseEvent::Lost(attempt, _)
+            | LeaseEvent::Returned(attempt)
+            | LeaseEvent::Abandoned(attempt)
+            | LeaseEvent::Detached(attempt) => (*attempt, self.release(*attempt, cache, now)),
         };
         if is_wanted {
             self.reports.push_back((attempt, Report::Event(event)));
@@ -156,7 +156,9 @@ impl Attempts {
         for attempt in self.reports.iter().map(|(attempt, _)| attempt).chain(uploading) {
             stored.remove(attempt);
         }
-        self.reports.extend(stored.into_iter().map(|attempt| (attempt, Report::Abandoned)));
+        self.reports.extend(
+            stored.into_iter().map(|attempt| (attempt, Report::Event(LeaseEvent::Abandoned(attempt)))),
+        );
     }
 
     /// Selects the reports of the next exchange. Returns whether all reports fit into it.
@@ -211,7 +213,7 @@ impl Attempts {
                 Report::Event(LeaseEvent::Detached(_)) => begin("detached"),
                 Report::Event(LeaseEvent::Resume(_)) => begin("resumed"),
                 Report::Kept => begin("kept"),
-                Report::Abandoned => begin("abandoned"),
+                Report::Event(LeaseEvent::Abandoned(_)) => begin("abandoned"),
             }
         })
     }
@@ -235,7 +237,7 @@ impl Attempts {
                 Report::Event(LeaseEvent::Result(result)) => discard(&result, dispatcher),
                 Report::Event(LeaseEvent::Resume(_)) => dispatcher.on_resume_answer(attempt, !is_refused, cx),
                 Report::Kept if was_held => dispatcher.cancel_attempt(attempt, cx),
-                Report::Event(_) | Report::Kept | Report::Abandoned => {}
+                Report::Event(_) | Report::Kept => {}
             }
         }
         lacking_data

@@ -204,11 +204,20 @@ impl Tasks {
 
     /// Takes back a task that its holder has not started. Returns false if the lease had already ended.
     pub(crate) fn give_back(&mut self, attempt: Attempt, holder: LeaseHolder) -> bool {
+        let was_held = self.abandon(attempt, holder);
+        if was_held {
+            self.release_number(attempt);
+        }
+        was_held
+    }
+
+    /// Takes back a task that its holder may have started. The attempt uses up its number, but does not count towards `--max-attempts`.
+    /// Returns false if the lease had already ended.
+    pub(crate) fn abandon(&mut self, attempt: Attempt, holder: LeaseHolder) -> bool {
         let item = self.queue_key(attempt.task);
         let was_held = item.is_some_and(|item| self.queue.give_back(item, attempt.number, holder));
         if was_held {
             self.prefetched.remove(&attempt.task);
-            self.release_number(attempt);
         }
         was_held
     }

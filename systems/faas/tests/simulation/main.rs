@@ -1,7 +1,8 @@
 //! Seeded simulations of the service, in which clients submit tasks, workers are lost, the service is killed or loses
 //! power, and results arrive late. Every accepted task must end exactly once, with the result of a valid attempt, and
-//! no response to a client may be undone.
+//! no response to a client may be undone. No task may start twice under the same attempt number.
 
+mod attempt_numbers;
 mod between_cores;
 mod clocks;
 mod data;
@@ -57,6 +58,7 @@ fn run_scenario(mut scenario: Scenario) -> Result<(u64, sim::Counts), String> {
         let days = scenario.simulation.workload().below(8) / 7 * 3;
         scenario.simulation.run_for(Duration::from_millis(50) + Duration::from_secs(days * 24 * 3600));
         scenario.read_clients()?;
+        scenario.read_workers()?;
         (0..WORKERS).for_each(|at| scenario.lose(at));
         scenario.simulation.restart(NODE);
         scenario.connect();
@@ -106,7 +108,7 @@ fn broken_runtime_guarantees_are_detected() {
     }
 }
 
-/// After a power cut, attempt numbers may be reused, so the service can recognize a late result only by its *session*, which identifies the
+/// If a late result has the number of the current attempt, the service can recognize it only by its *session*, which identifies the
 /// connection on which the worker received the task. This test checks that the scenario covers that case: the scenario must fail if its
 /// workers label late results with the current session.
 #[test]

@@ -72,6 +72,8 @@ pub(crate) struct Scenario {
     /// The tasks that workers held when they were disconnected. Each comes with its *session*, which identifies the lost connection. The
     /// scenario later sends late reports on these tasks.
     late: Vec<(Session, Uuid, u32)>,
+    /// The attempts that workers have received and not returned, and may therefore have started.
+    started: BTreeSet<(Uuid, u32)>,
     /// Whether late reports carry their original session, as a correct worker's do.
     pub(crate) names_old_session: bool,
 }
@@ -95,6 +97,7 @@ impl Scenario {
             results: BTreeMap::new(),
             reported: BTreeSet::new(),
             late: Vec::new(),
+            started: BTreeSet::new(),
             names_old_session: true,
         };
         scenario.connect();
@@ -157,6 +160,12 @@ impl Scenario {
                                     {
                                         return Err(format!("{} comes with other bytes", task.id));
                                     }
+                                    if !self.started.insert((task.id, task.attempt)) {
+                                        return Err(format!(
+                                            "{} starts twice as attempt {}",
+                                            task.id, task.attempt
+                                        ));
+                                    }
                                     worker.tasks.push((task.id, task.attempt));
                                 }
                             }
@@ -193,7 +202,10 @@ impl Scenario {
                 let how = if all { 0 } else { self.simulation.workload().below(12) };
                 let end = match how {
                     10 => AttemptEnd::Returned { reason: ReturnReason::SlotLost, message: "a slot" },
-                    11 => AttemptEnd::Returned { reason: ReturnReason::NeedsFunction, message: "" },
+                    11 => {
+                        self.started.remove(&(task, attempt));
+                        AttemptEnd::Returned { reason: ReturnReason::NeedsFunction, message: "" }
+                    }
                     _ => AttemptEnd::Completed(mark.as_bytes()),
                 };
                 frame.push(&report(task, attempt, end));
@@ -219,11 +231,13 @@ impl Scenario {
         frame.end();
     }
 
-    /// Queues a lost worker's tasks to be reported late.
+    /// Queues a lost worker's tasks to be reported late. Half of them get the next number, as if a client had reused their IDs.
     pub(crate) fn lose(&mut self, at: usize) {
         let worker = &mut self.workers[at];
         let Some(session) = worker.session else { return };
-        self.late.extend(worker.tasks.drain(..).map(|(task, attempt)| (session, task, attempt)));
+        self.late.extend(
+            worker.tasks.drain(..).map(|(task, attempt)| (session, task, attempt + (task.0 % 2) as u32)),
+        );
     }
 
     /// Disconnects a random worker, which loses its tasks, and connects a replacement.
