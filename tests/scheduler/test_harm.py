@@ -68,6 +68,21 @@ def test_hung_imported_runs_and_a_hung_mailer_leave_descriptors_for_others():
         until(lambda: node.query("webhook")["pending"] == 4, "three outputs and one report")
 
 
+@pytest.mark.root
+def test_a_directory_on_a_dead_mount_holds_up_only_its_own_jobs():
+    # Nothing answers the requests of this FUSE mount, and only the node sees it.
+    mount = 'exec 9<>/dev/fuse; mount -i -t fuse -o fd=9,rootmode=40000,user_id=0,group_id=0 dead dead && exec "$@"'
+    with Single() as node:
+        (node.home / "dead").mkdir()
+        node.serve("unshare", "--mount", "sh", "-c", mount, "sh")
+        node.apply(imported(node, f"HOME={node.home}/dead\n{LEAP_DAY} true"))
+        node.run("run", "mine")
+        stuck = node.submit("true", "--directory", "~/dead")
+        until(lambda: node.query(f"jobs/{stuck}")["state"] == "assigned", "the assignment")
+        assert node.submit("pwd", "--directory", "/usr", "--wait") == "/usr"
+        assert node.query(f"jobs/{stuck}")["state"] == "assigned"
+
+
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_a_restart_repeats_only_jobs_that_were_not_imported(is_killed):
     with Single("--drain-timeout=1s") as node:
@@ -94,7 +109,6 @@ def test_a_full_disk_is_reported_and_a_restart_repeats_no_imported_job():
         until(lambda: max(marks(node)) > since, "a new run")
 
     with memory_disk("40m") as disk, Single("--drain-timeout=1s", data=disk / "data") as node:
-        node.env["TMPDIR"] = str(disk)
         jobs = imported(node.serve(), f"MAILTO=ann\nCRON_TZ=UTC\n{LEAP_DAY} {HANG}")
         node.apply(jobs.replace(f'"{LEAP_DAY}"', '"* * * * * *"'))
         fill(disk, node)

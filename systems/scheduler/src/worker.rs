@@ -6,6 +6,7 @@
 //! that assigned the attempt, the job store still shows the attempt as assigned to this worker, and the attempt has not run here before.
 
 mod attempt;
+mod directory_probes;
 mod kept_output;
 mod launch;
 mod mask;
@@ -19,6 +20,7 @@ use crate::state_machine::{Change, JobStore};
 use crate::workspace::Workspaces;
 use attempt::{Attempt, StopReason};
 use core::time::Duration;
+use directory_probes::DirectoryProbes;
 use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, PipeKind};
 use std::collections::{BTreeMap, BTreeSet};
 use wire::cluster_auth::Key;
@@ -65,6 +67,7 @@ pub(crate) struct Worker {
     /// An attempt starts once that entry has been applied.
     requested: BTreeMap<AttemptId, u64>,
     given_up: BTreeSet<AttemptId>,
+    probes: DirectoryProbes,
     /// Events that the node has not handled yet.
     pub(crate) events: Vec<WorkerEvent>,
     pub(crate) started: u64,
@@ -89,6 +92,7 @@ impl Worker {
             by_pipe: BTreeMap::new(),
             requested: BTreeMap::new(),
             given_up: BTreeSet::new(),
+            probes: DirectoryProbes::default(),
             events: Vec::new(),
             started: 0,
             fenced: 0,
@@ -134,6 +138,7 @@ impl Worker {
     }
 
     pub(crate) fn on_child(&mut self, child: ChildId, event: &ChildEvent, cx: &impl Context) {
+        self.probes.on_child(child, event);
         let Some(id) = self.by_process.get(&child) else { return };
         let Some(attempt) = self.attempts.get_mut(id) else { return };
         attempt.on_child(cx.now(), event);
@@ -213,6 +218,7 @@ impl Worker {
             cx.lease_children(self.lease.until);
         }
         self.start_requested(store, workspaces, cx);
+        self.probes.forget_responses();
         let ids: Vec<AttemptId> = self.attempts.keys().copied().collect();
         let changes = ids.into_iter().filter_map(|id| self.check(id, store, workspaces, cx)).collect();
         let (me, boot_id) = (self.me, self.boot_id);
@@ -233,12 +239,14 @@ impl Worker {
             if !is_own || !self.is_new(id) {
                 continue;
             }
-            if !workspaces.prepare(job, store) {
+            let Some(probed) =
+                workspaces.prepare(job, store).then(|| self.probes.check(&job.spec, cx)).flatten()
+            else {
                 self.requested.insert(id, index);
                 continue;
-            }
-            let attempt =
-                self.launch(job, store, workspaces, cx).unwrap_or_else(|why| Attempt::failed(&why, cx.now()));
+            };
+            let launched = probed.and_then(|()| self.launch(job, store, workspaces, cx));
+            let attempt = launched.unwrap_or_else(|why| Attempt::failed(&why, cx.now()));
             self.attempts.insert(id, attempt);
             self.events.push(WorkerEvent::Received(id.0));
             self.started += 1;

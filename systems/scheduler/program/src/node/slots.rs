@@ -8,9 +8,9 @@ use std::path::Path;
 const OWN_FILES: u64 = 96;
 const FILES_PER_PROGRAM: u64 = 3;
 
-/// The node's own processes and threads, and those of a typical program: its watcher, two shells and a command.
+/// The node's own processes and threads, and those of an imported job: its helpers, two shells and a command.
 const OWN_TASKS: u64 = 16;
-const TASKS_PER_PROGRAM: u64 = 4;
+const TASKS_PER_PROGRAM: u64 = 10;
 
 /// With fewer slots, a few hung runs would leave none.
 const SLOTS_MIN: u64 = 4;

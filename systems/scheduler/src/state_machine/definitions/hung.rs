@@ -60,7 +60,8 @@ pub(crate) fn hung_jobs(store: &JobStore, now_ms: u64) -> HungJobs {
 fn examine(store: &JobStore, name: &str, held: &[(&Job, &Run)], now_ms: u64) -> Option<HungJob> {
     let usual_ms = store.topics.records.median_success_ms(name).unwrap_or(0);
     let limit_ms = usual_ms.saturating_mul(UNUSUAL_FACTOR).max(UNUSUAL_MIN_MS);
-    let is_unusual = |job: &Job| job.started_ms().is_some_and(|ms| now_ms.saturating_sub(ms) >= limit_ms);
+    let is_unusual =
+        |job: &Job| job.last_transition().is_some_and(|event| now_ms.saturating_sub(event.at_ms) >= limit_ms);
     let mut long = held.iter().filter(|(job, run)| run.deadlines.is_slow || is_unusual(job)).peekable();
     let namesakes = store.named(long.peek()?.0.spec.option("name")?).take(SEARCHED_MAX);
     let recent: Vec<&Job> =
