@@ -6,10 +6,8 @@
 //! - Before a slot is killed because of one task, the other wanted tasks are recalled. If one of them has started, the first task has ended
 //!   by itself, and the slot is not killed.
 
-use super::slot::AssignedTask;
 use core::time::Duration;
 use machine::Instant;
-use std::collections::VecDeque;
 
 /// Once a task has run for this long, the tasks behind it in its slot are recalled. The time is well above a time slice of the kernel, so
 /// that a busy machine causes few recalls.
@@ -22,7 +20,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(5);
 /// task that has started by then is reported as lost.
 const KILL_DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// The zygote's information about a slot. The numbers are values of [`AssignedTask::sequence`].
+/// The zygote's information about a slot. The numbers are values of `AssignedTask::sequence`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RecallEvent {
     /// The slot skips the recalled tasks after `started`.
@@ -50,7 +48,7 @@ impl RecallEvent {
     }
 }
 
-/// The state of the recalls from one slot's process.
+/// The state of the recalls from one slot's process. Tasks are identified by their sequence numbers.
 #[derive(Debug, Default)]
 pub(super) struct Recall {
     /// The last task of the recall that the zygote has not answered yet.
@@ -67,12 +65,12 @@ impl Recall {
         self.pending.is_some()
     }
 
-    /// Returns when to recall tasks from `sent`, whose first task has been running since `since`.
-    pub(super) fn due(&self, sent: &VecDeque<AssignedTask>, since: Instant) -> Option<Instant> {
-        if sent.len() < 2 || self.is_pending() || sent.back()?.sequence <= self.settled {
+    /// Returns when to recall from a slot that holds the tasks `first` to `last`, and has been running `first` since `since`.
+    pub(super) fn due(&self, first: u64, last: u64, has_cancelled: bool, since: Instant) -> Option<Instant> {
+        if first == last || self.is_pending() || last <= self.settled {
             return None;
         }
-        let is_urgent = self.kill_at(&sent[0]).is_some() || sent.iter().any(|task| task.is_cancelled);
+        let is_urgent = has_cancelled || self.kill_at(first).is_some();
         Some(self.retry_at.max(if is_urgent { since } else { since + RECALL_AFTER }))
     }
 
@@ -92,14 +90,14 @@ impl Recall {
     }
 
     /// If the kill of `task` is waiting for a recall, returns the end of that wait.
-    pub(super) fn kill_at(&self, task: &AssignedTask) -> Option<Instant> {
-        self.delayed_kill.and_then(|(sequence, at)| (sequence == task.sequence).then_some(at))
+    pub(super) fn kill_at(&self, task: u64) -> Option<Instant> {
+        self.delayed_kill.and_then(|(sequence, at)| (sequence == task).then_some(at))
     }
 
     /// Makes the kill of `task` wait for a recall. Returns `false` if it has already waited for `KILL_DELAY_MAX`.
-    pub(super) fn delay_kill(&mut self, task: &AssignedTask, now: Instant) -> bool {
+    pub(super) fn delay_kill(&mut self, task: u64, now: Instant) -> bool {
         let at = self.kill_at(task).unwrap_or(now + KILL_DELAY_MAX);
-        self.delayed_kill = Some((task.sequence, at));
+        self.delayed_kill = Some((task, at));
         at > now
     }
 }

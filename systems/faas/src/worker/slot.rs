@@ -221,6 +221,12 @@ impl Slot {
         (true, forgets)
     }
 
+    /// Returns when to recall the unstarted tasks.
+    pub(super) fn recall_due(&self) -> Option<Instant> {
+        let has_cancelled = self.sent.iter().any(|task| task.is_cancelled);
+        self.recall.due(self.sent.front()?.sequence, self.sent.back()?.sequence, has_cancelled, self.since)
+    }
+
     /// Ends a recall, and removes the recalled tasks after `started`. The process also skips their functions' code.
     pub(super) fn take_recalled(&mut self, started: u64) -> VecDeque<AssignedTask> {
         let last = self.recall.on_recalled();
@@ -281,8 +287,8 @@ impl Slot {
             Stage::Absent(at) => Some(at),
             Stage::Starting(since) => Some(since + START_MAX),
             Stage::Ready => match self.sent.front()? {
-                task if self.recall.kill_at(task).is_some() && self.has_neighbours() => {
-                    self.recall.kill_at(task)
+                task if self.recall.kill_at(task.sequence).is_some() && self.has_neighbours() => {
+                    self.recall.kill_at(task.sequence)
                 }
                 task if task.is_cancelled => Some(self.since),
                 task => (!task.timeout.is_zero()).then(|| self.since + task.timeout),

@@ -21,7 +21,7 @@ impl SlotPool {
     pub(super) fn recall_from_slots(&mut self, cx: &mut impl Context) -> Option<Instant> {
         let mut next = None;
         for slot in self.slots.iter_mut().filter(|slot| slot.stage == Stage::Ready) {
-            let Some(due) = slot.recall.due(&slot.sent, slot.since) else { continue };
+            let Some(due) = slot.recall_due() else { continue };
             if due <= cx.now() {
                 // A wanted first task stays in the slot, so that its timeout ends a process that has stopped reading.
                 let kept = if slot.sent[0].is_cancelled { 0 } else { slot.sent[0].sequence };
@@ -51,7 +51,7 @@ impl SlotPool {
         let slot = &mut self.slots[at];
         let Some(task) = slot.sent.front() else { return };
         let reason = if task.is_cancelled { KillReason::Cancelled } else { KillReason::TimedOut };
-        if !(slot.has_neighbours() && slot.recall.delay_kill(task, cx.now())) {
+        if !(slot.has_neighbours() && slot.recall.delay_kill(task.sequence, cx.now())) {
             self.kill(at, reason, cx);
         }
     }
