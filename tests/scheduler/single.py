@@ -1,9 +1,12 @@
 """A single node with a `sendmail` that stores each mail in a file."""
 
+import contextlib
 import email
 import email.policy
 import json
 import os
+import signal
+from pathlib import Path
 
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
@@ -22,6 +25,14 @@ class Single(Cluster):
         (self.home / "sendmail").write_text(SENDMAIL)
         (self.home / "sendmail").chmod(0o755)
         self.env["PATH"] = f"{self.home}:{self.env['PATH']}"
+        self.callback(self.kill_imported_jobs)
+
+    def kill_imported_jobs(self):
+        """Kills the jobs that have outlived the node. Only they have this home directory."""
+        for path in Path("/proc").glob("[0-9]*"):
+            with contextlib.suppress(OSError):
+                if f"HOME={self.home}".encode() in (path / "environ").read_bytes().split(b"\0"):
+                    os.kill(int(path.name), signal.SIGKILL)
 
     def serve(self, *prefix):
         port, link = self.ports[1]

@@ -35,7 +35,7 @@ PATH=/bin:/nowhere
 LATER='$HOME'
 CRON_TZ=Europe/Berlin
 {LEAP_DAY} printf '\%s ' {{1..2}} "$PWD" ~ $PATH "$LATER"; cat%first%second
-@reboot (sleep 1.5; expr 6 \* 7) &"""
+@reboot expr 6 \* 7"""
 
 
 @pytest.fixture
@@ -135,7 +135,7 @@ def test_an_imported_crontab_runs_as_under_cron(scheduler, tmp_path):
     assert zones == {"echo": "Asia/Tokyo", "printf": "Europe/Berlin", "expr": "Europe/Berlin"}, zones
     printed = outputs(scheduler, reply(scheduler, "run", "--wait", "imported"))
     assert printed == {
-        "echo": f"[ two  words ][] /bin/sh 100% {scheduler.home}\n",
+        "echo": f"[ two  words][] /bin/sh 100% {scheduler.home}\n",
         "printf": f"1 2 {directory} {directory} /bin:/nowhere $HOME first\nsecond\n",
         "expr": "42\n",
     }, printed

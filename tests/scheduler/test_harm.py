@@ -65,7 +65,7 @@ def test_hung_imported_runs_and_a_hung_mailer_leave_descriptors_for_others():
         assert "its share" in node.run("show", runs[-1])
         until(lambda: "70 unfinished runs" in node.attempt("status", "--check").stdout, "the problem")
         assert "found 1 problem" in node.run("status", "--check", status=1)
-        until(lambda: node.query("webhook")["pending"] == 4, "three outputs and one report")
+        until(lambda: node.query("webhook")["pending"] == 1, "one report; the runners hold the outputs")
 
 
 @pytest.mark.root

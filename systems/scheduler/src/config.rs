@@ -150,6 +150,9 @@ pub struct Settings {
     pub kept_output_max: u64,
     /// The program that sends mail.
     pub sendmail: Box<str>,
+    /// Without these helpers, imported jobs run like other jobs.
+    #[doc(hidden)]
+    pub cron_helpers: Option<crate::cron::Helpers>,
     /// Whether the node serves the front end's page, instead of a page about itself.
     pub serves_front_page: bool,
     /// The command-line options that a replacement of this node should have.
@@ -183,6 +186,7 @@ impl From<Config> for Settings {
             keeps_host_names: false,
             kept_output_max: 1 << 30,
             sendmail: "/usr/sbin/sendmail".into(),
+            cron_helpers: None,
             serves_front_page: false,
             options: Vec::new(),
             slots: None,

@@ -3,6 +3,7 @@
 #![allow(missing_docs, reason = "rkyv derives archived types whose fields have no documentation")]
 
 mod command;
+pub(crate) mod cron_mail;
 mod duration;
 mod earlier_output;
 pub(crate) mod files;
@@ -20,6 +21,7 @@ mod state;
 pub use duration::parse_duration;
 pub use id::JobId;
 pub use labels::parse_label;
+pub(crate) use spec::TIMEOUT_MAX;
 pub use spec::{COMMAND_BYTES_MAX, JobSpec};
 pub use state::JobState;
 

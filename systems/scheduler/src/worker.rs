@@ -7,9 +7,10 @@
 
 mod attempt;
 mod directory_probes;
+pub(crate) mod cron;
 mod kept_output;
 mod launch;
-mod mask;
+pub(crate) mod mask;
 mod output;
 
 use crate::config::Settings;
@@ -54,6 +55,7 @@ pub(crate) struct Worker {
     cluster_key: Option<Key>,
     allowed_users: Option<Vec<String>>,
     kept_output_max: u64,
+    cron: Option<cron::Cron>,
     pub(crate) lease: OwnLease,
     /// The lease expiry that was last sent to the process supervisor.
     supervised_until: Instant,
@@ -84,6 +86,7 @@ impl Worker {
             cluster_key: settings.cluster_key.clone(),
             allowed_users: settings.allowed_users.clone(),
             kept_output_max: settings.kept_output_max,
+            cron: cron::Cron::new(settings),
             lease: OwnLease::new(WorkerTimeout::new(settings.worker_timeout)),
             supervised_until: Instant::ZERO,
             shutdown: None,
@@ -166,7 +169,9 @@ impl Worker {
             return cx.abort(conn);
         };
         if kind == PipeKind::Input {
-            if let Some(job) = store.job(id.0) {
+            if let Some(proxy) = &mut attempt.proxy {
+                cx.write(conn, &core::mem::take(&mut proxy.request));
+            } else if let Some(job) = store.job(id.0) {
                 cx.write(conn, job.spec.stdin.as_bytes());
             }
             cx.close_write(conn);
@@ -285,7 +290,10 @@ impl Worker {
         if let Some((kill_at, grace_max)) = self.shutdown
             && now + run.grace.min(grace_max) >= kill_at
         {
-            run.stop(StopReason::Shutdown, kill_at, cx);
+            // A proxy passes SIGTERM on to its job, but SIGKILL alone leaves the job running.
+            let is_left =
+                run.stop_reason.is_none() && run.proxy.as_ref().is_some_and(|proxy| proxy.outlives_node);
+            run.stop(StopReason::Shutdown, if is_left { now } else { kill_at }, cx);
         }
         let is_due = run.reported_at.is_none_or(|at| now.since(at) >= REPEAT_AFTER);
         if let Some(pid) = run.pid() {

@@ -22,7 +22,7 @@ mod submit;
 
 pub(super) use apply::{Apply, Definitions, apply, apply_file, definitions};
 pub(super) use backup::{Backup, Restore, backup, restore};
-pub(super) use crontab::{ImportCrontab, convert_own_crontab, import_crontab, is_crontab_entry};
+pub(super) use crontab::{ImportCrontab, convert_crontab, import_crontab, is_crontab_entry, refusal_by_cron};
 pub(super) use files::{Fetch, fetch};
 pub(super) use late_options::protect_job_arguments;
 pub(super) use lists::{List, list};

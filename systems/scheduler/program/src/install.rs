@@ -1,5 +1,6 @@
-//! `scheduler install` sets up a single node as a systemd service, and can move the user's crontab to it. `scheduler uninstall` undoes that.
+//! `scheduler install` sets up a single node as a systemd service, and can move crontabs to it. `scheduler uninstall` undoes that.
 
+mod cron_d;
 mod crontab;
 mod systemd;
 
@@ -8,7 +9,7 @@ use crate::commands::Server;
 use clap::Args;
 use cli::process::logs::{self, Level, print};
 use cli::security::tls_options::DialOptions;
-use crontab::{Crontab, pause_imported};
+use crontab::{Crontab, await_quiet_moment, pause_imported};
 use reactor::ExitError;
 use std::fs;
 use std::io::{self, Write as _};
@@ -32,6 +33,9 @@ pub(super) struct Install {
     /// Move the jobs of your crontab to the scheduler
     #[arg(long)]
     from_crontab: bool,
+    /// Move the jobs of these files in /etc/cron.d to the scheduler. It needs root [default: the files that belong to no package]
+    #[arg(long, value_name = "NAME", num_args = 0..)]
+    from_cron_d: Option<Vec<String>>,
     /// Port for the page and the API. It is ignored if the node's configuration file exists
     #[arg(long, default_value = CLIENT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
@@ -65,10 +69,18 @@ impl Consent {
 pub(super) fn install(args: &Install) -> Result<(), ExitError> {
     let systemd = Systemd::of_this_user()?;
     let config = systemd.config_directory.join(CONFIG);
-    let jobs = systemd.config_directory.join(JOBS);
     let server = client_for(&config, args.port)?;
-    let crontab = args.from_crontab.then(Crontab::read).transpose()?;
-    let converted = crontab.as_ref().map(|crontab| crontab.to_job_file(&jobs)).transpose()?;
+    let mut crontabs = Vec::from_iter(args.from_crontab.then(|| Crontab::read(None)).transpose()?);
+    if let Some(names) = &args.from_cron_d {
+        crontabs.extend(cron_d::select(names)?);
+    }
+    let mut moves = Vec::new();
+    for crontab in crontabs {
+        let jobs = crontab.job_file(&systemd.config_directory);
+        let converted = crontab.to_job_file(&jobs)?;
+        cron_d::check_users(&converted, &config)?;
+        moves.push((crontab, jobs, converted));
+    }
 
     let mut plan =
         vec![format!("start one node as the service {}, now and at every boot", systemd.unit.display())];
@@ -80,9 +92,9 @@ pub(super) fn install(args: &Install) -> Result<(), ExitError> {
     plan.extend(systemd.needs_lingering().then(|| {
         "enable lingering, without which systemd runs your services only while you are logged in".into()
     }));
-    plan.extend(crontab.as_ref().map(|crontab| {
+    plan.extend(moves.iter().map(|(crontab, jobs, _)| {
         format!(
-            "write the {} jobs of your crontab to {}, and apply that file",
+            "write the {} jobs of {crontab} to {}, and apply that file",
             crontab.job_count(),
             jobs.display()
         )
@@ -108,7 +120,7 @@ pub(super) fn install(args: &Install) -> Result<(), ExitError> {
     if let Err(why) = systemd.enable_lingering() {
         logs::say(Level::Warn, &why);
     }
-    if let Some((crontab, converted)) = crontab.zip(converted) {
+    for (crontab, jobs, converted) in moves {
         crontab.move_jobs(&converted, &jobs, &server, &args.consent)?;
     }
     print(&format!(
@@ -164,13 +176,14 @@ fn await_leader(server: &Server) -> Result<(), ExitError> {
 
 pub(super) fn uninstall(consent: &Consent) -> Result<(), ExitError> {
     let systemd = Systemd::of_this_user()?;
-    let crontab = Crontab::read().ok().filter(|crontab| crontab.enabled() != crontab.text);
+    let crontabs: Vec<_> =
+        Crontab::read(None).into_iter().chain(cron_d::all()).filter(Crontab::has_moved_jobs).collect();
     if systemd.unit.exists() {
         print(&format!(
-            "This will stop the scheduler and its running jobs, and remove {}.\n",
+            "This will stop the scheduler, and remove {}. Only imported jobs finish their current runs.\n",
             systemd.unit.display()
         ));
-    } else if crontab.is_none() {
+    } else if crontabs.is_empty() {
         return Err(ExitError::misuse(format!(
             "the scheduler is not installed: there is no {}",
             systemd.unit.display()
@@ -179,37 +192,40 @@ pub(super) fn uninstall(consent: &Consent) -> Result<(), ExitError> {
     if consent.dry_run {
         return Ok(());
     }
-    let is_returned =
-        crontab.is_some() && consent.ask("Give the jobs that came from your crontab back to cron?");
-    if is_returned {
-        // The data is kept, so a node that is started later would otherwise run the jobs beside cron.
-        let server = client_for(&systemd.config_directory.join(CONFIG), 0);
-        if server
-            .and_then(|server| pause_imported(&systemd.config_directory.join(JOBS), &server, true))
-            .is_err()
-        {
-            logs::say(
-                Level::Warn,
-                "the node does not answer; if you start it again, pause or delete the imported jobs",
-            );
+    for crontab in crontabs {
+        if consent.ask(&format!("Give the jobs that came from {crontab} back to cron?")) {
+            return_to_cron(&crontab, &systemd)?;
+        } else {
+            print(&format!(
+                "Nothing runs the jobs from {crontab} now. To give them back to cron: scheduler uninstall --yes\n"
+            ));
         }
     }
     systemd.remove()?;
-    match crontab {
-        Some(crontab) if is_returned => {
-            crontab.replace(&crontab.enabled())?;
-            print("Cron runs the jobs of your crontab again.\n");
-        }
-        Some(_) => print(
-            "Nothing runs the jobs from your crontab now. To give them back to cron: scheduler uninstall --yes\n",
-        ),
-        None => {}
-    }
     print(&format!(
         "The data in {} and the files in {} are kept.\n",
         systemd.data.display(),
         systemd.config_directory.display()
     ));
+    Ok(())
+}
+
+/// Pauses the crontab's schedules, and enables its lines. The data is kept, so a node that is started later would otherwise run the jobs
+/// beside cron.
+fn return_to_cron(crontab: &Crontab, systemd: &Systemd) -> Result<(), ExitError> {
+    let set_paused = |is_paused| {
+        let server = client_for(&systemd.config_directory.join(CONFIG), 0)?;
+        pause_imported(&crontab.job_file(&systemd.config_directory), &server, is_paused)
+    };
+    await_quiet_moment();
+    if set_paused(true).is_err() {
+        logs::say(
+            Level::Warn,
+            "the node does not answer; if you start it again, pause or delete the imported jobs",
+        );
+    }
+    crontab.replace(&crontab.enabled()).inspect_err(|_| drop(set_paused(false)))?;
+    print(&format!("Cron runs the jobs of {crontab} again.\n"));
     Ok(())
 }
 

@@ -71,7 +71,12 @@ impl JobSettings {
             settings.worker_timeout = timeout;
             settings.scheduled_timeout = timeout;
         }
-        if let Some(sendmail) = self.sendmail.clone().or_else(find_sendmail) {
+        if let Some(sendmail) =
+            self.sendmail.clone().or_else(crate::cron::packaged_relay).or_else(find_sendmail)
+        {
+            // Imported jobs send their mail from another directory.
+            let absolute = std::path::absolute(&sendmail).ok().filter(|_| sendmail.components().count() > 1);
+            let sendmail = absolute.unwrap_or(sendmail);
             settings.sendmail = sendmail.to_string_lossy().into();
         }
         settings.allowed_users = is_isolated.then(|| self.job_user.clone());

@@ -11,6 +11,7 @@
 
 mod cluster;
 mod commands;
+mod cron;
 mod install;
 mod job_settings;
 mod load_monitor;
@@ -190,6 +191,7 @@ fn edit_arguments(program: &clap::Command, words: &mut Vec<OsString>) {
 
 /// Runs the program and exits.
 pub fn main() -> ! {
+    cron::run_if_helper();
     options::run_edited("scheduler", edit_arguments, |cli: Cli| match cli.what {
         Action::Install(args) => install::install(&args),
         Action::Uninstall(consent) => install::uninstall(&consent),

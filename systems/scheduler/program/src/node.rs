@@ -204,6 +204,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     let me = founder.or(joined.as_ref()).expect("a node has either --cluster or --join");
     let nodes = if founder.is_some() { &args.cluster[..] } else { joined.as_slice() };
     ports.secure(&args.work.tls, tls.clone(), Some(me.http.port()))?;
+    let locked_memory = rustix::process::getrlimit(rustix::process::Resource::Memlock);
     doctor::before_start(1, CLIENTS)?;
     // The supervisor must be forked before any file is opened or any thread is started.
     let isolation =
@@ -232,6 +233,11 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     settings.links = nodes.iter().map(|node| (machine::NodeId(node.id), node.link_address())).collect();
     settings.joined = registration.map(|registration| registration.members);
     settings.data_dir = Some(data.clone());
+    let has_free_jobs = kind == NodeKind::Server && settings.allowed_users.is_none();
+    let launcher = has_free_jobs.then(|| crate::cron::start_launcher(locked_memory)).transpose();
+    let launcher =
+        launcher.map_err(|why| ExitError::machine(format!("cannot prepare for imported jobs: {why}")))?;
+    settings.cron_helpers = Some(scheduler::cron::Helpers { launcher });
     settings.job_users = job_users;
     settings.tokens = Some(all_tokens);
     if let Some(file) = &args.work.auth_file {

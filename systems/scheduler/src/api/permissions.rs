@@ -14,6 +14,8 @@ pub(crate) struct Permissions {
     secrets: Option<BTreeSet<String>>,
     /// Why the features of this release cannot be used yet.
     outdated: Option<String>,
+    /// The name of a node that would ignore the option `like_cron`.
+    without_cron: Option<String>,
 }
 
 impl Permissions {
@@ -30,7 +32,8 @@ impl Permissions {
                 .get(name)
                 .or_else(|| others.find_map(|other| other.token_secrets.get(name)))
         });
-        Self { secrets: secrets.cloned(), outdated: node.require_upgrade("this option").err() }
+        let without_cron = node.outdated_member(2).filter(|_| !node.store().has_level(2)).map(str::to_owned);
+        Self { secrets: secrets.cloned(), without_cron, outdated: node.require_upgrade("this option").err() }
     }
 
     pub(super) fn check_unlimited(&self) -> Result<(), Reply> {
@@ -50,6 +53,9 @@ impl Permissions {
 
     pub(super) fn check_job(&self, options: &JobOptions) -> Result<(), Reply> {
         options.secrets.iter().try_for_each(|name| self.check_secret(name))?;
+        if let Some(name) = self.without_cron.as_ref().filter(|_| options.like_cron.is_some()) {
+            return Err(Reply::error(409, format!("like-cron needs a newer release on {name}")));
+        }
         if options.user.is_some() {
             self.check_unlimited()
                 .map_err(|_| Reply::error(403, "this token may not set a job's user (--token-secret)"))?;

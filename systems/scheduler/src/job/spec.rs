@@ -17,8 +17,8 @@ const STDIN_MAX: usize = 256 * 1024;
 /// The default interpreter.
 const INTERPRETER: &str = "python3";
 
-/// The longest time limit: a year.
-const TIMEOUT_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+/// The longest time limit: a year. An imported job with this limit is never stopped.
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The maximum number of CPUs that a job may declare, which is more than any machine has.
 const CPU_MAX: f64 = 1024.0;

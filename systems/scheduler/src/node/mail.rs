@@ -1,9 +1,12 @@
 //! Sends notifications as mail, through the machine's `sendmail`.
 
+use crate::config::Settings;
+use crate::job::cron_mail::IMPLIED;
 use crate::job::secrets::check_addresses;
 use crate::job::{JobId, JobResult};
 use crate::state_machine::JobStore;
 use crate::state_machine::outbox::Notification;
+use crate::worker::cron::{NOTIFIER, OWN_PROGRAM};
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, Command, ConnId, Context, Instant, Limit, PipeKind, Signal};
 use serde_json::Value;
@@ -22,10 +25,15 @@ const SUBJECT_CHARS_MAX: usize = 160;
 /// The end of the supervisor's message for a missing program (`ENOENT`).
 const NOT_FOUND: &str = "(os error 2)";
 
+/// The notifier's exit status for a missing program.
+const NOT_STARTED: i32 = 127;
+
 /// Why a notification was not delivered.
 pub(super) enum Failure {
     Temporary(String),
     Permanent(String),
+    /// Nobody has asked for the mail, and the machine cannot send any.
+    NoMailer,
 }
 
 struct Mail {
@@ -49,12 +57,13 @@ impl Mailer {
     /// Starts `sendmail`. `host` is the machine's name.
     pub(super) fn send(
         &mut self,
-        (sendmail, host): (&str, &str),
+        (settings, host): (&Settings, &str),
         to: &str,
         notification: Arc<Notification>,
         store: &JobStore,
         cx: &mut impl Context,
     ) {
+        let to = to.strip_suffix(IMPLIED).unwrap_or(to);
         if let Err(why) = check_addresses(to) {
             return self.finished.push((notification, Err(Failure::Permanent(why))));
         }
@@ -62,16 +71,33 @@ impl Mailer {
         let from = body["from"].as_str().filter(|from| check_addresses(from).is_ok());
         let job = body["job"].as_str().and_then(JobId::parse).and_then(|id| store.job(id));
         let result = job.filter(|job| body["attempt"] == job.attempt).and_then(|job| job.result.as_ref());
-        // With `-odi`, sendmail leaves no background process, which the supervisor would kill.
-        let options = ["-i", "-odi", "-t"].into_iter().chain(from.into_iter().flat_map(|from| ["-f", from]));
+        let (program, arguments): (_, Vec<&str>) = if settings.cron_helpers.is_some() {
+            (OWN_PROGRAM, [NOTIFIER, &settings.sendmail].into_iter().chain(from).collect())
+        } else {
+            // With `-odi`, most mailers leave no background process, which the supervisor would kill.
+            let sender = from.into_iter().flat_map(|from| ["-f", from]);
+            (&settings.sendmail, ["-i", "-odi", "-t"].into_iter().chain(sender).collect())
+        };
         let child = cx.spawn(Command {
-            program: sendmail.into(),
-            args: options.map(Into::into).collect(),
+            program: program.into(),
+            args: arguments.into_iter().map(Into::into).collect(),
             pipes: vec![PipeKind::Input],
             limits: vec![Limit::StandardError],
             ..Command::default()
         });
-        let message = message(to, from, host, &body, result);
+        let message =
+            match job.zip(result).filter(|(job, _)| body["event"] == "output" && job.spec.is_imported()) {
+                Some((job, result)) => {
+                    let host = job.spec.options().labels.get("host").map_or(host, |own| own).to_owned();
+                    [
+                        job.spec.cron_mail_header(to, &host).as_bytes(),
+                        &result.stdout_bytes(),
+                        &result.stderr_bytes(),
+                    ]
+                    .concat()
+                }
+                None => message(to, from, host, &body, result),
+            };
         self.sending.insert(child, Mail { notification, message, kill_at: Some(cx.now() + TIMEOUT) });
     }
 
@@ -89,8 +115,16 @@ impl Mailer {
 
     /// Returns whether the child is a `sendmail`.
     pub(super) fn on_child(&mut self, child: ChildId, event: &ChildEvent) -> bool {
+        let Some(mail) = self.sending.get(&child) else { return false };
+        let missing = || match mail.notification.webhook.ends_with(IMPLIED) {
+            true => Failure::NoMailer,
+            false => {
+                Failure::Permanent("there is no sendmail; install a mail server, or set --sendmail".into())
+            }
+        };
         let outcome = match event {
-            ChildEvent::Started { .. } => return self.sending.contains_key(&child),
+            ChildEvent::Started { .. } => return true,
+            ChildEvent::Exited(NOT_STARTED) => Err(missing()),
             ChildEvent::Exited(0) => Ok(()),
             // These statuses of sysexits.h refuse the arguments, the message or a recipient. Other recipients may have the mail already.
             ChildEvent::Exited(status @ (64 | 65 | 67 | 68)) => {
@@ -105,12 +139,9 @@ impl Mailer {
             ChildEvent::Unstarted(why) if !why.ends_with(NOT_FOUND) => {
                 Err(Failure::Temporary(why.to_string()))
             }
-            ChildEvent::Unstarted(why) => {
-                Err(Failure::Permanent(format!("{why}; install a mail server, or set --sendmail")))
-            }
+            ChildEvent::Unstarted(_) => Err(missing()),
         };
-        let Some(mail) = self.sending.remove(&child) else { return false };
-        self.finished.push((mail.notification, outcome));
+        self.finished.extend(self.sending.remove(&child).map(|mail| (mail.notification, outcome)));
         true
     }
 

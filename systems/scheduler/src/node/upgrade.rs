@@ -9,7 +9,7 @@ use machine::Instant;
 
 impl Node {
     /// Returns the name of a member that may not support the level `needed`. A node that has never joined counts only if it is running.
-    pub(super) fn outdated_member(&self, needed: u32) -> Option<&str> {
+    pub(crate) fn outdated_member(&self, needed: u32) -> Option<&str> {
         let mut members = self.member_list().nodes.iter();
         let outdated = members.find(|member| {
             self.peers

@@ -151,7 +151,7 @@ impl Node {
             Ok((_, Webhook::Mail(_))) if !self.webhooks.mailer.has_room() => return,
             Ok((_, Webhook::Mail(to))) => {
                 let host = self.settings.labels.get("host").map_or(&*self.me.name, String::as_str);
-                self.webhooks.mailer.send((&self.settings.sendmail, host), to, notification, &self.store, cx);
+                self.webhooks.mailer.send((&self.settings, host), to, notification, &self.store, cx);
             }
             Ok((url, _)) => {
                 let request = ClientRequest::post(url).header("Content-Type", "application/json");
@@ -182,6 +182,7 @@ impl Node {
                 self.log(&format!("Notification {number} ({target}) was delivered"));
                 return self.settle(now.at, notification, true);
             }
+            Err(Failure::NoMailer) => return self.settle(now.at, notification, false),
             Err(Failure::Permanent(why)) => (true, why),
             Err(Failure::Temporary(why)) => (false, why),
         };

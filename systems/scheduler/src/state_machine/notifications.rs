@@ -2,8 +2,9 @@
 
 use super::JobStore;
 use super::secrets::DEFAULT_WEBHOOK;
+use crate::job::cron_mail::{IMPLIED, MAILED, NO_MAILER};
 use crate::job::secrets::{MAILTO, Webhook};
-use crate::job::{JobId, JobResult, JobSpec, JobState};
+use crate::job::{Job, JobId, JobResult, JobSpec, JobState};
 use crate::schedule::{Occurrences, ScheduleSpec};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -30,9 +31,31 @@ impl JobStore {
     }
 
     fn mailbox(&self, job: &JobSpec) -> Option<String> {
-        let addresses =
-            job.variable("MAILTO").filter(|text| !text.trim().is_empty() && self.is_upgraded())?;
-        Some(format!("{MAILTO}{addresses}"))
+        let addresses = job.recipients()?;
+        match job.variable("MAILTO") {
+            Some(_) => self.is_upgraded().then(|| format!("{MAILTO}{addresses}")),
+            None => self.has_level(2).then(|| format!("{MAILTO}{addresses}{IMPLIED}")),
+        }
+    }
+
+    /// Returns who is notified that an imported job has failed or works again. Many lines of crontabs fail at every run by design, so
+    /// only a change is reported, and not to those who get the run's output anyway.
+    fn receivers_of_change(&self, job: &Job) -> Receivers {
+        let earlier = self.defined_name(job).and_then(|name| self.topics.records.failure(&name));
+        let is_repeated = earlier.is_some_and(|earlier| {
+            earlier.state == job.state_name()
+                && earlier.why.as_deref().is_some_and(is_exit) == has_exited(job)
+        });
+        let own = job.spec.options().notify;
+        // This is the form of a line with `-n`, which mails the output of every failure.
+        let wants_output = has_output(job) && own.as_ref().is_some_and(|own| own.starts_with(MAILTO));
+        let is_mailed = match has_output(job) {
+            true if has_exited(job) => false,
+            true => !is_repeated || !is_output_settled(job),
+            false => !is_repeated,
+        };
+        let mailbox = self.mailbox(&job.spec).filter(|_| is_mailed);
+        (!is_repeated || wants_output).then_some(own).into_iter().chain(mailbox.map(Some)).collect()
     }
 
     /// Returns the receivers for a group of jobs. The `notify` of their schedule replaces that of the jobs.
@@ -73,6 +96,9 @@ impl JobStore {
         }
         let receivers = match event {
             "output" => self.mailbox(spec).into_iter().map(Some).collect(),
+            "failed" | "recovered" if self.has_level(2) && spec.is_imported() => {
+                self.receivers_of_change(job)
+            }
             _ => self.receivers(None, [spec]),
         };
         self.notify(receivers, event, &format!("Job {subject}{place} {predicate}"), body);
@@ -82,18 +108,20 @@ impl JobStore {
     /// notification as a whole, and its elements get none.
     pub(super) fn notify_of_end(&mut self, id: JobId) {
         let Some(job) = self.job(id).filter(|job| job.element().is_none()) else { return };
-        let has_output = |result: &JobResult| !(result.stdout.is_empty() && result.stderr.is_empty());
-        match job.state {
-            JobState::Failed | JobState::Dead | JobState::Lost => {
-                let predicate = format!("failed: {}", job.history.last().map_or("", |event| &event.why));
-                self.notify_of_job(id, "failed", &predicate);
-            }
-            JobState::Finished
-                if self.mailbox(&job.spec).is_some() && job.result.as_ref().is_some_and(has_output) =>
-            {
-                self.notify_of_job(id, "output", "succeeded");
-            }
-            _ => {}
+        let has_failed = matches!(job.state, JobState::Failed | JobState::Dead | JobState::Lost);
+        let is_output_due = has_output(job)
+            && self.mailbox(&job.spec).is_some()
+            && match self.has_level(2) && job.spec.is_imported() {
+                true => has_exited(job) && !is_output_settled(job),
+                false => job.state == JobState::Finished,
+            };
+        let failure =
+            has_failed.then(|| format!("failed: {}", job.history.last().map_or("", |event| &event.why)));
+        if is_output_due {
+            self.notify_of_job(id, "output", failure.as_deref().unwrap_or("succeeded"));
+        }
+        if let Some(failure) = failure {
+            self.notify_of_job(id, "failed", &failure);
         }
     }
 
@@ -113,6 +141,23 @@ impl JobStore {
     pub(super) fn notify_of_node(&mut self, node: &str, event: &str, predicate: &str) {
         self.notify([None].into(), event, &format!("Node {node} {predicate}"), json!({"node": node}));
     }
+}
+
+fn has_output(job: &Job) -> bool {
+    job.result.as_ref().is_some_and(|result| !(result.stdout.is_empty() && result.stderr.is_empty()))
+}
+
+fn is_output_settled(job: &Job) -> bool {
+    job.result.as_ref().is_some_and(|result| matches!(result.note.as_deref(), Some(MAILED | NO_MAILER)))
+}
+
+/// Whether the job's program has ended by itself, instead of being killed or lost.
+fn has_exited(job: &Job) -> bool {
+    job.history.last().is_some_and(|event| is_exit(&event.why))
+}
+
+fn is_exit(why: &str) -> bool {
+    why.starts_with("exit status")
 }
 
 /// Returns the end of standard output, followed by the end of standard error. The worker has already masked the job's secrets.

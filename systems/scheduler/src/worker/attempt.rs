@@ -4,6 +4,7 @@
 //! complete. The result is therefore built only when all three have ended. If a stream breaks or never ends, the result
 //! records the problem.
 
+use super::cron::Proxy;
 use super::kept_output::KeptOutput;
 use super::mask::Mask;
 use super::output::Output;
@@ -103,6 +104,8 @@ pub(super) enum StopReason {
 pub(super) struct Attempt {
     /// `None` if the attempt failed before the worker could ask the supervisor for a process.
     process: Option<ChildId>,
+    /// Set if the process stands in for an imported job.
+    pub(super) proxy: Option<Proxy>,
     phase: Phase,
     stdin: Option<ConnId>,
     stdout: Stream,
@@ -133,6 +136,7 @@ impl Attempt {
     ) -> Self {
         Self {
             process,
+            proxy: None,
             phase: Phase::Starting,
             stdin: None,
             stdout: Stream::new("standard output", mask.clone()),
@@ -248,7 +252,9 @@ impl Attempt {
     }
 
     pub(super) fn on_bytes(&mut self, conn: ConnId, bytes: &[u8]) {
-        if let Some(stream) = self.stream(conn) {
+        if let Some(proxy) = self.proxy.as_mut().filter(|_| self.stderr.conn == Some(conn)) {
+            proxy.add_to_report(bytes);
+        } else if let Some(stream) = self.stream(conn) {
             stream.add(bytes, false);
         }
     }
@@ -305,12 +311,15 @@ impl Attempt {
         }
         self.stdout.add(&[], true);
         self.stderr.add(&[], true);
+        let report = self.proxy.as_ref().map(Proxy::report).unwrap_or_default();
+        let signal = signal.or(report.signal);
         let why = self.stop_sentence().or_else(|| signal.map(|signal| self.signal_reason(signal)));
         let why = why.or_else(|| self.stdout.incomplete_reason()).or_else(|| self.stderr.incomplete_reason());
         let is_cut = [&self.stdout, &self.stderr]
             .iter()
             .any(|stream| stream.kept.as_ref().is_some_and(|kept| kept.is_cut));
         let note = (!is_complete).then_some(HELD_OPEN).or(is_cut.then_some(CUT)).map(str::to_owned);
+        let note = report.note.or(note);
         let (stdout, stdout_left_out) = self.stdout.output.to_text();
         let (stderr, stderr_left_out) = self.stderr.output.to_text();
         let took_ms = now.since(self.started_at).as_millis() as u64;

@@ -2,13 +2,17 @@
 
 use super::Worker;
 use super::attempt::Attempt;
+use super::cron::Proxy;
 use super::mask::Mask;
-use crate::job::Job;
+use crate::job::{Job, TIMEOUT_MAX};
 use crate::state_machine::JobStore;
 use crate::workspace::Workspaces;
 use core::time::Duration;
 use machine::Context;
 use machine::child_options::{LEASE_EXTENSION, LEASE_GRACE, USER};
+
+/// A proxy needs time to pass SIGTERM on before it is killed.
+const PROXY_GRACE_MIN: Duration = Duration::from_secs(2);
 
 impl Worker {
     /// Starts the job's latest attempt. Fails if a secret has been removed or cannot be decrypted, or if the job's user is not allowed.
@@ -42,10 +46,17 @@ impl Worker {
             command.env.push((USER.into(), user.as_str().into()));
         }
         workspaces.adapt((job.id, job.attempt), &mut command)?;
+        let cron = self.cron.as_ref().filter(|_| store.has_level(2));
+        let request = cron.and_then(|cron| cron.adapt(&job.spec, &mut command));
         let process = cx.spawn(command);
         self.by_process.insert(process, (job.id, job.attempt));
-        let timeout = Duration::from_millis(job.spec.timeout_ms);
-        Ok(Attempt::new(Some(process), timeout, options.grace(), mask, cx.now())
-            .keeping_output(options.keep_output.then_some(self.kept_output_max)))
+        let timeout = match Duration::from_millis(job.spec.timeout_ms) {
+            TIMEOUT_MAX if request.is_some() => Duration::MAX,
+            timeout => timeout,
+        };
+        let grace = if request.is_some() { options.grace().max(PROXY_GRACE_MIN) } else { options.grace() };
+        let mut attempt = Attempt::new(Some(process), timeout, grace, mask, cx.now());
+        attempt.proxy = request.as_ref().map(Proxy::new);
+        Ok(attempt.keeping_output(options.keep_output.then_some(self.kept_output_max)))
     }
 }

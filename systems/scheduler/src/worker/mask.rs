@@ -12,7 +12,7 @@ const LINE_BYTES_MIN: usize = 8;
 
 /// The filter of one output stream.
 #[derive(Clone, Default)]
-pub(super) struct Mask {
+pub struct Mask {
     /// The texts to replace, in sorted order. None is empty.
     texts: Vec<Vec<u8>>,
     /// The bytes that are held back because they may begin a secret. They are always shorter than the longest of
@@ -24,7 +24,8 @@ pub(super) struct Mask {
 }
 
 impl Mask {
-    pub(super) fn new<'a>(values: impl Iterator<Item = &'a str>) -> Self {
+    /// Creates a filter for the values of these secrets.
+    pub fn new<'a>(values: impl Iterator<Item = &'a str>) -> Self {
         let parts = values.flat_map(|value| {
             value.lines().map(str::trim).filter(|line| line.len() >= LINE_BYTES_MIN).chain([value.trim()])
         });
@@ -36,7 +37,7 @@ impl Mask {
 
     /// Takes the next bytes of the stream, and returns the bytes that may be shown. `is_last` marks the end of the stream, at
     /// which nothing is held back.
-    pub(super) fn filter<'a>(&mut self, bytes: &'a [u8], is_last: bool) -> Cow<'a, [u8]> {
+    pub fn filter<'a>(&mut self, bytes: &'a [u8], is_last: bool) -> Cow<'a, [u8]> {
         if self.texts.is_empty() {
             return Cow::Borrowed(bytes);
         }

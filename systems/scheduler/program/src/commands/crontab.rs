@@ -17,7 +17,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use syntax::{Line, split_word};
 
-/// Cron's search path, unless /etc/environment or the crontab sets another.
+/// Cron's search path, unless the crontab sets another.
 const PATH: &str = "/usr/bin:/bin";
 
 /// The maximum number of invalid lines that are reported.
@@ -51,13 +51,12 @@ pub(crate) struct ImportCrontab {
 struct Account<'a> {
     name: &'a str,
     uid: u32,
-    home: &'a str,
 }
 
 impl<'a> Account<'a> {
     fn parse(line: &'a str) -> Option<Self> {
         let mut fields = line.split(':');
-        Some(Self { name: fields.next()?, uid: fields.nth(1)?.parse().ok()?, home: fields.nth(2)? })
+        Some(Self { name: fields.next()?, uid: fields.nth(1)?.parse().ok()? })
     }
 }
 
@@ -66,12 +65,30 @@ pub(crate) fn import_crontab(args: &ImportCrontab) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// Converts the text of the current user's crontab. `name` replaces the usual name of the job file.
-pub(crate) fn convert_own_crontab(text: &str, name: Option<String>) -> Result<String, ExitError> {
-    converted(
-        &ImportCrontab { file: "crontab".into(), no_system: true, name, ..ImportCrontab::default() },
-        text,
-    )
+/// Converts the text of a system crontab, or of the current user's if there is no `file`. `name` replaces the usual name of the job file.
+pub(crate) fn convert_crontab(
+    file: Option<&Path>,
+    text: &str,
+    name: Option<String>,
+) -> Result<String, ExitError> {
+    let system = file.is_some();
+    let file = file.unwrap_or(Path::new("crontab")).into();
+    converted(&ImportCrontab { file, system, no_system: !system, name, ..ImportCrontab::default() }, text)
+}
+
+/// Returns why Debian's cron would ignore this system crontab, although the import accepts it.
+pub(crate) fn refusal_by_cron(text: &str) -> Option<String> {
+    text.split_inclusive('\n').find_map(|line| match Line::parse(line).ok()? {
+        Line::Blank | Line::Comment(_) => None,
+        _ if !line.ends_with('\n') => Some("its last line has no newline".into()),
+        Line::Variable(name, value) => (value.is_empty() && line.trim_end().ends_with('='))
+            .then(|| format!("the empty value of {name} has no quotes")),
+        Line::Entry(_, rest) => {
+            let (user, _) = split_word(rest);
+            matches!(nix_process::unistd::User::from_name(user), Ok(None))
+                .then(|| format!("there is no user {user}"))
+        }
+    })
 }
 
 pub(crate) fn is_crontab_entry(line: &str) -> bool {
@@ -108,10 +125,8 @@ fn source(args: &ImportCrontab, text: &str) -> Result<Source, String> {
     scheduler::check_schedule("@daily", &timezone)?;
     let has_user_column = !args.no_system && (args.system || detect_user_column(&args.file, text, &accounts));
     let owner = if has_user_column { "system" } else { &user };
-    let with_home = accounts.iter().filter(|account| has_user_column && Path::new(account.home).is_dir());
     Ok(Source {
         name: args.name.clone().unwrap_or_else(|| stored_name(&args.file, owner, &host)),
-        homes: with_home.map(|account| (account.name.to_owned(), account.home.to_owned())).collect(),
         path: search_path(),
         host,
         timezone,
@@ -139,13 +154,11 @@ fn machine_zone() -> Option<String> {
     }
 }
 
+/// Debian's cron ignores the `PATH` of /etc/environment. Other systems get that value, because some of them, such as Ubuntu, use it.
 fn search_path() -> String {
-    let environment = read_to_string("/etc/environment").unwrap_or_default();
-    let path = environment.lines().rev().find_map(|line| match Line::parse(line) {
-        Ok(Line::Variable("PATH", path)) => Some(path),
-        _ => None,
-    });
-    path.unwrap_or(PATH).to_owned()
+    let system = read_to_string("/etc/os-release").unwrap_or_default();
+    let is_debian = system.lines().any(|line| line == "ID=debian");
+    crate::cron::machine_variables().remove("PATH").filter(|_| !is_debian).unwrap_or_else(|| PATH.into())
 }
 
 /// Returns the name under which the converted file will be applied. It is the crontab's file name (or else its owner) followed by the host

@@ -1,25 +1,58 @@
-//! Reads and edits the current user's crontab. A job that has moved to the scheduler stays in the crontab as a marked comment.
+//! Reads and edits the current user's crontab, or a file in /etc/cron.d. A job that has moved to the scheduler stays in the crontab as a marked comment.
 
-use super::{Consent, run, write_private};
+use super::{Consent, JOBS, cron_d, run, write_private};
 use crate::commands::{self, Server, is_crontab_entry};
 use cli::process::logs::print;
 use reactor::ExitError;
 use scheduler::job::JobId;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const MARK: &str = "#scheduler# ";
 
+/// The seconds of a minute in which jobs may change hands. Cron reads its files and starts its jobs in the first seconds.
+const QUIET_SECONDS: std::ops::Range<i64> = 3..55;
+
 pub(super) struct Crontab {
+    /// `None` for the user's own crontab.
+    file: Option<PathBuf>,
     pub(super) text: String,
 }
 
+/// Waits until no job is about to start, so that no occurrence runs twice or not at all.
+pub(super) fn await_quiet_moment() {
+    while !QUIET_SECONDS.contains(&jiff::Timestamp::now().as_second().rem_euclid(60)) {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+impl std::fmt::Display for Crontab {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{}", self.file.as_deref().unwrap_or(Path::new("your crontab")).display())
+    }
+}
+
 impl Crontab {
-    pub(super) fn read() -> Result<Self, ExitError> {
-        let text = String::from_utf8(run("crontab", &["-l"], "")?);
-        let text =
-            text.map_err(|_| ExitError::misuse("your crontab is not UTF-8; correct it with `crontab -e`"))?;
-        Ok(Self { text })
+    pub(super) fn read(file: Option<&Path>) -> Result<Self, ExitError> {
+        let text = match file {
+            Some(file) => fs::read_to_string(file).map_err(|why| format!("{}: {why}", file.display())),
+            None => String::from_utf8(run("crontab", &["-l"], "")?)
+                .map_err(|_| "your crontab is not UTF-8; correct it with `crontab -e`".into()),
+        };
+        Ok(Self { file: file.map(Path::to_owned), text: text.map_err(ExitError::misuse)? })
+    }
+
+    /// Returns the path of the crontab's job file.
+    pub(super) fn job_file(&self, config_directory: &Path) -> PathBuf {
+        match self.file.as_deref().and_then(Path::file_name) {
+            Some(name) => config_directory.join(format!("scheduler-cron.d/{}.toml", name.display())),
+            None => config_directory.join(JOBS),
+        }
+    }
+
+    pub(super) fn has_moved_jobs(&self) -> bool {
+        self.enabled() != self.text
     }
 
     /// Returns the text as it was before any job moved.
@@ -47,8 +80,11 @@ impl Crontab {
         let stamp = format!("# The checksum of the crontab is {}.\n", JobId::from_key(&self.enabled()));
         match fs::read_to_string(jobs) {
             Ok(earlier) if earlier.contains(&stamp) => Ok(earlier),
-            // The usual name has the host name, which may have changed.
-            Ok(_) | Err(_) => Ok(stamp + &commands::convert_own_crontab(&self.enabled(), stored_name(jobs))?),
+            Ok(_) | Err(_) => {
+                // The usual name has the host name, which may have changed.
+                let name = stored_name(jobs).or_else(|| self.file.as_deref().map(cron_d::stored_name));
+                Ok(stamp + &commands::convert_crontab(self.file.as_deref(), &self.enabled(), name)?)
+            }
         }
     }
 
@@ -63,15 +99,15 @@ impl Crontab {
         let refusal = || ExitError { status: 1, sentence: "the crontab was not imported".into() };
         let has_moved = self.disabled() == self.text;
         let may_edit = has_moved
-            || consent.ask("Comment these jobs out in your crontab, so that they do not run twice?");
+            || consent.ask(&format!("Comment these jobs out in {self}, so that they do not run twice?"));
         // Pausing would also stop the jobs that have moved earlier.
-        if !may_edit && self.enabled() != self.text {
+        if !may_edit && self.has_moved_jobs() {
             return Err(refusal());
         }
         if let Some(earlier) = fs::read_to_string(jobs).ok().filter(|earlier| earlier != text) {
             let old = jobs.with_extension("old");
             if !consent.ask(&format!(
-                "Your crontab has changed. Replace the job file, and keep it as {}?",
+                "The jobs of {self} have changed. Replace the job file, and keep it as {}?",
                 old.display()
             )) {
                 return Err(refusal());
@@ -81,30 +117,45 @@ impl Crontab {
         write_private(jobs, text)?;
         let removed = commands::apply_file(server, jobs, true)?.join(", ");
         if !removed.is_empty()
-            && !consent.ask(&format!("Remove {removed}, which your crontab lacks, with their history?"))
+            && !consent.ask(&format!("Remove {removed}, which {self} lacks, with their history?"))
         {
             return Err(refusal());
         }
+        await_quiet_moment();
         commands::apply_file(server, jobs, false)?;
         let edited = if may_edit && !has_moved { self.replace(&self.disabled()) } else { Ok(()) };
         let is_moved = may_edit && edited.is_ok();
+        if !is_moved && self.has_moved_jobs() {
+            print(&format!(
+                "The new jobs of {self} run both here and under cron until you repeat the command.\n"
+            ));
+            return edited;
+        }
         pause_imported(jobs, server, !is_moved)?;
-        print(match is_moved {
-            true => "The scheduler now runs these jobs, and cron does not.\n",
-            false => {
-                "Your crontab is unchanged, so cron still runs its jobs, and all imported schedules are paused here.\n\
-                 To finish the move, run: scheduler install --from-crontab --yes\n"
-            }
+        let subject = self.file.as_deref().unwrap_or(Path::new("Your crontab")).display();
+        print(&match is_moved {
+            true => format!("The scheduler now runs the jobs of {self}, and cron does not.\n"),
+            false => format!(
+                "{subject} is unchanged, so cron still runs its jobs, and their schedules are paused here.\n\
+                 To finish the move, repeat the command with --yes.\n"
+            ),
         });
         edited
     }
 
     /// Installs a new text, unless the crontab has changed since it was read.
     pub(super) fn replace(&self, text: &str) -> Result<(), ExitError> {
-        if Self::read()?.text != self.text {
-            return Err(ExitError::misuse("your crontab has changed in the meantime; run the command again"));
+        if Self::read(self.file.as_deref())?.text != self.text {
+            return Err(ExitError::misuse(format!(
+                "{self} has changed in the meantime; run the command again"
+            )));
         }
-        run("crontab", &["-"], text).map(drop)
+        match &self.file {
+            Some(file) => {
+                cron_d::replace(file, text).map_err(|why| ExitError::machine(format!("{self}: {why}")))
+            }
+            None => run("crontab", &["-"], text).map(drop),
+        }
     }
 }
 

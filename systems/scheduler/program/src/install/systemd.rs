@@ -91,7 +91,8 @@ impl Systemd {
     }
 }
 
-/// The unit has no sandbox, because jobs need what they had under cron, including `sudo` and `sendmail`.
+/// The unit has no sandbox, because jobs need what they had under cron, including `sudo` and `sendmail`. As in cron's unit,
+/// `KillMode=process` lets imported jobs outlive a restart. The node's supervisor stops all other jobs.
 fn unit(program: &Path, config: &Path, is_system: bool) -> String {
     let (user, target) = if is_system { ("User=root\n", "multi-user") } else { ("", "default") };
     let (program, config) = (quoted(program), quoted(config).replace('$', "$$"));
@@ -99,7 +100,7 @@ fn unit(program: &Path, config: &Path, is_system: bool) -> String {
         "{MARK}\n[Unit]\nDescription=Ringwise scheduler\nAfter=network.target remote-fs.target nss-user-lookup.target\n\
          StartLimitIntervalSec=0\n\n\
          [Service]\nType=notify\nExecStart={program} serve --config {config}\n{user}Restart=always\nRestartSec=2\n\
-         RestartPreventExitStatus=2\nKillMode=mixed\nOOMPolicy=continue\nTasksMax=infinity\n\n\
+         RestartPreventExitStatus=2\nKillMode=process\nOOMPolicy=continue\nTasksMax=infinity\n\n\
          [Install]\nWantedBy={target}.target\n"
     )
 }

@@ -2,21 +2,25 @@
 
 use super::names::job_names;
 use super::random;
-use super::syntax::{Line, split_input, split_word, starts_background};
+use super::syntax::{Line, split_input, split_word};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The settings that every imported file has.
 const DEFAULTS: &str = r#"
+# The jobs have the environment, the background processes and the mail of cron.
+like-cron = true
+
 # As under cron, runs may overlap, and a missed run is not started late.
 overlap = "allow"
 missed = "skip"
 
-# A job reserves this much, and may use more.
+# A job may use any amount. It reserves CPUs and memory only if you raise these values.
 cpu = 0.1
 memory-mb = 64
 soft-limits = true
-timeout = "7d"
+# With like-cron, this maximum means no time limit.
+timeout = "366d"
 "#;
 
 /// The information that the conversion needs in addition to the crontab's text.
@@ -29,8 +33,6 @@ pub(super) struct Source {
     pub(super) user: String,
     /// The value of `PATH` unless the crontab sets it.
     pub(super) path: String,
-    /// The home directory of each user.
-    pub(super) homes: BTreeMap<String, String>,
     pub(super) has_user_column: bool,
     pub(super) has_sendmail: bool,
 }
@@ -82,23 +84,13 @@ pub(super) fn convert(text: &str, source: &Source) -> Converted {
     let mut converter = Converter {
         source,
         line: 0,
-        defaults: [
-            ("SHELL", "/bin/sh"),
-            ("PATH", &source.path),
-            ("LOGNAME", user),
-            ("USER", user),
-            ("TMPDIR", ""),
-        ]
-        .into(),
+        defaults: [("SHELL", "/bin/sh"), ("PATH", &source.path), ("LOGNAME", user)].into(),
         header: String::new(),
         variables: Variables::new(),
         comments: String::new(),
         jobs: Vec::new(),
         result: Converted::default(),
     };
-    if source.has_sendmail && !source.has_user_column {
-        converter.defaults.insert("MAILTO", user);
-    }
     for line in text.lines() {
         converter.line += 1;
         if let Err(why) = converter.add_line(line) {
@@ -156,6 +148,10 @@ impl<'a> Converter<'a> {
             "MAILTO" if !value.is_empty() && !self.source.has_sendmail => {
                 self.warn("this machine has no sendmail, so MAILTO has no effect");
             }
+            "LOGNAME" => {
+                self.warn("as under cron, a crontab cannot change LOGNAME");
+                return Ok(());
+            }
             "RANDOM_DELAY" => self.warn("RANDOM_DELAY has no effect, so jobs start on time"),
             "PATH" if value.contains('$') => self.warn("as under cron, variables in PATH are not expanded"),
             _ => {}
@@ -177,19 +173,12 @@ impl<'a> Converter<'a> {
         // In cronie (Red Hat's cron), `-n` suppresses the mail unless the command fails.
         let is_quiet = written.starts_with("-n ");
         let written = written.strip_prefix("-n ").unwrap_or(written);
-        let (mut command, input) = split_input(written);
+        let (command, input) = split_input(written);
         if command.is_empty() {
             return Err(format!("the line has no command for the user {user:?}"));
         }
         if !input.is_empty() && command.trim_end_matches(['"', '\'']).ends_with('+') {
             self.warn("as under cron, the command ends at its first %; a date format needs \\% in a crontab");
-        }
-        if starts_background(&command, self.variable("SHELL").unwrap_or_default()) {
-            self.warn("\"wait\" was added, because background processes are killed when their job ends");
-            command += match command.ends_with('&') && !command.contains('#') {
-                true => " wait",
-                false => "\nexit_status=$?; wait; exit $exit_status",
-            };
         }
         let variables = self.variables.clone();
         let mut job = Job {
@@ -207,6 +196,7 @@ impl<'a> Converter<'a> {
             self.switch_user(&mut job, user);
         }
         let addresses = job.variables.get("MAILTO").copied().or(self.variable("MAILTO"));
+        let addresses = addresses.or(self.source.has_sendmail.then_some(user));
         if let Some(addresses) = addresses.filter(|addresses| is_quiet && !addresses.is_empty()) {
             job.notify = Some(format!("mailto:{addresses}"));
             job.variables.insert("MAILTO", "");
@@ -232,11 +222,11 @@ impl<'a> Converter<'a> {
     /// Handles the user that a line of a system crontab names. Only a node that runs as root can change users.
     fn switch_user(&mut self, job: &mut Job<'a>, user: &'a str) {
         let own = &self.source.user;
-        if self.source.has_sendmail && self.variable("MAILTO").is_none() {
-            job.variables.insert("MAILTO", user);
-        }
         if own != "root" {
             if user != own {
+                if self.source.has_sendmail && self.variable("MAILTO").is_none() {
+                    job.variables.insert("MAILTO", user);
+                }
                 self.warn(&format!("cron ran this job as {user}, but it will run as the node's user, {own}"));
             }
             return;
@@ -246,8 +236,7 @@ impl<'a> Converter<'a> {
         }
         job.user = Some(user);
         if user != own {
-            let home = self.variable("HOME").or(self.source.homes.get(user).map(String::as_str));
-            job.variables.extend([("LOGNAME", user), ("USER", user), ("HOME", home.unwrap_or("/"))]);
+            job.variables.insert("LOGNAME", user);
         }
     }
 
@@ -282,7 +271,6 @@ impl Job<'_> {
             ("schedule", self.is_scheduled.then_some(self.times.as_str())),
             ("timezone", variable("CRON_TZ").filter(|_| self.is_scheduled)),
             ("overlap", is_reboot.then_some("replace")),
-            ("timeout", is_reboot.then_some("366d")),
             ("user", self.user),
             ("notify", self.notify.as_deref()),
             ("command", Some(self.command.as_str())),
@@ -321,11 +309,8 @@ mod tests {
     /// Returns the file as JSON, and the conversion.
     fn import(text: &str, user: &str, has_user_column: bool) -> (Value, Converted) {
         let [name, host, timezone, user, path] = ["n", "db1", "Asia/Tokyo", user, "/bin"].map(str::to_owned);
-        let homes = [("www".to_owned(), "/var/www".to_owned())].into();
-        let converted = convert(
-            text,
-            &Source { name, host, timezone, user, path, homes, has_user_column, has_sendmail: false },
-        );
+        let converted =
+            convert(text, &Source { name, host, timezone, user, path, has_user_column, has_sendmail: false });
         (toml::from_str(&converted.file).expect("the output should be TOML"), converted)
     }
 
@@ -352,10 +337,7 @@ mod tests {
         let (file, converted) = import(text, "ann", false);
         assert_eq!(lines(&converted.warnings), [1, 2, 4, 5]);
         assert_eq!(lines(&converted.errors), [6, 7]);
-        assert_eq!(
-            file["job"]["a"],
-            json!({"command": "a", "schedule": "@reboot", "overlap": "replace", "timeout": "366d"})
-        );
+        assert_eq!(file["job"]["a"], json!({"command": "a", "schedule": "@reboot", "overlap": "replace"}));
     }
 
     #[test]
@@ -370,7 +352,7 @@ mod tests {
         let (file, _) = import(text, "root", true);
         assert_eq!([&file["job"]["a"]["user"], &file["job"]["b"]["user"]], ["root", "www"]);
         assert_eq!(file["job"]["b"]["command"], "b 'c'");
-        assert_eq!(file["job"]["b"]["directory"], "/var/www");
+        assert_eq!(file["job"]["b"]["env"]["LOGNAME"], "www");
         assert_eq!(lines(&import(text, "www", true).1.warnings), [1]);
     }
 }

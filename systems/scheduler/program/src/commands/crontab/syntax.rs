@@ -26,7 +26,7 @@ impl<'a> Line<'a> {
             && let (name, "") = split_word(name)
             && !name.is_empty()
         {
-            return Ok(Self::Variable(unquote(name)?, unquote(value.trim_start())?));
+            return Ok(Self::Variable(unquote(name)?, unquote(value.trim_start())?.trim_end()));
         }
         // In cronie (Red Hat's cron), a leading dash only disables logging, so it can be dropped.
         let mut rest = line.strip_prefix('-').unwrap_or(line);
@@ -94,31 +94,6 @@ pub(super) fn split_input(text: &str) -> (String, String) {
     (command, input)
 }
 
-/// Whether a command line has an `&` that starts a background process. Some shells, such as Debian's `/bin/sh`, do not support the
-/// redirection `&>`. In those shells, the common `&>/dev/null` also starts a background process.
-pub(super) fn starts_background(command: &str, shell: &str) -> bool {
-    let redirects_both = shell.ends_with("bash") || shell.ends_with("zsh");
-    let mut letters = command.chars().peekable();
-    let mut quote = None;
-    let mut previous = ' ';
-    while let Some(letter) = letters.next() {
-        match (quote, letter) {
-            (None | Some('"'), '\\') => _ = letters.next(),
-            (Some(open), _) if letter == open => quote = None,
-            (None, '"' | '\'') => quote = Some(letter),
-            (None, '#') if previous.is_whitespace() => break,
-            (None, '&') if !"<>|&".contains(previous) => match letters.peek() {
-                Some('&') => {}
-                Some('>') if redirects_both => {}
-                _ => return true,
-            },
-            _ => {}
-        }
-        previous = letter;
-    }
-    false
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -129,7 +104,7 @@ mod tests {
         for (line, expected) in [
             (" \t# 0 * * * * off", Line::Comment("# 0 * * * * off")),
             ("A = two  words # kept ", Line::Variable("A", "two  words # kept")),
-            ("'A'=\" x='1' \"", Line::Variable("A", " x='1' ")),
+            ("'A'=\" x='1' \"", Line::Variable("A", " x='1'")),
             ("MAILTO=", Line::Variable("MAILTO", "")),
             ("@daily A=1 run", entry("@daily", "A=1 run")),
             ("-5\t4  * JAN Mon-Fri\ta  b", entry("5 4 * JAN Mon-Fri", "a  b")),
@@ -139,16 +114,6 @@ mod tests {
         }
         for line in ["export A=1", "A=\"", "=1", "* * * * run", "@daily", "0 0 * * * 1-5 run"] {
             assert!(Line::parse(line).is_err(), "{line}");
-        }
-    }
-
-    #[test]
-    fn background_operator_is_found_anywhere_in_the_line() {
-        for command in ["a &", "a & b", "a & # note", "a &>/dev/null", r"a '\' 2>&1 &"] {
-            assert!(starts_background(command, "/bin/sh"), "{command}");
-        }
-        for command in ["a && b 2>&1", "a 'b&c'", r#"a "\"&" \&"#, "a # R&D", "a &>log", "a |& b"] {
-            assert!(!starts_background(command, "/bin/bash"), "{command}");
         }
     }
 

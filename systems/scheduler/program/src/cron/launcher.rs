@@ -1,0 +1,78 @@
+//! The launcher starts a runner for each connection from a proxy. It starts with the first imported job, and exits with its node.
+
+use super::{LAUNCHER, RUNNER, duplicate, helper, read_message, write_message};
+use nix_process::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix_process::sys::signal::{SigSet, SigmaskHow};
+use nix_process::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use rustix::process::{Resource, Rlimit, setrlimit};
+use scheduler::cron::Launcher;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::os::unix::process::CommandExt as _;
+use std::process::Stdio;
+use std::{io, thread};
+
+/// The variable that passes the token to a runner.
+pub(super) const TOKEN: &str = "TOKEN";
+
+/// Starts a thread that runs the launcher on demand. `locked_memory` is the limit that the node had before it raised it. The socket is
+/// abstract, so that neither a full disk nor a cleaner of temporary files affects it.
+pub(crate) fn start_launcher(locked_memory: Rlimit) -> io::Result<Launcher> {
+    let random = || cli::options::random::<16>().map(|bytes| data_encoding::HEXLOWER.encode(&bytes));
+    let launcher = Launcher { socket: format!("ringwise-cron-{}", random()?), token: random()? };
+    let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(&launcher.socket)?)?;
+    let token = launcher.token.clone();
+    // The thread must not receive the signals that the runtime waits for.
+    let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
+    let started = thread::Builder::new().spawn(move || {
+        while poll(&mut [PollFd::new(listener.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE).is_ok() {
+            // Refuse the waiting proxy, so that a launcher that cannot start causes no busy loop.
+            if supervise(&listener, &token, locked_memory).is_err() {
+                drop(listener.accept());
+            }
+        }
+    });
+    mask.thread_set_mask()?;
+    started.map(|_| launcher)
+}
+
+/// Runs the launcher until it dies.
+fn supervise(listener: &UnixListener, token: &str, locked_memory: Rlimit) -> io::Result<()> {
+    let (input, held_open) = io::pipe()?;
+    write_message(&held_open, &(token, locked_memory.current, locked_memory.maximum))?;
+    let mut command = helper(LAUNCHER);
+    command.stdin(input).stdout(duplicate::<OwnedFd>(listener)?).stderr(Stdio::null());
+    let status = command.current_dir("/").process_group(0).status()?;
+    status.code().map_or(Ok(()), |_| Err(io::Error::other("the launcher has failed")))
+}
+
+/// Returns a connection to a new runner, or `None` if the socket is gone.
+pub(super) fn connect(launcher: &Launcher) -> Option<UnixStream> {
+    UnixStream::connect_addr(&SocketAddr::from_abstract_name(&launcher.socket).ok()?).ok().filter(is_own_user)
+}
+
+fn is_own_user(stream: &UnixStream) -> bool {
+    getsockopt(stream, PeerCredentials)
+        .is_ok_and(|peer| peer.uid() == nix_process::unistd::geteuid().as_raw())
+}
+
+pub(super) fn run() -> io::Result<i32> {
+    let listener: UnixListener = duplicate(io::stdout())?;
+    let (token, current, maximum): (String, _, _) = read_message(&mut io::stdin().lock())?;
+    let _ = setrlimit(Resource::Memlock, Rlimit { current, maximum });
+    SigSet::empty().thread_set_mask()?;
+    thread::Builder::new().spawn(|| {
+        let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        std::process::exit(0)
+    })?;
+    loop {
+        let (stream, _) = listener.accept()?;
+        if is_own_user(&stream) {
+            let runner =
+                helper(RUNNER).env(TOKEN, &token).stdin(OwnedFd::from(stream)).stdout(Stdio::null()).spawn();
+            // If the runner cannot start, its proxy reports the closed connection.
+            let _ = runner.and_then(|mut runner| thread::Builder::new().spawn(move || runner.wait()));
+        }
+    }
+}

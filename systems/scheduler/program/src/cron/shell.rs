@@ -1,0 +1,117 @@
+//! The shell of an imported job. Both its output streams are one pipe, so their lines stay in order.
+
+use super::session;
+use nix_process::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix_process::sys::signal::{Signal, kill};
+use nix_process::unistd::Pid;
+use rustix::process::{WaitOptions, wait};
+use scheduler::cron::{Report, Request};
+use std::io::{self, PipeReader, Read as _, Write as _};
+use std::os::fd::AsFd as _;
+use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+/// How long output is still collected after the shell has exited. A filter such as `tee` may not have written its last lines yet.
+const LATE_OUTPUT: Duration = Duration::from_millis(200);
+
+/// The largest capacity that a program can usually give a pipe. One read of this size empties the pipe.
+const PIPE_BYTES_MAX: usize = 1 << 20;
+
+pub(super) struct Shell {
+    pid: u32,
+    output: PipeReader,
+}
+
+impl Shell {
+    /// Starts the job. The calling process adopts the job's orphans, so that it can stop them with the job.
+    pub(super) fn start(request: &Request) -> io::Result<Self> {
+        nix_process::sys::prctl::set_child_subreaper(true)?;
+        let (output, writer) = io::pipe()?;
+        let mut command = session::command(&request.session, &request.shell, &["-c", &request.command])?;
+        let mut child = command.stdin(Stdio::piped()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
+        if let Some(mut stdin) = child.stdin.take().filter(|_| !request.input.is_empty()) {
+            let input = request.input.clone();
+            thread::Builder::new().spawn(move || stdin.write_all(input.as_bytes()))?;
+        }
+        Ok(Self { pid: child.id(), output })
+    }
+
+    /// Passes the output to `print` until the shell has ended. If `waits_for_all` is set by then, its descendants must end too.
+    pub(super) fn wait(
+        &mut self,
+        waits_for_all: &AtomicBool,
+        print: impl FnMut(&[u8]),
+    ) -> io::Result<Report> {
+        let (ended, running) = io::pipe()?;
+        let pid = self.pid;
+        thread::scope(|scope| {
+            let reaper = thread::Builder::new().spawn_scoped(scope, move || {
+                let _closed_at_the_end = running;
+                reap(pid, waits_for_all)
+            })?;
+            self.copy_output(&ended, print)?;
+            Ok(reaper.join().expect("reaping should not panic"))
+        })
+    }
+
+    fn copy_output(&mut self, ended: &PipeReader, mut print: impl FnMut(&[u8])) -> io::Result<()> {
+        let mut buffer = vec![0; PIPE_BYTES_MAX];
+        let mut ended_at: Option<Instant> = None;
+        loop {
+            let left = ended_at.map(|at| LATE_OUTPUT.saturating_sub(at.elapsed()).as_millis() as u16);
+            let mut pipes = [&self.output, ended].map(|pipe| PollFd::new(pipe.as_fd(), PollFlags::POLLIN));
+            poll(&mut pipes[..if left.is_some() { 1 } else { 2 }], PollTimeout::from(left))?;
+            let [has_output, has_ended] = pipes.map(|pipe| pipe.any() == Some(true));
+            if has_output {
+                match self.output.read(&mut buffer)? {
+                    0 => return Ok(()),
+                    count => print(&buffer[..count]),
+                }
+            }
+            if has_ended {
+                ended_at = Some(Instant::now());
+            } else if left == Some(0) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Reads the pipe for as long as background processes have it, because they would otherwise die of SIGPIPE.
+    pub(super) fn discard_output(mut self) -> io::Result<JoinHandle<io::Result<u64>>> {
+        thread::Builder::new().spawn(move || io::copy(&mut self.output, &mut io::sink()))
+    }
+}
+
+fn reap(shell: u32, waits_for_all: &AtomicBool) -> Report {
+    let mut report = Report { exit: super::NOT_STARTED, ..Report::default() };
+    while let Ok(Some((pid, status))) = wait(WaitOptions::empty()) {
+        if pid.as_raw_nonzero().get().unsigned_abs() == shell {
+            report.signal = status.terminating_signal();
+            report.exit = status.exit_status().unwrap_or(128 + report.signal.unwrap_or(0));
+            if !waits_for_all.load(SeqCst) {
+                break;
+            }
+        }
+    }
+    report
+}
+
+/// Signals all descendants of this process, including those that have started their own session.
+pub(super) fn signal_descendants(signal: Signal) {
+    let with_parent = |entry: std::fs::DirEntry| -> Option<(i32, i32)> {
+        let pid = entry.file_name().to_str()?.parse().ok()?;
+        let stat = std::fs::read(entry.path().join("stat")).ok()?;
+        Some((pid, String::from_utf8_lossy(&stat).rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()?))
+    };
+    let mut others: Vec<_> =
+        std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(with_parent).collect();
+    let mut ancestors = vec![Pid::this().as_raw()];
+    while let Some(ancestor) = ancestors.pop() {
+        for (pid, _) in others.extract_if(.., |(_, parent)| *parent == ancestor) {
+            let _ = kill(Pid::from_raw(pid), signal);
+            ancestors.push(pid);
+        }
+    }
+}

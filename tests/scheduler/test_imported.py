@@ -1,0 +1,89 @@
+"""Tests how imported jobs are stopped and reported. test_cron.py compares them with cron."""
+
+import pytest
+from support.process_tree import alive
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from scheduler.single import Single
+from scheduler.webhooks import receiver
+
+# The defaults that the import of release 6e15616 wrote.
+RELEASED = """soft-limits = true
+directory = "~"
+env = { SHELL = "/bin/sh", PATH = "/usr/bin:/bin", LOGNAME = "ann", USER = "ann", TMPDIR = "", MAILTO = "ann" }
+"""
+AWAIT_GATE = "until test -e gate -o ! -e key; do sleep 0.1; done"
+
+
+@pytest.fixture
+def node():
+    with Single() as single:
+        yield single.serve()
+
+
+def move(node, line, keys=""):
+    node.apply(node.run("import-crontab", "-", text=f"@yearly {line}") + "\n" + keys)
+
+
+def test_a_released_import_outlives_a_crash_and_mails_masked_output(node):
+    node.run("secrets", "set", "WORD", text="correct-horse")
+    command = f"echo a >&2; touch began; {AWAIT_GATE}; echo $WORD ${{TMPDIR-unset}}"
+    node.apply(RELEASED + f"job.a = {{ command = '{command}', secrets = 'WORD' }}")
+    node.run("run", "a")
+    until((node.home / "began").exists, "the job")
+    node.kill(1)
+    (node.home / "gate").touch()
+    assert node.take_mail().get_content() == "a\n*** unset\n"
+
+
+def test_cancelling_kills_daemons_that_ignore_sigterm(node):
+    move(
+        node,
+        f"""true; setsid -f sh -c 'trap "" TERM; echo $$ $JOB_ID > a; mv a b; {AWAIT_GATE}'; sleep 99""",
+        "grace = 0",
+    )
+    node.run("run", "mine")
+    until((node.home / "b").exists, "the daemon")
+    pid, job = (node.home / "b").read_text().split()
+    node.run("cancel", job)
+    until(lambda: not alive([int(pid)]), "the end of the daemon")
+
+
+def test_a_job_with_enforced_limits_waits_for_its_background_processes(node):
+    move(node, "echo a >&2; setsid -f sh -c 'sleep 1.5; echo b'", "soft-limits = false")
+    node.run("run", "--wait", "mine")
+    mail = node.take_mail()
+    assert mail["Subject"].startswith("Cron <") and mail.get_content() == "a\nb\n"
+
+
+def test_only_changes_of_state_are_reported(node):
+    with receiver() as (url, bodies):
+        node.run("webhook", "set", url)
+        move(node, "exit $(cat status)")
+        for status in [1, 2, 1, 0, 0, 1]:
+            (node.home / "status").write_text(str(status))
+            node.run("run", "--wait", "mine", status=min(status, 1))
+        assert [bodies.get(timeout=WAIT_SECONDS_MAX)["event"] for _ in range(3)] == ["failed", "recovered", "failed"]
+
+
+def test_output_is_mailed_again_after_sendmail_has_failed(node):
+    sendmail = node.home / "sendmail"
+    working = sendmail.read_text()
+    sendmail.write_text("#!/bin/sh\nexit 75\n")
+    move(node, "echo kept; false")
+    node.run("run", "--wait", "mine", status=1)
+    (node.home / "fixed").write_text(working)
+    (node.home / "fixed").chmod(0o755)
+    (node.home / "fixed").replace(sendmail)
+    assert node.take_mail().get_content() == "kept\n"
+
+
+def test_a_missing_sendmail_is_no_problem_without_mailto(node):
+    (node.home / "sendmail").unlink()
+    move(node, "test -e flag && echo done")
+    node.run("run", "--wait", "mine", status=1)
+    (node.home / "flag").touch()
+    node.run("run", "--wait", "mine")
+    until(lambda: node.query("webhook")["pending"] == 0, "an empty outbox")
+    assert node.status()["problems"] == []
