@@ -96,6 +96,22 @@ impl Config {
     }
 }
 
+/// The helpers that the node's program offers for imported jobs.
+#[derive(Clone, Debug)]
+pub struct Helpers {
+    /// `None` if jobs must stay in their sandbox.
+    pub launcher: Option<Launcher>,
+}
+
+/// The process that starts jobs outside the node's supervisor.
+#[derive(serde::Serialize, serde::Deserialize, Clone, Debug)]
+pub struct Launcher {
+    /// The name of its abstract Unix socket.
+    pub socket: String,
+    /// The secret that a request must contain.
+    pub token: String,
+}
+
 /// A [`Config`] with further settings. Create it with `Settings::from`, and run it as `Scheduler<Settings>`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -152,7 +168,7 @@ pub struct Settings {
     pub sendmail: Box<str>,
     /// Without these helpers, imported jobs run like other jobs.
     #[doc(hidden)]
-    pub cron_helpers: Option<crate::cron::Helpers>,
+    pub cron_helpers: Option<Helpers>,
     /// Whether the node serves the front end's page, instead of a page about itself.
     pub serves_front_page: bool,
     /// The command-line options that a replacement of this node should have.

@@ -45,10 +45,9 @@ mod workspace;
 /// The interface to the program's helper processes for imported jobs.
 #[doc(hidden)]
 pub mod cron {
+    pub use crate::config::{Helpers, Launcher};
     pub use crate::job::cron_mail::{MAILED, NO_MAILER, is_plain_address};
-    pub use crate::worker::cron::{
-        Helpers, Launcher, Mail, NOTIFIER, OWN_PROGRAM, PROXY, Report, Request, Session,
-    };
+    pub use crate::worker::cron::{Mail, NOTIFIER, OWN_PROGRAM, PROXY, Report, Request, Session};
     pub use crate::worker::mask::Mask;
 }
 

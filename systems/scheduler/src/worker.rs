@@ -6,8 +6,8 @@
 //! that assigned the attempt, the job store still shows the attempt as assigned to this worker, and the attempt has not run here before.
 
 mod attempt;
-mod directory_probes;
 pub(crate) mod cron;
+mod directory_probes;
 mod kept_output;
 mod launch;
 pub(crate) mod mask;

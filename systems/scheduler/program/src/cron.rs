@@ -24,7 +24,7 @@ mod shell;
 
 pub(crate) use environment::machine_variables;
 pub(crate) use launcher::start_launcher;
-pub(crate) use sendmail::packaged_relay;
+pub(crate) use sendmail::{find_sendmail, packaged_relay};
 
 use scheduler::cron::{NOTIFIER, OWN_PROGRAM, PROXY};
 use serde::Serialize;

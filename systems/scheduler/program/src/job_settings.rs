@@ -1,5 +1,6 @@
 //! The options of a node that concern its jobs: labels, timeouts, users, secrets and notifications.
 
+use crate::cron::{find_sendmail, packaged_relay};
 use clap::Args;
 use cli::options::values;
 use reactor::ExitError;
@@ -71,9 +72,7 @@ impl JobSettings {
             settings.worker_timeout = timeout;
             settings.scheduled_timeout = timeout;
         }
-        if let Some(sendmail) =
-            self.sendmail.clone().or_else(crate::cron::packaged_relay).or_else(find_sendmail)
-        {
+        if let Some(sendmail) = self.sendmail.clone().or_else(packaged_relay).or_else(find_sendmail) {
             // Imported jobs send their mail from another directory.
             let absolute = std::path::absolute(&sendmail).ok().filter(|_| sendmail.components().count() > 1);
             let sendmail = absolute.unwrap_or(sendmail);
@@ -137,12 +136,6 @@ impl JobSettings {
         );
         words
     }
-}
-
-pub(super) fn find_sendmail() -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let directories = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/usr/lib".into()]);
-    directories.map(|directory| directory.join("sendmail")).find(|file| file.is_file())
 }
 
 /// Returns an identifier that two nodes share only if they see the same process IDs. It consists of the kernel's boot ID, the PID

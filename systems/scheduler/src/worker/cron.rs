@@ -3,7 +3,7 @@
 //! The attempt's process is a proxy for the job. It reads a [`Request`] from its standard input, writes both of the job's streams to its
 //! standard output, and ends with a [`Report`] on its standard error.
 
-use crate::config::Settings;
+use crate::config::{Launcher, Settings};
 use crate::job::JobSpec;
 use crate::job::cron_mail::is_plain_address;
 use machine::Command;
@@ -17,22 +17,6 @@ pub const OWN_PROGRAM: &str = "/proc/self/exe";
 pub const PROXY: &str = "cron-proxy";
 /// The argument that makes the program send a notification. The path of `sendmail` and an optional sender follow it.
 pub const NOTIFIER: &str = "cron-notifier";
-
-/// The helpers that the node's program offers.
-#[derive(Clone, Debug)]
-pub struct Helpers {
-    /// `None` if jobs must stay in their sandbox.
-    pub launcher: Option<Launcher>,
-}
-
-/// The process that starts jobs outside the node's supervisor.
-#[derive(Serialize, Deserialize, Clone, Debug)]
-pub struct Launcher {
-    /// The name of its abstract Unix socket.
-    pub socket: String,
-    /// The secret that a request must contain.
-    pub token: String,
-}
 
 /// Who runs a process, and in which environment.
 #[derive(Serialize, Deserialize, Clone)]

@@ -132,7 +132,7 @@ fn source(args: &ImportCrontab, text: &str) -> Result<Source, String> {
         timezone,
         user,
         has_user_column,
-        has_sendmail: crate::job_settings::find_sendmail().is_some(),
+        has_sendmail: crate::cron::find_sendmail().is_some(),
     })
 }
 

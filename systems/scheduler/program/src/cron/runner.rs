@@ -1,6 +1,6 @@
 //! A runner runs one job and mails its output. It needs neither the node nor the proxy to finish.
 
-use super::sendmail::{self, Envelope};
+use super::sendmail::{self, Envelope, MAIL_BYTES_MAX};
 use super::shell::{Shell, signal_descendants};
 use super::{NOT_STARTED, duplicate, launcher, read_message, write_message};
 use nix_process::sys::signal::Signal;
@@ -11,9 +11,6 @@ use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::mpsc;
 use std::time::Duration;
-
-/// Mail servers refuse more output than this. The leader then mails the output's beginning and end.
-pub(super) const MAIL_BYTES_MAX: usize = 64 << 20;
 
 /// The pause between rounds of SIGKILL. One round can miss a process that has just been forked.
 const KILL_EVERY: Duration = Duration::from_millis(50);

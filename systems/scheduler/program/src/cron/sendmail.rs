@@ -23,6 +23,9 @@ const RELAY_SOCKET: &str = "/run/ringwise-scheduler-mail.socket";
 const TIMEOUT: Duration = Duration::from_secs(110);
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 
+/// Mail servers refuse more output than this. The leader then mails the output's beginning and end.
+pub(super) const MAIL_BYTES_MAX: usize = 64 << 20;
+
 /// Exit statuses from sysexits.h.
 const USAGE: i32 = 64;
 const TEMPORARY_FAILURE: i32 = 75;
@@ -49,6 +52,12 @@ impl Envelope {
     }
 }
 
+pub(crate) fn find_sendmail() -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let directories = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/usr/lib".into()]);
+    directories.map(|directory| directory.join("sendmail")).find(|file| file.is_file())
+}
+
 /// Returns the relay's socket if it belongs to this user. The relay cannot see the user's home, so it is not used with a private
 /// configuration of msmtp, which works inside the sandbox.
 pub(crate) fn packaged_relay() -> Option<PathBuf> {
@@ -69,9 +78,9 @@ pub(super) fn run_relay() -> io::Result<i32> {
     let envelope = read_message(&mut input)?;
     // Exim takes a socket as its input for a sign that inetd has started it.
     let mut mail = tempfile::tempfile()?;
-    io::copy(&mut io::Read::take(input, 2 * super::runner::MAIL_BYTES_MAX as u64), &mut mail)?;
+    io::copy(&mut io::Read::take(input, 2 * MAIL_BYTES_MAX as u64), &mut mail)?;
     io::Seek::rewind(&mut mail)?;
-    let sendmail = crate::job_settings::find_sendmail();
+    let sendmail = find_sendmail();
     let status = sendmail.map_or(NOT_STARTED, |path| send(&path.to_string_lossy(), &envelope, None, mail));
     write_message(&client, &status).map(|()| 0)
 }

@@ -1,4 +1,4 @@
-//! Selects and rewrites the system crontabs in /etc/cron.d. A file that cron ignores is never imported, because its jobs do not run today,
+//! Selects the system crontabs in /etc/cron.d. A file that cron ignores is never imported, because its jobs do not run today,
 //! and somebody other than root may have written it.
 
 use super::crontab::Crontab;
@@ -7,7 +7,6 @@ use crate::commands::refusal_by_cron;
 use cli::process::logs::print;
 use reactor::ExitError;
 use std::fs;
-use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -79,12 +78,6 @@ fn read(file: &Path, is_named: bool) -> Result<Crontab, String> {
     Ok(crontab)
 }
 
-/// Returns the name under which the file's jobs are stored. It differs from that of every user's crontab.
-pub(super) fn stored_name(file: &Path) -> String {
-    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    format!("cron.d-{}-{}", file.file_name().unwrap_or_default().display(), host.trim())
-}
-
 /// Fails if the node with the options in `config` would refuse a user of the job file `jobs`.
 pub(super) fn check_users(jobs: &str, config: &Path) -> Result<(), ExitError> {
     let parse = |text: &str| toml::from_str::<serde_json::Value>(text).unwrap_or_default();
@@ -103,17 +96,4 @@ pub(super) fn check_users(jobs: &str, config: &Path) -> Result<(), ExitError> {
             config.display()
         )))
     })
-}
-
-/// Replaces the file atomically. Cron ignores the temporary file, whose name has a dot.
-pub(super) fn replace(file: &Path, text: &str) -> io::Result<()> {
-    let target = file.canonicalize()?;
-    let old = fs::metadata(&target)?;
-    let mut new = tempfile::NamedTempFile::new_in(target.parent().unwrap_or(&target))?;
-    new.write_all(text.as_bytes())?;
-    std::os::unix::fs::fchown(&new, Some(old.uid()), Some(old.gid()))?;
-    new.as_file().set_permissions(old.permissions())?;
-    new.as_file().sync_all()?;
-    new.persist(target)?;
-    Ok(())
 }

@@ -1,11 +1,13 @@
 //! Reads and edits the current user's crontab, or a file in /etc/cron.d. A job that has moved to the scheduler stays in the crontab as a marked comment.
 
-use super::{Consent, JOBS, cron_d, run, write_private};
+use super::{Consent, JOBS, run, write_private};
 use crate::commands::{self, Server, is_crontab_entry};
 use cli::process::logs::print;
 use reactor::ExitError;
 use scheduler::job::JobId;
 use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -82,7 +84,7 @@ impl Crontab {
             Ok(earlier) if earlier.contains(&stamp) => Ok(earlier),
             Ok(_) | Err(_) => {
                 // The usual name has the host name, which may have changed.
-                let name = stored_name(jobs).or_else(|| self.file.as_deref().map(cron_d::stored_name));
+                let name = stored_name(jobs).or_else(|| self.file.as_deref().map(system_name));
                 Ok(stamp + &commands::convert_crontab(self.file.as_deref(), &self.enabled(), name)?)
             }
         }
@@ -152,11 +154,30 @@ impl Crontab {
         }
         match &self.file {
             Some(file) => {
-                cron_d::replace(file, text).map_err(|why| ExitError::machine(format!("{self}: {why}")))
+                replace_file(file, text).map_err(|why| ExitError::machine(format!("{self}: {why}")))
             }
             None => run("crontab", &["-"], text).map(drop),
         }
     }
+}
+
+/// Returns the name under which the file's jobs are stored. It differs from that of every user's crontab.
+fn system_name(file: &Path) -> String {
+    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    format!("cron.d-{}-{}", file.file_name().unwrap_or_default().display(), host.trim())
+}
+
+/// Replaces the file atomically. Cron ignores the temporary file, whose name has a dot.
+fn replace_file(file: &Path, text: &str) -> io::Result<()> {
+    let target = file.canonicalize()?;
+    let old = fs::metadata(&target)?;
+    let mut new = tempfile::NamedTempFile::new_in(target.parent().unwrap_or(&target))?;
+    new.write_all(text.as_bytes())?;
+    std::os::unix::fs::fchown(&new, Some(old.uid()), Some(old.gid()))?;
+    new.as_file().set_permissions(old.permissions())?;
+    new.as_file().sync_all()?;
+    new.persist(target)?;
+    Ok(())
 }
 
 fn stored_name(jobs: &Path) -> Option<String> {
