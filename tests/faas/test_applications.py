@@ -28,10 +28,10 @@ Pool = functools.partial(Client if sys.argv[1] else concurrent.futures.ProcessPo
 """
 
 
-def run(folder, program, url=""):
+def run(folder, program, url="", package=ROOT / "systems/faas/client/src"):
     """Runs a program in `folder`, and returns the JSON that it prints."""
     (folder / "program.py").write_text(HEAD + textwrap.dedent(program))
-    env = environment(PYTHONPATH=str(ROOT / "systems/faas/client/src"), PYTHONDONTWRITEBYTECODE="1")
+    env = environment(PYTHONPATH=str(package), PYTHONDONTWRITEBYTECODE="1")
     command = [sys.executable, "program.py", url]
     done = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr

@@ -30,8 +30,11 @@ pub(crate) const MODULES: &str = concat!(
     module!("environment"),
     module!("resources"),
     module!("state"),
+    module!("project"),
     module!("set_up"),
     module!("initializer"),
+    module!("application"),
+    module!("account"),
     module!("sandbox"),
     module!("slot"),
     module!("zygote"),
@@ -49,8 +52,8 @@ macro_rules! client {
 
 /// The client package, which tasks import to submit tasks. The worker sends the package to the zygote together with the zygote's settings.
 pub(crate) const CLIENT: &[(&str, &str)] = client! {
-    __init__ _version addresses background backlog calls children client connection data errors exiting function futures
-    generators groups initializer inner_imports inspection kinds mapping modules nested notebook open_maps outcomes pickler
+    __init__ _version addresses background backlog by_name calls children client connection data errors exiting forms function futures
+    generators groups initializer inner_imports inspection kinds manifest mapping modules nested notebook open_maps outcomes pickler
     pickling progress registration states task_ids tasks tls tracking unchanged
 };
 

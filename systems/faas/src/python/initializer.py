@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 import types
 import weakref
@@ -55,14 +54,14 @@ class SharedGlobals:
     def copies(self) -> list[dict[str, Any]]:
         return list({id(each): each for each in map(variables_of, list(self.owners))}.values())
 
-    def run(self, initializer: Callable[..., Any], args: tuple[Any, ...]) -> None:
+    def run(self, initializer: Callable[..., Any], args: tuple[Any, ...], complete: Callable[[Any], Any]) -> None:
         if isinstance(initializer, types.FunctionType):
             self.owners.add(initializer)  # Even if it was imported, decorated functions of its module are copies.
         # Keep the owners alive, because the other copies learn of changes only after the initializer has returned.
         self.kept = list(self.owners)
         before = [(each, dict(each)) for each in self.copies()]
         if isinstance(returned := initializer(*args), types.CoroutineType):
-            asyncio.run(returned)
+            complete(returned)
         changed: list[tuple[Any, str, Any]] = []
         for copy, old in before:
             shared = self.shared.setdefault(copy.get("__name__"), {})

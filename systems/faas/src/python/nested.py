@@ -42,6 +42,8 @@ class Relay:
         self.has_network = self.is_used = False
         self.pid = 0
         self.hello = self.initializer = b""
+        self.manifest: tuple[dict[str, str], bytes, bytes] = {}, b"", b""  # The manifest of the running task.
+        self.packages: set[str] = set()  # The clients' local packages that this process has imported by name.
         self.task: records.Task | None = None
         self.children: socket.socket | None = None
         self.shared_client: Any = None

@@ -40,6 +40,8 @@ class Output:
 
     def __init__(self, most: int, file: OutputFile) -> None:
         self.most = Print.left = most or sys.maxsize  # 0 means no limit.
+        self.keeps_streams = False  # Whether the streams that a task installs last.
+        self.wrapped: dict[str, Any] = {}  # This keeps former streams open while lasting streams use their buffers.
         if file.fd != PRINTED:
             os.dup2(file.fd, PRINTED, inheritable=False)
             os.close(file.fd)
@@ -82,6 +84,7 @@ class Output:
                     theirs.flush()
                 except BaseException:
                     pass
+        is_whole |= self.keeps_streams
         for file in (self.out, self.error):
             try:
                 file.flush()
@@ -92,7 +95,10 @@ class Output:
                 is_whole = False
         if not is_whole:
             # The task's own streams may wrap the slot's streams, and would close them when garbage-collected.
+            replacements = self.replacements() if self.keeps_streams else {}
+            self.wrapped.update(replacements)
             self.open()
+            self.replace(replacements)
         size = os.lseek(PRINTED, 0, os.SEEK_END)  # Code that reopened /dev/stderr has its own file offset.
         return max(size, self.most + 1) if Print.left < 0 else size
 

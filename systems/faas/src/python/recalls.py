@@ -1,7 +1,7 @@
 """Decides whether a task that the worker has sent to a slot starts there, or is recalled by the worker.
 
 The tasks that a slot receives have sequence numbers from 1. The slot and the zygote, which acts for the worker, share
-two numbers that only grow: STARTED, the last task that the slot has started, and RECALLED.
+two numbers: STARTED, the last task that the slot has started, and RECALLED.
 
 Invariant: a task starts only if its number exceeds RECALLED, and STARTED is set before any of its code runs. Both sides
 hold one lock while they use the numbers. If the zygote sets RECALLED and reads STARTED, the tasks after STARTED and up
@@ -48,6 +48,10 @@ class Recalls:
             self.words[STARTED] = self.received
         LIBC.sem_post(self.lock)
         return may_start
+
+    def give_back(self) -> None:
+        """Undoes `start_next` for a task whose function has not been called. The slot must exit after this."""
+        self.words[STARTED] = self.received - 1
 
     def recall(self, kept: int, last: int) -> int | None:
         """Recalls the unstarted tasks up to `last`, and returns the last task that has started.

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Iterator
 from typing import Any
 
+from .project import PROJECT
 from .state import PER_THREAD, State
 
 PROGRAMS_MAX = 32  # A slot is retired once it has seen more sets of sent modules than this.
@@ -86,9 +87,12 @@ class SetUp:
         if self.progress.owner is self.state:
             self.state.lasting_modules.update(sources)  # The function is the initializer.
             return
+        PROJECT.check_sources(sources)
         self.sources, self.program = sources, self.programs.setdefault(tuple(sources.items()), Program())
         self.state.is_spoiled |= len(self.programs) > PROGRAMS_MAX
         sys.modules.update(self.program.modules)
+        if self.state.resources.is_private:
+            return  # The settings were never undone.
         for name, before, after in self.program.changes:
             get, put = self.state.settings[name]
             put(merged(get(), before, after))

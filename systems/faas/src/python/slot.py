@@ -15,9 +15,10 @@ import sys
 import time
 import types
 from contextvars import copy_context
-from typing import Any, Callable
+from typing import Any, Callable, NoReturn
 
-from . import data, initializer, inputs, limits, records
+from . import account, data, initializer, inputs, limits, project, records
+from .application import Application
 from .exception_classes import classes_prefix
 from .libraries import Main
 from .live_output import HEAD, OutputFile
@@ -25,6 +26,7 @@ from .nested import RELAY
 from .output import Output, traceback_of
 from .pickling import PROTOCOL, Unloadable, dumps, load_arguments, load_function, loads, message_of, pickled_error
 from .processes import PR_SET_NO_NEW_PRIVS, PR_SET_PDEATHSIG, become, drop_capabilities, show_name
+from .project import PROJECT, Manifest
 from .records import ARGUMENTS, COMPLETED, FAILED, FUNCTION, OUTPUT, RAISED, RESULT, Ended, Task
 from .resources import descriptors
 from .restrictions import call, confine, isolate, landlock_version
@@ -61,10 +63,10 @@ async def items_of(values: Any) -> list[Any]:
     return [value async for value in values]
 
 
-def awaited(value: Any) -> Any:
+def awaited(value: Any, run: Callable[[Any], Any]) -> Any:
     if isinstance(value, types.CoroutineType):
-        return asyncio.run(value)
-    return list(value) if isinstance(value, types.GeneratorType) else asyncio.run(items_of(value))
+        return run(value)
+    return list(value) if isinstance(value, types.GeneratorType) else run(items_of(value))
 
 
 def failure(kind: int, message: str, ran_ns: int = 0, error: type[Exception] = RuntimeError) -> Ended:
@@ -77,12 +79,12 @@ class Slot:
     ) -> None:
         self.config, self.restrictions, self.open_places = config, restrictions, open_places
         self.place, self.user = place, user
-        self.functions: dict[bytes, tuple[Callable[..., Any], Any, Main]] = {}
+        self.functions: dict[bytes, tuple[Callable[..., Any], Any, Main, Manifest, dict[str, str]]] = {}
         # The worker sends a function's code only once, so the code is kept until it has been loaded.
         self.unloaded: dict[bytes, memoryview] = {}
-        self.is_child = self.retires = False
+        self.is_child = self.retires = self.has_served = False
         self.env = b""
-        self.globals: initializer.SharedGlobals | None = None
+        self.application: Application | None = None
         self.preloaded = config["preloaded"]
         self.main = sys.modules["__main__"]
         self.data = os.path.join(config["directory"], "data")
@@ -108,8 +110,16 @@ class Slot:
                 os._exit(LOST)
             if self.retires:
                 break
+        self.exit()
+
+    def exit(self) -> NoReturn:
         self.writer.wait()
-        os._exit(0)
+        try:
+            if self.application:
+                self.conn.close()  # The worker now limits the time that the process has left.
+                self.application.exit()
+        finally:
+            os._exit(0)
 
     def open(self) -> None:
         conn = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -151,6 +161,7 @@ class Slot:
         # The kernel clears the parent-death signal when the user changes, so set it again.
         call("prctl", PR_SET_PDEATHSIG, signal.SIGKILL)
         os.environ.update((name, self.place) for name in ("HOME", "TMPDIR") if name not in self.preloaded)
+        account.introduce(self.config["name"], self.place)
         self.cpu = self.config["cpu"] if "cpu" in self.restrictions else 0
         self.cpu_until = self.cpu_check_at = 0.0
         self.cores = os.cpu_count() or 1
@@ -174,18 +185,26 @@ class Slot:
             self.env = task.env
             with self.set_up.owned_by(self.state):
                 self.state.environment.add(task.env)
+            if initializer.split(task.code)[0]:
+                self.application = Application(self.state, self.config["umask"])
         self.output.file.begin(task.id)
         RELAY.task = task
         try:
-            ended = copy_context().run(self.call, task)
+            ended = (self.application.context if self.application else copy_context()).run(self.call, task)
         except MemoryError as error:
             ended = self.raised(error, None, 0)
         if self.is_child:
             os._exit(0)
         printed, written = b"", ended.data
-        if self.globals:
-            self.globals.end_task()
-        self.state.libraries.restore()
+        if PROJECT.problem:
+            ended = self.refused()
+        elif ended.outcome == FAILED and any(PROJECT.copied.values()):
+            self.retires = True  # A new process notices if the project has been deployed in the meantime.
+        self.has_served = True
+        if self.application:
+            self.application.end_task()
+        else:
+            self.state.libraries.restore()
         size = self.output.flush()
         if size:
             # `take` omits the middle of a long output, so first send the output to any reader that follows it live.
@@ -207,7 +226,8 @@ class Slot:
             # Clean up while the worker reads the report.
             try:
                 self.writer.forget_taken()
-                self.state.restore(self.writer.untaken)
+                if not self.application:
+                    self.state.restore(self.writer.untaken)
             except BaseException:
                 # The slot cannot be reused. The worker does not count this kill as a failure of the tasks that are
                 # queued for the slot.
@@ -217,22 +237,26 @@ class Slot:
         name = task.id.hex()
         task_id = f"{name[:8]}-{name[8:12]}-{name[12:16]}-{name[16:20]}-{name[20:]}"
         self.state.environment.set_task(task_id, task.attempt)
-        if self.state.setters:
+        if self.state.setters and not self.application:
             for put in list(self.state.setters.values()):
                 put()
         try:
             known = self.functions.get(task.function)
             if known is None:
                 pickled, code = initializer.split(self.unloaded.setdefault(task.function, task.code))
-                if pickled and not self.globals and (failed := self.initialize(pickled)):
+                manifest, code = project.split(code)
+                PROJECT.begin(manifest, self.application.copied if self.application else {})
+                if pickled and not RELAY.initializer and (failed := self.initialize(pickled)):
                     return failed
                 function, pickler = load_function(code)
-                known = self.functions[task.function] = function, pickler, Main(function)
+                known = self.functions[task.function] = function, pickler, Main(function), manifest, PROJECT.copied
                 del self.unloaded[task.function]
+            else:
+                PROJECT.begin(known[3], known[4])
         except Unloadable as error:
             message = f"the function cannot be loaded by Python {sys.version.split()[0]}: {error}"
             return failure(FUNCTION, self.with_limit(message, error))
-        function, pickler, main = known
+        function, pickler, main, _, _ = known
         try:
             if task.data or task.inputs:
                 args, kwargs = load_arguments(task.payload, lambda _: inputs.Reader(task, self.data).load())
@@ -240,6 +264,8 @@ class Slot:
                 args, kwargs = load_arguments(task.payload, loads)
         except Unloadable as error:
             return failure(ARGUMENTS, self.with_limit(f"the arguments cannot be loaded: {error}", error))
+        if PROJECT.problem:  # An import has caught the exception.
+            return failure(FUNCTION, PROJECT.problem)
         names = {"__name__": "__main__", "__builtins__": builtins}
         sys.modules["__main__"] = main
         begun = time.perf_counter_ns()
@@ -247,7 +273,7 @@ class Slot:
             try:
                 value = types.FunctionType(called.__code__, names)(function, args, kwargs)
                 if type(value) in LATER:
-                    value = awaited(value)
+                    value = awaited(value, self.application.run if self.application else asyncio.run)
                 RELAY.finish_calls()
             finally:
                 ran = time.perf_counter_ns() - begun
@@ -273,18 +299,30 @@ class Slot:
 
     def initialize(self, pickled: bytes) -> Ended | None:
         """Runs the client's initializer. If it fails, returns the task's outcome and retires the slot."""
-        self.state.resources.is_private = True
-        self.globals = initializer.SharedGlobals()
+        application = self.application = self.application or Application(self.state, self.config["umask"])
         try:
             with self.set_up.owned_by(self.state):
-                self.globals.run(*loads(pickled))
+                function, args = loads(pickled)
+                application.globals.run(function, args, application.run)
         except BaseException as error:
             self.retires = True
+            if project.ADVICE in message_of(error):  # The client is not broken, because other workers may match it.
+                return failure(FUNCTION, message_of(error))
             broken = initializer.broken(self.with_limit(message_of(error), error))
             return Ended(FAILED, RAISED, message_of(broken), pickled_error(broken), 0, traceback_of(error))
         # The initializer's own tasks must not inherit it, or each of them would submit another one.
         RELAY.initializer = pickled
+        application.copied = PROJECT.copied
+        PROJECT.manifest.missing.clear()  # The initializer may have brought modules, or extended `sys.path`.
         return None
+
+    def refused(self) -> Ended:
+        """Fails a task whose project does not match, or exits if the task may succeed in a new process."""
+        if PROJECT.needs_new_process and self.has_served:
+            self.output.file.recalls.give_back()
+            self.exit()
+        self.retires = True  # The project may be partly imported.
+        return failure(FUNCTION, f"{PROJECT.problem}: {project.ADVICE}")
 
     def raised(self, error: BaseException, pickler: Any, ran: int) -> Ended:
         self.retires |= isinstance(error, MemoryError)

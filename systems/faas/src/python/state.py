@@ -268,7 +268,7 @@ class State:
         resources = self.resources
         if self.is_spoiled or _thread._count() and resources.has_stray_threads():
             return False
-        if self.noted:
+        if self.noted and not resources.is_private:
             if not self.noted.isdisjoint(("alarm", "setitimer")):
                 for timer, is_lasting in zip(TIMERS, self.saved["timers"]):
                     if not is_lasting:

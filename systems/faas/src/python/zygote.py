@@ -37,11 +37,12 @@ import threading
 import types
 from typing import Any
 
-from . import pickling, processes
+from . import account, pickling, processes
 from .live_output import OutputFile
 from .nested import RELAY
 from .pickling import message_of
 from .processes import CLONE_NEWPID, PR_SET_CHILD_SUBREAPER, PR_SET_PDEATHSIG, describe_status, end_group
+from .project import PROJECT
 from .resources import descriptors, is_connection
 from .restrictions import call
 from .sandbox import Sandbox
@@ -219,12 +220,14 @@ def prepare(config: dict[str, Any]) -> str | None:
     sys.modules["__main__"] = main
     pickling.prepare()
     RELAY.install(config)
+    PROJECT.install()
     before = inheritable()
     for name in config["preload"]:
         try:
             __import__(name)
         except BaseException as error:
             return f"--preload {name}: {message_of(error)}"
+    PROJECT.is_preloading, config["umask"] = False, umask()
     config["preloaded"] = {name: value for name, value in inheritable().items() if value != before[name]}
     config["descriptors"] = config["preloaded"].pop("descriptors", set()) - before["descriptors"]
     if threading.active_count() > 1 or any(map(is_connection, config["descriptors"])):
@@ -257,6 +260,8 @@ def main(config: dict[str, Any]) -> None:
     if why:
         send_event("failed " + why)
         os._exit(3)
+    # Look the name up in a child, because the lookup may leave a connection open.
+    config["name"] = account.NAME if "own-user" in sandbox.restrictions else processes.run_in_child(account.own_name)
     gc.collect()
     gc.freeze()
     facts = {

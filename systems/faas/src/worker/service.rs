@@ -202,6 +202,9 @@ impl<C> Worker<C> {
         // If the worker is disconnected, it keeps trying to reconnect and deliver its reports until `stop_at`.
         let is_unreachable = stop_at <= cx.now() && self.pool.service.session().is_none();
         if self.pool.held() == 0 && (self.pool.service.kept.len() == 0 || is_unreachable) {
+            if !self.pool.stop_applications(cx) && stop_at > cx.now() {
+                return Some(self.pool.poll(cx).map_or(stop_at, |due| due.min(stop_at)));
+            }
             if let Some(conn) = self.pool.service.conn() {
                 cx.close(conn);
             }

@@ -29,7 +29,7 @@ from .addresses import Service
 from .connection import Connection, sentence
 from .errors import RemoteError, ServiceError
 from .futures import TaskFuture
-from .pickler import SENT_CLASSES, Pickler
+from .pickler import SENT_CLASSES, Pickler, Reducer
 
 DATA_BYTES_MIN = 1 << 20
 # The largest pickle that the service accepts inline in a call.
@@ -85,9 +85,21 @@ class DataStore:
 
 
 class _Input(bytearray):
-    """An empty buffer that stands for a future. An unpickler accepts any object in place of a writable buffer."""
+    """An empty buffer that stands for a value. An unpickler accepts any object in place of a writable buffer."""
 
-    future: TaskFuture[Any]
+    value: Any
+
+
+def placeholder(value: Any) -> tuple[Any, ...]:
+    """Reduces a value, such as a future, so that it is listed among the buffers instead of being pickled."""
+    buffer = _Input()
+    buffer.value = value
+    return operator.getitem, ((pickle.PickleBuffer(buffer),), 0)
+
+
+def out_of_band(parts: list[Any]) -> list[Any]:
+    """Prepares the buffers of one pickle for being pickled within another."""
+    return [pickle.PickleBuffer(each) if isinstance(each, (bytes, memoryview)) else each for each in parts]
 
 
 def _is_in_band(buffers: list[Any], buffer: pickle.PickleBuffer) -> bool:
@@ -96,7 +108,7 @@ def _is_in_band(buffers: list[Any], buffer: pickle.PickleBuffer) -> bool:
     except BufferError:  # The buffer is not contiguous.
         return True
     if isinstance(content.obj, _Input):
-        buffers.append(content.obj.future)
+        buffers.append(content.obj.value)
         return False
     if content.nbytes >= DATA_BYTES_MIN:
         buffers.append(content)
@@ -107,17 +119,13 @@ def _is_in_band(buffers: list[Any], buffer: pickle.PickleBuffer) -> bool:
 class _Pickler(Pickler):
     """Keeps large buffers and futures out of the pickle, and lists both in `buffers`."""
 
-    def __init__(self, file: io.BytesIO) -> None:
+    def __init__(self, file: io.BytesIO, reducer: Reducer | None) -> None:
         self.buffers: list[Any] = []
         # A bound method would create a reference cycle, and keep all pickled objects alive until garbage collection.
-        super().__init__(file, protocol=5, buffer_callback=functools.partial(_is_in_band, self.buffers))
+        super().__init__(file, reducer, protocol=5, buffer_callback=functools.partial(_is_in_band, self.buffers))
 
     def reducer_override(self, value: Any) -> Any:
-        if type(value) is not TaskFuture:
-            return super().reducer_override(value)
-        placeholder = _Input()
-        placeholder.future = value
-        return operator.getitem, ((pickle.PickleBuffer(placeholder),), 0)
+        return placeholder(value) if type(value) is TaskFuture else super().reducer_override(value)
 
 
 class _BytesPickler(_Pickler):
@@ -126,12 +134,12 @@ class _BytesPickler(_Pickler):
     This pickler is ten times slower than `_Pickler`, because `persistent_id` is called for every object.
     """
 
-    def __init__(self, file: io.BytesIO) -> None:
+    def __init__(self, file: io.BytesIO, reducer: Reducer | None) -> None:
         self.texts: list[bytes] = []
         self.inputs: dict[TaskFuture[Any], int] = {}
         self.futures: dict[str | None, TaskFuture[Any]] = {}
         self.numbers: dict[int, int] = {}
-        super().__init__(file)
+        super().__init__(file, reducer)
 
     def persistent_id(self, value: Any) -> Any:
         """Returns a persistent ID for a large `bytes` object or a future, and None for anything else."""
@@ -146,13 +154,13 @@ class _BytesPickler(_Pickler):
         return PERSISTENT_ID, self.numbers[id(value)]
 
 
-def dumps_with_buffers(value: Any) -> tuple[bytes, list[Any], Pickler]:
+def dumps_with_buffers(value: Any, reducer: Reducer | None = None) -> tuple[bytes, list[Any], Pickler]:
     """Returns a value's pickle, a list of its large buffers and futures, and the pickler.
 
     The pickler's attributes list the functions and random number generators that were pickled by value.
     """
     file = io.BytesIO()
-    pickler = _Pickler(file)
+    pickler = _Pickler(file, reducer)
     pickler.dump(value)
     return file.getvalue(), list(pickler.buffers), pickler
 
@@ -167,18 +175,25 @@ class _Pickled:
         self.parts = [*buffers, payload]
 
     def __reduce__(self) -> tuple[Any, ...]:
-        *buffers, payload = (each if type(each) is TaskFuture else pickle.PickleBuffer(each) for each in self.parts)
+        *buffers, payload = out_of_band(self.parts)
         return functools.partial(pickle.loads, buffers=buffers), (payload,)
 
 
 def dumps(value: Any, inputs: list[TaskFuture[Any]] | None = None) -> tuple[bytes, list[Any]]:
     """Returns a value's pickle and the large parts to send separately. Appends the value's futures to `inputs`."""
     payload, buffers, _ = dumps_with_buffers(value)
-    if len(payload) < DATA_BYTES_MIN and TaskFuture not in map(type, buffers):
+    return divide(value, payload, buffers, inputs, None)
+
+
+def divide(
+    value: Any, payload: bytes, buffers: list[Any], inputs: list[TaskFuture[Any]] | None, reducer: Reducer | None
+) -> tuple[bytes, list[Any]]:
+    """Completes `dumps`, given the result of `dumps_with_buffers`."""
+    if len(payload) < DATA_BYTES_MIN and {memoryview}.issuperset(map(type, buffers)):
         return payload, buffers
     for form in (value, _Pickled(payload, buffers)):
         file = io.BytesIO()
-        pickler = _BytesPickler(file)
+        pickler = _BytesPickler(file, reducer)
         pickler.dump(form)
         if file.tell() <= PAYLOAD_BYTES_MAX:
             break

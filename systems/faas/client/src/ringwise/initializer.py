@@ -13,10 +13,8 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from . import nested
-from .data import dumps_with_buffers
-from .inner_imports import sources_of, with_sources
-from .pickler import dumps
-from .pickling import guarded
+from .forms import Forms
+from .manifest import PROJECT
 
 VARIABLE = "FAAS_INITIALIZER"
 # These opcodes push values and discard them again, so the result is still a pickle of the function. On a worker that
@@ -50,8 +48,7 @@ class Initializer:
         if self.function is None:
             # The tasks that a task submits have the initializer of that task.
             return getattr(nested.RELAY, "initializer", b"") if self.is_inherited else b""
-        _, _, pickler = guarded(dumps_with_buffers, (self.function, self.args), "the initializer")
-        sources = sources_of(pickler.functions)
-        function = with_sources(self.function, sources) if sources else self.function
-        code: bytes = guarded(dumps, (function, self.args), "the initializer")
-        return code
+        PROJECT.manifest()
+        code = Forms(self.function, "the initializer", self.args).dumps_whole()
+        # Different projects must not share a process, even if both have an initializer such as `django.setup`.
+        return b"\x80\x04C\x20" + PROJECT.latest.digest + _POP + code

@@ -52,6 +52,7 @@ def sources_of(functions: Iterable[types.FunctionType]) -> dict[str, tuple[str, 
     return dict(sorted(sources.items()))  # Sorted, so that every run produces the same pickle.
 
 
+@functools.lru_cache(FILES_MAX)
 def _imported(code: types.CodeType, package: str) -> set[str]:
     """Returns the top-level modules that the code imports.
 

@@ -33,8 +33,10 @@ def finisher() -> Callable[[Any], Any]:
         if kind is not types.CoroutineType and kind is not types.AsyncGeneratorType:
             return value
         import asyncio
+        import sys
 
-        return asyncio.run(value if kind is types.CoroutineType else items_of(value))
+        run = getattr(sys, "_ringwise_run", asyncio.run)  # A slot with an initializer keeps one event loop.
+        return run(value if kind is types.CoroutineType else items_of(value))
 
     for each in (items_of, finish):
         each.__code__ = each.__code__.replace(co_filename=UNSHOWN)

@@ -1,4 +1,4 @@
-"""Finds the local modules, which workers lack and which must therefore be sent with functions.
+"""Finds the local modules, which workers may lack and which must therefore be sent with functions.
 
 A module is local if it is next to the script or under the current directory. Installed modules must also be installed
 on the workers and are pickled by name. Many of them could not be pickled by value anyway.
@@ -7,6 +7,7 @@ on the workers and are pickled by name. Many of them could not be pickled by val
 from __future__ import annotations
 
 import contextlib
+import functools
 import importlib
 import os
 import sys
@@ -14,6 +15,8 @@ import threading
 from collections.abc import Iterator
 from types import ModuleType
 from typing import Any
+
+from .nested import RELAY
 
 # cloudpickle has no type annotations.
 cloudpickle: Any = importlib.import_module("cloudpickle")
@@ -24,8 +27,10 @@ _LOCK = threading.RLock()
 # in the child, so the lock would never be released there.
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(before=_LOCK.acquire, after_in_parent=_LOCK.release, after_in_child=_LOCK.release)
-_OURS = {"__main__", "cloudpickle", "ringwise"}
+OURS = {"__main__", "cloudpickle", "ringwise"}
 _STANDARD_LIBRARY = os.path.dirname(os.path.realpath(os.__file__))
+# The number of directories for which `is_library` caches its result.
+FOLDERS_MAX = 4096
 
 
 class _Known:
@@ -61,9 +66,10 @@ def local_modules() -> frozenset[str]:
         # A package with compiled extensions cannot be pickled by value.
         compiled = {name.partition(".")[0] for name, module in modules if _file(module).endswith((".so", ".pyd"))}
         names = {name for name, module in modules if "." not in name and is_under(_place(module), places)}
-        _Known.local = frozenset(names - compiled - _OURS)
+        _Known.local = frozenset(names - compiled - OURS)
         _Known.seen = seen
-    return _Known.local
+    # A task's children may run on a worker that lacks the packages that the task has imported by name.
+    return _Known.local if RELAY is None else _Known.local | RELAY.packages
 
 
 def is_installed(module: str | None) -> bool:
@@ -87,8 +93,21 @@ def is_under(place: str, folders: set[str]) -> bool:
     folder = os.path.join(os.path.realpath(os.path.dirname(place)), "")
     if not place or not any(folder.startswith(root) for root in folders):
         return False
-    is_installed = "site-packages" in folder or "dist-packages" in folder
-    return not is_installed and not folder.startswith(os.path.join(_STANDARD_LIBRARY, ""))
+    return not is_library(folder)
+
+
+@functools.lru_cache(FOLDERS_MAX)
+def is_library(folder: str) -> bool:
+    """Whether a directory is in site-packages or in the standard library."""
+    if "site-packages" in folder or "dist-packages" in folder:
+        return True
+    return os.path.join(os.path.realpath(folder), "").startswith(os.path.join(_STANDARD_LIBRARY, ""))
+
+
+def registered_by_value() -> set[str]:
+    """Returns the modules that the program has passed to `cloudpickle.register_pickle_by_value`."""
+    with _LOCK:
+        return set(cloudpickle.list_registry_pickle_by_value())
 
 
 @contextlib.contextmanager

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from . import data, pickler
+from .by_name import dumps_arguments
 from .data import DATA_BYTES_MIN, Data, DataStore
 from .errors import PicklingError, RemoteError, RemoteTraceback
 from .futures import TaskFuture
@@ -57,7 +58,7 @@ class PickledCall:
                 return
         value = (args, kwargs)
         inputs: list[TaskFuture[Any]] = []
-        self.payload, contents = guarded(lambda value: data.dumps(value, inputs), value, "an argument")
+        self.payload, contents = guarded(lambda value: dumps_arguments(value, inputs), value, "an argument")
         self.inputs = inputs
         if contents and not store.is_supported():
             self.payload, contents = guarded(pickler.dumps, value, "an argument"), []
@@ -81,9 +82,14 @@ def guarded(dumps: Callable[[Any], Any], value: Any, name: str) -> Any:
         with by_value():
             return dumps(value)
     except Exception as error:
-        with by_value():
-            culprit = _culprit(value, _DEPTH_MAX, {}) or name
-        raise PicklingError(f"{culprit} cannot be sent to a worker: {str(error) or type(error).__name__}") from error
+        raise pickling_error(value, name, error) from error
+
+
+def pickling_error(value: Any, name: str, error: Exception) -> PicklingError:
+    """Returns an error that names the part of `value` that cannot be pickled by value."""
+    with by_value():
+        culprit = _culprit(value, _DEPTH_MAX, {}) or name
+    return PicklingError(f"{culprit} cannot be sent to a worker: {str(error) or type(error).__name__}")
 
 
 def _culprit(value: Any, depth: int, seen: dict[int, Any]) -> str:

@@ -8,17 +8,19 @@ register another function on every iteration.
 
 from __future__ import annotations
 
+import functools
 import pickle
 import threading
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from .data import DATA_BYTES_MIN, Data, DataStore, dumps_with_buffers
+from .data import DATA_BYTES_MIN, Data, DataStore
+from .forms import Forms
 from .futures import TaskFuture
-from .inner_imports import sources_of, with_sources
 from .kinds import UNSHOWN, finisher
+from .manifest import PROJECT
 from .pickler import dumps
-from .pickling import PickledCall, PickledFunction, guarded
+from .pickling import PickledCall, PickledFunction
 from .unchanged import is_same, used_by
 
 REGISTERED_MAX = 100
@@ -63,6 +65,11 @@ def _caller() -> Callable[..., Any]:
     return call
 
 
+@functools.lru_cache(1)
+def _caller_code() -> bytes:
+    return dumps(_caller())
+
+
 class Prepared(NamedTuple):
     """A function that can be called on workers."""
 
@@ -86,36 +93,44 @@ class Functions:
         self.lock = threading.Lock()
         self.registered: dict[bytes, PickledFunction] = {}
         self.last: tuple[list[Any], Prepared | None] = ([], None)
+        # The prepared functions by the digest of `Forms.identity`. Only the latest one with `parts` is kept.
+        self.known: dict[bytes, Prepared] = {}
+        self.last_large: dict[bytes, Prepared] = {}
 
     def prepare(
         self, function: Callable[..., Any], settings: dict[str, Any] | None = None, prefix: bytes = b""
     ) -> Prepared:
         """Pickles the function, unless it is unchanged since the last call. `prefix` is put before the pickle."""
-        used = used_by(function)
+        manifest = PROJECT.manifest()
+        if used := used_by(function):
+            used.append(manifest.prefix)
         last_used, last = self.last
         if used and last and is_same(used, last_used) and last.registered.settings == (settings or {}):
             return last
         name = str(getattr(function, "__name__", type(function).__name__))
-        code, buffers, pickler = guarded(dumps_with_buffers, function, f"the function {name}")
-        sources = sources_of(pickler.functions)
-        if sources:
-            function = with_sources(function, sources)
-            code, buffers, _ = guarded(dumps_with_buffers, function, f"the function {name}")
-        pickled = PickledFunction(name, code, settings)
-        is_one_too_many = len(self.registered) >= REGISTERED_MAX and pickled.digest not in self.registered
-        if (buffers or len(code) >= DATA_BYTES_MIN or is_one_too_many) and self.store.is_supported():
-            if pickler.generators:
-                code, buffers, _ = guarded(dumps_with_buffers, (function, pickler.generators), f"the function {name}")
-            parts = tuple(part if type(part) is TaskFuture else self.store.add(part)[0] for part in (code, *buffers))
-            pickled = PickledFunction(name, dumps(_caller()), settings)
-        else:
-            parts = ()
-            if buffers:
-                pickled = PickledFunction(name, guarded(dumps, function, f"the function {name}"), settings)
-        with self.lock:
-            if pickled.digest not in self.registered:
-                pickled.code = prefix + pickled.code
-            prepared = Prepared(self.registered.setdefault(pickled.digest, pickled), parts)
-            # Do not cache a function that has source files attached, because they may change.
-            self.last = ([] if sources else used or [], prepared)
+        forms = Forms(function, f"the function {name}")
+        manifest = PROJECT.latest  # The function's imports may have extended it.
+        key = PickledFunction(name, manifest.digest + forms.identity, settings).digest if forms.identity else b""
+        prepared = self.known.get(key) or self.last_large.get(key)
+        if prepared is None:
+            prepared = self._register(forms, name, settings, prefix + manifest.prefix)
+            if key and prepared.parts:
+                self.last_large = {key: prepared}
+            elif key:
+                self.known[key] = prepared
+        # Do not cache a function that has source files attached, because they may change.
+        self.last = ([] if forms.sources else used or [], prepared)
         return prepared
+
+    def _register(self, forms: Forms, name: str, settings: dict[str, Any] | None, prefix: bytes) -> Prepared:
+        parts: tuple[Data | TaskFuture[Any], ...] = ()
+        is_large = forms.identity is None or len(forms.identity) >= DATA_BYTES_MIN
+        if (is_large or len(self.registered) >= REGISTERED_MAX) and self.store.is_supported():
+            code, buffers = forms.dumps(lists_generators=True)
+            parts = tuple(part if type(part) is TaskFuture else self.store.add(part)[0] for part in (code, *buffers))
+            code = _caller_code()
+        else:
+            code = forms.dumps_whole()
+        pickled = PickledFunction(name, prefix + code, settings)
+        with self.lock:
+            return Prepared(self.registered.setdefault(pickled.digest, pickled), parts)

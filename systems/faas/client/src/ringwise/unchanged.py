@@ -7,6 +7,7 @@ function is always pickled again.
 
 from __future__ import annotations
 
+import functools
 import sys
 import types
 from typing import Any
@@ -14,8 +15,10 @@ from typing import Any
 from .generators import by_name
 from .modules import is_installed
 
-_CONSTANT = (int, float, complex, str, bytes, bool, type(None))
+CONSTANT = (int, float, complex, str, bytes, bool, type(None))
 _MISSING = object()
+# The number of code objects whose names are cached.
+CODES_MAX = 1000
 
 
 def used_by(function: Any) -> list[Any] | None:
@@ -29,6 +32,7 @@ def is_same(used: list[Any], before: list[Any]) -> bool:
     return len(used) == len(before) and all(one is other for one, other in zip(used, before))
 
 
+@functools.lru_cache(CODES_MAX)
 def names(code: types.CodeType) -> set[str]:
     """Returns the names that a function and its inner functions look up."""
     inner = [constant for constant in code.co_consts if isinstance(constant, types.CodeType)]
@@ -37,7 +41,7 @@ def names(code: types.CodeType) -> set[str]:
 
 def _add(value: Any, used: list[Any], seen: set[int]) -> bool:
     used.append(value)
-    if value is _MISSING or type(value) in _CONSTANT:
+    if value is _MISSING or type(value) in CONSTANT:
         return True
     if type(value) is types.BuiltinFunctionType:
         # A method such as `table.get` is pickled together with its object (`table`), which may be mutable.

@@ -19,6 +19,11 @@ const IDLE_MAX: Duration = Duration::from_secs(2);
 /// this long, the worker fails the most recently started blocked task to free a place.
 const DEADLOCK_AFTER: Duration = Duration::from_secs(30);
 
+/// Whether a client has reserved the slot's process for its initializer.
+fn has_initializer(slot: &Slot) -> bool {
+    slot.env.as_ref().is_some_and(|env| env.iter().any(|(name, _)| &**name == "FAAS_INITIALIZER"))
+}
+
 impl SlotPool {
     /// Returns the number of places that blocked tasks have freed.
     pub(super) fn freed_places(&self) -> usize {
@@ -45,7 +50,7 @@ impl SlotPool {
                 self.slots.push(Slot::default());
                 self.start_slot(self.slots.len() - 1, cx);
             } else if let Some(at) = self.longest_idle() {
-                self.kill(at, KillReason::Stopped, cx);
+                self.stop_idle(at, cx);
             }
         }
     }
@@ -58,9 +63,31 @@ impl SlotPool {
             if due > cx.now() {
                 return Some(due);
             }
-            self.kill(at, KillReason::Stopped, cx);
+            self.stop_idle(at, cx);
         }
         None
+    }
+
+    /// Stops an idle process. A process that may have exit handlers loses its connection, and is killed only if it then does not exit.
+    fn stop_idle(&mut self, at: usize, cx: &mut impl Context) {
+        let slot = &mut self.slots[at];
+        match slot.conn {
+            Some(conn) if has_initializer(slot) => {
+                cx.close(conn);
+                slot.on_conn_closed(cx.now());
+            }
+            _ => self.kill(at, KillReason::Stopped, cx),
+        }
+    }
+
+    /// Stops the processes that may have exit handlers, once the worker has no tasks left. Returns whether all of them have ended.
+    pub(in crate::worker) fn stop_applications(&mut self, cx: &mut impl Context) -> bool {
+        for at in 0..self.slots.len() {
+            if self.slots[at].stage == Stage::Ready && has_initializer(&self.slots[at]) {
+                self.stop_idle(at, cx);
+            }
+        }
+        !self.slots.iter().any(|slot| slot.stage == Stage::Ending && has_initializer(slot))
     }
 
     /// Whether the slot has no process, and should be removed instead of restarted.

@@ -1,0 +1,228 @@
+"""Decides whether a task imports its project here or uses the client's copies, and refuses code that differs.
+
+A function comes with a manifest, which has the hash of each module of the client's project. Its pickle and those of
+its arguments may have one form by name and one by value. A task never sees a module that differs from the manifest,
+and it never sees both this worker's package and the client's copy of that package.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import importlib
+import importlib.machinery
+import json
+import os
+import sys
+import zlib
+from typing import Any
+
+from .nested import RELAY
+from .pickling import Unloadable, message_of
+from .records import read_bytes
+
+# The client puts these opcodes before a function's pickle, followed by the compressed manifest and a POP.
+PREFIX = b"\x80\x04Vringwise.manifest\n0B"
+MANIFESTS_MAX = 32  # This many parsed manifests are cached.
+LISTS_MAX = 256  # This many parsed lists of modules are cached.
+STANDARD_LIBRARY = os.path.dirname(os.__file__) + "/"
+UNREAD = "unread"  # This stands in for a hash, and matches none.
+ADVICE = "deploy the same code on both sides, and restart a client or a worker with --preload that has older code"
+
+
+def sent_sources(spec: Any) -> Any:
+    return getattr(type(getattr(spec, "loader", None)), "ringwise_sources", None)
+
+
+def is_standard(spec: Any) -> bool:
+    origin = spec.origin or ""
+    return origin in ("built-in", "frozen") or origin.startswith(STANDARD_LIBRARY) and "-packages/" not in origin
+
+
+def hash_of(spec: Any) -> str:
+    try:
+        if sources := sent_sources(spec):
+            source = sources[spec.name][1].encode()
+        else:
+            source = spec.loader.get_data(spec.origin) if spec.origin else b""
+    except Exception:
+        return UNREAD
+    return hashlib.sha256(source.replace(b"\r\n", b"\n")).hexdigest()[:16]
+
+
+def locate(name: str) -> Any:
+    """Returns the spec of a module outside the standard library, or None. No parent package is imported."""
+    spec = getattr(sys.modules.get(name), "__spec__", None)
+    if spec is None:
+        parent, _, last = name.rpartition(".")
+        path = getattr(locate(parent), "submodule_search_locations", None) if parent else None
+        if parent and path is None:
+            return None
+        try:
+            found = (each.find_spec(name, path) for each in sys.meta_path if hasattr(each, "find_spec"))
+            spec = next(filter(None, found), None)
+        except KeyError:  # The spec of a namespace package needs its parent in `sys.modules`.
+            spec = importlib.machinery.ModuleSpec(name, None)
+            spec.submodule_search_locations = [os.path.join(each, last) for each in path or ()]
+    return None if spec is None or is_standard(spec) else spec
+
+
+@functools.lru_cache(LISTS_MAX)
+def packages_of(modules: str) -> tuple[str, ...]:
+    return tuple(sorted({name.partition(".")[0] for name in modules.split()}))
+
+
+class Manifest:
+    def __init__(self, prefix: bytes) -> None:
+        self.hashes: dict[str, str] = json.loads(zlib.decompress(prefix[len(PREFIX) + 4 : -1])) if prefix else {}
+        self.for_children = self.hashes, prefix, hashlib.sha256(prefix).digest()
+        self.checked_at = -1  # The value of `Project.loads` at which all imported modules matched.
+        self.matching: set[str] = set()  # The modules whose files were found to match.
+        self.errors: dict[str, str] = {}  # Why modules cannot be imported.
+        self.missing: set[str] = set()  # The packages that this worker lacks.
+
+    def differs(self, name: str, found: str) -> bool:
+        """Whether the client has another version of a module. The client leaves a hash empty to allow that."""
+        return (self.hashes.get(name) or found) != found
+
+
+parse = functools.lru_cache(MANIFESTS_MAX)(Manifest)
+NO_MANIFEST = Manifest(b"")
+
+
+def split(code: memoryview) -> tuple[Manifest, memoryview]:
+    """Returns a function's manifest and its pickle."""
+    if code[: len(PREFIX)] != PREFIX:
+        return NO_MANIFEST, code
+    end = read_bytes(code, len(PREFIX))[1] + 1
+    return parse(bytes(code[:end])), code[end:]
+
+
+class Project:
+    """The modules of this process, and the demands that the running task makes on them."""
+
+    def __init__(self) -> None:
+        self.loaded: dict[str, str] = {}  # The hash of each module when it was imported.
+        self.loads = 0
+        self.is_preloading = True
+        self.manifest = NO_MANIFEST
+        # The packages of which the task has copies. If this worker has such a package too, the value is the reason
+        # for the copies, and the package must not be imported. The dict is replaced, and never changed.
+        self.copied: dict[str, str] = {}
+        self.problem = ""  # Why the task must fail, even if it has caught the exception.
+        self.needs_new_process = False  # Whether the task has not started, and a new process may not have the problem.
+
+    def install(self) -> None:
+        """Watches the imports of the zygote, and thus those of its slots."""
+        bootstrap: Any = importlib._bootstrap
+        plain = bootstrap._load_unlocked
+
+        def _load_unlocked(spec: Any) -> Any:
+            self.on_import(spec)
+            return plain(spec)
+
+        # With this file name, tracebacks and warnings skip the frame, as they skip those of importlib.
+        _load_unlocked.__code__ = _load_unlocked.__code__.replace(co_filename=plain.__code__.co_filename)
+        bootstrap._load_unlocked = _load_unlocked
+        vars(sys).update(_ringwise_choose=self.choose)
+
+    def on_import(self, spec: Any) -> None:
+        name = spec.name
+        if reason := self.copied.get(name.partition(".")[0]):
+            # This is not a `problem`, because `pickle` tries such an import before a copy is pickled by value.
+            raise RuntimeError(f"the task cannot import {name}, because {reason}: {ADVICE}")
+        if is_standard(spec) or sent_sources(spec):
+            return
+        # Libraries are rarely in a manifest. If one turns up in a later manifest, a new process reads it.
+        is_read = self.is_preloading or name in self.manifest.hashes or "-packages/" not in (spec.origin or "")
+        found = hash_of(spec) if is_read else UNREAD
+        if self.manifest.differs(name, found):
+            self.refuse(f"the worker's module {name} ({spec.origin}) differs from the client's")
+        self.loaded[name] = found
+        self.loads += 1
+
+    def refuse(self, reason: str, needs_new_process: bool = False) -> None:
+        self.problem, self.needs_new_process = reason, needs_new_process
+        raise Unloadable(self.problem)
+
+    def begin(self, manifest: Manifest, copied: dict[str, str]) -> None:
+        """Starts a task. Raises Unloadable if the process has imported a module that the task must not see."""
+        self.manifest, self.copied, RELAY.manifest = manifest, copied, manifest.for_children
+        if manifest.checked_at != self.loads:
+            for name in manifest.hashes.keys() & self.loaded.keys():
+                if manifest.differs(name, self.loaded[name]) and name in sys.modules:
+                    self.refuse(f"the worker has imported a module {name} that differs from the client's", True)
+            manifest.checked_at = self.loads
+            manifest.missing.clear()  # An import may have extended `sys.path`.
+        if copied:
+            self.check_copies()
+
+    def check_copies(self) -> None:
+        for package, reason in self.copied.items():
+            if reason and package in sys.modules:
+                self.refuse(f"the worker has imported {package}, but {reason}", True)
+
+    def check_sources(self, sources: dict[str, Any]) -> None:
+        """Keeps the modules that one client uses by name from hiding those that an older client has sent as source."""
+        if self.manifest is NO_MANIFEST and RELAY.packages and not self.loaded.keys().isdisjoint(sources):
+            self.refuse("the worker has imported a module of the same name for another client", True)
+
+    def choose(self, offer: tuple[Any, Any, str, str, str, str]) -> Any:
+        """Returns the function that loads one of a pickle's forms. See by_name.py of the client."""
+        by_value, by_name, uncopyable, named, copied, imported = offer
+        reason = self.why_not_by_name(f"{named} {copied}", imported) or self.try_import(named)
+        if not reason:
+            RELAY.packages.update(packages_of(copied))
+            return by_name
+        if uncopyable:
+            self.refuse(f"{reason}, and {uncopyable}", True)
+        for package in packages_of(copied) - self.copied.keys():
+            spec = self.find_package(package)
+            self.copied = {**self.copied, package: reason if spec and not sent_sources(spec) else ""}
+        self.check_copies()
+        return by_value
+
+    def try_import(self, named: str) -> str:
+        """Imports modules. If that fails, returns the reason, and forgets the project modules that it has added."""
+        names = [name for name in named.split() if name not in sys.modules]
+        if not names or named in self.manifest.errors:
+            return self.manifest.errors[named] if names else ""
+        before = set(sys.modules)
+        try:
+            for name in names:
+                importlib.import_module(name)
+        except (Exception, SystemExit) as error:
+            self.problem = self.problem or f"the worker cannot import {name} ({message_of(error)})"
+        reason, self.problem = self.problem, ""
+        if reason:
+            self.manifest.errors[named] = reason
+            for name in (sys.modules.keys() - before) & self.manifest.hashes.keys():
+                del sys.modules[name]
+        return reason
+
+    def find_package(self, name: str) -> Any:
+        spec = None if name in self.manifest.missing else locate(name)
+        if spec is None:
+            self.manifest.missing.add(name)
+        return spec
+
+    def why_not_by_name(self, used: str, imported: str) -> str:
+        """Compares the modules that a pickle uses, and those of the packages that its functions import."""
+        for package in packages_of(f"{used} {imported}"):
+            if self.find_package(package) is None:
+                return f"the worker has no module {package} on its --pythonpath"
+            if package in self.copied:
+                return self.copied[package] or f"the task already has a copy of {package}"
+        for name in sorted({*used.split(), *imported.split(), *packages_of(used)} - self.manifest.matching):
+            spec = locate(name)
+            if spec is None:
+                if name in used.split():  # A deployment may leave out other parts of a package, such as its tests.
+                    return f"the worker has no module {name}"
+            elif self.manifest.differs(name, name in sys.modules and self.loaded.get(name) or hash_of(spec)):
+                return f"the worker's module {name} ({spec.origin}) differs from the client's"
+            else:
+                self.manifest.matching.add(name)
+        return ""
+
+
+PROJECT = Project()
