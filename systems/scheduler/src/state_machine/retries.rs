@@ -75,7 +75,7 @@ impl Job {
             return self.finish(
                 at,
                 JobState::Lost,
-                &format!("it was interrupted, and is not repeated: {why}"),
+                &format!("it was interrupted or outlived its node, and is not repeated: {why}"),
             );
         }
         if self.workers_lost >= ATTEMPTS_MAX {
