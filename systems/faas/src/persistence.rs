@@ -18,6 +18,7 @@ mod semaphore;
 mod semaphores;
 mod snapshot;
 mod submissions;
+mod unused_permits;
 
 pub(crate) use data_files::Loaded;
 pub(crate) use log::AfterCommit;
@@ -292,6 +293,7 @@ impl Store {
 
     /// Requeues a task that a lost worker had prefetched, and may have started.
     pub(crate) fn abandon(&mut self, attempt: Attempt, holder: LeaseHolder) {
+        self.count_unreported_start(attempt, holder);
         if self.tasks.abandon(attempt, holder) {
             self.release_permit(attempt.task);
         }
@@ -312,6 +314,7 @@ impl Store {
         if self.config.is_durable {
             self.reservations.on_result(cx.now());
         }
+        self.count_unreported_start(result.attempt, holder);
         if result.outcome == Outcome::Failed
             && self.tasks.may_retry(result, &self.functions)
             && let Some((retried, not_before)) = self.tasks.retry_later(result.attempt, holder, cx.clocks())
@@ -335,6 +338,7 @@ impl Store {
         cx: &mut impl Context,
     ) {
         let id = attempt.task;
+        self.count_unreported_start(attempt, holder);
         match self.tasks.lose_attempt(attempt, holder, &self.config.limits.retries, cx.clocks()) {
             None | Some((Lost::Late, _)) => {}
             Some((Lost::Again(_), attempts)) => {

@@ -18,6 +18,8 @@ class SharedNames(Operations):
         self.register()
         for operation in self.rng.choices(list(weights), list(weights.values()), k=steps):
             operation()
+        for task in [id for id, row in self.pair.tasks.items() if row["state"] == "queued"]:
+            self.inspect(task)
         self.ask("GET", "/functions")
 
     def register(self) -> None:
@@ -61,6 +63,6 @@ class SharedNames(Operations):
         self.ask("DELETE", f"/task/{self.task('queued', 'running')}")
         self.settle()
 
-    def inspect(self) -> None:
-        reason = self.ask("GET", f"/status/{self.task('queued', 'delayed')}")[1].get("missing") or ""
+    def inspect(self, task: str = "") -> None:
+        reason = self.ask("GET", f"/status/{task or self.task('queued', 'delayed')}")[1].get("missing") or ""
         self.seen.update(limit for limit in ("concurrency limit", "rate limit") if limit in reason)

@@ -93,11 +93,12 @@ def test_stores_agree_and_keep_nothing_of_expired_tasks(shared_stores: Stores, s
 
 
 @pytest.mark.parametrize("seeds", [SEEDS[at : at + BLOCK : 3] for at in range(0, len(SEEDS), BLOCK)], ids=str)
-def test_stores_agree_on_the_limits_and_retries_of_functions(shared_stores: Stores, seeds: range) -> None:
+def test_stores_agree_on_the_limits_and_retries_of_functions(shared_stores: Stores, seeds: range, full: bool) -> None:
     seen: collections.Counter[str] = collections.Counter()
-    for seed in seeds:
+    is_default = seeds == range(0, BLOCK, 3)
+    for seed in seeds[:2] if is_default and not full else seeds:
         url = shared_stores.new()
         seen += compare(seed, "memory", url, SharedNames)
     check_nothing_remains(url)
-    if seeds == range(0, BLOCK, 3):
+    if is_default:
         assert {"concurrency limit", "rate limit", "retried", "not retried"} <= (+seen).keys()

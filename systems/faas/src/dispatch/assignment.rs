@@ -45,8 +45,8 @@ impl Dispatcher {
             let priority = call.options.priority;
             let function = store.functions.get(call.function);
             let run_us = function.and_then(|function| function.run_us);
-            // A prefetched task would count towards its function's limits without running.
-            let is_limited = function.is_some_and(|function| function.settings.is_limited());
+            // A prefetched task would count towards its function's concurrency limit without running.
+            let is_limited = function.is_some_and(|function| function.settings.concurrency.is_some());
             let may_prefetch = !is_limited && skipped <= Some(priority);
             let needs = Needs::new(function, call);
             let conn = least_loaded(workers, needs, run_us.filter(|_| may_prefetch));

@@ -69,17 +69,23 @@ pub enum PipelineMessage {
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum PermitMessage {
     /// The task waits for a permit.
-    Request { limit: u32, interval_us: u64, priority: i8, accepted: u64, number: u64 },
+    Request { limit: u32, interval_us: u64, route: u64, priority: i8, accepted: u64, number: u64 },
     /// The reply to the `Request` with this number.
     Grant { number: u64 },
+    /// The task has its permit, but no worker has room for it.
+    Stalled,
+    /// Asks for the permit of the `Request` with this number back. The reply is `Yielded`, unless the task has been leased.
+    Recall { number: u64 },
+    /// The task has given up its permit, and waits for another.
+    Yielded,
     /// The task is already running, and counts towards the limit.
     Take,
     /// Like `Take`, for a resumed attempt that had lost its permit. If the concurrency limit has been reached, the reply is `Revoke`.
     Retake { limit: u32, number: u64 },
     /// The attempt of the `Retake` with this number must stop.
     Revoke { number: u64 },
-    /// The task has a rate limit, and has got a slot.
-    Started,
+    /// The task has got a slot.
+    Started { has_rate_limit: bool },
     /// Like `Release`, for a task that its worker has not run after all.
     Returned,
     /// The task no longer holds or wants a permit.

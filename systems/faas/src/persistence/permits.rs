@@ -97,7 +97,17 @@ impl Store {
         let priority = call.options.priority;
         let message = match claim {
             Claim::Wait => {
-                PermitMessage::Request { limit, interval_us, priority, accepted: times.accepted, number }
+                let needs = [&function.settings.queue, &function.python];
+                let route =
+                    needs.iter().fold(0, |seed, text| hash64(text.as_deref().unwrap_or("").as_bytes(), seed));
+                PermitMessage::Request {
+                    limit,
+                    interval_us,
+                    route,
+                    priority,
+                    accepted: times.accepted,
+                    number,
+                }
             }
             Claim::Take => PermitMessage::Take,
             Claim::Retake => PermitMessage::Retake { limit, number },
@@ -120,13 +130,19 @@ impl Store {
     pub(crate) fn mark_running(&mut self, attempt: Attempt, holder: LeaseHolder) {
         self.tasks.mark_running(attempt, holder);
         if let Some(request) = self.permits.requests.get_mut(&attempt.task)
-            && request.has_rate_limit
             && request.state == PermitState::Granted
-            && !matches!(self.tasks.find(attempt.task), Some((_, TaskState::Queued)))
+            && matches!(self.tasks.find(attempt.task), Some((_, TaskState::Running)))
         {
             request.state = PermitState::Taken;
-            let name = request.name;
-            self.send_to_semaphore(name, attempt.task, PermitMessage::Started);
+            let Request { name, has_rate_limit, .. } = *request;
+            self.send_to_semaphore(name, attempt.task, PermitMessage::Started { has_rate_limit });
+        }
+    }
+
+    /// Counts the start of a prefetched attempt that ends before it has been reported as running.
+    pub(super) fn count_unreported_start(&mut self, attempt: Attempt, holder: LeaseHolder) {
+        if self.permits.requests.contains_key(&attempt.task) {
+            self.mark_running(attempt, holder);
         }
     }
 
@@ -170,6 +186,16 @@ impl Store {
                     self.tasks.end_hold(task, cx.clocks());
                 }
             }
+            ArchivedPermitMessage::Recall { number } => {
+                if let Some(request) = requests.get_mut(&task).filter(|request| request.number == *number)
+                    && request.state == PermitState::Granted
+                    && !self.tasks.is_dispatched(task)
+                {
+                    request.state = PermitState::Requested;
+                    self.tasks.hold(task);
+                    self.send_to_semaphore(name, task, PermitMessage::Yielded);
+                }
+            }
             ArchivedPermitMessage::Revoke { number } => {
                 if requests.get(&task).is_some_and(|request| request.number == *number)
                     && let Some((attempt, holder)) = self.tasks.revoke(task)
@@ -190,11 +216,14 @@ impl Store {
                     );
                 }
             }
-            ArchivedPermitMessage::Started => {
+            ArchivedPermitMessage::Started { has_rate_limit: true } => {
                 semaphores.on_message(name, task, message, cx.now());
                 self.log.append(&Record::LimitedStart { name, at: cx.wall_time().micros() }, None, cx);
             }
             ArchivedPermitMessage::Request { .. }
+            | ArchivedPermitMessage::Started { has_rate_limit: false }
+            | ArchivedPermitMessage::Stalled
+            | ArchivedPermitMessage::Yielded
             | ArchivedPermitMessage::Take
             | ArchivedPermitMessage::Returned
             | ArchivedPermitMessage::Release => semaphores.on_message(name, task, message, cx.now()),
@@ -208,32 +237,33 @@ impl Store {
         self.permits.unchecked.extend(held.map(|(id, _)| *id));
     }
 
-    /// Whether a queued task holds a permit of an earlier attempt, or one that no connected worker can use.
-    fn has_useless_permit(&self, id: Uuid) -> bool {
+    /// Releases a queued task's permit if it belongs to an earlier attempt or no connected worker can use it, and else reports it as stalled.
+    fn check_permit(&mut self, id: Uuid) {
         let (Some(request), Some((task, _))) = (self.permits.requests.get(&id), self.tasks.find(id)) else {
-            return false;
+            return;
         };
-        !self.tasks.is_dispatched(id)
-            && match request.state {
-                PermitState::Requested => false,
-                PermitState::Granted => self.missing_kind(task).is_some(),
-                PermitState::Taken => true,
+        if self.tasks.is_dispatched(id) {
+            return;
+        }
+        match request.state {
+            PermitState::Requested => {}
+            PermitState::Granted if self.missing_kind(task).is_none() => {
+                self.send_to_semaphore(request.name, id, PermitMessage::Stalled);
             }
+            PermitState::Granted | PermitState::Taken => self.release_permit(id),
+        }
     }
 
     /// Releases useless permits, and grants those that are due. Call this after assigning tasks. Returns when to call it again.
     pub(crate) fn poll_permits(&mut self, now: Instant) -> Option<Instant> {
         self.count_earlier_leases();
         while let Some(id) = self.permits.unchecked.pop() {
-            if self.has_useless_permit(id) {
-                self.release_permit(id);
-            }
+            self.check_permit(id);
         }
         if self.recovering_cores > 0 {
             return None;
         }
-        while let Some((name, task, number)) = self.permits.semaphores.grant_next(now) {
-            let message = PermitMessage::Grant { number };
+        while let Some((name, task, message)) = self.permits.semaphores.poll(now) {
             self.send(self.ownership.owner(task), Message::Permit { name, task: task.0, message }, None);
         }
         self.permits.semaphores.next_due()

@@ -4,9 +4,9 @@
 //! not affect them. Only the log has wall times.
 
 use super::record::Record;
-use super::semaphore::{Semaphore, TaskLimits};
+use super::semaphore::{Line, Rank, Semaphore};
 use crate::functions::INTERVAL_US_MAX;
-use crate::message::ArchivedPermitMessage;
+use crate::message::{ArchivedPermitMessage, PermitMessage};
 use crate::uuid::Uuid;
 use core::cmp::Reverse;
 use core::time::Duration;
@@ -64,20 +64,22 @@ impl Semaphores {
     ) {
         let time = self.time(now);
         self.change(name, |semaphore| match message {
-            ArchivedPermitMessage::Request { limit, interval_us, priority, accepted, number } => {
-                let limits =
-                    TaskLimits { concurrency: limit.to_native(), interval_us: interval_us.to_native() };
-                semaphore.request(
-                    task,
-                    limits,
-                    (Reverse(*priority), accepted.to_native(), number.to_native()),
-                );
+            ArchivedPermitMessage::Request { limit, interval_us, route, priority, accepted, number } => {
+                let line =
+                    Line { concurrency: limit.into(), interval_us: interval_us.into(), route: route.into() };
+                let rank =
+                    Rank { priority: Reverse(*priority), accepted: accepted.into(), number: number.into() };
+                semaphore.request(task, line, rank);
             }
+            ArchivedPermitMessage::Stalled => semaphore.unused.on_stall(task, time),
+            ArchivedPermitMessage::Yielded => semaphore.requeue(task),
             ArchivedPermitMessage::Take | ArchivedPermitMessage::Retake { .. } => semaphore.take(task),
-            ArchivedPermitMessage::Started => semaphore.record_start(task, time),
+            ArchivedPermitMessage::Started { .. } => semaphore.record_start(task, time),
             ArchivedPermitMessage::Returned => semaphore.undo_start(task),
             ArchivedPermitMessage::Release => semaphore.release(task),
-            ArchivedPermitMessage::Grant { .. } | ArchivedPermitMessage::Revoke { .. } => {}
+            ArchivedPermitMessage::Grant { .. }
+            | ArchivedPermitMessage::Recall { .. }
+            | ArchivedPermitMessage::Revoke { .. } => {}
         });
     }
 
@@ -85,11 +87,15 @@ impl Semaphores {
         self.by_name.get(&name).map_or(0, Semaphore::holders)
     }
 
-    /// Grants a permit that is due. Returns the semaphore's name, the task and its request's number.
-    pub(super) fn grant_next(&mut self, now: Instant) -> Option<(u64, Uuid, u64)> {
-        let &(_, name) = self.timers.first().filter(|(due, _)| *due <= self.time(now))?;
-        let time = self.time(now);
-        self.change(name, |semaphore| semaphore.grant_next(time)).map(|(task, number)| (name, task, number))
+    /// Returns a grant or a recall that is due, with the semaphore's name and the task.
+    pub(super) fn poll(&mut self, now: Instant) -> Option<(u64, Uuid, PermitMessage)> {
+        loop {
+            let &(_, name) = self.timers.first().filter(|(due, _)| *due <= self.time(now))?;
+            let time = self.time(now);
+            if let Some((task, message)) = self.change(name, |semaphore| semaphore.poll(time)) {
+                return Some((name, task, message));
+            }
+        }
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {

@@ -30,9 +30,13 @@ pub(super) const SOURCE: &str = concat!(
     block!("lua/audit.lua"),
     include_str!("lua/inputs.lua"),
     block!("lua/submit.lua"),
+    include_str!("lua/dispatchers.lua"),
+    // Lua allocates every function in every run, so the requests of clients skip these files.
+    "if operation == 'exchange' or operation == 'refuse' then\n",
     include_str!("lua/attempts.lua"),
     include_str!("lua/claims.lua"),
     include_str!("lua/exchange.lua"),
+    "end\n",
     block!("lua/queries.lua"),
     include_str!("lua/probe.lua"),
     include_str!("lua/clock.lua"),

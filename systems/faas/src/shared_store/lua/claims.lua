@@ -94,8 +94,8 @@ local function claim_for(kind, offer, is_short, routes, claim)
     local called = load_function(function_id)
     local places = concurrency_left(called)
     local allowed = called and called.interval and math.min(places, rates.left(called)) or places
-    -- A prefetched task would use up its function's limits without running.
-    local may_prefetch = is_short[function_id] and allowed == math.huge
+    -- A prefetched task would use up its function's concurrency limit without running.
+    local may_prefetch = is_short[function_id] and places == math.huge
     local room = math.min((may_prefetch and offer.reserve or offer.free) - taken, STEP - #claim.ids)
     if places <= 0 then
       block_lane(route, lane, called.scope)

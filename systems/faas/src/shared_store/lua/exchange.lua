@@ -8,20 +8,6 @@
 -- An expired lease is extended once by this time. If the store was stalled, the renewal is already waiting.
 local LAST_CHANCE = 0.2 * SECOND
 
-local function live_dispatchers()
-  return call('ZRANGEBYSCORE', 'leases', wall_time(now), '+inf')
-end
-
--- Returns a JSON list of the kinds of workers for each dispatcher.
-local function live_kinds()
-  local lists = {}
-  for _, id in ipairs(live_dispatchers()) do
-    local dispatcher = get_record('dispatchers', id)
-    lists[#lists + 1] = dispatcher and dispatcher.kinds or nil
-  end
-  return lists
-end
-
 -- Requeues the tasks of the dispatcher whose lease expired first. Their attempts do not count as lost.
 local function expire_lease(not_before)
   local holder, expiry = lowest('leases')
@@ -115,12 +101,4 @@ function operations.exchange()
   local is_busy = call('EXISTS', 'held:' .. caller) == 1
   write('ZADD', 'leases', wall_time(now) + (is_busy and request.lease or request.idle_lease), caller)
   return reply
-end
-
-function operations.worker_lists()
-  local worker_lists = {}
-  for _, id in ipairs(live_dispatchers()) do
-    worker_lists[#worker_lists + 1] = call('HGET', 'worker_lists', id) or nil
-  end
-  return worker_lists
 end

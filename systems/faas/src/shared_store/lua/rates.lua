@@ -5,13 +5,15 @@
 --   throttled                sorted set: lanes by the time at which their next task is due
 --   totals.throttled_until   no lane in `throttled` is due before this time; 0 if there is no such lane
 
-local rates = { LATENESS_MAX = 20000, INTERVAL_MAX = 24 * 3600 * SECOND }
+local rates = { LATENESS_MAX = 0.1 * SECOND, IDLE = SECOND, INTERVAL_MAX = 24 * 3600 * SECOND }
 
--- Returns the time that the next start of a function counts as, and the time of the previous start.
+-- Returns the nominal time of a function's next start, and the time of the previous start.
 function rates.next_start(called)
   local last = tonumber(call('ZSCORE', 'last_starts', called.scope) or 0)
   local at = last + called.interval
-  if now - at > rates.LATENESS_MAX then
+  if now - at > rates.IDLE then
+    at = now
+  elseif now - at > rates.LATENESS_MAX then
     -- A high rate must still allow several starts in each exchange, or a slow round trip would reduce it to one.
     at = now - math.max(0, rates.LATENESS_MAX - called.interval)
   end
