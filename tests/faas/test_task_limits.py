@@ -8,6 +8,7 @@ import time
 
 import pytest
 from dht.server import Server
+from ringwise import Client
 from support.clock import Clock
 from support.installs import TESTS, python_with
 from support.timeouts import WAIT_SECONDS_MAX
@@ -84,6 +85,12 @@ def test_invalid_settings_are_refused(faas):
         for value in values:
             answer = register(faas, abs, "f", **{field: value})
             assert (answer.status_code, answer.json()["detail"][0]["loc"]) == (422, ["body", field]), value
+
+
+@pytest.mark.parametrize("classes", ["", [None], int, OSError()])
+def test_client_refuses_a_filter_without_exception_classes(faas, classes):
+    with Client(faas.base) as client, pytest.raises(TypeError, match="take an exception class"):
+        client.function(abs, retry_on=classes).submit(1)
 
 
 def test_tasks_wait_for_a_newer_worker(stores, site):

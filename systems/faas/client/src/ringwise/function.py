@@ -27,11 +27,11 @@ def class_names(classes: Exceptions | None) -> list[str]:
     """Returns the names under which workers report these exception classes."""
     if classes is None:
         return []
-    if isinstance(classes, str):
+    if isinstance(classes, str) and classes:
         return [classes]
     if isinstance(classes, type) and issubclass(classes, BaseException):
         return [f"{classes.__module__}.{classes.__qualname__}"]
-    if isinstance(classes, (tuple, list, set, frozenset)):
+    if isinstance(classes, (tuple, list, set, frozenset)) and None not in classes:
         return sorted({name for each in classes for name in class_names(each)})
     raise TypeError(f"retry_on and dont_retry_on take an exception class or a tuple of them, not {classes!r}")
 
