@@ -10,6 +10,7 @@ mod data;
 mod data_files;
 mod functions;
 mod log;
+mod permit_lines;
 mod permits;
 mod pipelines;
 mod record;

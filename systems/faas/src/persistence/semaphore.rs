@@ -4,10 +4,10 @@
 //! A task with a rate limit is due one interval after the previous start. The interval begins when a task gets a slot, and not when it gets
 //! its permit. Otherwise permits would accumulate while the workers are busy, and their tasks would then start in a burst.
 
-use super::unused_permits::{Lines, UnusedPermits};
+use super::permit_lines::{Line, Lines, Rank};
+use super::unused_permits::UnusedPermits;
 use crate::message::PermitMessage;
 use crate::uuid::Uuid;
-use core::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A start that is at most this late counts as punctual, so that round trips and short waits for a slot do not lower the rate.
@@ -23,25 +23,6 @@ fn nominal_start(due: u64, interval_us: u64, now: u64) -> u64 {
         late_us if late_us <= IDLE_US => now.saturating_sub(LATENESS_US_MAX.saturating_sub(interval_us)),
         _ => now,
     }
-}
-
-/// The sort key of waiting requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Rank {
-    pub priority: Reverse<i8>,
-    pub accepted: u64,
-    /// The request's number on the task's core.
-    pub number: u64,
-}
-
-/// Functions that share a name may differ in these settings. Their tasks then wait in separate lines, which do not block each other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Line {
-    pub concurrency: u32,
-    /// The interval of the rate limit, or 0 if there is none.
-    pub interval_us: u64,
-    /// The hash of the label and the Python version that a worker must have.
-    pub route: u64,
 }
 
 #[derive(Debug, Default)]

@@ -3,8 +3,9 @@
 //! The semaphores use a time that begins at the wall time of startup and then follows the monotonic clock, so steps of the wall clock do
 //! not affect them. Only the log has wall times.
 
+use super::permit_lines::{Line, Rank};
 use super::record::Record;
-use super::semaphore::{Line, Rank, Semaphore};
+use super::semaphore::Semaphore;
 use crate::functions::INTERVAL_US_MAX;
 use crate::message::{ArchivedPermitMessage, PermitMessage};
 use crate::uuid::Uuid;

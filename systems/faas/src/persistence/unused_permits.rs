@@ -5,32 +5,11 @@
 //! A task that yields its permit also loses its turn among the functions. To prevent starvation, a busy route is therefore tried again only
 //! after a task has started or ended, or after a pause that doubles each time.
 
-use super::semaphore::{Line, Rank};
+use super::permit_lines::{Line, Lines, Rank};
 use crate::uuid::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
 
 const PAUSE_US_MIN: u64 = 100_000;
-
-/// Tasks in order of their rank, for each line that has any.
-#[derive(Debug, Default)]
-pub(super) struct Lines(BTreeMap<Line, BTreeSet<(Rank, Uuid)>>);
-
-impl Lines {
-    pub(super) fn insert(&mut self, task: Uuid, (line, rank): (Line, Rank)) {
-        self.0.entry(line).or_default().insert((rank, task));
-    }
-
-    pub(super) fn remove(&mut self, task: Uuid, (line, rank): (Line, Rank)) {
-        if self.0.get_mut(&line).is_some_and(|tasks| tasks.remove(&(rank, task)) && tasks.is_empty()) {
-            self.0.remove(&line);
-        }
-    }
-
-    /// Returns the first task of each line.
-    pub(super) fn heads(&self) -> impl Iterator<Item = (Line, Rank, Uuid)> {
-        self.0.iter().filter_map(|(line, tasks)| tasks.first().map(|&(rank, task)| (*line, rank, task)))
-    }
-}
 
 #[derive(Debug, Default)]
 pub(super) struct UnusedPermits {
