@@ -5,12 +5,14 @@ import contextlib
 import os
 import pickle
 import random
+import runpy
 import sys
 import time
 
 import pytest
 from support.ports import free_ports
 from support.processes import freeze
+from support.programs import ROOT
 from support.waiting import until
 
 from faas.calls import Call, result, submit, worker
@@ -63,6 +65,15 @@ def test_zygote_and_slot_agree_on_the_started_tasks():
             for task in tasks[: int(answer.split()[2]) - first + 1]:
                 assert slot.report().task == task
             slot.run(code, 0)  # This fails if the next report belongs to a recalled task.
+
+
+def test_lock_of_a_dead_slot_does_not_block_the_zygote():
+    module = runpy.run_path(str(ROOT / "systems/faas/src/python/recalls.py"))
+    with contextlib.closing(module["Recalls"]()) as recalls:
+        assert recalls.start_next()
+        module["LIBC"].sem_wait(recalls.lock)  # A semaphore has no owner, so a killed slot leaves this state.
+        assert recalls.recall(0, 2) is None
+        assert recalls.started() == 1
 
 
 def test_tasks_survive_their_neighbours(stores, starts, full):

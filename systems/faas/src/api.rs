@@ -261,7 +261,8 @@ impl Api {
     /// Handles an action whose change cannot become durable because the disk is full. The requests that wait for the action get 503.
     fn on_stalled(&mut self, stalled: AfterCommit, store: &mut Store, cx: &mut impl Cx) {
         match stalled {
-            AfterCommit::AttemptLogged(..) | AfterCommit::ResultsStored(_) => {}
+            AfterCommit::ResultsStored(_) => {}
+            AfterCommit::AttemptLogged(attempt, _) => store.stall_result(attempt.task),
             AfterCommit::Respond(requester, _) | AfterCommit::Wait(requester, ..) => {
                 self.respond(requester, refusal(503, DISK_FULL), cx);
             }

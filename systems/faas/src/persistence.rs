@@ -77,7 +77,7 @@ pub(crate) struct Store {
     pub data: DataStore,
     files: DataFiles,
     loads: Loads,
-    /// Tasks whose result refers to data that cannot be stored, because the disk is full.
+    /// Tasks whose attempt number or result data cannot be stored, because the disk is full.
     stalled: BTreeSet<Uuid>,
     /// The tasks that this core owns. Only the store's methods may change their logged state.
     pub tasks: Tasks,
@@ -205,12 +205,21 @@ impl Store {
         self.refused.1
     }
 
+    /// Whether no task may be leased, because its attempt number could not be logged. Such a task would occupy a slot and a permit
+    /// without running.
+    pub(crate) fn is_paused(&self) -> bool {
+        !self.log.takes_records()
+    }
+
     /// Leases the next task to `holder`. If the holder is another core, tasks that its free workers cannot run are
     /// skipped.
     ///
     /// A task is held back instead if it still needs another task's result, or a permit under its function's limits. If `holder`
     /// is a worker, this method then returns `None` even if more tasks are ready, because the next task may need a different worker.
     pub(crate) fn lease_next(&mut self, holder: LeaseHolder, cx: &mut impl Cx) -> Option<LeasedTask> {
+        if self.is_paused() {
+            return None;
+        }
         if let LeaseHolder::Core(core) = holder {
             while self.next_priority_for(core).is_some() && self.hold_next() {}
         } else if self.hold_next() {
@@ -246,8 +255,11 @@ impl Store {
             }
         }
         if attempt.number == 1 {
-            // Each wait adds a reservation, until the reservations cover the duration of an fsync.
-            self.reservations.reserve(&task.call, 1 + usize::from(must_wait), &self.tasks, &mut self.log, cx);
+            self.reservations.reserve(&task.call, 1, &self.tasks, &mut self.log, cx);
+            if must_wait {
+                let run_us = self.functions.get(task.call.function).and_then(|function| function.run_us);
+                self.reservations.on_wait(&task.call, run_us, &self.tasks, &mut self.log, cx);
+            }
         }
     }
 
@@ -409,12 +421,13 @@ impl Store {
         });
     }
 
-    /// Whether the task has ended but its result cannot be published, because the disk is full.
+    /// Whether a full disk keeps the task from starting, or its result from being published.
     pub(crate) fn is_stalled(&self, id: Uuid) -> bool {
-        (!self.log.takes_records() && self.tasks.ending(id).is_some()) || self.stalled.contains(&id)
+        let is_queued = || matches!(self.tasks.find(id), Some((_, TaskState::Queued)));
+        (self.is_paused() && (is_queued() || self.tasks.ending(id).is_some())) || self.stalled.contains(&id)
     }
 
-    /// Records that the data of a task's result cannot be stored, so that its waiting clients get an error.
+    /// Records that a task's attempt number or result data cannot be stored, so that its waiting clients get an error.
     pub(crate) fn stall_result(&mut self, id: Uuid) {
         self.stalled.insert(id);
         self.log.stalled.push_back(AfterCommit::TaskEnded(id));
@@ -458,9 +471,12 @@ impl Store {
                     self.release_permit(id);
                     self.publish_result(id);
                 }
-                AfterCommit::AttemptLogged(attempt, core) if core == self.core => {
-                    self.unlogged.on_logged(attempt);
-                    continue;
+                AfterCommit::AttemptLogged(attempt, core) => {
+                    self.stalled.remove(&attempt.task);
+                    if core == self.core {
+                        self.unlogged.on_logged(attempt);
+                        continue;
+                    }
                 }
                 AfterCommit::DataStored(id, from) => self.on_data_stored(id, from),
                 _ => {}

@@ -36,7 +36,7 @@ impl Dispatcher {
         let mut skipped = None;
         loop {
             let Self { store, lending, workers, urgent, .. } = self;
-            let own = store.tasks.front().map(|task| &task.call);
+            let own = if store.is_paused() { None } else { store.tasks.front().map(|task| &task.call) };
             let borrowed = lending.next_call();
             let borrowed =
                 borrowed.filter(|call| own.is_none_or(|own| own.options.priority <= call.options.priority));

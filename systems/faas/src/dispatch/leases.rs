@@ -3,6 +3,7 @@
 
 use super::protocol;
 use super::resuming::{Interrupted, RECONNECT_WAIT};
+use super::worker_registry::Worker;
 use super::{Dispatcher, LeaseEvent};
 use crate::message::{Cx, Message};
 use crate::tasks::{Attempt, AttemptResult, LeaseHolder, Owner};
@@ -75,20 +76,28 @@ impl Dispatcher {
         }
     }
 
+    /// Removes a worker, and gives the tasks that were not sent to it back to their owners.
+    pub(super) fn remove_worker(&mut self, conn: ConnId, cx: &mut impl Cx) -> Option<Worker> {
+        let mut worker = self.workers.remove(&conn)?;
+        for task in core::mem::take(&mut worker.batch) {
+            if worker.end_lease(task.attempt).is_some() {
+                self.notify_owner(task.owner, conn, LeaseEvent::Returned(task.attempt), cx);
+            }
+        }
+        Some(worker)
+    }
+
     /// Ends all leases of a lost worker. A prefetched attempt does not count towards its task's limit on attempts. Its number is used up
     /// nevertheless, because the worker may have run any number of tasks whose reports have not arrived.
     pub(super) fn lose_worker(&mut self, conn: ConnId, reason: &str, cx: &mut impl Cx) {
-        let Some(worker) = self.workers.remove(&conn) else { return };
+        let Some(worker) = self.remove_worker(conn, cx) else { return };
         self.workers_changed |= worker.info.is_some();
         let can_resume = worker.can_resume;
-        let unsent: Vec<_> = worker.batch.iter().map(|task| task.attempt).collect();
         let (leases, begun) = worker.into_leases();
         for (index, (attempt, lease)) in leases.into_iter().enumerate() {
             let owner = lease.owner;
             let is_long = lease.function.is_none() || lease.since + RECONNECT_WAIT <= cx.now();
-            if unsent.contains(&attempt) {
-                self.notify_owner(owner, conn, LeaseEvent::Returned(attempt), cx);
-            } else if index >= begun {
+            if index >= begun {
                 self.notify_owner(owner, conn, LeaseEvent::Abandoned(attempt), cx);
             } else if can_resume && is_long {
                 let lost_at = cx.now() + RECONNECT_WAIT;

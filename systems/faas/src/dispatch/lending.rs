@@ -133,7 +133,7 @@ impl Dispatcher {
         if cx.shard().cores == 1 || self.has_shared_store {
             return;
         }
-        let is_idle = !self.store.tasks.has_next();
+        let is_idle = self.store.is_paused() || !self.store.tasks.has_next();
         self.lend(cx);
         if (is_idle || !self.store.tasks.has_next()) && !self.workers.is_empty() {
             self.announce_room(cx);

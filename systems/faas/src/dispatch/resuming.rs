@@ -157,7 +157,7 @@ impl Dispatcher {
     fn detach_workers(&mut self, is_match: impl Fn(&Worker) -> bool, cx: &mut impl Cx) {
         let matches = self.workers.values().filter(|worker| worker.can_resume && is_match(worker));
         for conn in matches.map(|worker| worker.conn).collect::<Vec<_>>() {
-            let Some(worker) = self.workers.remove(&conn) else { continue };
+            let Some(worker) = self.remove_worker(conn, cx) else { continue };
             cx.abort(conn);
             self.workers_changed = true;
             for (attempt, lease) in worker.into_leases().0 {

@@ -57,7 +57,8 @@ impl Dispatcher {
             || self.urgent.others.values().any(NextPriority::is_negative);
         self.store.tasks.end_passes();
         let highest = self.store.tasks.front().map(|task| task.call.options.priority);
-        let highest = highest.filter(|priority| *priority != 0 || is_default_needed);
+        let highest =
+            highest.filter(|priority| !self.store.is_paused() && (*priority != 0 || is_default_needed));
         let exceptions = highest.map_or_else(Vec::new, |highest| self.store.kinds_below(highest));
         let next = NextPriority { highest, exceptions };
         if next != self.urgent.published {

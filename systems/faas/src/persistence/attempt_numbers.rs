@@ -5,6 +5,9 @@
 //! That record is normally `Sent`. To wait for it would leave a slot idle for one fsync per task, so while results arrive quickly, a core
 //! also *reserves* number 1 for the tasks that it expects to send next. After a crash, a reserved task continues with number 2, whether or
 //! not it had started. Reservations are released when the results pause, and at shutdown.
+//!
+//! A new task cannot start during the fsync of its own `Task` record. If a crash lost that record, the client would submit the same ID
+//! again, and the task would get number 1 twice.
 
 use super::log::Log;
 use super::record::Record;
@@ -20,6 +23,10 @@ const RESERVED_MAX: usize = 4096;
 
 /// Reservations are released this long after the last result. At lower rates, an fsync is short compared with a task.
 const IDLE_MAX: Duration = Duration::from_millis(250);
+
+/// Each wait for the log reserves as many more tasks as a slot runs in `GROWTH_US` microseconds, but at least 1 and at most `GROWTH_MAX`.
+const GROWTH_US: u64 = 1000;
+const GROWTH_MAX: u64 = 32;
 
 /// The number of outdated tasks, and of empty lines, that may always remain, so that pruning is rare.
 const SPARE: usize = 1024;
@@ -87,6 +94,23 @@ impl Reservations {
     /// Returns the end of the record that reserves the attempt's number, if there is one.
     pub(super) fn position(&self, attempt: Attempt) -> Option<LogPosition> {
         self.reserved.get(&attempt.task).copied().filter(|_| attempt.number == 1)
+    }
+
+    /// Reserves further ahead, because a task must wait for the log. The reservations thus grow until they cover the duration of an fsync.
+    /// `run_us` is the function's mean run time.
+    pub(super) fn on_wait(
+        &mut self,
+        call: &Call,
+        run_us: Option<u64>,
+        tasks: &Tasks,
+        log: &mut Log,
+        cx: &mut impl Context,
+    ) {
+        // Without a backlog, the task waits only because it is new.
+        if self.lines.get(&line_key(call)).is_some_and(|line| !line.tasks.is_empty()) {
+            let count = run_us.map_or(1, |run_us| (GROWTH_US / run_us.max(1)).clamp(1, GROWTH_MAX));
+            self.reserve(call, count as usize, tasks, log, cx);
+        }
     }
 
     /// Reserves `count` more tasks of the line of `call`, now or as soon as they are accepted.

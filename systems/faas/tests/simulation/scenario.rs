@@ -228,16 +228,16 @@ impl Scenario {
         let mark = format!("{LATE}{task}/{attempt}");
         let mut frame = ReportFrame::begin(into, if self.names_old_session { then } else { now });
         frame.push(&report(task, attempt, AttemptEnd::Completed(mark.as_bytes())));
+        // The service never reuses the number, so only a report with the next number tests that the session is checked.
+        frame.push(&report(task, attempt + 1, AttemptEnd::Completed(mark.as_bytes())));
         frame.end();
     }
 
-    /// Queues a lost worker's tasks to be reported late. Half of them get the next number, as if a client had reused their IDs.
+    /// Queues a lost worker's tasks to be reported late.
     pub(crate) fn lose(&mut self, at: usize) {
         let worker = &mut self.workers[at];
         let Some(session) = worker.session else { return };
-        self.late.extend(
-            worker.tasks.drain(..).map(|(task, attempt)| (session, task, attempt + (task.0 % 2) as u32)),
-        );
+        self.late.extend(worker.tasks.drain(..).map(|(task, attempt)| (session, task, attempt)));
     }
 
     /// Disconnects a random worker, which loses its tasks, and connects a replacement.
