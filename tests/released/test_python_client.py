@@ -24,8 +24,6 @@ EDITS = {
         "looks like http://127": "such as http://127",
     },
     "3780d8d": {
-        # The tests patch a private constant, which has another name now.
-        '"CHUNKS_AHEAD_MIN"': '"UNSIZED_AHEAD_MAX"',
         # The other releases accept 0.
         '{"buffersize": 0}': '{"buffersize": -1}',
         # In the other releases, a finished future needs no service.

@@ -54,7 +54,7 @@ macro_rules! client {
 pub(crate) const CLIENT: &[(&str, &str)] = client! {
     __init__ _version addresses background backlog by_name calls children client connection data errors exiting forms function futures
     generators groups initializer inner_imports inspection kinds manifest mapping modules nested notebook open_maps outcomes pickler
-    pickling progress registration states task_ids tasks tls tracking unchanged
+    pickling pool_errors progress registration states task_ids tasks tls tracking unchanged
 };
 
 /// The environment variable that passes the source to Python. A command-line argument would clutter the process list.

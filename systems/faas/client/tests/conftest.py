@@ -119,14 +119,14 @@ def run_script(tmp_path):
     The script can use `client`, which is a Client for the given URL.
     """
 
-    def run(url, text):
+    def run(url, text, status=0):
         script = tmp_path / "script.py"
         script.write_text(f"import ringwise\nclient = ringwise.Client({url!r})\n{textwrap.dedent(text)}")
         env = {**os.environ, "PYTHONPATH": os.path.dirname(os.path.dirname(ringwise.__file__))}
         done = subprocess.run(
             [sys.executable, script], env=env, capture_output=True, text=True, timeout=120, check=False
         )
-        assert done.returncode == 0, done.stderr
+        assert done.returncode == status, done.stderr
         return done.stdout
 
     return run

@@ -169,17 +169,55 @@ def test_cancel_futures_cancels_accepted_tasks_in_the_service(client, gate):
     assert running.result(60) == "ended"
 
 
-@pytest.mark.parametrize("options", [{}, {"wait": False}, {"cancel_running": True}])
+@pytest.mark.parametrize("options", [{}, {"cancel_running": True}])
 def test_cancel_futures_cancels_calls_that_outlast_the_grace_period(ours, gate, monkeypatch, caplog, options):
     is_at_once = "cancel_running" in options
     monkeypatch.setattr(tracking, "GRACE_SECONDS", 3600 if is_at_once else 0.1)
     running = ours.submit(wait_for, gate.name)
     eventually(running.running)
     ours.shutdown(cancel_futures=True, **options)
-    assert "wait" in options or running.cancelled()
-    eventually(running.cancelled)
+    assert running.cancelled()
     assert caplog.text.count("cancel_running=False") == (not is_at_once)
     eventually(lambda: ours.service()["tasks"]["running"] == 0)
+
+
+def test_cancel_futures_without_waiting_spares_running_calls(ours, gate, monkeypatch):
+    monkeypatch.setattr(tracking, "GRACE_SECONDS", 0)
+    running = ours.submit(wait_for, gate.name)
+    eventually(running.running)
+    ours.shutdown(wait=False, cancel_futures=True)
+    assert not concurrent.futures.wait([running], 0.1).done
+    gate.close()
+    assert running.result(60) == "ended"
+
+
+def test_a_future_can_follow_the_cancellation_by_another_client(ours):
+    future = ringwise.Client(ours.url, follow_cancellations=True).function(abs, delay=3600).submit(1)
+    assert ours.future(future.task_id).cancel()
+    eventually(future.cancelled)
+
+
+class Unloadable:
+    def __reduce__(self):
+        return divmod, (1, 0)
+
+
+@pytest.mark.parametrize(
+    ("call", "released"),
+    [
+        ((os._exit, 1), RuntimeError),
+        ((exec, "import faulthandler, os; faulthandler.disable(); os.abort()"), RuntimeError),
+        ((id, Unloadable()), RuntimeError),
+        ((Unloadable,), ringwise.RemoteError),
+        ((eval, "[(item for item in ())]"), RuntimeError),
+    ],
+)
+def test_a_failure_has_the_types_of_the_pool_and_of_earlier_releases(ours, call, released):
+    with concurrent.futures.ProcessPoolExecutor(1) as pool:
+        expected = type(pool.submit(*call).exception(60))
+    error = ours.submit(*call).exception(60)
+    assert isinstance(error, expected) and isinstance(error, released)
+    assert ours.submit(abs, -1).result(60) == 1
 
 
 def test_a_task_that_another_client_cancels_fails(ours):

@@ -121,6 +121,17 @@ def test_a_map_keeps_no_result_alive(ours):
         ("with client: results = client.map(abs, iter(range(300)))", 300),
         ("results = client.map(abs, iter(range(50))); next(results)", 50),
         ("results = client.map(abs, iter(range(50))); client.flush(); os._exit(0)", 50),
+        ("results = client.map(abs, range(300)); next(results)", 300),
+        ("results = client.map(abs, range(300)); client.flush(); os._exit(0)", 300),
+        ("os.wait() if os.fork() else os._exit(not (kept := client.map(abs, range(300))))", 300),
+        ("os.wait() if os.fork() else os._exit(not (kept := client.map(abs, iter(range(50)))))", 50),
+        (
+            (
+                "ringwise.mapping.UNREAD_TASKS_MAX = 20; "
+                "ringwise.Client(client.url, wait_at_exit=True).map(abs, iter(range(300)))"
+            ),
+            300,
+        ),
         ("os.wait() if os.fork() else os._exit(not client.map(abs, iter(range(300))))", 300),
     ],
 )
@@ -137,11 +148,52 @@ def test_every_call_of_an_unread_map_is_submitted(ours, run_script, text, count)
         "client.map(abs, range(50), buffersize=2)",
         "results = client.map(abs, iter(int, 1)); next(results)",
         "client.map(abs, iter(int, 1)).close()",
-        "client.map(abs, (1 / number for number in range(-20, 20)))",
     ],
 )
 def test_the_exit_reports_an_incomplete_map(service, run_script, text):
     assert "did not run" in run_script(service.url, f"{SMALL_LIMITS}        {text}")
+
+
+@pytest.mark.parametrize("items", ["(1 / number for number in range(-20, 20))", "iter(int, 1)"], ids=["bad", "endless"])
+def test_a_map_that_loses_calls_fails_the_exit_after_its_cleanup(service, run_script, items):
+    program = f"""{SMALL_LIMITS}
+        ringwise.mapping.UNPACED_TASKS_MAX, ringwise.mapping.UNREAD_TASKS_MAX = 10, 30
+        atexit.register(print, "later handler")
+        atexit.unregister(ringwise.client._at_exit)
+        atexit.register(ringwise.client._at_exit)
+        client.map(abs, {items})
+    """
+    output = run_script(service.url, program, status=120)
+    assert "did not run" in output and output.endswith("later handler\n")
+
+
+def test_a_failing_map_does_not_keep_shutdown_from_finishing_the_others(service):
+    client = ringwise.Client(service.url)
+    before = accepted(client)
+    with pytest.raises(ZeroDivisionError), client:
+        bad = client.map(abs, (1 / number for number in range(-10, 1)))
+        good = client.map(abs, range(50))
+    assert accepted(client) - before == 60 and not client._unfinished
+    assert list(good) == list(range(50))
+    with pytest.raises(ZeroDivisionError):
+        list(bad)
+
+
+def test_an_unread_map_needs_no_worker_to_exit(start, run_script):
+    url = start().url
+    run_script(url, f"{SMALL_LIMITS}        client.function(abs, queue='nobody').map(iter(range(300)))")
+    assert accepted(ringwise.Client(url)) == 300
+
+
+def test_an_unread_map_waits_for_a_lost_service_only_once(start, run_script):
+    service = start()
+    program = f"""{SMALL_LIMITS}
+        ringwise.connection.AWAY_SECONDS_MAX = 0
+        results = client.map(abs, range(300))
+        client.submit(abs, 0).result()
+        os.kill({service.process.pid}, 9)
+    """
+    assert "a map failed after 14 tasks" in run_script(service.url, program, status=120)
 
 
 @pytest.mark.parametrize("option", ["delay=3600", "queue='nobody'"])

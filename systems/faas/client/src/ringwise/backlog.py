@@ -8,6 +8,7 @@ items at once, and keeps their pickles in a temporary file. Any items after thos
 from __future__ import annotations
 
 import collections
+import contextlib
 import itertools
 import marshal
 import time
@@ -26,6 +27,8 @@ FILE_BYTES_MAX, KEPT_BYTES_MAX = 256 << 20, 32 << 20
 BLOCK_BYTES = 256 << 10
 # The approximate memory of a `PickledCall` without its contents.
 CALL_BYTES = 250
+# A program that maps over more items, such as `range(10**12)`, probably means to read only the first results.
+SHORT_ITEMS_MAX = 10_000_000
 
 
 class Spool:
@@ -94,6 +97,9 @@ class Backlog:
         self.is_endless = all(isinstance(each, (itertools.count, itertools.cycle)) for each in iterables)
         self.is_complete = False
         """Whether the iterables have been read to their end."""
+        self.is_short = False
+        """Whether all calls can be submitted at once. Only `read_ahead` sets it, so a `buffersize` is respected."""
+        self.iterables = iterables
         self.ready: collections.deque[tuple[PickledCall, int]] = collections.deque()
         """The next calls, each with its number of items. See `refill`."""
         self.spool: Spool | None = None
@@ -116,6 +122,7 @@ class Backlog:
         except Exception as error:  # noqa: BLE001 (`refill` raises it)
             if self.unpickled is None:  # A failure to pickle may be transient, so `_read` tries again.
                 self.error = error
+        self.is_short = self.is_complete or self.error is not None or any(map(_is_short, self.iterables))
 
     def refill(self) -> bool:
         """Adds calls to `ready`, which must be empty. Returns False if there are no more."""
@@ -147,6 +154,12 @@ class Backlog:
 def is_sized(iterables: tuple[Iterable[Any], ...]) -> bool:
     """Whether one of the iterables has a length, so that a `map` over them is finite."""
     return any(isinstance(iterable, Sized) for iterable in iterables)
+
+
+def _is_short(iterable: Any) -> bool:
+    with contextlib.suppress(Exception):  # Wrappers such as tqdm have a `__len__` that fails for a generator.
+        return len(iterable) <= SHORT_ITEMS_MAX
+    return False
 
 
 def _chunks(items: Iterator[tuple[Any, ...]], size: int) -> Iterator[tuple[Any, ...]]:

@@ -60,6 +60,7 @@ class Client(concurrent.futures.Executor, Tracker):
     With `lazy_results`, a result above 256 KiB stays in the service until the program reads it or calls `shutdown`.
     With `outlast_outages`, futures stay pending instead of failing when the service has not responded for a minute.
     With `early_ids`, a future has its `task_id` before the service has the task.
+    With `follow_cancellations`, a future is cancelled instead of failing when another client cancels its task.
 
     The program's exit waits for futures with callbacks unless their tasks cannot start soon, and briefly for all futures
     after `shutdown`. With `wait_at_exit=True`, both waits are unlimited. With `False`, it waits for no future.
@@ -81,6 +82,7 @@ class Client(concurrent.futures.Executor, Tracker):
         outlast_outages: bool = False,
         wait_at_exit: bool | None = None,
         early_ids: bool = False,
+        follow_cancellations: bool = False,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[Any] = (),
     ) -> None:
@@ -91,6 +93,7 @@ class Client(concurrent.futures.Executor, Tracker):
         self.url = self._service.url
         self._has_lazy_results = lazy_results
         self._has_early_ids = early_ids
+        self._follows_cancellations = follow_cancellations
         # The waits of a task are bounded by its timeout, and the task must survive a restart of the service.
         self._service.outlasts_outages = outlast_outages or self._is_relayed
         self._waits_at_exit = self._is_relayed or wait_at_exit
@@ -222,6 +225,7 @@ class Client(concurrent.futures.Executor, Tracker):
             if name is not None:
                 self._hand_over(calls)
             elif self._may_exit_abruptly():
+                calls.submit_before_abrupt_exit()
                 for future in calls.futures:
                     self._submissions.wait_until_sent(future, until)
         except BaseException:
@@ -266,8 +270,8 @@ class Client(concurrent.futures.Executor, Tracker):
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False, cancel_running: bool | None = None) -> None:
         """Stops accepting new calls. With `cancel_futures`, also cancels the unfinished tasks.
 
-        Tasks that have started get 10 seconds to end, and are then cancelled with a warning. `cancel_running=True`
-        cancels them at once, and `cancel_running=False` lets them finish, as a process pool does.
+        Running tasks continue, but `wait` cancels them with a warning after 10 seconds. `cancel_running=True` cancels
+        them at once, and `cancel_running=False` always lets them finish, as a process pool does.
         With `wait`, this method blocks until all futures are done and their callbacks have run. If the service is
         unavailable for a minute during that wait, the unfinished futures fail with NoServiceError.
         """
@@ -277,19 +281,21 @@ class Client(concurrent.futures.Executor, Tracker):
                 self.cancel_all()
             elif cancel_futures:
                 self._cancel_pending()
-                if cancel_running is None:
-                    self._begin_grace()
-            self._maps.submit_rest()
+                if wait and cancel_running is None:
+                    self._cancel_after_grace()
+            failure = self._maps.submit_rest()
             if wait:
-                self._end_grace()
                 self._wait_for(self._awaited_at_exit())
                 self._download_unread()
+            if failure:
+                raise failure
         except NoServiceError as error:
             self._give_up(error)
         except KeyboardInterrupt:
             self._on_interrupt()
             raise
-        self._states.close()
+        finally:
+            self._states.close()
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> None:
         # After Ctrl-C, do not wait for the remaining tasks.

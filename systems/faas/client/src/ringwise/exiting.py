@@ -1,4 +1,4 @@
-"""Decides how long a program's exit waits for each future, unless the client has `wait_at_exit`.
+"""Decides how long a program's exit waits for each future, and makes the exit fail if a map has lost calls.
 
 A callback is lost if the program exits first, so the exit waits for it. The exception is a task that will not start
 soon, which could keep the program alive for days. A task without a callback loses nothing by outliving the program.
@@ -6,9 +6,11 @@ soon, which could keep the program alive for days. A task without a callback los
 
 from __future__ import annotations
 
+import sys
 import time
 from typing import Any
 
+from . import nested
 from .futures import TaskFuture
 from .inspection import STAGES_MAX
 from .states import States
@@ -21,6 +23,30 @@ DELAY_SECONDS_MAX = 60.0
 NO_WORKER_SECONDS_MAX = 10.0
 # The pause before the next status request, after a task turned out to be worth waiting for.
 CHECK_SECONDS = 0.5
+
+
+def fail_exit() -> None:
+    """Makes the program exit with status 120, unless it is a task, whose process belongs to the worker.
+
+    An exit handler cannot set the status, and `os._exit` would skip other handlers and lose buffered writes. However,
+    Python exits with 120 after its complete cleanup if the last flush of a standard stream fails; see `sys.exit`.
+    """
+    if nested.RELAY is None and not isinstance(sys.stderr, _FailsLastFlush):
+        sys.stderr = _FailsLastFlush(sys.stderr)
+
+
+class _FailsLastFlush:
+    def __init__(self, stream: Any) -> None:
+        self._stream = stream
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)
+
+    def flush(self) -> None:
+        self._stream.flush()
+        if sys.is_finalizing():
+            sys.stderr = self._stream
+            raise OSError("a map has lost calls")
 
 
 class ExitPolicy:

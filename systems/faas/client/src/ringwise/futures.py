@@ -30,7 +30,7 @@ else:  # Before Python 3.9 `Future` was not generic.
 class Owner:
     """The interface that a future needs from its client."""
 
-    _has_lazy_results = _has_early_ids = False
+    _has_lazy_results = _has_early_ids = _follows_cancellations = False
 
     def cancel_task(self, future: TaskFuture[Any]) -> None:
         """Cancels the future's task, whether it is queued or running."""

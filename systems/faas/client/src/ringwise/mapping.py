@@ -7,6 +7,7 @@ import concurrent.futures
 import contextlib
 import functools
 import math
+import sys
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
@@ -23,8 +24,13 @@ from .progress import DRAW_SECONDS, Progress
 # How many tasks are submitted ahead of the results that have been read. The lower limit, which keeps several hundred
 # slots busy, is for iterables without a length, because they may be slow or infinite.
 AHEAD_MAX, UNSIZED_AHEAD_MAX = 100_000, 4096
+# The name of the lower limit in release 3780d8d. The smaller value applies.
+CHUNKS_AHEAD_MIN = UNSIZED_AHEAD_MAX
 # Beyond those tasks, `map` reads this many times `UNSIZED_AHEAD_MAX` items into its backlog before it returns.
 BACKLOG_FACTOR = 64
+# An unread map over an iterable without a length may be endless. After the first number of tasks, it waits for the
+# workers to keep up, which bounds its memory. After the second, it fails, unless the client has `wait_at_exit=True`.
+UNPACED_TASKS_MAX, UNREAD_TASKS_MAX = 200_000, 1_000_000
 
 
 class Late(Exception):
@@ -64,12 +70,16 @@ def tasks_ahead(iterables: tuple[Iterable[Any], ...], chunksize: int, buffersize
     if chunksize < 1:
         raise ValueError("chunksize must be at least 1")
     if not buffersize:
-        return AHEAD_MAX if is_sized(iterables) else UNSIZED_AHEAD_MAX
+        return AHEAD_MAX if is_sized(iterables) else _unsized_ahead()
     if not isinstance(buffersize, int):
         raise TypeError("buffersize must be an integer or None")
     if buffersize < 1:
         raise ValueError("buffersize must be at least 1, or None")
     return buffersize
+
+
+def _unsized_ahead() -> int:
+    return min(UNSIZED_AHEAD_MAX, CHUNKS_AHEAD_MIN)
 
 
 class Calls:
@@ -104,12 +114,28 @@ class Calls:
         """Fills the backlog, and promises to run all calls. It leaves most of the map's timeout for the results."""
         if self.backlog and not self.error:
             self.runs_to_end = True
-            self.backlog.read_ahead(BACKLOG_FACTOR * UNSIZED_AHEAD_MAX // self.size + 1, self._seconds_left() / 4)
+            self.backlog.read_ahead(BACKLOG_FACTOR * _unsized_ahead() // self.size + 1, self._seconds_left() / 4)
 
     def is_read_ahead(self) -> bool:
         """Whether the remaining calls can be submitted without using the program's iterables."""
         backlog = self.backlog
         return backlog is not None and backlog.is_complete
+
+    def is_short(self) -> bool:
+        """Whether calls remain, and all of them can be submitted at once."""
+        backlog = self.backlog
+        return backlog is not None and backlog.is_short
+
+    def submit_before_abrupt_exit(self) -> None:
+        """Submits the remaining calls now, for a process that may end without running its exit handlers."""
+        if self.is_short():
+            self.submit_next(sys.maxsize)
+        elif self.backlog and self.runs_to_end and not self.backlog.is_endless:
+            LOG.warning(
+                "the input of a map may be endless, so only %d tasks were submitted; read or drop its iterator "
+                "before this child process ends, or pass a list",
+                self.submitted,
+            )
 
     def submit_next(self, count: int) -> None:
         """Submits up to `count` more tasks."""
@@ -130,42 +156,50 @@ class Calls:
                 if not self.backlog:  # Another thread has called `abort`, and may have missed this future.
                     future.cancel()
 
-    def submit_rest(self, is_final: bool = False) -> None:
+    def submit_rest(self, is_final: bool = False, is_unlimited: bool = False) -> None:
         """Submits the calls whose results the program has not asked for. With `is_final`, it never will.
 
         If the items may be endless and the program can still read the results, this stops after `AHEAD_MAX` tasks.
+        If it cannot, this raises RuntimeError after `UNREAD_TASKS_MAX` tasks, unless `is_unlimited` is set.
         """
         with self.lock:
             backlog = self.backlog
-            if not backlog or not (self.runs_to_end or backlog.is_complete):
+            if not backlog or not (self.runs_to_end or backlog.is_short):
                 return
-            is_finite = backlog.is_sized or backlog.is_complete
-            is_unreadable = self.is_dropped or (is_final and not backlog.is_complete)
-            if not is_finite and (backlog.is_endless or not is_unreadable):
+            is_finite = backlog.is_sized or backlog.is_short
+            is_unreadable = self.is_dropped or (is_final and self.runs_to_end and not backlog.is_complete)
+            if is_unreadable and not backlog.is_endless:
+                self._submit_and_forget(is_finite, math.inf if is_finite or is_unlimited else UNREAD_TASKS_MAX)
+            elif is_finite:
+                self.submit_next(sys.maxsize)
+            else:
                 self.submit_next(AHEAD_MAX)
                 self.runs_to_end = self.runs_to_end and not backlog.is_endless
                 if self.backlog:
                     LOG.warning("a map was stopped after %d tasks, and continues if it is read", self.submitted)
-                return
-            if not is_finite:
-                LOG.warning("running all items of an unread map; if they are endless, pass buffersize to map")
-            if is_unreadable:
-                self._submit_and_forget(is_finite)
-            while self.backlog and not self.error:
-                self.submit_next(AHEAD_MAX)
+            if self.backlog and self.error and (is_final or self.is_dropped):
+                raise self.error  # The map has timed out, and its iterator will never report that.
 
-    def _submit_and_forget(self, is_finite: bool) -> None:
-        """Submits all calls without keeping their results. Endless items must not outrun the workers."""
+    def _submit_and_forget(self, is_finite: bool, tasks_max: float) -> None:
+        """Submits all calls without keeping their results."""
+        self.is_dropped = True
         while self.backlog and not self.error:
-            if not is_finite and self.futures:
+            if self.submitted > tasks_max:
+                raise RuntimeError(
+                    f"an unread map still had items after {self.submitted} tasks: pass buffersize to map if they are "
+                    "endless, or use Client(wait_at_exit=True) to run them all"
+                )
+            if not is_finite and self.submitted > UNPACED_TASKS_MAX and self.futures:
                 with contextlib.suppress(concurrent.futures.CancelledError):
-                    if isinstance(error := self.futures[0].exception(), NoServiceError):
-                        raise error
-            self.is_dropped = True
+                    self.futures[0].exception()
             self.futures.clear()
-            self.submit_next(UNSIZED_AHEAD_MAX)
+            self.submit_next(_unsized_ahead())
             if self.futures:
-                self.futures[-1]._owner._wait_until_sent(self.futures[-1])
+                last = self.futures[-1]
+                last._owner._wait_until_sent(last)
+                if not last._is_accepted and isinstance(last._exception, NoServiceError):
+                    self.error = last._exception  # Each further batch would wait for its own timeout.
+                    raise self.error
 
     def abort(self, error: BaseException | None) -> None:
         """Discards the calls that have not been submitted."""

@@ -58,11 +58,8 @@ def deliver(future: TaskFuture[Any], report: dict[str, Any], connection: Connect
     if report["status"] == "UNKNOWN":
         return fail(future, forgotten(future._id, report.get("error")))
     # If another client cancels a task, the submitter's future fails, because its program expects an outcome.
-    if (
-        report.get("error") == CANCELLED
-        and not report.get("traceback")
-        and (future._is_detached or future._is_withdrawn)
-    ):
+    is_expected = future._is_detached or future._is_withdrawn or future._owner._follows_cancellations
+    if is_expected and report.get("error") == CANCELLED and not report.get("traceback"):
         future.output = report.get("output") or ""
         future.cancel()
     if future.done():
@@ -79,7 +76,16 @@ def deliver(future: TaskFuture[Any], report: dict[str, Any], connection: Connect
     except NoServiceError:
         raise
     except BaseException as error:  # noqa: BLE001 (unpickling can run arbitrary code)
-        fail(future, error)
+        fail(future, _as_in_pool(error))
+
+
+def _as_in_pool(error: BaseException) -> BaseException:
+    if type(error) in (RuntimeError, RemoteError):
+        with contextlib.suppress(RuntimeError):  # An exiting interpreter refuses to import the pool's module.
+            from .pool_errors import converted
+
+            return converted(error)
+    return error
 
 
 def _exception(future: TaskFuture[Any], report: dict[str, Any], connection: Connection) -> BaseException:
@@ -89,7 +95,7 @@ def _exception(future: TaskFuture[Any], report: dict[str, Any], connection: Conn
     if future.cause:  # The traceback belongs to another task, which the message names.
         future.traceback_text = f"{message}\n{future.traceback_text}"
     contents = download(report.get("data") or [], connection)
-    return remote_exception(report["result"], contents, message, future.traceback_text)
+    return _as_in_pool(remote_exception(report["result"], contents, message, future.traceback_text))
 
 
 def _value(report: dict[str, Any], connection: Connection) -> Any:

@@ -27,7 +27,8 @@ from .tasks import SENDS_MAX, Cancellations, Results, Submissions
 
 # How long cancellation waits for the service to confirm.
 CANCEL_FLUSH_SECONDS_MAX = 3.0
-# By default, `shutdown(cancel_futures=True)` gives running tasks this long to end before it cancels them too.
+# How long `shutdown(cancel_futures=True)` waits for running tasks before it cancels them too. Programs of two releases
+# rely on that call to stop tasks that never end.
 GRACE_SECONDS = 10.0
 
 
@@ -49,10 +50,8 @@ class Tracker(Owner):
         self._unfinished: dict[TaskFuture[Any], Call | None] = {}
         # The completed calls of `submit` whose large results were left in the service.
         self._deferred: weakref.WeakSet[TaskFuture[Any]] = weakref.WeakSet()
-        self._maps = OpenMaps()
+        self._maps = OpenMaps(is_unlimited=bool(self._waits_at_exit))
         self._is_finishing = False
-        # The time at which the tasks that `shutdown(cancel_futures=True)` has spared are cancelled.
-        self._grace_until: float | None = None
         self._states = States(self._service)
         self._results = Results(self._service, self._resubmit)
         self._submissions = Submissions(self._service, self._on_accepted)
@@ -219,27 +218,17 @@ class Tracker(Owner):
         except ServiceError as error:
             LOG.warning("%d tasks could not be cancelled: %s", len(accepted), error)
 
-    def _begin_grace(self) -> None:
-        if self._grace_until is None:
-            self._grace_until = time.monotonic() + GRACE_SECONDS
-            with contextlib.suppress(RuntimeError):  # The interpreter is exiting, and `_finish` ends the period.
-                threading.Thread(target=self._end_grace, name="ringwise shutdown", daemon=True).start()
-
-    def _end_grace(self) -> None:
-        """Waits for the spared tasks until the grace period is over, if there is one, and cancels the rest."""
-        until = self._grace_until
-        if until is None or current_queue() is not None:
+    def _cancel_after_grace(self) -> None:
+        """Waits up to `GRACE_SECONDS` for the tasks that `_cancel_pending` has spared, and cancels the rest."""
+        if current_queue() is not None:  # A callback cannot wait.
             return
-        futures = [future for future in self._own_futures() if future._is_withdrawn]
-        with contextlib.suppress(NoServiceError):
-            self._wait_for(futures, lambda future: future.done() or time.monotonic() >= until)
-        with self._all_finished:  # Several threads may get here, and only the first logs the warning.
-            running = [future for future in futures if not future.done()]
-            if running and self._grace_until is not None:
-                advice = "pass cancel_running=False to let them finish"
-                LOG.warning("cancelling %d tasks that still run after shutdown; %s", len(running), advice)
-            self._grace_until = None
-        self._cancel(running)
+        until = time.monotonic() + GRACE_SECONDS
+        futures = self._own_futures()
+        self._wait_for(futures, lambda future: future.done() or time.monotonic() >= until)
+        if running := [future for future in futures if not future.done()]:
+            advice = "pass cancel_running=False to let them finish"
+            LOG.warning("cancelling %d tasks that still run after shutdown; %s", len(running), advice)
+            self._cancel(running)
 
     def _wait_for(
         self, futures: list[TaskFuture[Any]], gives_up: Callable[[TaskFuture[Any]], bool] = lambda _: False
@@ -302,7 +291,6 @@ class Tracker(Owner):
             self._maps.on_failure()
         self._is_finishing = True
         try:
-            self._end_grace()
             self._maps.finish()
             if self._waits_at_exit is not False:
                 self._wait_at_exit()
