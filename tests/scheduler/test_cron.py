@@ -12,7 +12,7 @@ import pytest
 from support.programs import SCHEDULER
 from support.systemd import boot, overlay
 
-pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("own_network")]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("own_network")]
 
 FILES = {
     "etc/environment": 'PATH=/ignored\nHOME=/ignored\nexport A=1\n  B="x y"\nC=a#b\nD="$A" # c\nOVERRIDDEN=no\n',
@@ -38,6 +38,7 @@ PROGRAMS = {
 PREPARE = """
 useradd --create-home --groups staff,users ann
 useradd --create-home bob
+useradd --expiredate 2001-01-01 expired
 chmod 666 /etc/cron.d/writable
 cp -a /etc/cron.d /original
 """

@@ -5,7 +5,7 @@ from support.process_tree import alive
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from scheduler.single import Single
+from scheduler.single import SENDMAIL, Single
 from scheduler.webhooks import receiver
 
 # The defaults that the import of release 6e15616 wrote.
@@ -18,7 +18,7 @@ AWAIT_GATE = "until test -e gate -o ! -e key; do sleep 0.1; done"
 
 @pytest.fixture
 def node():
-    with Single() as single:
+    with Single("--drain-timeout=2s") as single:
         yield single.serve()
 
 
@@ -87,3 +87,73 @@ def test_a_missing_sendmail_is_no_problem_without_mailto(node):
     node.run("run", "--wait", "mine")
     until(lambda: node.query("webhook")["pending"] == 0, "an empty outbox")
     assert node.status()["problems"] == []
+
+
+def set_sendmail(node, before="", after=""):
+    (node.home / "sendmail").write_text(f"#!/bin/sh\ncd {node.home}\n{before}\n{SENDMAIL}{after}\n")
+
+
+def start_gated_job(node):
+    move(node, f"touch began; {AWAIT_GATE}; echo kept")
+    node.run("run", "mine")
+    until((node.home / "began").exists, "the job")
+
+
+def await_output(node):
+    (node.home / "gate").touch()
+    until(lambda: node.take_mail().get_content() == "kept\n", "the output")
+
+
+def test_a_run_that_outlives_its_node_retries_its_mail(node):
+    set_sendmail(node, before="test $1 = -FCronDaemon && mkdir tried && exit 75")
+    start_gated_job(node)
+    node.processes[1].terminate()
+    node.processes[1].wait(WAIT_SECONDS_MAX)
+    await_output(node)
+
+
+def test_a_late_failure_of_sendmail_is_logged_and_retried(node):
+    set_sendmail(node, before=f"{AWAIT_GATE}; mkdir tried && exit 75")
+    move(node, "echo kept")
+    node.run("run", "--wait", "mine")
+    await_output(node)
+    until(lambda: "sendmail failed with status 75" in (node.home / "log-0").read_text(), "the warning")
+
+
+def test_an_unknown_recipient_is_reported_and_the_others_get_one_mail(node):
+    set_sendmail(node, after="exit 67")
+    move(node, "echo once", 'env.MAILTO = "ann,unknown"')
+    node.run("run", "--wait", "mine")
+    until(lambda: node.status()["problems"], "the problem")
+    assert len(list(node.home.glob("sendmail.mail.*"))) == 1
+
+
+@pytest.mark.root
+def test_the_leader_mails_for_a_user_who_cannot_run_sendmail(node):
+    move(node, "echo kept", 'user = "nobody"')
+    node.run("run", "--wait", "mine")
+    await_output(node)
+
+
+def test_a_script_appears_neither_in_the_process_list_nor_in_the_subject(node):
+    (node.home / "a.sh").write_text("true\nWORD=correct-horse\ncat /proc/$$/cmdline; echo\n")
+    node.apply(RELEASED + 'job.a = { file = "a.sh", interpreter = "sh" }')
+    node.run("run", "--wait", "a")
+    assert "correct-horse" not in node.take_mail().as_string()
+
+
+def test_mail_to_the_owner_counts_as_a_notification(node):
+    move(node, "true")
+    assert "Nobody is notified" not in node.run("status")
+    with Single("--sendmail=./missing") as other:
+        move(other.serve(), "true")
+        assert "Nobody is notified" in other.run("status")
+
+
+def test_a_run_outlives_up():
+    with Single() as cluster:
+        cluster.start(0, "up", "--port=0", "--workers=1", "--drain-timeout=2s")
+        start_gated_job(cluster)
+        cluster.processes[0].terminate()
+        cluster.processes[0].wait(WAIT_SECONDS_MAX)
+        await_output(cluster)

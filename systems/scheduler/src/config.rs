@@ -101,6 +101,8 @@ impl Config {
 pub struct Helpers {
     /// `None` if jobs must stay in their sandbox.
     pub launcher: Option<Launcher>,
+    /// Whether the machine had a `sendmail` when the node started.
+    pub has_sendmail: bool,
 }
 
 /// The process that starts jobs outside the node's supervisor.

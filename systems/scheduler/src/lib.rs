@@ -46,7 +46,7 @@ mod workspace;
 #[doc(hidden)]
 pub mod cron {
     pub use crate::config::{Helpers, Launcher};
-    pub use crate::job::cron_mail::{MAILED, NO_MAILER, is_plain_address};
+    pub use crate::job::cron_mail::{MAILED, NO_MAILER, REFUSED, is_plain_address};
     pub use crate::worker::cron::{Mail, NOTIFIER, OWN_PROGRAM, PROXY, Report, Request, Session};
     pub use crate::worker::mask::Mask;
 }

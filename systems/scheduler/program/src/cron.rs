@@ -23,7 +23,7 @@ mod session;
 mod shell;
 
 pub(crate) use environment::machine_variables;
-pub(crate) use launcher::start_launcher;
+pub(crate) use launcher::{SHARED_LAUNCHER, find_or_start_launcher};
 pub(crate) use sendmail::{find_sendmail, packaged_relay};
 
 use scheduler::cron::{NOTIFIER, OWN_PROGRAM, PROXY};

@@ -84,6 +84,10 @@ impl JobSettings {
         settings.has_exited = has_exited;
     }
 
+    pub(super) fn has_sendmail(&self) -> bool {
+        self.sendmail.clone().or_else(find_sendmail).is_some_and(|path| path.exists())
+    }
+
     pub(super) fn webhook_tls(&self) -> DialConfig {
         let mut config = DialConfig::default();
         config.ca.clone_from(&self.webhook_ca);

@@ -234,10 +234,9 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     settings.joined = registration.map(|registration| registration.members);
     settings.data_dir = Some(data.clone());
     let has_free_jobs = kind == NodeKind::Server && settings.allowed_users.is_none();
-    let launcher = has_free_jobs.then(|| crate::cron::start_launcher(locked_memory)).transpose();
-    let launcher =
-        launcher.map_err(|why| ExitError::machine(format!("cannot prepare for imported jobs: {why}")))?;
-    settings.cron_helpers = Some(scheduler::cron::Helpers { launcher });
+    let launcher = has_free_jobs.then(|| crate::cron::find_or_start_launcher(locked_memory)).transpose()?;
+    let has_sendmail = args.work.jobs.has_sendmail();
+    settings.cron_helpers = Some(scheduler::cron::Helpers { launcher, has_sendmail });
     settings.job_users = job_users;
     settings.tokens = Some(all_tokens);
     if let Some(file) = &args.work.auth_file {

@@ -8,7 +8,7 @@
 mod node_access;
 
 use super::cluster::ClusterNode;
-use super::{CLIENT_PORT, CLIENTS, WORKERS, Work, node, single};
+use super::{CLIENT_PORT, CLIENTS, WORKERS, Work, cron, node, single};
 use clap::Args;
 use cli::doctor;
 use cli::network::free_ports::{self, LASTING};
@@ -342,6 +342,7 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     if tokens.is_empty() {
         super::node::isolation::warn_of_root();
     }
+    let locked_memory = rustix::process::getrlimit(rustix::process::Resource::Memlock);
     doctor::before_start(1, CLIENTS)?;
     // The supervisor must be forked before any file is opened or any thread is started.
     let supervisor = ProcessSupervisor::fork(1)?;
@@ -359,9 +360,14 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
         client.into(),
         all.iter().map(|node| (node.name().into(), access.address(node))).collect(),
     );
+    let has_free_jobs = args.work.auth_file.is_none() || args.work.allow_unrestricted;
+    let launcher = has_free_jobs.then(|| cron::find_or_start_launcher(locked_memory)).transpose()?;
+    let shared =
+        launcher.map(|own| (cron::SHARED_LAUNCHER.into(), serde_json::json!(own).to_string().into()));
     for node in &all {
         let mut spec = node_spec(args, node, &founders, &directory, &key)?;
         spec.command.args.extend(access.arguments(node));
+        spec.command.env.extend(shared.clone());
         config.local_nodes.push(spec);
     }
     config.restart_after = (!args.no_restart).then_some(args.restart_after);

@@ -53,6 +53,7 @@ fn status(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let limit = call.number("limit")?.unwrap_or(LIMIT).min(LIMIT_MAX);
     let offset = call.number("offset")?.unwrap_or(0);
     let mut problems = node.problems(call.now);
+    let has_sendmail = node.settings.cron_helpers.as_ref().is_some_and(|helpers| helpers.has_sendmail);
     let overview = Overview::of(node, call);
     Ok(Answer::compute(move || {
         problems.extend(
@@ -68,7 +69,7 @@ fn status(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
         });
         let jobs: Value = jobs.collect();
         Ok(Answer::ok(
-            json!({"jobs": jobs, "count": names.len(), "problems": problems, "notifies": overview.notifies()}),
+            json!({"jobs": jobs, "count": names.len(), "problems": problems, "notifies": overview.notifies(has_sendmail)}),
         ))
     }))
 }
@@ -150,10 +151,11 @@ impl Overview {
     }
 
     /// Whether any failure would be reported to anyone.
-    fn notifies(&self) -> bool {
+    fn notifies(&self, has_sendmail: bool) -> bool {
         let mut schedules = self.definitions.files.values().flat_map(|file| file.contents.schedules.values());
         let has_receiver = |job: &JobSpec| {
-            job.variable("MAILTO").is_some_and(|to| !to.is_empty()) || job.options().notify.is_some()
+            let is_mailed = job.recipients().is_some() && (has_sendmail || job.variable("MAILTO").is_some());
+            is_mailed || job.options().notify.is_some()
         };
         self.secrets.contains(DEFAULT_WEBHOOK)
             || schedules.any(|schedule| schedule.notify.is_some())

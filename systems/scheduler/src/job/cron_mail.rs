@@ -6,6 +6,8 @@ use super::JobSpec;
 pub const MAILED: &str = "its output was passed to sendmail";
 /// See [`MAILED`].
 pub const NO_MAILER: &str = "its output was not mailed, because the machine has no sendmail";
+/// The leader reports a result with this note, but does not mail it again, because the other recipients may have the mail.
+pub const REFUSED: &str = "sendmail refused a recipient of its output";
 
 /// Follows a recipient that no `MAILTO` names. As under cron, a missing `sendmail` is then not a problem.
 pub(crate) const IMPLIED: &str = " (the job's user)";
@@ -32,10 +34,12 @@ impl JobSpec {
         let value = |name, default| self.variable(name).filter(|text| !text.is_empty()).unwrap_or(default);
         let from = self.variable("MAILFROM").filter(|from| is_plain_address(from));
         let host = host.split('.').next().unwrap_or_default();
+        // The text of a script may contain passwords.
+        let command = self.program.lines().next().unwrap_or_default();
         let fixed = [
             format!("From: {}", from.unwrap_or("root (Cron Daemon)")),
             format!("To: {to}"),
-            format!("Subject: Cron <{}@{host}> {}", value("LOGNAME", "root"), self.program),
+            format!("Subject: Cron <{}@{host}> {command}", value("LOGNAME", "root")),
             "MIME-Version: 1.0".into(),
             format!("Content-Type: {}", value("CONTENT_TYPE", "text/plain; charset=UTF-8")),
             format!("Content-Transfer-Encoding: {}", value("CONTENT_TRANSFER_ENCODING", "8bit")),

@@ -1,7 +1,7 @@
 //! Sends notifications as mail, through the machine's `sendmail`.
 
 use crate::config::Settings;
-use crate::job::cron_mail::IMPLIED;
+use crate::job::cron_mail::{IMPLIED, REFUSED};
 use crate::job::secrets::check_addresses;
 use crate::job::{JobId, JobResult};
 use crate::state_machine::JobStore;
@@ -71,6 +71,9 @@ impl Mailer {
         let from = body["from"].as_str().filter(|from| check_addresses(from).is_ok());
         let job = body["job"].as_str().and_then(JobId::parse).and_then(|id| store.job(id));
         let result = job.filter(|job| body["attempt"] == job.attempt).and_then(|job| job.result.as_ref());
+        if body["event"] == "output" && result.is_some_and(|result| result.note.as_deref() == Some(REFUSED)) {
+            return self.finished.push((notification, Err(Failure::Permanent(REFUSED.into()))));
+        }
         let (program, arguments): (_, Vec<&str>) = if settings.cron_helpers.is_some() {
             (OWN_PROGRAM, [NOTIFIER, &settings.sendmail].into_iter().chain(from).collect())
         } else {

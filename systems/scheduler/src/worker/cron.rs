@@ -91,8 +91,10 @@ impl Cron {
     /// If the job is an imported command line, makes `command` start its proxy, and returns the proxy's input.
     pub(super) fn adapt(&self, spec: &JobSpec, command: &mut Command) -> Option<Request> {
         let [shell] = &spec.interpreter[..] else { return None };
-        let is_shell = shell.ends_with("sh") || spec.variable("SHELL") == Some(shell);
-        if !is_shell || !spec.args.is_empty() || !spec.is_imported() {
+        // A script for another interpreter stays a file, because all users can read the argument of `-c`.
+        let is_command =
+            spec.variable("SHELL") == Some(shell) || (shell.ends_with("sh") && !spec.program.contains('\n'));
+        if !is_command || !spec.args.is_empty() || !spec.is_imported() {
             return None;
         }
         let options = spec.options();

@@ -1,11 +1,15 @@
 //! The launcher starts a runner for each connection from a proxy. It starts with the first imported job, and exits with its node.
+//! The nodes of `scheduler up` share the launcher of that process, because its supervisor kills all descendants of a node.
 
 use super::{LAUNCHER, RUNNER, duplicate, helper, read_message, write_message};
+use cli::process::logs::{self, Level};
 use nix_process::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix_process::sys::signal::{SigSet, SigmaskHow};
 use nix_process::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use reactor::ExitError;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use scheduler::cron::Launcher;
+use std::io::BufRead as _;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
@@ -16,9 +20,21 @@ use std::{io, thread};
 /// The variable that passes the token to a runner.
 pub(super) const TOKEN: &str = "TOKEN";
 
-/// Starts a thread that runs the launcher on demand. `locked_memory` is the limit that the node had before it raised it. The socket is
-/// abstract, so that neither a full disk nor a cleaner of temporary files affects it.
-pub(crate) fn start_launcher(locked_memory: Rlimit) -> io::Result<Launcher> {
+/// The variable in which `scheduler up` passes its launcher to its nodes, as JSON.
+pub(crate) const SHARED_LAUNCHER: &str = "SCHEDULER_CRON_LAUNCHER";
+
+/// Returns the launcher of `scheduler up`, or else a new one. `locked_memory` is the limit that this process had before it raised it.
+pub(crate) fn find_or_start_launcher(locked_memory: Rlimit) -> Result<Launcher, ExitError> {
+    let launcher = match std::env::var(SHARED_LAUNCHER) {
+        Ok(json) => read_message(&mut json.as_bytes()),
+        Err(_) => start(locked_memory),
+    };
+    launcher.map_err(|why| ExitError::machine(format!("cannot prepare for imported jobs: {why}")))
+}
+
+/// Starts a thread that runs the launcher on demand. The socket is abstract, so that neither a full disk nor a cleaner of temporary
+/// files affects it.
+fn start(locked_memory: Rlimit) -> io::Result<Launcher> {
     let random = || cli::options::random::<16>().map(|bytes| data_encoding::HEXLOWER.encode(&bytes));
     let launcher = Launcher { socket: format!("ringwise-cron-{}", random()?), token: random()? };
     let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(&launcher.socket)?)?;
@@ -37,12 +53,15 @@ pub(crate) fn start_launcher(locked_memory: Rlimit) -> io::Result<Launcher> {
     started.map(|_| launcher)
 }
 
-/// Runs the launcher until it dies.
+/// Runs the launcher until it dies, and logs the warnings of its runners.
 fn supervise(listener: &UnixListener, token: &str, locked_memory: Rlimit) -> io::Result<()> {
     let (input, held_open) = io::pipe()?;
     write_message(&held_open, &(token, locked_memory.current, locked_memory.maximum))?;
+    let (warnings, stderr) = io::pipe()?;
+    let warnings = io::BufReader::new(warnings).lines().map_while(Result::ok);
+    thread::Builder::new().spawn(|| warnings.for_each(|line| logs::say(Level::Warn, &line)))?;
     let mut command = helper(LAUNCHER);
-    command.stdin(input).stdout(duplicate::<OwnedFd>(listener)?).stderr(Stdio::null());
+    command.stdin(input).stdout(duplicate::<OwnedFd>(listener)?).stderr(stderr);
     let status = command.current_dir("/").process_group(0).status()?;
     status.code().map_or(Ok(()), |_| Err(io::Error::other("the launcher has failed")))
 }

@@ -4,7 +4,7 @@ use super::sendmail::{self, Envelope, MAIL_BYTES_MAX};
 use super::shell::{Shell, signal_descendants};
 use super::{NOT_STARTED, duplicate, launcher, read_message, write_message};
 use nix_process::sys::signal::Signal;
-use scheduler::cron::{MAILED, Mail, Mask, NO_MAILER, Report, Request, Session};
+use scheduler::cron::{MAILED, Mail, Mask, NO_MAILER, REFUSED, Report, Request, Session};
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -15,9 +15,11 @@ use std::time::Duration;
 /// The pause between rounds of SIGKILL. One round can miss a process that has just been forked.
 const KILL_EVERY: Duration = Duration::from_millis(50);
 
-/// A job ends without waiting any longer for `sendmail`. If the mail fails later, the runner retries it after these pauses.
+/// A job ends without waiting any longer for `sendmail`.
 const MAIL_WAIT_MAX: Duration = Duration::from_secs(2);
-const RETRY_AFTER_S: [u64; 4] = [10, 60, 600, 3000];
+
+/// The pauses between the attempts at a mail that the leader cannot take over. The mail is dropped after the last attempt.
+const RETRY_AFTER_S: [u64; 5] = [1, 10, 60, 600, 3000];
 
 static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 static HAS_ENDED: AtomicBool = AtomicBool::new(false);
@@ -35,30 +37,24 @@ pub(super) fn run() -> io::Result<i32> {
     let send = |bytes: &[u8]| drop((&proxy).write_all(&[&bytes.len().to_ne_bytes(), bytes].concat()));
     let finish = |report: &Report| {
         send(&[]);
-        let _ = write_message(&proxy, report);
+        write_message(&proxy, report).is_ok()
     };
     let mut shell = Shell::start(&request).inspect_err(|why| {
-        finish(&Report { exit: NOT_STARTED, signal: None, note: Some(why.to_string()) })
+        finish(&Report { exit: NOT_STARTED, signal: None, note: Some(why.to_string()) });
     })?;
     std::thread::Builder::new().spawn(move || obey(control))?;
     let mut spool = request.mail.as_ref().map(|mail| Spool::new(mail, &request));
-    let mut report = shell.wait(&IS_STOPPING, |bytes| {
+    let report = shell.wait(&IS_STOPPING, |bytes| {
         spool.iter_mut().for_each(|spool| spool.add(bytes, false));
         send(bytes);
     })?;
     HAS_ENDED.store(true, SeqCst);
     let discarding = shell.discard_output();
-    std::thread::scope(|scope| {
-        if let Some(spool) = spool.filter(|_| !IS_STOPPING.load(SeqCst)) {
-            let (sender, note) = mpsc::sync_channel(0);
-            let session = &request.session;
-            let _ = std::thread::Builder::new().spawn_scoped(scope, move || spool.send(session, &sender));
-            let is_slow = |why| why == mpsc::RecvTimeoutError::Timeout;
-            report.note =
-                note.recv_timeout(MAIL_WAIT_MAX).unwrap_or_else(|why| is_slow(why).then(|| MAILED.into()));
-        }
-        finish(&report);
-    });
+    let finish = |note: Option<&str>| finish(&Report { note: note.map(str::to_owned), ..report });
+    match spool.filter(|_| !IS_STOPPING.load(SeqCst)).and_then(Spool::close) {
+        Some((mail, file)) => deliver(mail, &file, &request.session, &finish),
+        None => _ = finish(None),
+    }
     std::thread::Builder::new()
         .spawn(|| while nix_process::sys::wait::wait() != Err(nix_process::errno::Errno::ECHILD) {})?;
     let _ = discarding?.join();
@@ -101,30 +97,49 @@ impl<'a> Spool<'a> {
         });
     }
 
-    /// Sends the mail, and passes the note for the result to `result`. Without a note, the leader mails any output, with retries.
-    fn send(mut self, session: &Session, result: &mpsc::SyncSender<Option<String>>) -> io::Result<()> {
+    /// Returns the complete mail, unless the job has printed nothing or its output did not fit.
+    fn close(mut self) -> Option<(&'a Mail, File)> {
         self.add(&[], true);
-        let Some(mut file) = self.file.filter(|_| self.output_bytes > 0) else { return Ok(()) };
-        let envelope = Envelope::Output { to: self.mail.to.clone() };
-        let mut attempt = || -> io::Result<i32> {
-            file.rewind()?;
-            Ok(sendmail::send(&self.mail.sendmail, &envelope, Some(session), file.try_clone()?))
-        };
-        let mut status = attempt()?;
-        let note = match status {
-            0 => Some(MAILED.into()),
-            NOT_STARTED if !session.variables.contains_key("MAILTO") => Some(NO_MAILER.into()),
-            _ => None,
-        };
-        let is_reported = result.send(note).is_ok();
-        for seconds in RETRY_AFTER_S {
-            // The statuses 64, 65 and 67 of sysexits.h refuse the mail for good.
-            if is_reported || matches!(status, 0 | 64 | 65 | 67 | NOT_STARTED) {
-                break;
-            }
-            std::thread::sleep(Duration::from_secs(seconds));
-            status = attempt()?;
-        }
-        Ok(())
+        Some((self.mail, self.file.filter(|_| self.output_bytes > 0)?))
+    }
+}
+
+/// Sends a job's mail. `finish` ends the run with a note, and returns whether the proxy is still there. The leader takes over a mail that
+/// fails before the run ends. The runner retries all others.
+fn deliver(mail: &Mail, mut file: &File, session: &Session, finish: &(impl Fn(Option<&str>) -> bool + Sync)) {
+    let envelope = Envelope::Output { to: mail.to.clone() };
+    let mut attempt = || match file.rewind().and_then(|()| file.try_clone()) {
+        Ok(file) => sendmail::send(&mail.sendmail, &envelope, Some(session), file),
+        Err(_) => sendmail::TEMPORARY_FAILURE,
+    };
+    // A status with a note is final.
+    let note = |status| match status {
+        0 => Some(MAILED),
+        sendmail::UNKNOWN_USER | sendmail::UNKNOWN_HOST => Some(REFUSED),
+        NOT_STARTED if !session.variables.contains_key("MAILTO") => Some(NO_MAILER),
+        _ => None,
+    };
+    let (sender, receiver) = mpsc::channel();
+    let report_in_time = move || {
+        let status = receiver.recv_timeout(MAIL_WAIT_MAX);
+        finish(status.map_or(Some(MAILED), note)) && status.is_ok()
+    };
+    let (mut status, is_reported) = std::thread::scope(|scope| {
+        let reporter = std::thread::Builder::new().spawn_scoped(scope, report_in_time);
+        let status = attempt();
+        let _ = sender.send(status);
+        (status, reporter.map_or_else(|_| finish(note(status)), |thread| thread.join().unwrap_or(false)))
+    });
+    let job = session.variables.get("JOB_ID").map_or("", String::as_str);
+    let mut pauses = RETRY_AFTER_S.into_iter();
+    while !is_reported && status != 0 {
+        let pause = pauses.next().filter(|_| note(status).is_none());
+        let outcome = if pause.is_some() { "retried" } else { "dropped" };
+        let warning =
+            format!("sendmail failed with status {status}, so the mail of job {job} is {outcome}\n");
+        let _ = io::stderr().write_all(warning.as_bytes());
+        let Some(seconds) = pause else { return };
+        std::thread::sleep(Duration::from_secs(seconds));
+        status = attempt();
     }
 }

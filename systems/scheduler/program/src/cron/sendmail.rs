@@ -14,21 +14,28 @@ use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 const RELAY_SOCKET: &str = "/run/ringwise-scheduler-mail.socket";
 
-/// `sendmail` is killed after this long, which is before the node would kill the notifier.
-const TIMEOUT: Duration = Duration::from_secs(110);
-const CHECK_EVERY: Duration = Duration::from_millis(10);
+/// The `sendmail` of a notification is killed after this long, which is before the node would kill the notifier.
+const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(110);
+/// An SMTP server may take ten minutes to confirm a mail (RFC 5321). An earlier retry could deliver the output twice.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// The bounds of the pause between checks for the exit of `sendmail`.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Mail servers refuse more output than this. The leader then mails the output's beginning and end.
 pub(super) const MAIL_BYTES_MAX: usize = 64 << 20;
 
 /// Exit statuses from sysexits.h.
 const USAGE: i32 = 64;
-const TEMPORARY_FAILURE: i32 = 75;
+pub(super) const UNKNOWN_USER: i32 = 67;
+pub(super) const UNKNOWN_HOST: i32 = 68;
+pub(super) const TEMPORARY_FAILURE: i32 = 75;
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Envelope {
@@ -39,6 +46,13 @@ pub(super) enum Envelope {
 }
 
 impl Envelope {
+    fn timeout(&self) -> Duration {
+        match self {
+            Self::Output { .. } => OUTPUT_TIMEOUT,
+            Self::Notification { .. } => NOTIFICATION_TIMEOUT,
+        }
+    }
+
     fn arguments(&self) -> Option<Vec<&str>> {
         match self {
             Self::Output { to } => {
@@ -91,31 +105,36 @@ pub(super) fn send(sendmail: &str, envelope: &Envelope, session: Option<&Session
     if sendmail == RELAY_SOCKET {
         return send_to_relay(envelope, mail).unwrap_or(TEMPORARY_FAILURE);
     }
-    match run_sendmail(sendmail, &arguments, session, mail) {
+    match start(sendmail, &arguments, session, mail).and_then(|child| wait(child, envelope.timeout())) {
+        // The program exists, but the job's user cannot run it.
+        Ok(NOT_STARTED) if Path::new(sendmail).exists() => TEMPORARY_FAILURE,
         Ok(status) => status,
         Err(why) if why.kind() == io::ErrorKind::NotFound => NOT_STARTED,
         Err(_) => TEMPORARY_FAILURE,
     }
 }
 
-fn run_sendmail(path: &str, arguments: &[&str], session: Option<&Session>, mail: File) -> io::Result<i32> {
-    let mut child = match session {
+fn start(path: &str, arguments: &[&str], session: Option<&Session>, mail: File) -> io::Result<Child> {
+    match session {
         Some(session) => {
             // The job's other variables, such as its secrets, are not meant for the mailer.
             let mut session = Session { directory: Some("/".into()), ..session.clone() };
             session.variables.retain(|name, _| name == "HOME");
             session.variables.insert("PATH".into(), "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin".into());
-            session::command(&session, path, arguments)?.stdin(mail).spawn()?
+            session::command(&session, path, arguments)?.stdin(mail).stderr(Stdio::null()).spawn()
         }
         // The supervisor kills the notifier's own process group when the notifier exits.
-        None => Command::new(path).args(arguments).process_group(0).stdin(mail).spawn()?,
-    };
+        None => Command::new(path).args(arguments).process_group(0).stdin(mail).spawn(),
+    }
+}
+
+fn wait(mut child: Child, timeout: Duration) -> io::Result<i32> {
     let began = Instant::now();
-    while began.elapsed() < TIMEOUT {
+    while began.elapsed() < timeout {
         if let Some(status) = child.try_wait()? {
             return Ok(status.code().unwrap_or(TEMPORARY_FAILURE));
         }
-        std::thread::sleep(CHECK_EVERY);
+        std::thread::sleep((began.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX));
     }
     killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL)?;
     Ok(TEMPORARY_FAILURE)
@@ -123,8 +142,8 @@ fn run_sendmail(path: &str, arguments: &[&str], session: Option<&Session>, mail:
 
 fn send_to_relay(envelope: &Envelope, mut mail: File) -> io::Result<i32> {
     let mut relay = UnixStream::connect(RELAY_SOCKET)?;
-    relay.set_read_timeout(Some(TIMEOUT))?;
-    relay.set_write_timeout(Some(TIMEOUT))?;
+    relay.set_read_timeout(Some(envelope.timeout()))?;
+    relay.set_write_timeout(Some(envelope.timeout()))?;
     write_message(&relay, envelope)?;
     io::copy(&mut mail, &mut relay)?;
     relay.shutdown(std::net::Shutdown::Write)?;

@@ -21,8 +21,11 @@ pub(super) const UMASK: Mode = Mode::WGRP.union(Mode::WOTH);
 /// Cron runs a job in this directory if the job cannot enter its home.
 const CRON_DIRECTORY: &str = "/var/spool/cron";
 
-/// Returns a command that runs `program` in the session.
+/// Returns a command that runs `program` in the session. Fails if the account of its user has expired.
 pub(super) fn command(session: &Session, program: &str, arguments: &[&str]) -> io::Result<Command> {
+    if let Some(user) = session.user.as_ref().filter(|user| has_expired(user)) {
+        return Err(io::Error::other(format!("the account of {user} has expired")));
+    }
     let mut command = helper(SESSION);
     command.env(INSTRUCTIONS, serde_json::to_string(&(session, program, arguments))?);
     Ok(command)
@@ -63,6 +66,14 @@ pub(super) fn run() -> io::Result<i32> {
         .envs(session.variables)
         .exec();
     Err(io::Error::other(format!("cannot start {program}: {why}")))
+}
+
+/// Whether the account's expiry date in shadow(5) has come. Cron runs no jobs for such a user.
+fn has_expired(user: &str) -> bool {
+    let today = jiff::Timestamp::now().as_second() / (24 * 3600);
+    let shadow = std::fs::read_to_string("/etc/shadow").unwrap_or_default();
+    let entry = shadow.lines().find(|line| line.split(':').next() == Some(user));
+    entry.and_then(|line| line.split(':').nth(7)?.parse().ok()).is_some_and(|day| (0..=today).contains(&day))
 }
 
 fn become_user(user: &User) -> io::Result<()> {
