@@ -43,13 +43,18 @@ def mixes():
 """,
 }
 PROGRAM = """
-import importlib, pathlib
+import importlib, pathlib, ringwise.uncopyable
+ringwise.uncopyable.PROBE_SECONDS_MAX = 60
 {first}
 from store import tasks
 {then}
 with Pool({options}) as pool:
-    future = {call}
-    print(json.dumps(str(future.exception() or future.result())))
+    try:
+        future = {call}
+    except ringwise.PicklingError as error:
+        print(json.dumps(f"submit raised: {{error}}"))
+    else:
+        print(json.dumps(str(future.exception() or future.result())))
 """
 
 
@@ -129,7 +134,27 @@ def test_a_preloaded_module_counts_as_it_was_imported(copies):
     edit(copies.worker / "rates.py")
     assert copies.call("copyable") == "1 by name"
     edit(copies.client / "rates.py")
-    assert "has imported a module rates that differs" in copies.call("copyable")
+    assert "has imported a module rates that differs" in copies.call("uncopyable")
+    assert copies.call("copyable") == "2 by value"
+    edit(copies.client / "rates.py", FILES["rates.py"])
+    assert copies.call("copyable") == "1 by name"
+
+
+def test_a_task_imports_the_modules_that_a_deployment_lacks_or_has_in_another_version(copies):
+    edit(copies.client / "store/extra.py")
+    copies.serve()
+    then = "def job():\n    from store import extra\n    return extra.RATE, copyable()"
+    assert copies.call("pool.submit(job)", then=then, first="from store.tasks import copyable") == "(2, '1 by value')"
+    edit(copies.worker / "store/extra.py", "RATE = 0\n")
+    assert copies.call("pool.submit(job)", then=then, first="from store.tasks import copyable") == "(2, '1 by value')"
+
+
+def test_an_edited_task_imports_the_unchanged_modules_of_its_package(copies):
+    source = "import importlib\ndef job(): return importlib.import_module('store.parts.kinds').State.PAID.value + {}"
+    edit(copies.client / "store/jobs.py", source.format(2))
+    edit(copies.worker / "store/jobs.py", source.format(1))
+    copies.serve()
+    assert copies.call("pool.submit(job)", then="from store.jobs import job") == "3"
 
 
 def test_a_module_of_the_client_counts_as_it_was_imported(copies):
@@ -166,7 +191,7 @@ def test_each_worker_of_a_mixed_fleet_chooses_its_form(copies):
     assert copies.call(call("without")) == "1 by value"
     assert copies.call(f"pool.function(lambda: {call('without')}.result(), queue='with').submit()") == "1 by value"
     error = copies.call("pool.function(tasks.uncopyable, queue='without').submit()")
-    assert "has no module" in error and "`lock`" in error
+    assert error.startswith("submit raised") and "has no module" in error and "`lock`" in error
 
 
 def test_the_state_of_an_application_reaches_no_other_client(copies):

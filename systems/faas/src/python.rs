@@ -30,6 +30,7 @@ pub(crate) const MODULES: &str = concat!(
     module!("environment"),
     module!("resources"),
     module!("state"),
+    module!("variables"),
     module!("project"),
     module!("set_up"),
     module!("initializer"),
@@ -53,8 +54,8 @@ macro_rules! client {
 /// The client package, which tasks import to submit tasks. The worker sends the package to the zygote together with the zygote's settings.
 pub(crate) const CLIENT: &[(&str, &str)] = client! {
     __init__ _version addresses background backlog by_name calls children client connection data errors exiting forms function futures
-    generators groups initializer inner_imports inspection kinds manifest mapping modules nested notebook open_maps outcomes pickler
-    pickling pool_errors progress registration states task_ids tasks tls tracking unchanged
+    generators groups initializer inner_imports inspection kinds manifest mapping modules names nested notebook open_maps outcomes pickler
+    pickling pool_errors progress registration states task_ids tasks tls tracking unchanged uncopyable variables
 };
 
 /// The environment variable that passes the source to Python. A command-line argument would clutter the process list.

@@ -16,6 +16,7 @@ from typing import Any
 
 from .initializer import SharedGlobals
 from .state import State
+from .variables import VARIABLES
 
 
 class Application:
@@ -27,7 +28,7 @@ class Application:
             self.context.run(put)
         self.loop: Any = None
         self.copied: dict[str, str] = {}  # `Project.copied` of the initializer.
-        state.resources.is_private = state.output.keeps_streams = True
+        state.resources.is_private = state.output.keeps_streams = VARIABLES.is_lasting = True
         os.umask(umask)
         vars(sys).update(_ringwise_run=self.run)
         # The handlers of preloaded modules may remove files that other slots still use.

@@ -2,11 +2,12 @@
 
 A function comes with a manifest, which has the hash of each module of the client's project. Its pickle and those of
 its arguments may have one form by name and one by value. A task never sees a module that differs from the manifest,
-and it never sees both this worker's package and the client's copy of that package.
+and it never sees both a class of this worker and the client's copy of that class.
 """
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import hashlib
 import importlib
@@ -20,6 +21,7 @@ from typing import Any
 from .nested import RELAY
 from .pickling import Unloadable, message_of
 from .records import read_bytes
+from .variables import VARIABLES
 
 # The client puts these opcodes before a function's pickle, followed by the compressed manifest and a POP.
 PREFIX = b"\x80\x04Vringwise.manifest\n0B"
@@ -106,8 +108,12 @@ class Project:
         self.loads = 0
         self.is_preloading = True
         self.manifest = NO_MANIFEST
-        # The packages of which the task has copies. If this worker has such a package too, the value is the reason
-        # for the copies, and the package must not be imported. The dict is replaced, and never changed.
+        self.preloaded: set[str] = set()
+        self.hidden: dict[str, Any] = {}  # The preloaded modules that the running task must not see.
+        self.why_hidden = ""
+        self.hidden_at = 0  # The value of `loads` when they were hidden.
+        # The modules and packages of which the task has copies, each with the reason, if any, why the worker's own
+        # version must not be imported. The dict is replaced, and never changed.
         self.copied: dict[str, str] = {}
         self.problem = ""  # Why the task must fail, even if it has caught the exception.
         self.needs_new_process = False  # Whether the task has not started, and a new process may not have the problem.
@@ -119,20 +125,26 @@ class Project:
 
         def _load_unlocked(spec: Any) -> Any:
             self.on_import(spec)
-            return plain(spec)
+            is_local = self.is_preloading and not is_standard(spec) and "-packages/" not in (spec.origin or "")
+            with VARIABLES.importing(spec.name) if is_local or self.is_named(spec) else contextlib.nullcontext():
+                return plain(spec)
 
         # With this file name, tracebacks and warnings skip the frame, as they skip those of importlib.
         _load_unlocked.__code__ = _load_unlocked.__code__.replace(co_filename=plain.__code__.co_filename)
         bootstrap._load_unlocked = _load_unlocked
         vars(sys).update(_ringwise_choose=self.choose)
 
+    def is_named(self, spec: Any) -> bool:
+        """Whether tasks may refer to this module by name. A function's sources are only for its own imports."""
+        return spec.name in self.manifest.hashes and (VARIABLES.is_lasting or not sent_sources(spec))
+
     def on_import(self, spec: Any) -> None:
         name = spec.name
-        if reason := self.copied.get(name.partition(".")[0]):
-            # This is not a `problem`, because `pickle` tries such an import before a copy is pickled by value.
-            raise RuntimeError(f"the task cannot import {name}, because {reason}: {ADVICE}")
         if is_standard(spec) or sent_sources(spec):
             return
+        if reason := self.copied.get(name):
+            # This is not a `problem`, because `pickle` tries such an import before a copy is pickled by value.
+            raise RuntimeError(f"the task cannot import {name}, because {reason}: {ADVICE}")
         # Libraries are rarely in a manifest. If one turns up in a later manifest, a new process reads it.
         is_read = self.is_preloading or name in self.manifest.hashes or "-packages/" not in (spec.origin or "")
         found = hash_of(spec) if is_read else UNREAD
@@ -140,6 +152,8 @@ class Project:
             self.refuse(f"the worker's module {name} ({spec.origin}) differs from the client's")
         self.loaded[name] = found
         self.loads += 1
+        if self.is_preloading:
+            self.preloaded.add(name)
 
     def refuse(self, reason: str, needs_new_process: bool = False) -> None:
         self.problem, self.needs_new_process = reason, needs_new_process
@@ -150,52 +164,81 @@ class Project:
         self.manifest, self.copied, RELAY.manifest = manifest, copied, manifest.for_children
         if manifest.checked_at != self.loads:
             for name in manifest.hashes.keys() & self.loaded.keys():
-                if manifest.differs(name, self.loaded[name]) and name in sys.modules:
-                    self.refuse(f"the worker has imported a module {name} that differs from the client's", True)
-            manifest.checked_at = self.loads
+                if manifest.differs(name, self.loaded[name]):
+                    self.exclude(name, f"the worker has imported a module {name} that differs from the client's")
+            manifest.checked_at = -1 if self.hidden else self.loads
             manifest.missing.clear()  # An import may have extended `sys.path`.
         if copied:
             self.check_copies()
 
     def check_copies(self) -> None:
-        for package, reason in self.copied.items():
-            if reason and package in sys.modules:
-                self.refuse(f"the worker has imported {package}, but {reason}", True)
+        for name, reason in self.copied.items():
+            if reason:
+                self.exclude(name, f"the worker has imported {name}, but {reason}")
+
+    def exclude(self, name: str, reason: str) -> None:
+        """Keeps a module from the task. A new process would have a preloaded module too, so that is hidden instead."""
+        if name not in sys.modules or sent_sources(getattr(sys.modules[name], "__spec__", None)):
+            return
+        if name not in self.preloaded or self.hidden or VARIABLES.active:
+            self.refuse(reason, True)
+        # Any other module of the project may refer to this one.
+        packages = packages_of(" ".join(self.manifest.hashes))
+        names = [each for each in self.loaded if each.partition(".")[0] in packages and each in sys.modules]
+        self.hidden = {each: sys.modules.pop(each) for each in names}
+        self.why_hidden, self.hidden_at = reason, self.loads
+
+    def reveal(self) -> bool:
+        """Brings back the hidden modules. Returns False if the task may have imported one of them again."""
+        hidden, self.hidden, self.why_hidden = self.hidden, {}, ""
+        sys.modules.update(hidden)
+        return self.loads == self.hidden_at
 
     def check_sources(self, sources: dict[str, Any]) -> None:
         """Keeps the modules that one client uses by name from hiding those that an older client has sent as source."""
         if self.manifest is NO_MANIFEST and RELAY.packages and not self.loaded.keys().isdisjoint(sources):
             self.refuse("the worker has imported a module of the same name for another client", True)
 
-    def choose(self, offer: tuple[Any, Any, str, str, str, str]) -> Any:
+    def choose(self, offer: tuple[Any, Any, Any, str, str, str, str, str, str]) -> Any:
         """Returns the function that loads one of a pickle's forms. See by_name.py of the client."""
-        by_value, by_name, uncopyable, named, copied, imported = offer
-        reason = self.why_not_by_name(f"{named} {copied}", imported) or self.try_import(named)
+        by_value, by_name, values, uncopyable, named, copied, classes, imported, needed = offer
+        reason = self.why_hidden or self.why_not_by_name(f"{named} {copied}", imported, needed)
+        reason = reason or self.try_import(f"{named} {copied}", values)
         if not reason:
             RELAY.packages.update(packages_of(copied))
             return by_name
         if uncopyable:
             self.refuse(f"{reason}, and {uncopyable}", True)
-        for package in packages_of(copied) - self.copied.keys():
-            spec = self.find_package(package)
-            self.copied = {**self.copied, package: reason if spec and not sent_sources(spec) else ""}
+        for name in {*copied.split(), *packages_of(copied)}:
+            has_classes = name in classes.split()
+            if name not in self.copied or has_classes and not self.copied[name]:
+                spec = self.find_package(name.partition(".")[0]) and locate(name)
+                is_barred = (
+                    spec and not sent_sources(spec) and (has_classes or self.manifest.differs(name, hash_of(spec)))
+                )
+                self.copied = {**self.copied, name: reason if is_barred else ""}
         self.check_copies()
         return by_value
 
-    def try_import(self, named: str) -> str:
-        """Imports modules. If that fails, returns the reason, and forgets the project modules that it has added."""
+    def try_import(self, named: str, values: Any) -> str:
+        """Imports modules and sets their variables. On failure, forgets the new project modules and returns why."""
         names = [name for name in named.split() if name not in sys.modules]
-        if not names or named in self.manifest.errors:
-            return self.manifest.errors[named] if names else ""
-        before = set(sys.modules)
+        if names and named in self.manifest.errors:
+            return self.manifest.errors[named]
+        before = set(sys.modules) if names else sys.modules.keys()
         try:
             for name in names:
+                step = f"import {name}"
                 importlib.import_module(name)
+            step = "apply the client's changes"
+            if values and not self.problem:
+                VARIABLES.apply(VARIABLES.load(*values))
         except (Exception, SystemExit) as error:
-            self.problem = self.problem or f"the worker cannot import {name} ({message_of(error)})"
+            self.problem = self.problem or f"the worker cannot {step} ({message_of(error)})"
         reason, self.problem = self.problem, ""
         if reason:
-            self.manifest.errors[named] = reason
+            if step.startswith("import"):
+                self.manifest.errors[named] = reason
             for name in (sys.modules.keys() - before) & self.manifest.hashes.keys():
                 del sys.modules[name]
         return reason
@@ -206,7 +249,7 @@ class Project:
             self.manifest.missing.add(name)
         return spec
 
-    def why_not_by_name(self, used: str, imported: str) -> str:
+    def why_not_by_name(self, used: str, imported: str, needed: str) -> str:
         """Compares the modules that a pickle uses, and those of the packages that its functions import."""
         for package in packages_of(f"{used} {imported}"):
             if self.find_package(package) is None:
@@ -216,7 +259,8 @@ class Project:
         for name in sorted({*used.split(), *imported.split(), *packages_of(used)} - self.manifest.matching):
             spec = locate(name)
             if spec is None:
-                if name in used.split():  # A deployment may leave out other parts of a package, such as its tests.
+                # A deployment may leave out other parts of a package, such as its tests.
+                if name in used.split() or name in needed.split():
                     return f"the worker has no module {name}"
             elif self.manifest.differs(name, name in sys.modules and self.loaded.get(name) or hash_of(spec)):
                 return f"the worker's module {name} ({spec.origin}) differs from the client's"

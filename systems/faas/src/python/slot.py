@@ -15,7 +15,7 @@ import sys
 import time
 import types
 from contextvars import copy_context
-from typing import Any, Callable, NoReturn
+from typing import Any, Callable, NamedTuple, NoReturn
 
 from . import account, data, initializer, inputs, limits, project, records
 from .application import Application
@@ -32,6 +32,7 @@ from .resources import descriptors
 from .restrictions import call, confine, isolate, landlock_version
 from .set_up import SetUp
 from .state import FORKS, UMASK, State
+from .variables import VARIABLES, Offer
 
 CONN = 500  # The connection to the worker. output.py reserves the neighbouring descriptors.
 LOG = 504  # Start-up errors go to the worker's log through this descriptor, because stderr captures task output.
@@ -73,13 +74,25 @@ def failure(kind: int, message: str, ran_ns: int = 0, error: type[Exception] = R
     return Ended(FAILED, kind, message, pickle.dumps(error(message), PROTOCOL), ran_ns)
 
 
+class Loaded(NamedTuple):
+    """A function, with the state of `PROJECT` and `VARIABLES` in which its tasks begin."""
+
+    function: Callable[..., Any]
+    pickler: Any
+    main: Main
+    manifest: Manifest
+    copied: dict[str, str]
+    offers: list[Offer]
+    known_offers: dict[bytes, Offer]
+
+
 class Slot:
     def __init__(
         self, config: dict[str, Any], restrictions: set[str], open_places: list[str], place: str, user: int
     ) -> None:
         self.config, self.restrictions, self.open_places = config, restrictions, open_places
         self.place, self.user = place, user
-        self.functions: dict[bytes, tuple[Callable[..., Any], Any, Main, Manifest, dict[str, str]]] = {}
+        self.functions: dict[bytes, Loaded] = {}
         # The worker sends a function's code only once, so the code is kept until it has been loaded.
         self.unloaded: dict[bytes, memoryview] = {}
         self.is_child = self.retires = self.has_served = False
@@ -201,6 +214,10 @@ class Slot:
         elif ended.outcome == FAILED and any(PROJECT.copied.values()):
             self.retires = True  # A new process notices if the project has been deployed in the meantime.
         self.has_served = True
+        if VARIABLES.active:
+            VARIABLES.end_task()
+        if PROJECT.hidden and not self.application:
+            self.retires |= not PROJECT.reveal()
         if self.application:
             self.application.end_task()
         else:
@@ -245,18 +262,23 @@ class Slot:
             if known is None:
                 pickled, code = initializer.split(self.unloaded.setdefault(task.function, task.code))
                 manifest, code = project.split(code)
+                VARIABLES.known = {}
                 PROJECT.begin(manifest, self.application.copied if self.application else {})
                 if pickled and not RELAY.initializer and (failed := self.initialize(pickled)):
                     return failed
                 function, pickler = load_function(code)
-                known = self.functions[task.function] = function, pickler, Main(function), manifest, PROJECT.copied
+                state = manifest, PROJECT.copied, VARIABLES.active[:], VARIABLES.known
+                known = self.functions[task.function] = Loaded(function, pickler, Main(function), *state)
                 del self.unloaded[task.function]
             else:
-                PROJECT.begin(known[3], known[4])
+                PROJECT.begin(known.manifest, known.copied)
+                VARIABLES.known = known.known_offers
+                for offer in known.offers:
+                    VARIABLES.apply(offer)
         except Unloadable as error:
             message = f"the function cannot be loaded by Python {sys.version.split()[0]}: {error}"
             return failure(FUNCTION, self.with_limit(message, error))
-        function, pickler, main, _, _ = known
+        function, pickler, main = known[:3]
         try:
             if task.data or task.inputs:
                 args, kwargs = load_arguments(task.payload, lambda _: inputs.Reader(task, self.data).load())
@@ -304,6 +326,7 @@ class Slot:
             with self.set_up.owned_by(self.state):
                 function, args = loads(pickled)
                 application.globals.run(function, args, application.run)
+            VARIABLES.end_initializer()
         except BaseException as error:
             self.retires = True
             if project.ADVICE in message_of(error):  # The client is not broken, because other workers may match it.

@@ -339,7 +339,11 @@ class Client(concurrent.futures.Executor, Tracker):
             self._service.require("routing", "the options queue, env and concurrency")
             if "runtime" in settings:
                 self._service.require("limits", "the options rate_limit, retry_on and dont_retry_on")
-        return self._functions.prepare(function, settings, self._initializer.prefix)
+        prepared = self._functions.prepare(function, settings, self._initializer.prefix)
+        if prepared.uncopyable:
+            probe = self.function(callable, queue=options.queue, env=options.settings().get("env"))
+            self._functions.probes.check(options.queue, prepared.uncopyable, lambda: probe.submit(function))
+        return prepared
 
     def _on_broken(self, error: BaseException, culprit: TaskFuture[Any]) -> None:
         if self._initializer.failure is None and self._unfinished.get(culprit):

@@ -7,12 +7,13 @@ import pickle
 from collections.abc import Callable
 from typing import Any
 
-from . import by_name
-from .by_name import Form
+from . import by_name, names
 from .data import DATA_BYTES_MIN, dumps_with_buffers
 from .inner_imports import sources_of, with_sources
 from .manifest import PROJECT
 from .modules import by_value
+from .names import Form
+from .pickler import Pickler
 from .pickling import guarded, pickling_error
 
 
@@ -28,6 +29,7 @@ class Forms:
         self.value = self.copied_value = function if args is None else (function, args)
         self.sources: dict[str, tuple[str, str]] = {}
         self.copy: Form | str
+        self.pickler: Pickler | None = None
         try:
             with by_value():
                 code, buffers, pickler = dumps_with_buffers(self.value)
@@ -49,7 +51,7 @@ class Forms:
 
     def _named(self, value: Any) -> Form | None:
         with by_value():
-            form = by_name.named(value) if PROJECT.latest.hashes else None
+            form = names.named(value) if PROJECT.latest.hashes else None
         return form if form and (form.modules or self.sources) else None
 
     def dumps(self, lists_generators: bool = False) -> tuple[bytes, list[Any]]:
@@ -58,7 +60,7 @@ class Forms:
         With `lists_generators`, a function that has random number generators is unpickled as a pair of both.
         """
         copy = self.copy
-        is_of_project = isinstance(copy, str) or self.sources or by_name.uses_project(self.pickler)
+        is_of_project = not self.pickler or self.sources or names.uses_project(self.pickler)
         named = self._named(self.value) if is_of_project else None
         if lists_generators and named and named.generators:
             named = self._named((self.value, named.generators))
@@ -67,7 +69,7 @@ class Forms:
             copy = copy._replace(code=code, buffers=buffers)
         if named is None:
             return copy[:2] if isinstance(copy, Form) else guarded(dumps_with_buffers, self.value, self.name)[:2]
-        both = by_name.either(named, copy, self.sources)
+        both = by_name.either(named, copy, self.pickler, self.sources)
         if any(isinstance(each, Form) and (each.buffers or len(each.code) >= DATA_BYTES_MIN) for each in (named, copy)):
             return dumps_with_buffers(both)[:2]
         return pickle.dumps(both, 5), []
@@ -76,7 +78,7 @@ class Forms:
         """Returns a pickle that includes its large buffers."""
         code, buffers = self.dumps()
         if buffers:
-            whole = by_name.Reduced(Form(code, buffers, set(), []).loader())
+            whole = names.Reduced(Form(code, buffers, set(), []).loader())
             try:
                 code = pickle.dumps(whole, 5)
             except Exception as error:  # A future cannot be included.

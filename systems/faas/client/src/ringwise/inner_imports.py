@@ -8,6 +8,7 @@ from __future__ import annotations
 import dis
 import functools
 import importlib.util
+import re
 import sys
 import types
 from collections.abc import Callable, Iterable, Iterator
@@ -16,6 +17,7 @@ from typing import Any
 
 from .kinds import UNSHOWN, finisher
 from .modules import is_under, roots
+from .unchanged import names
 
 # The number of files whose source is cached, so that each `submit` need not read and compile them again.
 FILES_MAX = 2000
@@ -50,6 +52,20 @@ def sources_of(functions: Iterable[types.FunctionType]) -> dict[str, tuple[str, 
                 sources.setdefault(module, (str(folder / "__init__.py"), ""))
                 folder = folder.parent
     return dict(sorted(sources.items()))  # Sorted, so that every run produces the same pickle.
+
+
+def mentioned(functions: Iterable[types.FunctionType], sources: dict[str, tuple[str, str]]) -> set[str]:
+    """Returns the modules among `sources` whose names occur in these functions, or in another such module."""
+    texts = [f"{names(each.__code__)} {each.__code__.co_consts}" for each in functions]
+    found: set[str] = set()
+    while texts:
+        words = set(re.findall(r"\w+", " ".join(texts)))
+        if words & {"import_module", "__import__"}:  # The name may be computed.
+            return set(sources)
+        added = {name for name in sources.keys() - found if name.rpartition(".")[2] in words}
+        found |= added
+        texts = [sources[name][1] for name in added]
+    return found
 
 
 @functools.lru_cache(FILES_MAX)

@@ -39,6 +39,7 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
         self.ordinary: dict[int, type] = {}  # The types whose instances need no special treatment.
         self.reducer = reducer
         self.modules: set[str] = set()  # The modules of the definitions that were pickled by value.
+        self.definitions: list[Any] = []  # The definitions that were pickled by value.
         self.variables: list[tuple[dict[str, Any], str]] = []  # The globals that `functions` use, with their scopes.
 
     def reducer_override(self, value: Any) -> Any:
@@ -69,7 +70,9 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
         kind = type(value)
         if isinstance(value, types.ModuleType) and not is_installed(value.__name__):
             self.modules.add(value.__name__)
+            self.definitions.append(value)
         if kind is _CACHED and not is_installed(value.__module__):
+            self.definitions.append(value)
             size = {"maxsize": value.cache_info().maxsize}  # Python 3.8 has no `cache_parameters`.
             parameters = value.cache_parameters() if hasattr(value, "cache_parameters") else size
             return functools.lru_cache(**parameters), (value.__wrapped__,)
@@ -77,6 +80,8 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
             # Django registers each model when its module is imported, so a model cannot be pickled by value.
             return operator.attrgetter(value.__qualname__), (generators.NamedModule(value.__module__),)
         reduced = super().reducer_override(value)
+        if reduced is not NotImplemented:
+            self.definitions.append(value)
         if kind is types.FunctionType and reduced is not NotImplemented:
             self.functions.append(value)
             self.modules.add(value.__globals__.get("__name__", ""))

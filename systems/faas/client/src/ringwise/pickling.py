@@ -167,6 +167,8 @@ def remote_exception(result: str, contents: list[bytearray], words: str, traceba
         error = RemoteError(words) if words else unloadable
     if not isinstance(error, BaseException):  # A service with `--failure-as string` returns a string.
         error = RemoteError(words or str(error))
+    if not traceback and ", and cloudpickle cannot copy the code: " in words:  # See `by_name.either`.
+        error = PicklingError(str(error))
     if traceback:
         error.__cause__ = RemoteTraceback(traceback)
     return error

@@ -22,6 +22,7 @@ from .manifest import PROJECT
 from .pickler import dumps
 from .pickling import PickledCall, PickledFunction
 from .unchanged import is_same, used_by
+from .uncopyable import Probes
 
 REGISTERED_MAX = 100
 # When a function is sent with each call, the slot (the worker process that runs it) keeps the states of the function's
@@ -76,6 +77,8 @@ class Prepared(NamedTuple):
     registered: PickledFunction
     parts: tuple[Data | TaskFuture[Any], ...] = ()
     """The data that is sent with each call: the function's pickle, and its buffers and futures."""
+    uncopyable: str = ""
+    """Why the function runs only on workers that can import it."""
 
     def call(self, args: tuple[Any, ...], kwargs: dict[str, Any], store: DataStore) -> PickledCall:
         """Pickles a call of this function with these arguments."""
@@ -90,6 +93,7 @@ class Functions:
 
     def __init__(self, store: DataStore) -> None:
         self.store = store
+        self.probes = Probes()
         self.lock = threading.Lock()
         self.registered: dict[bytes, PickledFunction] = {}
         self.last: tuple[list[Any], Prepared | None] = ([], None)
@@ -132,5 +136,6 @@ class Functions:
         else:
             code = forms.dumps_whole()
         pickled = PickledFunction(name, prefix + code, settings)
+        reason = forms.copy if isinstance(forms.copy, str) else ""
         with self.lock:
-            return Prepared(self.registered.setdefault(pickled.digest, pickled), parts)
+            return Prepared(self.registered.setdefault(pickled.digest, pickled), parts, reason)
