@@ -1,5 +1,6 @@
 """Tests that hung jobs, restarts and full disks neither stop nor repeat other work, and that each is reported."""
 
+import os
 import subprocess
 import time
 
@@ -29,27 +30,67 @@ def mail_about(node, text):
 
 
 def fill(disk, node, **how):
-    """Fills the disk, and also the space that the log has reserved."""
-    subprocess.run(f"cat /dev/zero > {disk}/filler", shell=True, check=False, capture_output=True)
+    """Fills the disk, and also the space that the log has reserved. The log frees some of that after its first refusals."""
+
+    def is_refused():
+        subprocess.run(f"cat /dev/zero >> {disk}/filler", shell=True, check=False, capture_output=True)
+        if not node.attempt(*big, text="pass", **how).returncode:
+            return False
+        time.sleep(0.5)
+        return True
+
     (node.home / "big").write_text("x" * 250_000)
     big = ["submit", "--stdin", node.home / "big", "--label", "zone=none", "-"]
-    until(lambda: node.attempt(*big, text="pass", **how).returncode, "a refusal")
+    until(lambda: all(is_refused() for _ in range(3)), "lasting refusals")
 
 
-@pytest.mark.parametrize(
-    "keys", ["cpu = 1, overlap = 'allow'", "cpu = 0.1, memory-mb = 2500, overlap = 'allow'", "cpu = 4"]
-)
-def test_other_jobs_borrow_the_reservations_of_a_hung_job(keys):
+def poll(keys):
+    return f"job.poll = {{ command = '{HANG}', timeout = '1d', notify = 'mailto:ann', {keys} }}"
+
+
+def wait_for_hang(node):
+    until(lambda: "mine:poll seems to hang" in node.attempt("status", "--check").stdout, "the problem")
+
+
+def test_other_jobs_borrow_the_cpus_of_a_hung_job():
+    with Single("--cpu=4") as node:
+        node.serve().apply(poll("schedule = '* * * * * *', overlap = 'allow'"))
+        until(lambda: len(marks(node)) == 4, "a full node")
+        node.submit("true", "--cpu=3", "--timeout=2d", "--wait")
+        assert len(marks(node)) == 4
+        mail_about(node, "seems to hang")
+        wait_for_hang(node)
+
+
+def test_a_slow_job_keeps_its_reservation_and_jobs_that_wait_for_it_block_nobody():
     with Single("--cpu=4", "--memory-mb=10000") as node:
-        hung = f"command = '{HANG}', schedule = '* * * * * *', timeout = '1d', notify = 'mailto:ann', {keys}"
-        node.serve().apply(f"job.poll = {{ {hung} }}\njob.backup = {{ command = 'true', timeout = '2d' }}")
-        count = 4 if "allow" in keys else 1
-        until(lambda: len(marks(node)) == count, "a full node")
-        node.run("run", "--wait", "backup")
-        node.submit("true", "--cpu=4", "--wait")
-        assert len(marks(node)) == count
-        mail_about(node, "seems to hang" if count > 1 else "had not ended")
-        assert "mine:poll seems to hang" in node.attempt("status", "--check").stdout
+        node.serve().apply(poll("schedule = '* * * * * *', cpu = 3, memory-mb = 9000"))
+        until(lambda: marks(node), "the slow run")
+        rivals = [node.submit("true", size) for size in ("--cpu=3", "--memory-mb=2000", "--memory-mb=10000")]
+        wait_for_hang(node)
+        for _ in range(3):
+            node.submit("sleep 0.5", "--timeout=2d", "--wait")
+        assert [node.query(f"jobs/{job}")["state"] for job in rivals] == ["accepted"] * 3
+
+
+def test_further_runs_of_a_hung_job_leave_memory_for_others():
+    with Single("--cpu=4", "--memory-mb=10000") as node:
+        node.serve().apply(poll("schedule = '* * * * * *', memory-mb = 5000"))
+        wait_for_hang(node)
+        node.submit("sleep 1", "--wait")
+        second = node.run("run", "poll")
+        node.submit("true", "--memory-mb=5000", "--wait")
+        assert "its share" in node.run("show", second)
+
+
+def test_an_imported_job_stays_scheduled_after_a_hundred_hung_runs():
+    with Single("--drain-timeout=1s") as node:
+        jobs = imported(node.serve(), f"{LEAP_DAY} {HANG}")
+        node.apply(jobs)
+        for _ in range(100):
+            node.run("run", "echo")
+        node.apply(jobs.replace(f'"{LEAP_DAY}"', '"* * * * * *"'))
+        until(lambda: len(marks(node)) > 102, "further runs")
 
 
 def test_hung_imported_runs_and_a_hung_mailer_leave_descriptors_for_others():
@@ -69,7 +110,7 @@ def test_hung_imported_runs_and_a_hung_mailer_leave_descriptors_for_others():
 
 
 @pytest.mark.root
-def test_a_directory_on_a_dead_mount_holds_up_only_its_own_jobs():
+def test_a_dead_mount_holds_up_only_its_own_jobs():
     # Nothing answers the requests of this FUSE mount, and only the node sees it.
     mount = 'exec 9<>/dev/fuse; mount -i -t fuse -o fd=9,rootmode=40000,user_id=0,group_id=0 dead dead && exec "$@"'
     with Single() as node:
@@ -77,6 +118,8 @@ def test_a_directory_on_a_dead_mount_holds_up_only_its_own_jobs():
         node.serve("unshare", "--mount", "sh", "-c", mount, "sh")
         node.apply(imported(node, f"HOME={node.home}/dead\n{LEAP_DAY} true"))
         node.run("run", "mine")
+        node.run("submit", f"--interpreter={node.home}/dead/python", "-", text="pass")
+        node.submit("true", f"--env=PATH={node.home}/dead:/bin")
         stuck = node.submit("true", "--directory", "~/dead")
         until(lambda: node.query(f"jobs/{stuck}")["state"] == "assigned", "the assignment")
         assert node.submit("pwd", "--directory", "/usr", "--wait") == "/usr"
@@ -125,6 +168,44 @@ def test_a_full_disk_is_reported_and_a_restart_repeats_no_imported_job():
         more_runs()
         assert len(marks(node)) == len(set(marks(node)))
         mail_about(node, "has disk space again")
+
+
+@pytest.mark.root
+def test_runs_that_a_full_disk_has_left_unlogged_are_not_reported_as_an_outage():
+    with memory_disk("40m") as disk, Single(data=disk / "data") as node:
+        jobs = imported(node.serve(), f"{LEAP_DAY} echo . >> marks")
+        node.apply(jobs.replace(f'"{LEAP_DAY}"', '"* * * * * *"\nmissed-after = "4s"'))
+        until(lambda: marks(node), "a run")
+        fill(disk, node)
+        count = len(marks(node))
+        until(lambda: len(marks(node)) > count + 6, "unlogged runs")
+        node.kill(1)
+        (disk / "filler").unlink()
+        node.serve()
+        until(lambda: "may have started" in node.run("status", "echo"), "the report")
+
+
+@pytest.mark.root
+def test_schedules_outlast_the_buffer_for_a_full_disk_and_their_results_are_stored_later():
+    # The option also limits the number of buffered records.
+    with memory_disk("60m") as disk, Single("--snapshot-every=100", data=disk / "data") as node:
+        job = "command = 'echo $SCHEDULE$SCHEDULED_TIME >> marks', directory = '~', schedule = '* * * * * *'"
+        node.serve().apply("\n".join(f"job.j{number} = {{ {job} }}" for number in range(10)))
+        until(lambda: marks(node), "a run")
+        fill(disk, node)
+        count = len(marks(node))
+        until(lambda: len(marks(node)) > count + 120, "runs on the full disk")
+        # This is enough space for the log, but not for the snapshot that must precede further records.
+        os.truncate(disk / "filler", (disk / "filler").stat().st_size - 600_000)
+        until(lambda: len(marks(node)) > count + 150, "further runs")
+        assert "is full" in node.attempt("definitions", "delete", "mine").stderr
+        (disk / "filler").unlink()
+        until(lambda: node.attempt("definitions", "delete", "mine").returncode == 0, "a change")
+        last = node.submit("true")
+        runs = node.query("runs")["count"]
+        node.kill(1)
+        assert node.serve().query(f"jobs/{last}")
+        assert node.query("runs")["count"] == runs > count + 120
 
 
 @pytest.mark.root

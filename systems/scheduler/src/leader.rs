@@ -262,7 +262,7 @@ impl Leader {
             let demand = job.spec.demand();
             let size = demand.size;
             let mut eligible = placement::eligible(&demand, &workers, profiles, self.me);
-            eligible.retain(|each| shares.has_slot(job, each.worker));
+            eligible.retain(|each| shares.allow(job, each));
             let has_room = |workers: &[Candidate]| workers.iter().any(|each| each.has_room_for(size));
             if !has_room(&eligible) {
                 eligible.iter_mut().for_each(|each| shares.lend(job, each));
@@ -279,7 +279,7 @@ impl Leader {
                 }
                 waiting.skip_demand();
             }
-            eligible.retain(|each| reservations.allow(&job.spec, each.worker));
+            eligible.retain(|each| reservations.allow(&job.spec, shares.is_hung(job), each.worker));
             match placement::choose(&job.spec, &eligible, &mut self.rng) {
                 Some(choice) => {
                     shares.add(job, choice.0);
@@ -315,10 +315,12 @@ impl Leader {
     /// Returns the jobs that workers hold, except those that hang. This leader does not know how long the jobs started by a previous leader
     /// have been running, so it assumes that they have just begun.
     fn held_jobs(&self, now: Instant, store: &JobStore, shares: &Shares<'_>) -> Vec<HeldJob> {
-        let held = store.with_workers().filter(|job| !shares.is_hung(job)).filter_map(|job| {
+        let assigned = store.with_workers().filter_map(|job| Some((job, job.worker?)));
+        let assigning = self.assigning.iter().filter_map(|(id, each)| Some((store.job(*id)?, each.worker)));
+        let held = assigned.chain(assigning).filter(|(job, _)| !shares.is_hung(job)).map(|(job, worker)| {
             let ran = self.run_sent.get(&job.id).map_or(Duration::ZERO, |sent| now.since(sent.at));
             let left = Duration::from_millis(job.spec.timeout_ms).saturating_sub(ran);
-            Some(HeldJob { left, worker: job.worker?, size: job.spec.size() })
+            HeldJob { left, worker, size: job.spec.size() }
         });
         held.collect()
     }

@@ -37,16 +37,16 @@ impl Reservations {
         }
     }
 
-    /// Whether a later job may be assigned to `worker` without delaying a reservation.
-    pub(super) fn allow(&self, spec: &JobSpec, worker: u16) -> bool {
-        self.0
-            .get(&worker)
-            .is_none_or(|after| spec.size().is_zero() || Duration::from_millis(spec.timeout_ms) < *after)
+    /// Whether a later job may be assigned to `worker` without delaying a reservation. A hung job must wait, because the reservation may
+    /// depend on the end of its runs.
+    pub(super) fn allow(&self, spec: &JobSpec, is_hung: bool, worker: u16) -> bool {
+        let ends_in_time = |after| !is_hung && Duration::from_millis(spec.timeout_ms) < after;
+        self.0.get(&worker).is_none_or(|after| spec.size().is_zero() || ends_in_time(*after))
     }
 }
 
 /// Returns the time until the worker has room for `size`, assuming that each of its jobs runs until its time limit.
-/// `held` is sorted by remaining time.
+/// `held` is sorted by remaining time, and lacks the hung jobs. If those are in the way, the result is `Duration::MAX`.
 fn room_after(size: Size, mut worker: Candidate, held: &[HeldJob]) -> Duration {
     let (number, mut after) = (worker.worker, Duration::ZERO);
     for job in held.iter().filter(|job| job.worker == number) {
@@ -57,5 +57,5 @@ fn room_after(size: Size, mut worker: Candidate, held: &[HeldJob]) -> Duration {
         worker.assigned_memory_mb -= job.size.memory_mb;
         after = job.left;
     }
-    after
+    if worker.has_room_for(size) { after } else { Duration::MAX }
 }

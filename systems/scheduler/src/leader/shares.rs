@@ -1,18 +1,17 @@
 //! Keeps the runs of one defined job from using up a worker.
 //!
-//! Descriptors and process IDs are hard limits, so a job gets only a share of them. CPU and memory are merely reserved, so a job may
-//! reserve all of them, but other jobs may *borrow* its reservations while it hangs.
+//! A job gets only a share of the worker's descriptors and process IDs. While it hangs, other jobs may also *borrow* its CPUs.
+//!
+//! A job that seems to hang may merely be slow, so two promises always hold: reserved memory is never lent, and two jobs that do not fit
+//! on a worker together never run together. Users rely on the latter to give a job a machine or a device for itself.
 
 use super::Candidate;
-use crate::job::{Job, Size};
+use crate::job::Job;
 use crate::state_machine::JobStore;
 use crate::state_machine::hung::HungJobs;
 use std::collections::BTreeMap;
 
-/// The maximum number of runs of one job on one worker.
-const RUNS_MAX: u64 = 100;
-
-/// Jobs may borrow this many times a worker's capacity. On an overloaded worker all jobs seem to hang, so there must be a limit. A hung job
+/// Jobs may borrow this many times a worker's CPUs. On an overloaded worker all jobs seem to hang, so there must be a limit. A hung job
 /// may borrow less, so that room remains for healthy jobs however many others hang.
 const BORROWED_MAX: u64 = 3;
 const BORROWED_BY_HUNG_MAX: u64 = 1;
@@ -21,9 +20,8 @@ const BORROWED_BY_HUNG_MAX: u64 = 1;
 #[derive(Default)]
 struct Held {
     total: u64,
-    by_name: BTreeMap<String, u64>,
-    /// The reservations of each hung job.
-    hung: BTreeMap<String, Size>,
+    /// The CPUs of each job's runs, in thousandths.
+    cpu_milli: BTreeMap<String, Vec<u64>>,
 }
 
 pub(crate) struct Shares<'a> {
@@ -41,55 +39,43 @@ impl<'a> Shares<'a> {
         shares
     }
 
-    /// Returns the job's full name if it hangs.
-    fn hung_name(&self, job: &Job) -> Option<String> {
-        if self.hung.is_empty() {
-            return None;
-        }
-        self.store.defined_name(self.store.array_or_self(job)).filter(|name| self.hung.contains_key(name))
+    /// The elements of an array never count as hung, because they are one run, which is meant to fill the workers.
+    pub(super) fn is_hung(&self, job: &Job) -> bool {
+        !self.hung.is_empty() && self.name(job).is_some_and(|name| self.hung.contains_key(&name))
     }
 
-    pub(super) fn is_hung(&self, job: &Job) -> bool {
-        self.hung_name(job).is_some()
+    fn name(&self, job: &Job) -> Option<String> {
+        self.store.defined_name(job).filter(|_| !job.spec.is_element())
     }
 
     pub(super) fn add(&mut self, job: &Job, worker: u16) {
-        let hung_name = self.hung_name(job);
+        let name = self.name(job);
         let held = self.workers.entry(worker).or_default();
         held.total += 1;
-        if let Some(name) = self.store.defined_name(job) {
-            *held.by_name.entry(name).or_default() += 1;
-        }
-        if let Some(name) = hung_name {
-            let size = job.spec.size();
-            let sum = held.hung.entry(name).or_default();
-            sum.cpu_milli += size.cpu_milli;
-            sum.memory_mb += size.memory_mb;
+        if let Some(name) = name {
+            held.cpu_milli.entry(name).or_default().push(job.spec.size().cpu_milli);
         }
     }
 
-    /// Whether the worker may start another run of this job. A job gets at most half of the slots that the other jobs leave.
-    pub(crate) fn has_slot(&self, job: &Job, worker: u16) -> bool {
-        let Some((name, held)) = self.store.defined_name(job).zip(self.workers.get(&worker)) else {
-            return true;
-        };
-        let slots = self.store.topics.workers.details(worker).and_then(|details| details.slots);
-        let free = slots.unwrap_or(u64::MAX).saturating_sub(held.total);
-        held.by_name.get(&name).copied().unwrap_or(0) < free.min(RUNS_MAX)
+    /// Whether the worker may start another run of this job. A job gets at most half of the slots that the other jobs leave. A further
+    /// run of a hung job also gets at most half of the unreserved memory.
+    pub(crate) fn allow(&self, job: &Job, worker: &Candidate) -> bool {
+        let Some((name, held)) = self.name(job).zip(self.workers.get(&worker.worker)) else { return true };
+        let runs = held.cpu_milli.get(&name).map_or(0, Vec::len) as u64;
+        let slots = self.store.topics.workers.details(worker.worker).and_then(|details| details.slots);
+        let free_mb = worker.resources.memory_mb.saturating_sub(worker.assigned_memory_mb);
+        runs < slots.unwrap_or(u64::MAX).saturating_sub(held.total)
+            && (runs == 0 || !self.hung.contains_key(&name) || job.spec.size().memory_mb <= free_mb / 2)
     }
 
-    /// Subtracts the reservations that the job may borrow from the worker's load. Memory is lent only as far as it is really free.
+    /// Subtracts the CPUs that the job may borrow from the worker's load: those of the other hung jobs, except for their largest run.
     pub(super) fn lend(&self, job: &Job, worker: &mut Candidate) {
         let Some(held) = self.workers.get(&worker.worker) else { return };
-        let own = self.hung_name(job);
-        let factor = if own.is_some() { BORROWED_BY_HUNG_MAX } else { BORROWED_MAX };
-        let others = held.hung.iter().filter(|(name, _)| Some(*name) != own.as_ref()).map(|(_, size)| size);
-        let resources = worker.resources;
-        let cpu_milli: u64 = others.clone().map(|size| size.cpu_milli).sum();
-        worker.assigned_cpu_milli -= cpu_milli.min(resources.cpu_milli.saturating_mul(factor));
-        let memory_mb: u64 = others.map(|size| size.memory_mb).sum();
-        let used_mb = resources.memory_mb * resources.memory_used / 1000;
-        worker.assigned_memory_mb -=
-            memory_mb.saturating_sub(used_mb).min(resources.memory_mb.saturating_mul(factor));
+        let own = self.name(job);
+        let others = self.hung.keys().filter(|name| Some(*name) != own.as_ref());
+        let runs = others.filter_map(|name| held.cpu_milli.get(name)).flatten().copied();
+        let spare = runs.clone().sum::<u64>() - runs.max().unwrap_or(0);
+        let factor = if self.is_hung(job) { BORROWED_BY_HUNG_MAX } else { BORROWED_MAX };
+        worker.assigned_cpu_milli -= spare.min(worker.resources.cpu_milli.saturating_mul(factor));
     }
 }

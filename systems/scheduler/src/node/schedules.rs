@@ -38,6 +38,10 @@ impl Node {
         let Some(due_ms) = schedules.next_due_ms().filter(|_| self.is_leader() && self.is_active()) else {
             return;
         };
+        let is_single = self.config.members.len() == 1;
+        if is_single && self.unlogged_starts.is_loading() {
+            return;
+        }
         let Some(now_ms) = self.agreed_time_ms(now) else { return };
         let timer = &mut self.schedule_timer;
         timer.due_at =
@@ -56,7 +60,10 @@ impl Node {
         if with_queues {
             timer.queues_searched = Some((applied, now.at));
         }
-        let steps = self.store.plan_steps(now_ms, with_queues);
+        let is_unlogged = |job: &str, at_ms| {
+            is_single && (self.storage.is_deferring() || self.unlogged_starts.has_occurrence(job, at_ms))
+        };
+        let steps = self.store.plan_steps(now_ms, with_queues, is_unlogged);
         timer.proposed = steps.first().map(|first| (first.id.clone(), first.version, now.at));
         if !steps.is_empty() {
             self.propose_operation(now.at, &Operation::Definitions(DefinitionChange::Steps(steps)));

@@ -3,6 +3,9 @@
 //! A node with a full disk normally stops, and the other nodes continue without it. A single node must go on, because one of its jobs may
 //! be the one that frees the disk. It therefore *defers* its records: it keeps them in memory, treats them as durable, and appends them
 //! when there is space. Meanwhile it refuses all changes from clients, so a crash loses nothing that was acknowledged.
+//!
+//! If the disk stays full for long, the node drops the deferred records. Its log then has a *gap*, and nothing may be appended until a
+//! snapshot has replaced the log.
 
 use super::{ADVANCE, Node, RequestOutcome};
 use crate::state_machine::{JobStore, SnapshotParts};
@@ -25,15 +28,38 @@ const OFFER_STEP_BYTES: usize = 1 << 20;
 /// A snapshot is also due when the log has grown by this many bytes, and by more than the size of the jobs.
 const SNAPSHOT_AFTER_BYTES: u64 = 8 << 20;
 
-/// A single node stops like any other once it has deferred this many bytes, which is enough for thousands of runs.
+/// The deferred records are dropped when they have this many bytes, or when there are `Config::snapshot_every` of them.
 const DEFERRED_BYTES_MAX: usize = 16 << 20;
+
+/// The pause after a snapshot that should close a gap did not fit on the disk.
+const GAP_RETRY_AFTER: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Gap {
+    #[default]
+    None,
+    Open,
+    /// The snapshot in progress covers all dropped records.
+    Closing,
+}
 
 #[derive(Debug, Default)]
 struct Deferred {
+    gap: Gap,
+    /// When a snapshot may try to close the gap. It is `None` until the disk has space.
+    close_at: Option<Instant>,
     records: Vec<Vec<u8>>,
     bytes: usize,
     /// Whether the Raft group still waits for some record to become durable.
     is_unconfirmed: bool,
+}
+
+impl Deferred {
+    fn drop_records(&mut self, gap: Gap) {
+        self.records.clear();
+        self.bytes = 0;
+        self.gap = gap;
+    }
 }
 
 #[derive(Debug, Default)]
@@ -81,12 +107,20 @@ impl Storage {
             deferred.records.push(record.to_vec());
             deferred.bytes += record.len();
             deferred.is_unconfirmed = true;
-            self.is_full = deferred.bytes >= DEFERRED_BYTES_MAX;
         } else {
             self.log_end = cx.append_record(&tagged(RAFT, record));
             self.logged_bytes += record.len() as u64;
         }
         self.log_end
+    }
+
+    /// Appends the deferred records and stops deferring, if the gap is in this state.
+    fn catch_up_if(&mut self, gap: &Gap, cx: &mut impl Context) {
+        let Some(deferred) = self.deferred.take_if(|deferred| deferred.gap == *gap) else { return };
+        for record in deferred.records {
+            self.append(&record, cx);
+        }
+        self.catching_up_to = Some(self.log_end);
     }
 
     /// Whether a crash would lose entries that have been applied.
@@ -140,17 +174,29 @@ impl Node {
         let storage = &mut self.storage;
         let bytes_max =
             SNAPSHOT_AFTER_BYTES.max((self.store.bytes() + self.store.definitions().bytes()) as u64);
-        let is_due = applied >= storage.snapshot_index + self.config.snapshot_every
+        let mut is_due = applied >= storage.snapshot_index + self.config.snapshot_every
             || (applied > storage.snapshot_index
                 && (storage.logged_bytes >= bytes_max || cx.is_snapshot_needed()));
+        if let Some(deferred) = &mut storage.deferred {
+            if deferred.bytes >= DEFERRED_BYTES_MAX
+                || deferred.records.len() as u64 >= self.config.snapshot_every
+            {
+                deferred.drop_records(Gap::Open);
+                // This call frees the Raft group's copies of the entries.
+                drop(self.raft.keep());
+            }
+            is_due = deferred.gap == Gap::Open && deferred.close_at.is_some_and(|at| at <= cx.now());
+        }
         // The end of the log is known only after the first append.
         if is_due
             && storage.log_end > LogPosition::default()
             && matches!(storage.snapshot, SnapshotStage::None)
             && !storage.has_failed
             && !storage.is_full
-            && !storage.is_deferring()
         {
+            if let Some(deferred) = &mut storage.deferred {
+                deferred.drop_records(Gap::Closing);
+            }
             cx.write_snapshot(&tagged(JOBS, &applied.to_le_bytes()));
             let (jobs, group) = (self.store.snapshot_parts(), self.raft.keep());
             storage.snapshot = SnapshotStage::Writing(jobs, group, storage.log_end);
@@ -193,18 +239,23 @@ impl Node {
         match event {
             StorageEvent::LogDurable(upto) => {
                 self.storage.is_full = false;
-                if let Some(deferred) = self.storage.deferred.take() {
-                    for record in deferred.records {
-                        self.storage.append(&record, cx);
-                    }
-                    self.storage.catching_up_to = Some(self.storage.log_end);
+                self.storage.catch_up_if(&Gap::None, cx);
+                if let Some(deferred) = &mut self.storage.deferred {
+                    deferred.close_at = (upto >= self.storage.log_end).then_some(cx.now());
                 }
                 self.storage.catching_up_to.take_if(|end| *end <= upto);
                 self.raft.on_logged(cx.now(), upto);
             }
-            StorageEvent::SnapshotCommitted(_) => self.storage.snapshot = SnapshotStage::None,
+            StorageEvent::SnapshotCommitted(_) => {
+                self.storage.snapshot = SnapshotStage::None;
+                self.storage.catch_up_if(&Gap::Closing, cx);
+            }
             StorageEvent::SnapshotAborted => {
                 cx.abort_snapshot();
+                if let Some(deferred) = self.storage.deferred.as_mut().filter(|it| it.gap == Gap::Closing) {
+                    deferred.gap = Gap::Open;
+                    deferred.close_at = Some(cx.now() + GAP_RETRY_AFTER);
+                }
                 self.storage.snapshot = SnapshotStage::None;
             }
             StorageEvent::DiskFull if self.config.members.len() == 1 => self.begin_deferring(),

@@ -65,6 +65,11 @@ impl UnloggedStarts {
         (is_unknown && job.attempt == 0) || self.earlier.as_ref().is_some_and(|all| all.contains(&hash))
     }
 
+    /// Whether an earlier process has started the job with this full name for an occurrence.
+    pub(super) fn has_occurrence(&self, name: &str, at_ms: u64) -> bool {
+        self.earlier.as_ref().is_some_and(|all| all.contains(&hash_start(name, &at_ms.to_string(), 1)))
+    }
+
     /// Stores the start of the job's current attempt. Returns whether that is done. Otherwise the caller must call again later.
     pub(super) fn record(&mut self, job: &Job, store: &JobStore, cx: &mut impl Context) -> bool {
         let hash = self.hash(job, job.attempt, store);
@@ -85,8 +90,7 @@ impl UnloggedStarts {
             Cause::Boot => self.boot.clone(),
             Cause::User => job.id.to_string(),
         };
-        let text = format!("{} {cause} {attempt}", store.defined_name(job).unwrap_or_default());
-        state::hash::hash64(text.as_bytes(), 0).max(1).to_le_bytes()
+        hash_start(&store.defined_name(job).unwrap_or_default(), &cause, attempt)
     }
 
     fn write(&mut self, cx: &mut impl Context) {
@@ -109,6 +113,10 @@ impl UnloggedStarts {
             self.write(cx);
         }
     }
+}
+
+fn hash_start(name: &str, cause: &str, attempt: u32) -> Hash {
+    state::hash::hash64(format!("{name} {cause} {attempt}").as_bytes(), 0).max(1).to_le_bytes()
 }
 
 /// Adds hashes to the file, and creates it if necessary. Any content is a valid ring. The call blocks.

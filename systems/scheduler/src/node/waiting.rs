@@ -70,10 +70,11 @@ impl WaitingReasons<'_> {
             return Some(format!("waits for a worker with {labels}: no live worker matches (--label)"));
         }
         exclude_leader(&mut workers, node.raft.leader()?.0);
-        let shares = self.shares.get_or_init(|| Shares::new(store, const { &HungJobs::new() }));
-        if !workers.is_empty() && !workers.iter().any(|each| shares.has_slot(job, each.worker)) {
+        let hung = node.leader.as_ref().map_or(const { &HungJobs::new() }, |leader| &*leader.hung);
+        let shares = self.shares.get_or_init(|| Shares::new(store, hung));
+        if !workers.is_empty() && !workers.iter().any(|each| shares.allow(job, each)) {
             return Some(
-                "waits for other runs to end: it has used its share of the worker's processes and open files"
+                "waits for other runs to end: it has used its share of the worker's processes, files or memory"
                     .into(),
             );
         }

@@ -80,7 +80,9 @@ pub(crate) enum Operation {
     RetryRun(JobId),
     Definitions(DefinitionChange),
     RaiseLevel(u32),
-    /// Raises the level to 2. A node of level 1 would accept `RaiseLevel(2)`, and then apply entries differently. It stops at this entry.
+    /// Raises the level to 2. A node of level 1 would accept `RaiseLevel(2)`, and then apply entries differently. It stops at this entry,
+    /// and prints the entry's name, which is therefore a message for the operator. The name is part of the stored format.
+    #[serde(rename = "this data needs a newer release of scheduler (feature level 2)", alias = "Level2")]
     Level2,
     /// Like [`Change::Assigned`](super::Change::Assigned), with a timeout that replaces the worker's for this attempt.
     Assign {

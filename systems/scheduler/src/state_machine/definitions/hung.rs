@@ -1,5 +1,6 @@
 //! Recognizes the defined jobs that hang. Nothing proves that a program hangs, so a job counts as hung if one of its runs has been reported
-//! as slow, or if a run takes unusually long and the job has come due again in the meantime.
+//! as slow, or if a run takes unusually long and the job has come due again in the meantime. A schedule with `warn_after_s` states
+//! how long its runs may take, so only the first rule applies to it.
 
 use super::history::EventKind;
 use crate::job::{Job, JobId, JobState};
@@ -36,11 +37,8 @@ impl HungJob {
 
     /// Returns the runs that should be marked as slow before their deadline.
     pub(crate) fn unreported(&self, store: &JobStore) -> impl Iterator<Item = JobId> {
-        let has_own_limit = |run: &Run| {
-            store.definitions().schedule_spec(&run.name).is_some_and(|spec| spec.warn_after_s.is_some())
-        };
         let runs = self.runs.iter().filter(|_| self.is_piling_up()).filter_map(|id| store.run(*id));
-        runs.filter(move |run| !run.deadlines.is_slow && !has_own_limit(run)).map(|run| run.id)
+        runs.filter(|run| !run.deadlines.is_slow).map(|run| run.id)
     }
 }
 
@@ -62,7 +60,13 @@ fn examine(store: &JobStore, name: &str, held: &[(&Job, &Run)], now_ms: u64) -> 
     let limit_ms = usual_ms.saturating_mul(UNUSUAL_FACTOR).max(UNUSUAL_MIN_MS);
     let is_unusual =
         |job: &Job| job.last_transition().is_some_and(|event| now_ms.saturating_sub(event.at_ms) >= limit_ms);
-    let mut long = held.iter().filter(|(job, run)| run.deadlines.is_slow || is_unusual(job)).peekable();
+    let has_own_limit = |run: &Run| {
+        store.definitions().schedule_spec(&run.name).is_some_and(|spec| spec.warn_after_s.is_some())
+    };
+    let mut long = held
+        .iter()
+        .filter(|(job, run)| run.deadlines.is_slow || (is_unusual(job) && !has_own_limit(run)))
+        .peekable();
     let namesakes = store.named(long.peek()?.0.spec.option("name")?).take(SEARCHED_MAX);
     let recent: Vec<&Job> =
         namesakes.filter(|job| store.defined_name(job).as_deref() == Some(name)).collect();

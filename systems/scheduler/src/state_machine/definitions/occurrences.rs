@@ -19,6 +19,10 @@ use std::sync::Arc;
 /// A schedule may have at most this many queued occurrences, and at most this many unfinished runs. Further occurrences are skipped.
 const BACKLOG_MAX: usize = CATCH_UP_MAX;
 
+/// The limit on unfinished runs for a schedule of imported jobs. These have no time limit, so a low limit would end the schedule for good
+/// after an outage. This one is above the number of runs that any worker starts for one job.
+const IMPORTED_RUNS_MAX: usize = 10_000;
+
 /// The leader stops adding steps to a log entry once their cost reaches this limit. The cost is the number of calendar
 /// searches plus the number of jobs. The limit keeps nodes responsive when thousands of schedules are due at once.
 const ENTRY_COST_MAX: usize = 200;
@@ -30,6 +34,9 @@ pub(crate) struct ScheduleStep {
     pub(crate) id: Arc<str>,
     pub(crate) version: u64,
     step: Step,
+    /// Whether the missed occurrences may have run while the log could not be written.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    may_have_run: bool,
 }
 
 /// The reason why a job was accepted.
@@ -43,7 +50,14 @@ pub(crate) enum Cause {
 impl JobStore {
     /// Computes the steps for the leader's next entry. With `with_queues`, it also looks for queued occurrences that
     /// can now start. That search is optional, because it visits every schedule that has a queue.
-    pub(crate) fn plan_steps(&self, now_ms: u64, with_queues: bool) -> Vec<ScheduleStep> {
+    ///
+    /// `is_unlogged` returns whether a job, given by its full name, may have run for an occurrence that the log does not show.
+    pub(crate) fn plan_steps(
+        &self,
+        now_ms: u64,
+        with_queues: bool,
+        is_unlogged: impl Fn(&str, u64) -> bool,
+    ) -> Vec<ScheduleStep> {
         let definitions = self.definitions();
         let queued = with_queues.then(|| definitions.schedules.with_queue()).into_iter().flatten();
         let released = queued.filter(|schedule| self.active_runs(schedule).next().is_none());
@@ -55,7 +69,16 @@ impl JobStore {
             if let events @ 1.. = step.due.len() + step.missed.len() + schedule.queue.len().min(1) {
                 cost += events * definitions.jobs_of(schedule).len();
             }
-            steps.push(ScheduleStep { id: schedule.id.clone(), version: schedule.version, step });
+            let may_have_run = step.missed.first().is_some_and(|times| {
+                let mut jobs = definitions.jobs_of(schedule).into_iter();
+                jobs.any(|(job, _)| is_unlogged(&format!("{}:{job}", schedule.names().0), times.first_ms))
+            });
+            steps.push(ScheduleStep {
+                id: schedule.id.clone(),
+                version: schedule.version,
+                step,
+                may_have_run,
+            });
             if cost >= ENTRY_COST_MAX {
                 break;
             }
@@ -63,7 +86,11 @@ impl JobStore {
         steps
     }
 
-    pub(super) fn take_step(&mut self, at: AppliedEntry, ScheduleStep { id, version, step }: ScheduleStep) {
+    pub(super) fn take_step(
+        &mut self,
+        at: AppliedEntry,
+        ScheduleStep { id, version, step, may_have_run }: ScheduleStep,
+    ) {
         if self.definitions().schedules.get(&id).is_none_or(|schedule| schedule.version != version) {
             return;
         }
@@ -73,7 +100,11 @@ impl JobStore {
             }
             schedule.position = step.position;
             for times in step.missed {
-                let why = "the cluster was unavailable at that time, or its clock jumped forward";
+                let why = if may_have_run {
+                    "the disk was full, so these runs may have started without leaving a result"
+                } else {
+                    "the cluster was unavailable at that time, or its clock jumped forward"
+                };
                 store.record(schedule, Event { what: EventKind::Missed, times, run: None, why: why.into() });
             }
             if !step.due.is_empty() && store.definitions().spec_of(schedule).missed == MissedPolicy::Latest {
@@ -106,7 +137,9 @@ impl JobStore {
         let is_busy = !active.is_empty() || !schedule.queue.is_empty();
         let skipped_because = match policy {
             OverlapPolicy::Skip => is_busy.then_some("the previous run had not ended"),
-            OverlapPolicy::Allow => (active.len() >= BACKLOG_MAX).then_some("too many runs had not ended"),
+            OverlapPolicy::Allow => {
+                (active.len() >= self.runs_max(schedule)).then_some("too many runs had not ended")
+            }
             OverlapPolicy::Queue if schedule.queue.len() >= BACKLOG_MAX => {
                 Some("the schedule's queue was full")
             }
@@ -128,6 +161,12 @@ impl JobStore {
                 if is_late { "it was overdue" } else { "it was due" },
             ),
         }
+    }
+
+    fn runs_max(&self, schedule: &Schedule) -> usize {
+        let mut jobs = self.definitions().jobs_of(schedule).into_iter();
+        let is_imported = self.has_level(2) && jobs.all(|(_, job)| job.is_imported());
+        if is_imported { IMPORTED_RUNS_MAX } else { BACKLOG_MAX }
     }
 
     /// Starts the run of an occurrence, or reports the occurrence as missed if the store has no room for its jobs.
@@ -165,7 +204,7 @@ impl JobStore {
         if self.count() != count_before {
             self.set_deadlines(run, (why != BY_USER).then_some(occurrence.at_ms));
             schedule.last_outcome.take_if(|outcome| outcome == "missed");
-            schedule.runs = self.active_runs(schedule).take(BACKLOG_MAX).chain([run]).collect();
+            schedule.runs = self.active_runs(schedule).take(self.runs_max(schedule)).chain([run]).collect();
             self.record(
                 schedule,
                 Event { run: Some(run), ..Event::new(EventKind::Started, occurrence.at_ms, why) },
