@@ -156,6 +156,7 @@ def test_a_full_disk_is_reported_and_a_restart_repeats_no_imported_job():
         node.apply(jobs.replace(f'"{LEAP_DAY}"', '"* * * * * *"'))
         fill(disk, node)
         mail_about(node, "has a full disk")
+        assert node.run("status").count("is full") == 1
         more_runs()
         stop(node.processes[1])
         node.start(1)

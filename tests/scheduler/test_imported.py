@@ -1,5 +1,7 @@
 """Tests how imported jobs are stopped and reported. test_cron.py compares them with cron."""
 
+import subprocess
+
 import pytest
 from support.process_tree import alive
 from support.timeouts import WAIT_SECONDS_MAX
@@ -148,6 +150,41 @@ def test_mail_to_the_owner_counts_as_a_notification(node):
     with Single("--sendmail=./missing") as other:
         move(other.serve(), "true")
         assert "Nobody is notified" in other.run("status")
+
+
+def test_a_default_mailbox_gets_the_changes_of_a_job_that_prints(node):
+    node.run("webhook", "set", "mailto:bob")
+    move(node, "echo done; ! mkdir tried 2>/dev/null", 'env.MAILTO = "ann"')
+    for status, change in [(1, "failed"), (0, "works again")]:
+        node.run("run", "--wait", "mine", status=status)
+        mails = {mail["To"]: mail.get_content() for mail in [node.take_mail(), node.take_mail()]}
+        assert mails["ann"] == "done\n" and change in mails["bob"]
+
+
+def test_a_lost_run_keeps_its_output_and_cancel_prints_how_to_stop_it(node):
+    move(node, "echo $$; sleep 600")
+    run = node.run("run", "mine")
+    pid = until(lambda: node.run("logs", run), "the output")
+    node.processes[1].terminate()
+    node.processes[1].wait(WAIT_SECONDS_MAX)
+    assert node.serve().run("logs", run) == pid and alive([int(pid)])
+    (command,) = {node.run("cancel", name, status=1).split("or root: ")[1] for name in [run, "echo"]}
+    subprocess.run(command, shell=True, check=True)
+    until(lambda: not alive([int(pid)]), "the end of the job")
+    until(lambda: node.take_mail().get_content().startswith(pid), "the mailed output")
+
+
+def test_the_import_warns_of_an_unknown_user(node):
+    warnings = node.attempt("import-crontab", "--system", "-", text="@daily root a\n@daily stranger b\n").stderr
+    assert "(line 2): this machine has no user stranger" in warnings and "no user root" not in warnings
+
+
+def test_a_failure_is_no_problem_while_all_schedules_of_the_job_are_paused(node):
+    node.apply('job.a.command = "false"\nschedule.b.cron = "@yearly"\nschedule.c.cron = "@yearly"')
+    node.run("run", "--wait", "a", status=1)
+    for action, name, status in [("pause", "b", 1), ("pause", "c", 0), ("resume", "b", 1)]:
+        node.run("schedules", action, name)
+        node.run("status", "--check", status=status)
 
 
 def test_a_run_outlives_up():

@@ -17,7 +17,7 @@ use crate::config::Settings;
 use crate::job::output::OutputPart;
 use crate::job::{JobId, JobState};
 use crate::lease::{OwnLease, WorkerTimeout};
-use crate::state_machine::{Change, JobStore};
+use crate::state_machine::{CANCELLED, Change, JobStore};
 use crate::workspace::Workspaces;
 use attempt::{Attempt, StopReason};
 use core::time::Duration;
@@ -117,6 +117,11 @@ impl Worker {
     /// Whether this worker is running the attempt, still holds the attempt's result, or might start the attempt later.
     pub(crate) fn needs(&self, id: AttemptId, store: &JobStore) -> bool {
         self.attempts.contains_key(&id) || is_assigned(store, id, self.me, self.boot_id)
+    }
+
+    /// Whether the output of an attempt that the shutdown has stopped may still have to be stored.
+    pub(crate) fn has_interrupted_output(&self) -> bool {
+        self.attempts.values().any(|attempt| attempt.stop_reason == Some(StopReason::Shutdown))
     }
 
     /// Returns the number of running programs.
@@ -313,7 +318,9 @@ impl Worker {
             // taken the job away from this worker. Reporting it then no longer changes the job's state.
             return None;
         }
-        let is_done = run.stop_reason == Some(StopReason::Shutdown)
+        // After a shutdown, only a lost job needs the output, because other jobs start again.
+        let is_shut_down = run.stop_reason == Some(StopReason::Shutdown);
+        let is_done = (is_shut_down && store.job(id).is_some_and(|job| job.state != JobState::Lost))
             || store.job(id).is_none_or(|job| job.has_result_of((attempt, worker)))
             || (!is_own && run.results_sent >= LATE_REPORTS_MAX);
         if is_done {
@@ -323,7 +330,12 @@ impl Worker {
         if !is_due && run.results_sent > 0 {
             return None;
         }
-        let change = Change::Ended { id, attempt, worker, result: result.clone() };
+        let mut result = result.clone();
+        if is_shut_down {
+            // With this reason, the store keeps the output without recording a late result.
+            result.why = Some(CANCELLED.into());
+        }
+        let change = Change::Ended { id, attempt, worker, result };
         if run.results_sent == 0 {
             self.events.push(WorkerEvent::Ended);
         }

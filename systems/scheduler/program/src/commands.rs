@@ -347,6 +347,8 @@ fn report_truncation(answer: &Value) {
 fn report_missing(answer: &Value) {
     if answer["missing"] == true {
         follow::note("the output of this attempt was not kept, so anything printed above may be incomplete");
+    } else if answer["state"] == "lost" {
+        follow::note("the job is lost, so it may have printed more");
     }
 }
 
@@ -415,10 +417,29 @@ pub(super) fn show(args: &Job) -> Result<(), ExitError> {
 /// Cancels or retries a job, or a whole run.
 pub(super) fn change(args: &Job, action: &str) -> Result<(), ExitError> {
     let wanted = if action == "cancel" { Wanted::UnfinishedJob } else { Wanted::NewestJob };
-    with_id(&args.server, &args.id, wanted, |found| match &found.run {
-        Some(run) => runs::change(&args.server, run, action, &runs::Outcome { wait: args.wait, json: false }),
-        None => change_job(args, &found.id, action),
+    with_id(&args.server, &args.id, wanted, |found| {
+        let result = match &found.run {
+            Some(run) => {
+                runs::change(&args.server, run, action, &runs::Outcome { wait: args.wait, json: false })
+            }
+            None => change_job(args, &found.id, action),
+        };
+        result.map_err(
+            |error| if action == "cancel" { explain_lost(&args.server, &found.id, error) } else { error },
+        )
     })
+}
+
+/// Adds to a refused cancellation how to stop a lost job, whose processes no node controls.
+fn explain_lost(server: &Server, id: &str, mut error: ExitError) -> ExitError {
+    let is_lost = || job_path(id).and_then(|path| server.get(&path)).is_ok_and(|job| job["state"] == "lost");
+    if error.sentence.starts_with("409") && is_lost() {
+        error.sentence += &format!(
+            ". An imported job can outlive its node. To stop it, run this on its machine, as its user or root: \
+             kill $(grep -lsxz JOB_ID={id} /proc/[0-9]*/environ | cut -d/ -f3)"
+        );
+    }
+    error
 }
 
 fn change_job(args: &Job, id: &str, action: &str) -> Result<(), ExitError> {

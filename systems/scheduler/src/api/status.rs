@@ -56,9 +56,7 @@ fn status(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let has_sendmail = node.settings.cron_helpers.as_ref().is_some_and(|helpers| helpers.has_sendmail);
     let overview = Overview::of(node, call);
     Ok(Answer::compute(move || {
-        problems.extend(
-            overview.jobs().filter_map(|(name, spec)| overview.problem(&name, spec)).take(PROBLEMS_MAX),
-        );
+        problems.extend(overview.problems());
         let names = overview.jobs().map(|(name, _)| name);
         let names: Vec<_> =
             names.filter(|name| only.as_ref().map_or(name.contains(&search), |only| only == name)).collect();
@@ -118,6 +116,17 @@ impl Overview {
             "waits": waits,
             "recent": self.records.of(name).take(recent).map(record).collect::<Value>(),
         })
+    }
+
+    /// Returns the problems of the jobs, except those whose schedules are all paused.
+    fn problems(&self) -> Vec<String> {
+        let all: Vec<_> =
+            self.jobs().filter_map(|(name, spec)| Some((self.problem(&name, spec)?, name))).collect();
+        let soonest = self.soonest_schedules(&all.iter().map(|(_, name)| name.as_str()).collect::<Vec<_>>());
+        let active = all.iter().filter(|(_, name)| {
+            name.split_once(':').and_then(|key| soonest.get(&key)).is_none_or(|schedule| !schedule.is_paused)
+        });
+        active.take(PROBLEMS_MAX).map(|(problem, _)| problem.clone()).collect()
     }
 
     fn problem(&self, name: &str, spec: &JobSpec) -> Option<String> {

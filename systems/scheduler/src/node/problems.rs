@@ -146,7 +146,10 @@ impl Node {
             if status.state != "alive" {
                 problems.push(format!("{name} is {}; see `scheduler nodes`", status.state));
             } else if topics.workers.is_disk_low(status.member.node.0) || self.lacks_space(status.member) {
-                problems.push(format!("the disk of {name} is full"));
+                let problem = format!("the disk of {name} is full");
+                if !problems.iter().any(|listed| listed.contains(&problem)) {
+                    problems.push(problem);
+                }
             }
         }
         if let Some(name) = self.outdated_member(LEVEL).filter(|_| topics.level < LEVEL) {

@@ -13,6 +13,7 @@ use crate::job::JobState;
 use crate::lease::LEASE;
 use crate::message::Cx;
 use crate::state_machine::Change;
+use crate::worker::Worker;
 use core::time::Duration;
 use machine::{Instant, NodeId};
 
@@ -142,7 +143,8 @@ impl Node {
         let me = Some(self.me.node.0);
         let mut held = self.store.with_workers();
         let has_jobs = held.any(|job| (job.worker, job.worker_boot_id) == (me, self.boot_id));
-        if has_jobs || !self.waiting_requests().is_empty() || self.successor(now).is_some() {
+        let has_output = worker.is_some_and(Worker::has_interrupted_output);
+        if has_jobs || has_output || !self.waiting_requests().is_empty() || self.successor(now).is_some() {
             return false;
         }
         let place = |(node, peer): &(u16, &Peer)| peer.stopping_position(*node, &self.store);

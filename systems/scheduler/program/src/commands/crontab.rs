@@ -85,10 +85,13 @@ pub(crate) fn refusal_by_cron(text: &str) -> Option<String> {
             .then(|| format!("the empty value of {name} has no quotes")),
         Line::Entry(_, rest) => {
             let (user, _) = split_word(rest);
-            matches!(nix_process::unistd::User::from_name(user), Ok(None))
-                .then(|| format!("there is no user {user}"))
+            is_unknown_user(user).then(|| format!("there is no user {user}"))
         }
     })
+}
+
+fn is_unknown_user(name: &str) -> bool {
+    matches!(nix_process::unistd::User::from_name(name), Ok(None))
 }
 
 pub(crate) fn is_crontab_entry(line: &str) -> bool {
@@ -132,6 +135,7 @@ fn source(args: &ImportCrontab, text: &str) -> Result<Source, String> {
         timezone,
         user,
         has_user_column,
+        is_unknown_user,
         has_sendmail: crate::cron::find_sendmail().is_some(),
     })
 }

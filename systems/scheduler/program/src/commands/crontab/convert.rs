@@ -35,6 +35,7 @@ pub(super) struct Source {
     pub(super) path: String,
     pub(super) has_user_column: bool,
     pub(super) has_sendmail: bool,
+    pub(super) is_unknown_user: fn(&str) -> bool,
 }
 
 /// A line number and a message.
@@ -193,6 +194,9 @@ impl<'a> Converter<'a> {
             variables,
         };
         if self.source.has_user_column {
+            if (self.source.is_unknown_user)(user) {
+                self.warn(&format!("this machine has no user {user}, so cron would ignore the whole file"));
+            }
             self.switch_user(&mut job, user);
         }
         let addresses = job.variables.get("MAILTO").copied().or(self.variable("MAILTO"));
@@ -309,8 +313,19 @@ mod tests {
     /// Returns the file as JSON, and the conversion.
     fn import(text: &str, user: &str, has_user_column: bool) -> (Value, Converted) {
         let [name, host, timezone, user, path] = ["n", "db1", "Asia/Tokyo", user, "/bin"].map(str::to_owned);
-        let converted =
-            convert(text, &Source { name, host, timezone, user, path, has_user_column, has_sendmail: false });
+        let converted = convert(
+            text,
+            &Source {
+                name,
+                host,
+                timezone,
+                user,
+                path,
+                has_user_column,
+                has_sendmail: false,
+                is_unknown_user: |_| false,
+            },
+        );
         (toml::from_str(&converted.file).expect("the output should be TOML"), converted)
     }
 
