@@ -41,6 +41,9 @@ check() {
 }
 systemctl start ringwise-scheduler
 check ringwise-scheduler
+echo 'echo ann > ~/.forward; test -e ~ringwise-scheduler/.forward' | scheduler submit --interpreter sh --wait -
+printf 'Subject: own\\n\\nnot-forwarded\\n' | sendmail ringwise-scheduler
+test -e /etc/msmtprc || eventually grep not-forwarded /var/mail/ringwise-scheduler
 echo '@yearly sleep 987 &' | scheduler import-crontab - | scheduler apply -
 scheduler run --wait job
 systemctl restart ringwise-scheduler

@@ -1,4 +1,4 @@
-"""Tests the life cycle of dht's Debian package: install, run under systemd, remove, reinstall with its data, and purge."""
+"""Tests the life cycle of the Debian packages: install, run under systemd, remove, reinstall with its data, and purge."""
 
 import re
 import shutil
@@ -47,16 +47,42 @@ redis-cli get apples | grep NOAUTH
 test "$(REDISCLI_AUTH=$(cat password) redis-cli get apples)" = 5
 """
 
+SCHEDULER_UPGRADE = """
+rm -f /usr/sbin/policy-rc.d
+eventually() { for _ in $(seq 300); do "$@" && return; sleep 0.1; done 2>/dev/null; journalctl -n 40; return 1; }
+data=/var/lib/ringwise-scheduler
+# This is the account of earlier releases, with a running process.
+useradd --system --home-dir $data ringwise-scheduler
+setpriv --reuid ringwise-scheduler sleep 600 &
+dpkg --no-triggers --install /package.deb
+job='touch /tmp/kept /var/tmp/kept ~/.forward; (until test -e gate; do sleep 0.1; done;'
+job+=' rm /tmp/kept /var/tmp/kept && touch ~ringwise-scheduler/done) &'
+echo "@yearly $job" | scheduler import-crontab - | scheduler apply --name mine -
+scheduler run --wait mine
+test -e $data/.forward -a ! -e ~ringwise-scheduler/.forward -a ! -e /tmp/kept -a ! -e /var/tmp/kept
+test "$(stat --format '%U %a' ~ringwise-scheduler)" = "root 755"
+systemctl stop ringwise-scheduler
+systemctl start ringwise-scheduler
+dpkg --no-triggers --install /package.deb
+touch $data/gate
+eventually test -e $data/done
+dpkg --no-triggers --purge ringwise-scheduler
+test -z "$(find /tmp /var/tmp -maxdepth 1 -name 'systemd-private-*ringwise*')"
+"""
+
 
 @pytest.fixture(scope="module")
 def package(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("package")
+    return build("dht", tmp_path_factory.mktemp("package"))
+
+
+def build(program, folder):
     # The package is discarded right away, so use the fastest compression.
     fastest = ["env", "DPKG_DEB_COMPRESSOR_TYPE=gzip", "DPKG_DEB_COMPRESSOR_LEVEL=1"]
     command(
         *fastest,
         str(ROOT / "scripts/package"),
-        "dht",
+        program,
         "--only",
         "deb",
         "--programs",
@@ -64,7 +90,7 @@ def package(tmp_path_factory):
         "--to",
         str(folder),
     )
-    [package] = folder.glob("ringwise-dht_*.deb")
+    [package] = folder.glob(f"ringwise-{program}_*.deb")
     return package
 
 
@@ -79,3 +105,9 @@ def test_the_service_leaves_the_port_to_redis_until_the_steps_of_the_manual(pack
     with overlay() as root:
         shutil.copy(package, root / "package.deb")
         boot(root, BESIDE_REDIS + steps + AFTER_THE_MOVE)
+
+
+def test_jobs_keep_their_temporary_files_and_cannot_write_the_home_that_mailers_see(tmp_path):
+    with overlay() as root:
+        shutil.copy(build("scheduler", tmp_path), root / "package.deb")
+        boot(root, SCHEDULER_UPGRADE)
