@@ -145,6 +145,65 @@ def test_a_restart_repeats_only_jobs_that_were_not_imported(is_killed):
         until(lambda: len(marks(node)) == 2, "the retry")
 
 
+def start_confined_job(node, keys="soft-limits = false"):
+    """Returns a function that waits until the job has the given state and attempt."""
+
+    def expect(*expected):
+        # A new job runs only after the node has registered, which is when it repeats jobs.
+        node.attempt("submit", "--interpreter=sh", "--wait", "-", text="true")
+        until(lambda: tuple(map(node.query(f"jobs/{job['id']}").get, ["state", "attempt"])) == expected, str(expected))
+
+    node.serve().apply(imported(node, f"HOME=/\nMAILTO=ann\n{LEAP_DAY} sleep 600") + "\n" + keys)
+    node.run("run", "mine")
+    [job] = node.query("jobs")["jobs"]
+    expect("running", 1)
+    return expect
+
+
+@pytest.mark.parametrize("keys", ["soft-limits = false", 'outputs = ["a"]'])
+def test_an_imported_job_that_a_restart_kills_is_repeated_once(keys):
+    with Single("--drain-timeout=1s") as node:
+        expect = start_confined_job(node, keys)
+        for state in ["running", "lost"]:
+            stop(node.processes[1])
+            node.serve()
+            expect(state, 2)
+
+
+@pytest.mark.root
+def test_an_isolated_imported_job_is_repeated_after_a_restart():
+    with Single("--drain-timeout=1s").with_tokens("0123456789abcdef0123") as node:
+        node.serve().apply(imported(node, f"HOME=/\n{LEAP_DAY} test $ATTEMPT = 2 && echo again || sleep 600"))
+        node.run("run", "mine")
+        until(lambda: "running" in node.run("list"), "the job")
+        stop(node.processes[1])
+        node.serve()
+        until(lambda: node.take_mail().get_content() == "again\n", "the output")
+
+
+@pytest.mark.root
+def test_an_imported_job_that_a_reboot_kills_is_not_repeated():
+    with Single("--drain-timeout=1s") as node:
+        expect = start_confined_job(node)
+        (node.home / "boot").write_text("another")
+        script = 'mount --bind boot /proc/sys/kernel/random/boot_id && exec "$@"'
+        for _ in range(2):
+            stop(node.processes[1])
+            node.serve("unshare", "--mount", "sh", "-c", script, "sh")
+            expect("lost", 1)
+
+
+@pytest.mark.root
+def test_a_killed_imported_job_is_not_repeated_on_a_full_disk():
+    with memory_disk("40m") as disk, Single("--drain-timeout=1s", data=disk / "data") as node:
+        expect = start_confined_job(node)
+        fill(disk, node)
+        stop(node.processes[1])
+        (disk / "filler").unlink()
+        node.serve()
+        expect("lost", 1)
+
+
 @pytest.mark.root
 def test_a_full_disk_is_reported_and_a_restart_repeats_no_imported_job():
     def more_runs():

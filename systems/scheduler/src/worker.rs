@@ -44,6 +44,8 @@ pub(crate) enum WorkerEvent {
     Started,
     Ended,
     ResultSent(JobId),
+    /// The shutdown stops an imported job that cannot outlive the node.
+    Interrupted(AttemptId),
 }
 
 /// Runs this node's programs.
@@ -298,6 +300,11 @@ impl Worker {
             // A proxy passes SIGTERM on to its job, but SIGKILL alone leaves the job running.
             let is_left =
                 run.stop_reason.is_none() && run.proxy.as_ref().is_some_and(|proxy| proxy.outlives_node);
+            let is_imported =
+                || store.has_level(2) && store.job(id).is_some_and(|job| job.spec.is_imported());
+            if !is_left && run.is_running() && run.stop_reason.is_none() && is_imported() {
+                self.events.push(WorkerEvent::Interrupted(key));
+            }
             run.stop(StopReason::Shutdown, if is_left { now } else { kill_at }, cx);
         }
         let is_due = run.reported_at.is_none_or(|at| now.since(at) >= REPEAT_AFTER);

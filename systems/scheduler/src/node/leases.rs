@@ -44,6 +44,7 @@ impl Node {
             timeout: worker.lease.timeout,
             pid: self.config.pid,
             pid_space: self.settings.pid_space.clone(),
+            interrupted: std::collections::BTreeSet::new(),
             details: Some(Details {
                 scheduled_timeout: WorkerTimeout::new(self.settings.scheduled_timeout),
                 former_hosts: self.former_hosts(),

@@ -52,7 +52,7 @@ impl Node {
             }
             let changes = worker.step(&self.store, &mut self.workspaces, cx);
             for event in core::mem::take(&mut worker.events) {
-                self.on_worker_event(event);
+                self.on_worker_event(event, cx);
             }
             for change in changes {
                 self.proposals.add_report(cx.now(), change);
@@ -74,7 +74,9 @@ impl Node {
         match *action {
             Action::Propose(Change::Assigned { id, attempt, .. }) => {
                 let Some(job) = imported(id) else { return true };
-                let has_started = self.unlogged_starts.has(job, &self.store);
+                // Only the log limits a job to one repetition.
+                let has_started = self.unlogged_starts.has(job, &self.store)
+                    || (job.was_repeated() && self.storage.has_unlogged());
                 if has_started {
                     self.propose_operation(cx.now(), &Operation::Forgotten { id, attempt });
                 }
@@ -125,7 +127,7 @@ impl Node {
         }
     }
 
-    fn on_worker_event(&mut self, event: WorkerEvent) {
+    fn on_worker_event(&mut self, event: WorkerEvent, cx: &impl Cx) {
         match event {
             WorkerEvent::Received(id) => {
                 self.log(&format!("Received payload: {id}"));
@@ -134,6 +136,9 @@ impl Node {
             }
             WorkerEvent::Started => self.crash_at(CrashPoint::AfterStarting),
             WorkerEvent::Ended => self.crash_at(CrashPoint::BeforeResult),
+            WorkerEvent::Interrupted((id, attempt)) => {
+                self.propose_operation(cx.now(), &Operation::Interrupted { id, attempt });
+            }
             WorkerEvent::ResultSent(id) => {
                 let leader = self.raft.leader().and_then(|node| self.config.member(node));
                 let port = leader.map_or(0, |member| port(&member.http));

@@ -28,6 +28,9 @@ const LINE_CHARS_MAX: usize = 200;
 /// The reason recorded when a job loses its worker to a shutdown. Such a loss does not count towards `ATTEMPTS_MAX`.
 pub const NODE_STOPPED: &str = "not finished, its node was stopped";
 
+/// The reason recorded when an imported job is repeated.
+const REPEATED: &str = "it is repeated once, because its node stopped it and has restarted without a reboot";
+
 /// The name of the history event that is recorded when a stopping worker gives a job back without having started it.
 const RETURNED: &str = "returned";
 
@@ -51,7 +54,20 @@ impl Job {
         self.finish(at, JobState::Lost, why)
     }
 
-    /// With `runs_once`, only a user can start the job again. The job itself may have caused the loss, for example with a reboot.
+    /// Reopens a lost job, unless that has been done before. A job that restarts its own node therefore runs at most twice.
+    pub(super) fn repeat_once(&mut self, at: AppliedEntry, attempt: u32) -> ApplyResult {
+        let is_lost = self.state == JobState::Lost && self.attempt == attempt;
+        if !is_lost || self.spec.at_most_once || self.element().is_some() || self.was_repeated() {
+            return ApplyResult::Stale;
+        }
+        self.reopen(at, REPEATED)
+    }
+
+    pub(crate) fn was_repeated(&self) -> bool {
+        self.history.iter().any(|event| event.why == REPEATED)
+    }
+
+    /// With `runs_once`, the job becomes lost. The job itself may have caused the loss, for example with a reboot.
     pub(super) fn lose_worker(
         &mut self,
         at: AppliedEntry,
@@ -75,7 +91,7 @@ impl Job {
             return self.finish(
                 at,
                 JobState::Lost,
-                &format!("it was interrupted or outlived its node, and is not repeated: {why}"),
+                &format!("it was interrupted or outlived its node, and is not repeated now: {why}"),
             );
         }
         if self.workers_lost >= ATTEMPTS_MAX {

@@ -1,9 +1,9 @@
 //! The settings of each worker that a leader must know. They are replicated, because a new leader must know how long to wait before it
 //! reassigns a worker's jobs, even if it has never reached that worker. A worker gets no job until its current profile is stored.
 
-use super::{AppliedEntry, JobStore};
-use crate::job::Job;
+use super::{AppliedEntry, ApplyResult, JobStore, NODE_STOPPED};
 use crate::job::labels::Labels;
+use crate::job::{Job, JobId};
 use crate::lease::WorkerTimeout;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +20,9 @@ pub(crate) struct Profile {
     /// Stored from feature level 1 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) details: Option<Details>,
+    /// The attempts of imported jobs that this process has stopped at its shutdown. There is at most one for each running job.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) interrupted: BTreeSet<(JobId, u32)>,
 }
 
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -102,6 +105,9 @@ impl JobStore {
         let workers = &self.topics.workers;
         let boot = |workers: &Workers| workers.profile(worker)?.pid_space.clone();
         let new_boot = boot(workers).filter(|new| boot(&before).is_some_and(|old| old != *new));
+        let may_repeat = workers.boot_id(worker) != before.boot_id(worker)
+            && boot(workers).is_some_and(|new| boot(&before) == Some(new))
+            && !workers.is_disk_low(worker);
         // From level 2 on, each node reports its own disk.
         if !self.has_level(2) && workers.is_disk_low(worker) && !before.is_disk_low(worker) {
             self.notify_of_node(&format!("node-{worker}"), "disk_full", "has a full disk");
@@ -110,6 +116,32 @@ impl JobStore {
             // Several workers may share the machine. Only the first that can run a schedule's jobs starts them.
             let earlier = before.0.iter().filter(|(_, profile)| profile.pid_space.as_ref() == Some(&boot));
             self.start_reboot_schedules(at, worker, &earlier.map(|(other, _)| *other).collect::<Vec<_>>());
+        }
+        if let Some(profile) = before.profile(worker).filter(|_| may_repeat) {
+            profile.interrupted.iter().for_each(|(id, attempt)| self.repeat(at, *id, *attempt));
+        }
+    }
+
+    /// Only the worker's next registration shows whether the machine has rebooted, so its profile keeps the attempt until then.
+    pub(super) fn record_interruption(&mut self, id: JobId, attempt: u32) {
+        let job = self.job(id).filter(|job| job.attempt == attempt);
+        if let Some((worker, boot_id)) = job.and_then(|job| Some((job.worker?, job.worker_boot_id)))
+            && let Some(profile) = self.topics.workers.0.get_mut(&worker)
+            && profile.boot_id == boot_id
+        {
+            profile.interrupted.insert((id, attempt));
+        }
+    }
+
+    fn repeat(&mut self, at: AppliedEntry, id: JobId, attempt: u32) {
+        // The node may have exited before the loss was committed.
+        self.change(at, id, |job| job.lose_worker(at, attempt, NODE_STOPPED, true));
+        if self.change(at, id, |job| job.repeat_once(at, attempt)) == ApplyResult::Changed(id) {
+            self.notify_of_job(
+                id,
+                "restarted",
+                "starts again, because its node has restarted without a reboot",
+            );
         }
     }
 
