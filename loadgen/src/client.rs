@@ -5,6 +5,7 @@ mod body_check;
 mod cluster_routing;
 mod connections;
 mod dialler;
+mod grpc;
 mod head_filter;
 mod http;
 mod http2;
@@ -13,6 +14,7 @@ mod list_append;
 mod map_queries;
 mod message;
 mod protocol;
+mod replay;
 mod request;
 mod service;
 

@@ -38,5 +38,5 @@ pub(crate) use lost_writes::WriteCounts;
 pub(crate) use percentiles::{Percentiles, histogram};
 pub(crate) use server_counters::{CounterComparison, CounterReading};
 pub(crate) use stalls::{StallDetector, TICK};
-pub(crate) use statistics::Statistics;
+pub(crate) use statistics::{Arrivals, Statistics};
 pub(crate) use timeline::TIMELINE_SECONDS_MAX;

@@ -30,5 +30,5 @@ pub(crate) use redaction::{is_redis_scheme, redacted, redacted_requests, without
 pub(crate) use redis_args::{RedisArgs, Speed};
 pub(crate) use scenario_file::Scenario;
 pub(crate) use tls_args::TlsArgs;
-pub(crate) use units::{Rate, duration, format_count, format_micros, quantile, rate};
+pub(crate) use units::{Rate, duration, format_count, format_micros, format_rate, quantile, rate};
 pub(crate) use value_sizes::ValueSizes;

@@ -4,8 +4,10 @@ import gzip
 import json
 import subprocess
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import grpc
 import pytest
 from balancer.server import Balancer
 from support.certificates import Authority
@@ -108,3 +110,25 @@ def test_a_server_without_http2_is_reported():
         command = [LOADGEN, "run", server.url, "--http2", "-c", "1", "-n", "1"]
         done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
         assert "does not seem to speak HTTP/2" in done.stdout + done.stderr, done
+
+
+def test_a_failed_grpc_call_is_an_error(tmp_path):
+    def answer(request, context):
+        if request != b"early":
+            yield b"reply"
+        if request != b"works":
+            context.abort(grpc.StatusCode.UNAVAILABLE, "busy")
+
+    methods = {"Call": grpc.unary_stream_rpc_method_handler(answer)}
+    server = grpc.server(ThreadPoolExecutor(1), [grpc.method_handlers_generic_handler("Test", methods)])
+    url = f"http://127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}/Test/Call"
+    options = ["-c", 1, "-n", 3, "--method", "POST", "-H", "Content-Type: application/grpc", "-H", "TE: trailers"]
+    failed = ({"refused": 3}, "gRPC status 14: busy")
+    server.start()
+    try:
+        for message, expected in (b"works", ({}, None)), (b"early", failed), (b"late", failed):
+            (tmp_path / "body").write_bytes(len(message).to_bytes(5, "big") + message)
+            report = measure(url, *options, "--body", f"@{tmp_path}/body")
+            assert (report["errors"], report["first_refusal"]) == expected
+    finally:
+        server.stop(None).wait()

@@ -67,6 +67,18 @@ def test_templates_follow_their_weights(server):
     assert (data.hstrlen("user:k7", "name"), data.hget("user:k7", "number")) == (5, "7")
 
 
+def test_each_placeholder_of_memtier_is_drawn_separately():
+    with Redis() as server:
+        data, mset = client(server), ["--seed", 1, "--command", "MSET" + " __key__ __data__" * 20]
+        run(url(server), "-n", 1, "--value-size", "20-2000", *mset)
+        assert data.dbsize() == 20 and len({len(value) for value in data.mget(data.keys())}) > 15
+        data.flushall()
+        run(url(server), "-n", 10, "-c", 1, "--keys", 200, "--key-choice", "sequential", *mset)
+        assert data.dbsize() == 200
+        run(url(server), "-n", 1, "--seed", 1, "--command", "SADD keys __key__ {key} __key__ {key}")
+        assert data.scard("keys") == 3
+
+
 def test_scripts_are_loaded_and_errors_are_attributed(server, tmp_path):
     (tmp_path / "count.lua").write_text("return redis.call('INCR', KEYS[1])\n")
     result = run(
@@ -133,6 +145,7 @@ def test_the_operations_hash_depends_on_the_scripts(option, tmp_path):
         ("SUBSCRIBE news", "SUBSCRIBE cannot be measured"),
         ("EVALSHA {sha} 0", "--script number 1, which was not given"),
         ("0.5 GET a", "the weight 0.5 is not a whole number"),
+        ("__monitor_line@__", "use --replay"),
         ("GET 'a", "a quote is not closed"),
         ("MIGRATE h 1 {key} 0 9 AUTH2 u p", "must not contain a password"),
         ("CONFIG SET requirepass p", "must not contain a password"),
@@ -172,6 +185,7 @@ def test_a_replay_writes_the_captured_data(server, options, tmp_path):
     client(server).set("kept", 1)
     result = run(url(server), "--replay", capture, *options)
     assert (result["errors"], result["skipped"]["FLUSHALL"]) == ({}, 1)
+    assert "skipped FLUSHALL" in result["warnings"][0]
     first, second = client(server), client(server, 3)
     assert redis.Redis(*server.resp).get("binary") == binary
     assert (first.mget("kept", "count"), first.lrange("log", 0, -1)) == (["1", "5"], ["entry"])
@@ -211,3 +225,7 @@ def test_a_capture_of_sidekiq_is_replayed_and_compared(tmp_path):
     assert compared.returncode in (0, 8) and "| BRPOP |" in compared.stdout, compared
     assert "failed requests: 0.00 % and 0.00 %" in compared.stdout
     assert "did not send the same operations" not in compared.stdout
+    for verdict in "VALID", "INVALID":
+        for file in (side / "run.json" for side in sides):
+            file.write_text(json.dumps(json.loads(file.read_text()) | {"verdict": verdict}))
+        assert ("verdict is unreliable" in loadgen("compare", *sides).stdout) == (verdict == "INVALID")

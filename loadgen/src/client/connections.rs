@@ -273,10 +273,9 @@ impl Connections {
 
     /// Makes the operation with this number the next one that [`on_reply`](Self::on_reply) returns. The other requests keep their order.
     pub(super) fn move_to_front(&mut self, index: u32, number: u64) {
-        let requests = &mut self.all[index as usize].in_flight;
-        let position = requests.iter().position(|request| request.operation.version == number);
-        if let Some(request) = position.and_then(|position| requests.remove(position)) {
-            requests.push_front(request);
+        if let Some(request) = self.withdraw(index, number) {
+            self.all[index as usize].in_flight.push_front(request);
+            self.in_flight += 1;
         }
     }
 
@@ -324,8 +323,12 @@ impl Connections {
 
     /// Returns the first connection in `among` whose oldest request was sent before `then`.
     pub(super) fn next_overdue(&self, mut among: Range<u32>, then: Instant) -> Option<u32> {
-        let oldest = |index: u32| self.all[index as usize].in_flight.front();
-        among.find(|index| oldest(*index).is_some_and(|request| request.sent < then))
+        among.find(|index| self.requests(*index).next().is_some_and(|request| request.sent < then))
+    }
+
+    /// Returns the requests in flight on a connection, in the order in which they were written.
+    pub(super) fn requests(&self, index: u32) -> impl Iterator<Item = &Request> {
+        self.all[index as usize].in_flight.iter()
     }
 
     fn queue_if_free(&mut self, index: u32) {

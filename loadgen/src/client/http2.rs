@@ -3,11 +3,13 @@
 //! request is added or bytes arrive, and it is polled at both times.
 
 use super::body_check::BodyCheck;
+use super::grpc::CallStatus;
 use super::request::Reply;
 use crate::plan::HttpRequest;
 use bytes::Bytes;
-use h2::RecvStream;
 use h2::client::{Builder, Connection, ResponseFuture, SendRequest};
+use h2::{Ping, PingPong, RecvStream};
+use machine::Instant;
 use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -35,6 +37,9 @@ pub(super) struct Session {
     /// The result of the connection, once `h2` has ended it.
     ended: Option<Result<(), h2::Error>>,
     has_answered: bool,
+    pings: Option<PingPong>,
+    /// When a PING was sent, if no bytes have arrived since then.
+    probed_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -43,6 +48,7 @@ struct Stream {
     number: u64,
     response: ResponseFuture,
     body: Option<(RecvStream, BodyCheck)>,
+    call: CallStatus,
     location: Option<Box<[u8]>>,
 }
 
@@ -50,8 +56,8 @@ struct Stream {
 #[derive(Debug)]
 pub(super) struct Finished {
     pub(super) number: u64,
-    /// The response, or the reason why the stream was reset.
-    pub(super) reply: Result<Reply<'static>, h2::Error>,
+    /// The response, or the reason why the stream was reset or the gRPC call failed.
+    pub(super) reply: Result<Reply<'static>, String>,
     /// The redirect target, if redirects are followed.
     pub(super) location: Option<Box<[u8]>>,
 }
@@ -79,15 +85,20 @@ impl Session {
             .enable_push(false)
             // Further requests wait for the server's SETTINGS frame, because the server would refuse the streams above its limit.
             .initial_max_send_streams(1)
+            // Late responses on cancelled streams must not end the connection.
+            .max_local_error_reset_streams(None)
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
             .max_header_list_size(HEAD_BYTES_MAX);
-        let Poll::Ready(Ok((sender, connection))) = pin!(builder.handshake(inner)).poll(&mut task()) else {
+        let Poll::Ready(Ok((sender, mut connection))) = pin!(builder.handshake(inner)).poll(&mut task())
+        else {
             unreachable!("a client's handshake only writes, and the pipe is writable")
         };
         Self {
             request,
             pipe,
+            pings: connection.ping_pong(),
+            probed_at: None,
             connection,
             sender,
             streams: Vec::new(),
@@ -111,7 +122,13 @@ impl Session {
             Some(response)
         };
         match open() {
-            Some(response) => self.streams.push(Stream { number, response, body: None, location: None }),
+            Some(response) => self.streams.push(Stream {
+                number,
+                response,
+                body: None,
+                call: CallStatus::default(),
+                location: None,
+            }),
             None => {
                 self.is_closing = true;
                 self.unprocessed.push(number);
@@ -119,8 +136,25 @@ impl Session {
         }
     }
 
+    /// Abandons a request. `h2` resets a stream when its handles are dropped.
+    pub(super) fn cancel(&mut self, number: u64) {
+        self.streams.retain(|stream| stream.number != number);
+        self.unprocessed.retain(|other| *other != number);
+    }
+
+    /// Sends a PING, unless the server has been silent since the previous one. Returns the time of the latest PING.
+    pub(super) fn probe(&mut self, now: Instant) -> Instant {
+        if let (None, Some(pings)) = (self.probed_at, &mut self.pings) {
+            // `h2` refuses a PING until the reply to the previous one has been taken.
+            let _ = pings.poll_pong(&mut task());
+            let _ = pings.send_ping(Ping::opaque());
+        }
+        *self.probed_at.get_or_insert(now)
+    }
+
     /// Processes bytes from the server, and appends the streams that have ended to `finished`.
     pub(super) fn receive(&mut self, bytes: &[u8], finished: &mut Vec<Finished>) {
+        self.probed_at = None;
         // The write fails only if `h2` has ended the connection.
         let _ = Pin::new(&mut self.pipe).poll_write(&mut task(), bytes);
         self.poll_connection();
@@ -135,9 +169,10 @@ impl Session {
                 }
                 reply => {
                     self.has_answered = true;
+                    let reply = reply.map_err(|error| format!("HTTP/2: {error}"));
                     finished.push(Finished {
                         number: stream.number,
-                        reply,
+                        reply: reply.and_then(|reply| stream.call.check(reply)),
                         location: stream.location.take(),
                     });
                 }
@@ -203,6 +238,7 @@ impl Stream {
                 let (head, body) = ready!(Pin::new(&mut self.response).poll(&mut task()))?.into_parts();
                 let header = |name: &str| head.headers.get(name).map(http::HeaderValue::as_bytes);
                 let status = head.status.as_u16();
+                self.call = CallStatus::of_head(&head.headers);
                 if request.follows(status) {
                     self.location = header("location").filter(|location| !location.is_empty()).map(Box::from);
                 }
@@ -210,7 +246,12 @@ impl Stream {
             }
         };
         while let Poll::Ready(piece) = body.poll_data(&mut task())? {
-            let Some(piece) = piece else { return Poll::Ready(Ok(check.finish(request))) };
+            let Some(piece) = piece else {
+                if let Poll::Ready(Ok(Some(trailers))) = body.poll_trailers(&mut task()) {
+                    self.call.update(&trailers);
+                }
+                return Poll::Ready(Ok(check.finish(request)));
+            };
             check.add(&piece, request);
             body.flow_control().release_capacity(piece.len())?;
         }

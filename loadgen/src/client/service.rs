@@ -31,7 +31,7 @@ use super::key_scan::KeyScan;
 use super::map_queries::MapQueries;
 use super::message::{ArchivedMessage, Message};
 use super::request::{Purpose, Reply, Request};
-use crate::measurement::{CommandStatistics, ErrorKind, History, StallDetector, Statistics, TICK};
+use crate::measurement::{Arrivals, CommandStatistics, ErrorKind, History, StallDetector, Statistics, TICK};
 use crate::options::without_arguments;
 use crate::plan::{CoreRange, Load, MeasurementWindow, Operations, Pacing, Stage, StageBarrier};
 use machine::{
@@ -144,6 +144,7 @@ impl Service for Client {
             give_up_at: None,
             result: Statistics {
                 connections,
+                arrived: Some(Arrivals::default()),
                 history: load.record_history.then(|| History::new(core)),
                 commands: CommandStatistics::new(load.redis.as_ref().map_or(0, |redis| redis.names().len())),
                 ..Statistics::default()
@@ -244,7 +245,7 @@ impl Service for Client {
                 break;
             }
         }
-        self.result.received += (before - input.bytes().len()) as u64;
+        self.count_bytes(before - input.bytes().len(), input.received_at);
         self.advance(cx);
     }
 
@@ -340,6 +341,8 @@ impl Service for Client {
         into.gauge("loadgen_second", "the last whole second of the run", second as i64);
         into.gauge("loadgen_open", "open connections", self.connections.open as i64);
         into.gauge("loadgen_second_errors", "errors in the last whole second", errors as i64);
+        let answered = self.result.timeline.last_answered() as i64;
+        into.gauge("loadgen_second_answered", "successful replies in the last whole second", answered);
         into.counter("loadgen_loaded_total", "keys written before the run", self.result.preloaded);
         into.counter("loadgen_answered_total", "measured requests answered", self.result.answered);
         into.counter("loadgen_errors_total", "errors, including those before the measurement", all_errors);

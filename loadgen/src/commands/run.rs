@@ -64,6 +64,11 @@ pub(super) fn measure(plan: RunPlan) -> Result<Report, ExitError> {
         true => run_locally(&plan, None)?,
         false => run_on_agents(&plan)?,
     };
+    if cores.iter().any(|core| core.arrived.is_none() && core.answered > 0) {
+        eprintln!(
+            "WARNING: an older agent counts replies after the end of the run, so the rate may be too high"
+        );
+    }
     let hash = operations_hash(&plan.load, cores.len() as u16);
     let only_scripts = plan.counts_script_calls();
     let written =
@@ -74,6 +79,7 @@ pub(super) fn measure(plan: RunPlan) -> Result<Report, ExitError> {
     report.events = listener.map(|finish| finish()).unwrap_or_default();
     let Statistics { connected, cut_short, first_refusal, errors, .. } = &report.statistics;
     if *connected > 0 || *cut_short {
+        report.warnings().iter().for_each(|warning| eprintln!("WARNING: {warning}"));
         return Ok(report);
     }
     let target = &report.plan.args.shown_target();

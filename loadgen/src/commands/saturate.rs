@@ -24,6 +24,9 @@ const REPEATS_MAX: usize = 1;
 /// The first rate to try, in requests per second.
 const START_RATE: f64 = 1_000.0;
 
+/// A trial is missed if the server's backlog grows by more than this fraction of the requests.
+const BACKLOG_GROWTH_MAX: f64 = 0.02;
+
 /// The search stops after this many trials in a row that failed for a reason that does not depend on the rate.
 const BROKEN_TRIALS_MAX: usize = 2;
 /// The search stops after this many trials in a row that the machine distorted at a low rate. They cover two rates.
@@ -117,7 +120,7 @@ fn plan(arguments: &[String], rate: f64, preloaded: bool, random_seed: u64) -> R
 fn judge(report: &Report, slo: Objective) -> Trial {
     let (latencies, verdict) = (&report.statistics.latencies, &report.verdict);
     let is_late = |times: &Histogram<u64>| times.value_at_quantile(slo.quantile) > slo.max_us;
-    let failed = report.statistics.errors.sum() * 100 > report.statistics.answered;
+    let failed = report.statistics.errors.sum() * 100 > report.statistics.answered || falls_behind(report);
     let is_empty = !failed && latencies.response.is_empty();
     if is_empty || verdict.has(InvalidReason::Incomplete) {
         Trial::Unsure
@@ -128,6 +131,21 @@ fn judge(report: &Report, slo: Objective) -> Trial {
     } else {
         Trial::Unsure
     }
+}
+
+/// Returns whether the server replied at a lower rate than it was offered. Such a server can meet a generous objective for the length of
+/// a trial, but cannot sustain the rate.
+fn falls_behind(report: &Report) -> bool {
+    let (load, statistics) = (&report.plan.load, &report.statistics);
+    let first = statistics.timeline.rows().into_iter().find(|row| row.answered() > 0);
+    let (Some(rate), Some(first)) = (load.rate, first) else { return false };
+    let delay = first.response.mean() / 1e6;
+    // Any server misses the replies for its initial delay, unless the warm-up covers it, and for the stalls of the generator.
+    let silence = (delay - load.warm_up.as_secs_f64()).max(0.0) + statistics.stalled.as_secs_f64();
+    // The number of requests in flight varies by about its square root, at both ends of the trial.
+    let noise = 1.0 + 3.0 * (rate.per_second() * delay).sqrt();
+    let expected = statistics.answered as f64 * (1.0 - BACKLOG_GROWTH_MAX) - rate.per_second() * silence;
+    (statistics.arrivals().replies as f64) < expected - noise
 }
 
 /// If a lower rate is unlikely to repair this trial, returns the number of such trials after which the search stops, and the reason.
@@ -182,6 +200,36 @@ fn describe(found: Found, slo: Objective) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::measurement::{Arrivals, Environment, RequestTimes, Statistics};
+
+    #[test]
+    fn a_growing_backlog_misses_the_objective_but_a_constant_delay_does_not() {
+        for (warm_up, replies, expected) in
+            [(2, 9_950, Trial::Kept), (2, 9_500, Trial::Missed), (0, 9_500, Trial::Kept)]
+        {
+            let plan = RunPlan::from_command_line(&format!("http://127.0.0.1:1/ -r 1k -d 10s -w {warm_up}s"))
+                .unwrap();
+            let arrived = Some(Arrivals { replies, bytes: 0 });
+            let mut statistics =
+                Statistics { arrived, measured: plan.load.duration, ..Statistics::default() };
+            let times = RequestTimes {
+                service: 500_000,
+                response: 500_000,
+                send_delay: 0,
+                generator_delay: 0,
+                read_delay: 0,
+            };
+            (0..10_000).for_each(|_| statistics.record_reply(times, true));
+            statistics.timeline.finish();
+            let report =
+                Report::new(plan, String::new(), vec![statistics], None, None, Environment::before(""));
+            assert_eq!(
+                judge(&report, parse_objective("p99=5s").unwrap()),
+                expected,
+                "{warm_up} s, {replies}"
+            );
+        }
+    }
 
     #[test]
     fn missing_key_is_an_error_only_if_keys_were_preloaded() {

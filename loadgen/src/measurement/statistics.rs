@@ -18,6 +18,15 @@ const REFUSAL_MAX: usize = 200;
 /// All requests in a group get the same waiting time.
 const UNSENT_STEPS: u64 = 10_000;
 
+/// The input that arrived during the measurement, from which all rates are computed. Latencies belong to the requests that were *due*
+/// during the measurement, but many of those may be answered after its end, so their number would overstate the rate of a slow server.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Arrivals {
+    /// Successful replies, including those to requests of the warm-up.
+    pub(crate) replies: u64,
+    pub(crate) bytes: u64,
+}
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Statistics {
     /// The latencies of measured requests, including failed ones, and the latencies of connects, redirects and ticks.
@@ -29,9 +38,12 @@ pub(crate) struct Statistics {
     #[serde(default)]
     pub(crate) received: u64,
     /// The value of `received` at the first timer tick of the measurement, or `None` if the measurement ended before that
-    /// tick.
+    /// tick. Older coordinators need it.
     #[serde(default)]
     pub(crate) received_before: Option<u64>,
+    /// Older agents do not send this field, so read it with [`arrivals`](Self::arrivals).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) arrived: Option<Arrivals>,
     /// The statuses of measured HTTP responses.
     #[serde(default)]
     pub(crate) statuses: StatusCounts,
@@ -107,9 +119,10 @@ impl Statistics {
         }
     }
 
-    /// Returns the bytes received during the measurement, or `None` if the measurement was too short.
-    pub(crate) fn measured_bytes(&self) -> Option<u64> {
-        Some(self.received - self.received_before?)
+    /// Returns the input that arrived during the measurement. For an older agent, this is an estimate that includes late replies.
+    pub(crate) fn arrivals(&self) -> Arrivals {
+        let bytes = self.received_before.map_or(0, |before| self.received.saturating_sub(before));
+        self.arrived.unwrap_or(Arrivals { replies: self.answered, bytes })
     }
 
     /// Records the delay of a tick. `measured` is the time since the measurement began. The delay is capped at that time, so that a stall
@@ -135,6 +148,8 @@ impl Statistics {
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
+        let (sum, more) = (self.arrivals(), other.arrivals());
+        self.arrived = Some(Arrivals { replies: sum.replies + more.replies, bytes: sum.bytes + more.bytes });
         self.latencies.merge(&other.latencies);
         self.written += other.written;
         self.received += other.received;
@@ -211,6 +226,15 @@ mod tests {
         // The cost does not grow with the count, so this returns quickly.
         statistics.record_unsent(1 << 50, 1e12);
         assert_eq!(statistics.latencies.response.len(), 100 + (1 << 50));
+    }
+
+    #[test]
+    fn the_arrivals_of_an_older_agent_are_estimated() {
+        let arrived = Some(Arrivals { replies: 3, bytes: 30 });
+        let mut sum =
+            Statistics { answered: 5, received: 70, received_before: Some(20), ..Statistics::default() };
+        sum.merge(Statistics { answered: 9, arrived, ..Statistics::default() });
+        assert_eq!((sum.arrivals().replies, sum.arrivals().bytes), (8, 80));
     }
 
     #[test]

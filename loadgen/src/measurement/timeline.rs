@@ -147,6 +147,11 @@ impl Timeline {
         (self.last.number, self.last.errors, &self.last.response)
     }
 
+    /// Returns the number of successful replies in the last complete second.
+    pub(crate) fn last_answered(&self) -> u64 {
+        self.last.response.len() - self.last.failed
+    }
+
     /// Returns one row per second, summed over all merged cores.
     pub(crate) fn rows(&self) -> Vec<TimelineRow> {
         let mut rows = BTreeMap::new();

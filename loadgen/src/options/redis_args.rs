@@ -7,7 +7,7 @@ use std::path::PathBuf;
 pub(crate) struct RedisArgs {
     /// Redis: a request to send instead of --mix, quoted as in redis-cli: '3 HSET user:{key} name {value}'. The leading weight is optional.
     /// `;` separates the commands of one request, such as a transaction. The placeholders are {key}, {key2} to {key9}, {value}, {number},
-    /// {id}, and {sha} to {sha9}. Can be given several times.
+    /// {id}, and {sha} to {sha9}. Each __key__ and __data__ is drawn separately. Can be given several times.
     #[arg(long, value_name = "TEMPLATE", conflicts_with_all = ["mix", "history"])]
     pub(crate) command: Vec<String>,
 
@@ -29,6 +29,11 @@ pub(crate) struct RedisArgs {
     /// Redis: the speed of --replay, as a multiple of the captured speed (0.5, 10), or max for a closed loop [default: 1]
     #[arg(long, value_parser = speed, requires = "replay", conflicts_with = "rate")]
     pub(crate) speed: Option<Speed>,
+
+    /// Redis: let the writes of different clients to one key overtake each other in --replay. The load is more concurrent, but the
+    /// resulting data may differ.
+    #[arg(long, requires = "replay")]
+    pub(crate) unordered: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

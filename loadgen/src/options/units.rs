@@ -175,6 +175,17 @@ fn thousandths(text: &str) -> Option<u64> {
     u64::try_from(exact / scale).ok().filter(|_| exact.is_multiple_of(scale))
 }
 
+/// Formats a rate with at least three significant digits, unless it is below 0.1 or they are zeros.
+pub(crate) fn format_rate(per_second: f64) -> String {
+    let scale = match per_second {
+        100.0.. => return format_count(per_second.round() as u64),
+        10.0.. => 10.0,
+        1.0.. => 100.0,
+        _ => 1000.0,
+    };
+    ((per_second * scale).round() / scale).to_string()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

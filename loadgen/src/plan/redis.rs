@@ -3,11 +3,16 @@
 //! A *request* consists of one or more commands, such as a whole transaction. They are written together, and the request is answered when
 //! the last reply arrives.
 
-mod acknowledgements;
+mod blocking;
 mod capture;
+mod capture_builder;
+mod capture_file;
 #[cfg(test)]
 mod capture_tests;
+mod divergences;
 mod monitor_line;
+mod ordering;
+mod queues;
 mod schedule;
 mod scripts;
 mod setup;
@@ -77,6 +82,9 @@ impl RedisLoad {
             }
             Source::Capture(capture) => (&capture.bytes, self.scripts.digests().collect()),
         };
-        requests.iter().copied().chain(digests.into_iter().flat_map(|digest| digest.bytes()))
+        // Earlier releases sent other requests for a template with several `__key__`.
+        let revision =
+            matches!(&self.source, Source::Templates(all) if all.draws_several_keys()).then_some(1);
+        requests.iter().copied().chain(revision).chain(digests.into_iter().flat_map(|digest| digest.bytes()))
     }
 }

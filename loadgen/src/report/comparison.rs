@@ -6,7 +6,7 @@ mod bootstrap;
 
 use super::command_table::compare_commands;
 use super::histogram_files::read_hlog;
-use crate::options::{CompareArgs, format_micros};
+use crate::options::{CompareArgs, format_micros, format_rate};
 use bootstrap::{Difference, RESAMPLES, SECONDS_MIN, differences};
 use hdrhistogram::Histogram;
 use machine::Seed;
@@ -58,6 +58,11 @@ pub(crate) fn compare(args: &CompareArgs) -> Result<u8, ExitError> {
     let result = if fails_more { ", which counts as slower" } else { "" };
     println!("failed requests: {:.2} % and {:.2} %{result}", failed_a * 100.0, failed_b * 100.0);
     print!("{}", compare_commands(&a.runs, &b.runs));
+    let invalid = a.runs.iter().chain(&b.runs).filter(|run| run["verdict"] != "VALID").count();
+    if invalid > 0 {
+        let all = a.runs.len() + b.runs.len();
+        println!("\nWARNING: this verdict is unreliable, because {invalid} of the {all} runs were INVALID");
+    }
     let allowed = 1.0 + args.at_least / 100.0;
     Ok(if fails_more || found.iter().any(|found| found.from > allowed) { STATUS_SLOWER } else { 0 })
 }
@@ -73,10 +78,12 @@ fn failed(side: &Side) -> f64 {
     errors / (errors + answered).max(1.0)
 }
 
-/// Returns the mean rate of the side's runs.
+/// Returns the replies of all runs of the side, divided by their total time.
 fn rate(side: &Side) -> f64 {
-    let rates = side.runs.iter().map(|run| run["rate"].as_f64().unwrap_or(0.0));
-    rates.sum::<f64>() / side.runs.len() as f64
+    let number = |run: &serde_json::Value, name: &str| run[name].as_f64().unwrap_or(0.0);
+    let replies: f64 = side.runs.iter().map(|run| number(run, "rate") * number(run, "seconds")).sum();
+    let seconds: f64 = side.runs.iter().map(|run| number(run, "seconds")).sum();
+    if seconds > 0.0 { replies / seconds } else { 0.0 }
 }
 
 fn open(side: &Path) -> Result<Side, ExitError> {
@@ -131,7 +138,7 @@ fn table(found: &[Difference], rate_a: f64, rate_b: f64) -> String {
         let name = quantile * 100.0;
         let _ = writeln!(text, "| p{name} | {a} | {b} | {ratio:.3} | {from:.3} to {to:.3} | {result} |");
     }
-    let _ = writeln!(text, "\nrate: {rate_a:.0}/s and {rate_b:.0}/s");
+    let _ = writeln!(text, "\nrate: {}/s and {}/s", format_rate(rate_a), format_rate(rate_b));
     text
 }
 

@@ -7,7 +7,7 @@ use super::run_report::released_name;
 use super::series_table::Curve;
 use super::svg_chart::{Axis, Chart, Line, Mark, escaped};
 use crate::measurement::{Percentiles, TIMELINE_SECONDS_MAX, WriteCounts};
-use crate::options::{format_count, format_micros};
+use crate::options::{format_count, format_micros, format_rate};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -65,13 +65,16 @@ fn summary(run: &Value, body: &mut String) {
     let colon = if why.is_empty() { "" } else { ": " };
     let (verdict, why) = (escaped(&verdict), escaped(&why));
     let _ = writeln!(body, "<p class=\"verdict{no}\"><b>{verdict}</b>{colon}{why}</p>");
+    for warning in run["warnings"].as_array().into_iter().flatten() {
+        let _ = writeln!(body, "<p class=\"verdict no\"><b>WARNING</b>: {}</p>", escaped(&unquoted(warning)));
+    }
     let number = |name: &str| run[name].as_f64().unwrap_or(0.0);
     let _ = writeln!(
         body,
         "<p>{} requests in {:.2} s: <b>{}/s</b>, errors: {}</p>",
         format_count(number("requests") as u64),
         number("seconds"),
-        format_count(number("rate").round() as u64),
+        format_rate(number("rate")),
         escaped(&errors(&run["errors"]))
     );
     if let Ok(writes) = serde_json::from_value::<WriteCounts>(run["writes"].clone()) {
@@ -194,10 +197,10 @@ fn every_second(counts: &BTreeMap<u64, f64>, end: f64) -> Vec<(f64, f64)> {
 
 /// Like [`every_second`], but omits a final partial second, which would look like a drop in throughput. For a run of
 /// less than a second, the only point is the average rate.
-fn rates(counts: &BTreeMap<u64, f64>, end: f64) -> Vec<(f64, f64)> {
+fn rates(counts: &BTreeMap<u64, f64>, end: f64, average: f64) -> Vec<(f64, f64)> {
     let mut points = every_second(counts, end);
     match &mut points[..] {
-        [(_, count)] => *count /= end,
+        [(_, count)] => *count = average,
         _ => points.truncate(end as usize),
     }
     points
@@ -231,7 +234,7 @@ fn timeline(folder: &Path, run: &Value, body: &mut String) -> Result<(), String>
     let count = |value: f64| format_count(value as u64);
     let counts =
         |take: fn(&Second) -> f64| seconds.iter().map(|second| (second.at as u64, take(second))).collect();
-    let answered = rates(&counts(|second| second.requests), end);
+    let answered = rates(&counts(|second| second.requests), end, run["rate"].as_f64().unwrap_or(0.0));
     let errors = every_second(&counts(|second| second.errors), end);
     let y = Axis::fitting("requests/s", answered.iter().chain(&errors).map(|point| point.1), false, count);
     let lines = vec![
@@ -296,7 +299,7 @@ fn sweep(curve: &Curve, body: &mut String) {
     for point in points {
         let [p50, _, p99, _, max] = point.response_us.formatted();
         let (at, verdict) = (escaped(&point.name), escaped(&point.verdict));
-        let rate = format_count(point.rate.round() as u64);
+        let rate = format_rate(point.rate);
         let _ = writeln!(
             body,
             "<tr><td><b>{at}</b></td><td>{rate}</td><td>{p50}</td><td>{p99}</td><td>{max}</td></tr>\
@@ -364,7 +367,8 @@ mod tests {
     #[test]
     fn rate_chart_shows_outages_but_no_drop_in_a_partial_second() {
         let counts = BTreeMap::from([(0, 100.0), (2, 90.0), (3, 10.0)]);
-        let values = |end| rates(&counts, end).into_iter().map(|point| point.1).collect::<Vec<_>>();
+        let values =
+            |end| rates(&counts, end, counts[&0] / end).into_iter().map(|point| point.1).collect::<Vec<_>>();
         assert_eq!(values(3.1), [100.0, 0.0, 90.0]);
         assert_eq!(values(5.0), [100.0, 0.0, 90.0, 10.0, 0.0]);
         assert_eq!(values(0.25), [400.0]);

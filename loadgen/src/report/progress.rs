@@ -43,6 +43,7 @@ struct Snapshot {
     connections: u64,
     preloaded: u64,
     second: i64,
+    answered: u64,
     errors: u64,
     response: Histogram<u64>,
 }
@@ -65,6 +66,7 @@ impl Snapshot {
             connections: sum("loadgen_open"),
             preloaded: sum("loadgen_loaded_total"),
             second: min("loadgen_second"),
+            answered: sum("loadgen_second_answered"),
             errors: sum("loadgen_second_errors"),
             response,
         })
@@ -126,7 +128,7 @@ impl Progress {
                 }
                 self.shown_second = Some(now.second);
                 let (second, errors) = (now.second + 1, format_count(now.errors));
-                let count = format_count(now.response.len());
+                let count = format_count(now.answered);
                 let [p50, _, p99, p99_9, max] = Percentiles::of(&now.response).formatted();
                 let line = format!("{second:>4} s {count:>7}/s  errors {errors}");
                 Some(match self.bar {
@@ -170,10 +172,11 @@ mod tests {
 
     fn core(stage: Stage, second: i64, micros: u64) -> Metrics {
         let mut response = histogram();
-        response.record(micros).unwrap();
+        response.record_n(micros, 2).unwrap();
         let mut metrics = Metrics::new();
         metrics.gauge("loadgen_stage", "", stage as i64);
         metrics.gauge("loadgen_second", "", second);
+        metrics.gauge("loadgen_second_answered", "", 1);
         metrics.gauge("loadgen_open", "", 5);
         metrics.gauge("loadgen_second_errors", "", 1);
         metrics.histogram("loadgen_second_response_us", "", &response);
@@ -204,6 +207,7 @@ mod tests {
                 second,
                 connections: 1,
                 preloaded: 0,
+                answered: 0,
                 errors: 0,
                 response: histogram(),
             })

@@ -26,6 +26,8 @@ struct RunJson<'a> {
     statuses: BTreeMap<u16, u64>,
     warm_up_seconds: f64,
     seconds: f64,
+    /// The successful replies that arrived within `seconds`, whereas `requests` were due within that time.
+    replies: u64,
     rate: f64,
     bytes_per_second: Option<f64>,
     /// A message for each `--fail-if` condition that is true.
@@ -37,6 +39,8 @@ struct RunJson<'a> {
     /// How often a replay left out each command or kind of line.
     #[serde(skip_serializing_if = "Option::is_none")]
     skipped: Option<&'a BTreeMap<String, u64>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
     connect_us: Percentiles,
     hiccup_us: Percentiles,
     stalled_seconds: f64,
@@ -70,12 +74,14 @@ pub(crate) fn run_json(report: &Report) -> String {
         statuses: statistics.statuses.all().collect(),
         warm_up_seconds: report.plan.load.warm_up.as_secs_f64(),
         seconds: report.seconds(),
+        replies: statistics.arrivals().replies,
         rate: report.rate(),
         bytes_per_second: report.bytes_per_second(),
         failures: report.failures(),
         latency_us: latencies.chain([("own_delay", report.own_delay())]).collect(),
         commands: command_rows(report),
         skipped: report.plan.load.capture().map(|capture| &capture.skipped),
+        warnings: report.warnings(),
         connect_us: Percentiles::of(&statistics.latencies.connect),
         hiccup_us: Percentiles::of(&statistics.latencies.hiccup),
         stalled_seconds: statistics.stalled.as_secs_f64(),

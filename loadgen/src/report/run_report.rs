@@ -55,6 +55,22 @@ impl Report {
         }
     }
 
+    /// Returns the reasons why a replay may have left other data than the captured traffic.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let Some(capture) = self.plan.load.capture() else { return Vec::new() };
+        let mut reasons = capture.divergences.describe(capture.speed);
+        let (answered, requests) = (self.statistics.answered, capture.requests.len() as u64);
+        if !self.plan.load.warm_up.is_zero() {
+            reasons.push("the warm-up sent requests of the capture too".to_owned());
+        } else if answered != requests {
+            reasons.push(format!("{answered} requests succeeded, and the capture has {requests}"));
+        }
+        reasons
+            .iter()
+            .map(|reason| format!("the data may differ from the captured server's: {reason}"))
+            .collect()
+    }
+
     /// Returns the Unix time at which the run began, in seconds, or `None` if it never began.
     pub(crate) fn started(&self) -> Option<f64> {
         self.statistics.started_us.map(|micros| micros as f64 / 1e6)
@@ -64,10 +80,10 @@ impl Report {
         self.statistics.measured.unwrap_or_default().as_secs_f64()
     }
 
-    /// Returns the number of successful requests per second during the measurement.
+    /// Returns the number of successful replies that arrived per second of the measurement.
     pub(crate) fn rate(&self) -> f64 {
         let seconds = self.seconds();
-        if seconds > 0.0 { self.statistics.answered as f64 / seconds } else { 0.0 }
+        if seconds > 0.0 { self.statistics.arrivals().replies as f64 / seconds } else { 0.0 }
     }
 
     /// Returns how much the generator's own delays added to the mean, the maximum and each percentile of the response
@@ -77,10 +93,10 @@ impl Report {
         Percentiles::of(&latencies.response).saturating_sub(Percentiles::of(&latencies.undelayed))
     }
 
-    /// Returns the bytes received per second, or `None` if the measurement was too short.
+    /// Returns the bytes received per second, or `None` if nothing was measured.
     pub(super) fn bytes_per_second(&self) -> Option<f64> {
         let seconds = self.seconds();
-        self.statistics.measured_bytes().filter(|_| seconds > 0.0).map(|bytes| bytes as f64 / seconds)
+        (seconds > 0.0).then(|| self.statistics.arrivals().bytes as f64 / seconds)
     }
 
     /// Returns a message for each --fail-if condition that is true.

@@ -3,7 +3,7 @@
 
 use super::run_report::Report;
 use crate::measurement::Percentiles;
-use crate::options::format_count;
+use crate::options::{format_count, format_rate};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write as _;
 
@@ -49,7 +49,7 @@ pub(crate) fn series_table(rows: &[SeriesRow]) -> String {
     text += "|---|--:|--:|--:|--:|--:|--:|---|\n";
     for SeriesRow { name, rate, response_us, errors, verdict, .. } in rows {
         let [p50, _, p99, p99_9, max] = response_us.formatted();
-        let (rate, errors) = (format_count(rate.round() as u64), format_count(*errors));
+        let (rate, errors) = (format_rate(*rate), format_count(*errors));
         let _ =
             writeln!(text, "| {name} | {rate} | {p50} | {p99} | {p99_9} | {max} | {errors} | {verdict} |");
     }

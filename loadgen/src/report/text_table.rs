@@ -3,7 +3,7 @@
 use super::command_table::{capture_changes, describe_capture, write_command_table};
 use super::run_report::Report;
 use crate::measurement::{ErrorCounts, Percentiles, Statistics};
-use crate::options::{Arrival, KeyChoice, format_count, format_micros};
+use crate::options::{Arrival, KeyChoice, format_count, format_micros, format_rate};
 use crate::plan::{Load, Protocol};
 use indicatif::HumanBytes;
 use std::fmt::Write as _;
@@ -21,8 +21,12 @@ pub(crate) fn text_table(report: &Report) -> String {
     line("connections", connections(report));
     line("requests", format!("{} in {:.2} s", format_count(statistics.answered), report.seconds()));
     line("rate", rate(report));
+    let replies = statistics.arrivals().replies;
+    if replies.abs_diff(statistics.answered) * 100 > replies {
+        line("  replies", format!("{} arrived in that time; the rate counts these", format_count(replies)));
+    }
     if load.reconnect && load.login.transport.credentials.is_some() {
-        line("handshakes", format!("{}/s, one for each request", format_count(report.rate().round() as u64)));
+        line("handshakes", format!("{}/s, one for each request", format_rate(report.rate())));
     }
     if statistics.misses > 0 {
         line("misses", format_count(statistics.misses));
@@ -78,13 +82,14 @@ pub(crate) fn text_table(report: &Report) -> String {
     text.push('\n');
     latencies(report, &mut text);
     write_command_table(report, &mut text);
-    let _ = write!(text, "\n{}", report.verdict.lines());
-    text
+    text.push('\n');
+    report.warnings().iter().for_each(|warning| _ = writeln!(text, "WARNING: {warning}"));
+    text + &report.verdict.lines()
 }
 
 fn describe_load(report: &Report) -> String {
     let load = &report.plan.load;
-    let rate = load.rate.map(|rate| format_count(rate.per_second() as u64));
+    let rate = load.rate.map(|rate| format_rate(rate.per_second()));
     let pacing = match (rate, load.arrival) {
         (Some(rate), Arrival::Constant) => format!("{rate}/s"),
         (Some(rate), Arrival::Poisson) => format!("{rate}/s (Poisson arrivals)"),
@@ -122,9 +127,9 @@ fn connections(report: &Report) -> String {
 }
 
 fn rate(report: &Report) -> String {
-    let reached = format_count(report.rate().round() as u64);
+    let reached = format_rate(report.rate());
     match report.plan.load.rate {
-        Some(offered) => format!("{reached}/s of {}/s offered", format_count(offered.per_second() as u64)),
+        Some(offered) => format!("{reached}/s of {}/s offered", format_rate(offered.per_second())),
         None => format!("{reached}/s"),
     }
 }

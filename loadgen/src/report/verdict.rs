@@ -84,6 +84,10 @@ impl Verdict {
             return Self { reasons: vec![(InvalidReason::Unanswered, why)] };
         };
         let mut reasons = Vec::new();
+        if stats.arrivals().replies == 0 {
+            let why = "no rate was measured: every reply arrived after the end of --duration";
+            reasons.push((InvalidReason::Unanswered, why.to_owned()));
+        }
         let stalled = (stats.stalled.as_secs_f64() / measured.as_secs_f64().max(1e-9)).min(1.0);
         let changed = changed_figures(load, stats, stalled).join(", ");
         if !changed.is_empty() {
@@ -178,7 +182,7 @@ impl core::fmt::Display for Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::measurement::RequestTimes;
+    use crate::measurement::{Arrivals, RequestTimes};
     use crate::options::Rate;
     use std::time::Duration;
 
@@ -289,6 +293,7 @@ mod tests {
         check(|run| run.stats.preloaded = 99, "incomplete: 99 of 100 keys");
         check(|run| run.stats.cut_short = true, "incomplete");
         check(|run| run.stats.measured = None, "nothing was measured");
+        check(|run| run.stats.arrived = Some(Arrivals::default()), "no rate was measured");
         check(|run| run.stats.answered = 0, "nothing was measured");
     }
 }

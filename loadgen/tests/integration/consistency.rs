@@ -7,14 +7,13 @@ use std::net::{SocketAddr, UdpSocket};
 use std::process::Output;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 type Values = BTreeMap<String, String>;
 
 #[derive(Default)]
 struct Store {
     values: Values,
-    /// If present, reads are answered from this stale copy.
+    /// If present, reads are answered from this stale copy, which keeps the first value of each key.
     old_copy: Option<Values>,
 }
 
@@ -23,6 +22,9 @@ impl Store {
         match &command[0][..] {
             "SET" => {
                 self.values.insert(command[1].clone(), command[2].clone());
+                if let Some(copy) = &mut self.old_copy {
+                    copy.entry(command[1].clone()).or_insert_with(|| command[2].clone());
+                }
                 "+OK\r\n".to_owned()
             }
             "GET" => match self.old_copy.as_ref().unwrap_or(&self.values).get(&command[1]) {
@@ -69,11 +71,11 @@ fn loadgen(line: &str) -> Output {
     output
 }
 
-/// Records a two-second history against this store, and returns the output and exit status of `loadgen check`.
+/// Records a history of 2,000 requests against this store, and returns the output and exit status of `loadgen check`.
 fn check(name: &str, store: &SharedStore) -> (String, Option<i32>) {
     let (target, file) = (serve(store), temporary_path(name));
     let run = loadgen(&format!(
-        "run resp://{target} -c 8 -k 10 -m get=50,set=50 -d 2s --rate 4k --seed 1 --history {}",
+        "run resp://{target} -c 8 -k 10 -m get=50,set=50 -n 2000 --cores 0 --timeout 60s --seed 1 --history {}",
         file.display()
     ));
     assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
@@ -89,15 +91,8 @@ fn a_server_that_answers_from_an_old_copy_is_not_linearizable() {
     let (output, status) = check("right", &right);
     assert!(output.ends_with("\nLINEARIZABLE\n") && status == Some(0), "{status:?} {output}");
 
-    let broken = SharedStore::default();
-    let copied = broken.clone();
-    std::thread::spawn(move || {
-        while Arc::strong_count(&copied) > 1 {
-            std::thread::sleep(Duration::from_millis(20));
-            let mut store = copied.lock().unwrap();
-            store.old_copy = Some(store.values.clone());
-        }
-    });
+    // The seed fixes the requests, and only eight overlap, so every key is read after one of its hundred writes was acknowledged.
+    let broken = Arc::new(Mutex::new(Store { old_copy: Some(Values::new()), ..Store::default() }));
     let (output, status) = check("broken", &broken);
     assert!(output.contains("NOT LINEARIZABLE: 10 keys") && status == Some(10), "{status:?} {output}");
     assert!(output.contains("key 0: version "), "{output}");

@@ -1,7 +1,7 @@
 //! Tests against a simulated HTTP/2 server.
 
 use super::Client;
-use crate::measurement::Statistics;
+use crate::measurement::{ErrorKind, Statistics};
 use crate::plan::RunPlan;
 use machine::{CoreId, NodeId};
 use sim::{Say, Setup, Simulation};
@@ -75,4 +75,49 @@ fn the_think_time_begins_after_the_last_response_of_a_redirect() {
     });
     assert_eq!((result.answered, result.latencies.redirect.len(), result.errors.sum()), (2, 2, 0));
     assert!(result.latencies.response.max() < 700_000, "{}", result.latencies.response.max());
+}
+
+#[test]
+fn a_timeout_fails_only_its_own_stream() {
+    // Each response follows the next request, so a healthy stream is in flight whenever stream 5, 25 or 45 times out.
+    let result = run("-c 1 -P 8 -r 10 -n 50 --timeout 1s", |_, stream, say| {
+        if stream > 1 && ![5, 25, 45].contains(&(stream - 2)) {
+            say.bytes(&frame(HEADERS, COMPLETE, stream - 2, OK));
+        }
+        if stream == 99 {
+            say.bytes(&[5, 99].map(|last| frame(HEADERS, COMPLETE, last, OK)).concat());
+        }
+    });
+    assert_eq!((result.answered, result.errors.of(ErrorKind::Timeout), result.errors.sum()), (47, 3, 3));
+    assert_eq!(result.latencies.connect.len(), 1);
+}
+
+#[test]
+fn a_connection_that_ignores_a_ping_is_replaced() {
+    let mut dead = None;
+    let result = run("-c 1 -n 10 --timeout 1s", move |client, stream, say| {
+        if *dead.get_or_insert(client) != client || stream == 1 {
+            say.bytes(&frame(HEADERS, COMPLETE, stream, OK));
+        }
+    });
+    assert_eq!((result.answered, result.errors.sum(), result.latencies.connect.len()), (8, 2, 2));
+}
+
+#[test]
+fn a_grpc_response_without_a_status_is_an_error() {
+    let result = run("-c 1 -n 3", |_, stream, say| {
+        say.bytes(&frame(HEADERS, COMPLETE, stream, b"\x88\x0f\x10\x10application/grpc"));
+    });
+    assert_eq!((result.answered, result.errors.of(ErrorKind::Refused)), (0, 3));
+}
+
+#[test]
+fn the_rate_counts_only_the_streams_that_end_within_the_measurement() {
+    for warm_up in ["0s", "1s"] {
+        let result = run(&format!("-c 5 -d 3s -w {warm_up}"), |_, stream, say| {
+            say.wait(Duration::from_millis(410));
+            say.bytes(&frame(HEADERS, COMPLETE, stream, OK));
+        });
+        assert_eq!(result.arrivals().replies, 5 * 7, "{warm_up}");
+    }
 }

@@ -3,9 +3,10 @@
 
 use super::Client;
 use crate::client::message::Message;
+use crate::client::replay::Replay;
 use crate::client::request::{Purpose, Reply, Request};
 use crate::measurement::{CommandTimes, ErrorKind, RequestTimes};
-use crate::options::{OperationKind, without_arguments};
+use crate::options::without_arguments;
 use crate::plan::{Load, Operation, RedisLoad, Shape, Source, Stage, TemplateWriter};
 use machine::{ConnId, Context, Input, Instant};
 use std::collections::BTreeMap;
@@ -18,13 +19,7 @@ pub(super) struct RedisRequests {
     load: Arc<RedisLoad>,
     seed: u64,
     writer: TemplateWriter,
-    /// The index of the next request of a capture.
-    position: usize,
-    /// Whether the next request of a capture has found no room on its connection.
-    is_blocked: bool,
-    /// When the replay was last unblocked. Requests are sent in order, so a full connection also delays those of other connections, and
-    /// that wait is not a delay of the generator.
-    unblocked_at: Instant,
+    replay: Replay,
     /// The database of each connection that has sent `SELECT` in a replay.
     databases: BTreeMap<u32, u32>,
     /// For each connection, the first error among the replies so far to its oldest request.
@@ -37,9 +32,7 @@ impl RedisRequests {
             load: load.redis.clone()?,
             seed: load.seed,
             writer: TemplateWriter::new(load, core, cores),
-            position: 0,
-            is_blocked: false,
-            unblocked_at: Instant::ZERO,
+            replay: load.capture().map(Replay::new).unwrap_or_default(),
             databases: BTreeMap::new(),
             errors: BTreeMap::new(),
         }))
@@ -113,17 +106,10 @@ impl Client {
         Request { earlier_replies: shape.commands - 1, ..request }
     }
 
-    /// Returns the connection for the next request of a replay, if it has room. All requests of a captured client use the same
-    /// connection, which keeps them in order. While that connection is closed, they use any other.
+    /// Returns the connection for the next request of a replay, unless that request must wait.
     pub(super) fn replay_connection(&mut self) -> Option<(u32, ConnId, Instant)> {
         let redis = self.redis.as_mut()?;
-        let index = redis.load.capture()?.requests[redis.position].client % self.connections.count();
-        let free = match self.connections.is_open(index) {
-            true => self.connections.if_free(index),
-            false => self.connections.longest_free(0),
-        };
-        redis.is_blocked |= free.is_none();
-        free
+        redis.replay.connection(redis.load.capture()?, &mut self.connections)
     }
 
     /// Sends the next request of a replay. Call this only if `replay_connection` returns a connection.
@@ -135,12 +121,9 @@ impl Client {
     ) {
         let (index, conn, free_since) = self.replay_connection().expect("has_room found a connection");
         let Some(redis) = &mut self.redis else { return };
-        let operation = Operation { kind: OperationKind::Get, key: redis.position as u64, version: 0 };
-        redis.position = (redis.position + 1) % redis.load.capture().map_or(1, |all| all.requests.len());
-        if core::mem::take(&mut redis.is_blocked) {
-            redis.unblocked_at = redis.unblocked_at.max(free_since);
-        }
-        let ready = due.max(free_since).max(redis.unblocked_at);
+        let Some(capture) = redis.load.capture() else { return };
+        let (operation, unblocked_at) = redis.replay.take(capture, index);
+        let ready = due.max(free_since).max(unblocked_at);
         let request =
             self.write_commands((index, conn), Request::new(operation, due, cx.now(), measured), false, cx);
         self.connections.on_sent_before(index, Request { ready, ..request });
@@ -177,7 +160,7 @@ impl Client {
                 break;
             }
         }
-        self.result.received += (before - input.bytes().len()) as u64;
+        self.count_bytes(before - input.bytes().len(), input.received_at);
         self.advance(cx);
     }
 
@@ -208,6 +191,7 @@ impl Client {
             oldest.earlier_replies -= 1;
             return false;
         }
+        redis.replay.replied_at = input.received_at;
         let error = redis.errors.remove(&index);
         let Some(request) = self.connections.on_reply(index, input.received_at, input.sent_at) else {
             return false;
@@ -242,7 +226,7 @@ impl Client {
         match error {
             Some(_) => self.result.record_failure(ErrorKind::Refused, times, request.measured),
             None if self.stage == Stage::Preloading => self.result.preloaded += 1,
-            None => self.result.record_reply(times, request.measured),
+            None => self.count_success(request, times, received),
         }
         let Some(of_command) = self.command_times(request) else { return };
         if error.is_some() {

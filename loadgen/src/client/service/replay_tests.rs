@@ -45,3 +45,23 @@ fn large_requests_limit_the_pipeline_depth() {
         assert_eq!(replay("large", &capture, options).pipeline, depth, "{options}");
     }
 }
+
+#[test]
+fn writes_to_a_popular_key_do_not_wait_for_each_others_replies() {
+    let line = |number| format!("1.{number:06} [0 client:{number}] \"RPUSH\" \"k\" \"{number}\"\n");
+    let load = replay("popular", &(0..20).map(line).collect::<String>(), "");
+    let target = load.targets[0];
+    let mut simulation: Simulation<Client> = Simulation::new(1, Setup::new(load));
+    let mut writer = None;
+    simulation.serve_at(target, move |client: sim::Client, received: &mut Vec<u8>, say: &mut Say| {
+        for command in take_commands(received) {
+            assert!(command[0] == b"PING" || *writer.get_or_insert(client) == client);
+            say.wait(Duration::from_millis(100));
+            say.bytes(b"+PONG\r\n");
+        }
+    });
+    assert!(simulation.run_within(Duration::from_secs(60), |simulation| simulation.drained(NodeId(0))));
+    let result = &simulation.shard(NodeId(0), CoreId(0)).result;
+    assert_eq!(result.answered, 20);
+    assert!(result.latencies.send_delay.max() < 1_000, "{}", result.latencies.send_delay.max());
+}

@@ -2,7 +2,7 @@
 
 use super::Client;
 use crate::client::request::{Purpose, Reply, Request, Success};
-use crate::measurement::{EntryKind, ErrorKind, NO_VALUE, RequestTimes};
+use crate::measurement::{Arrivals, EntryKind, ErrorKind, NO_VALUE, RequestTimes};
 use crate::options::{OperationKind, ValueSizes};
 use crate::plan::{Operation, Stage, ValueCheck, check_value, value_version};
 use machine::Instant;
@@ -44,9 +44,36 @@ impl Client {
             Ok(_) if self.stage == Stage::Preloading => statistics.preloaded += 1,
             Ok(success) => {
                 statistics.misses += u64::from(request.measured && success == Success::Miss);
-                statistics.record_reply(times, request.measured);
+                self.count_success(&request, times, received);
             }
         }
+    }
+
+    #[inline]
+    pub(super) fn count_success(&mut self, request: &Request, times: RequestTimes, received: Instant) {
+        self.result.record_reply(times, request.measured);
+        if let Some(arrivals) = self.arrivals_at(received) {
+            arrivals.replies += 1;
+        }
+    }
+
+    #[inline]
+    pub(super) fn count_bytes(&mut self, count: usize, received: Instant) {
+        self.result.received += count as u64;
+        if let Some(arrivals) = self.arrivals_at(received) {
+            arrivals.bytes += count as u64;
+        }
+    }
+
+    /// Returns the counters for rates if `received` lies within the measurement. With `--requests`, it lasts until the last reply.
+    #[inline]
+    fn arrivals_at(&mut self, received: Instant) -> Option<&mut Arrivals> {
+        let is_within = match (self.stage, self.requests_left) {
+            (Stage::Running | Stage::Draining, Some(_)) => received >= self.window.from,
+            (Stage::Running | Stage::Draining, None) => self.window.is_measured(received),
+            (Stage::Connecting | Stage::Preloading | Stage::ReadingBack | Stage::Finished, _) => false,
+        };
+        if is_within { self.result.arrived.as_mut() } else { None }
     }
 
     /// Adds the operation to the history. The history identifies values by the version number that is embedded in them. An invalid value

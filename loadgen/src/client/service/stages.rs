@@ -6,6 +6,7 @@ use crate::client::dialler::{NextDial, dial};
 use crate::client::key_scan::KeyScan;
 use crate::client::message::Message;
 use crate::measurement::{ErrorKind, TICK};
+use crate::options::Arrival;
 use crate::plan::{Capture, MeasurementWindow, Pacing, Stage};
 use machine::{Context, CoreId, Instant};
 use std::time::Duration;
@@ -128,9 +129,25 @@ impl Client {
         self.advance(cx);
     }
 
+    /// A run with `--requests` lasts until its last reply. At a constant rate, it also includes the gap after its last request, because
+    /// ten requests at 10/s would otherwise take 0.9 s.
+    fn extend_to_last_reply(&mut self) {
+        let (Some(requests), Some(measured)) = (self.load.requests, &mut self.result.measured) else {
+            return;
+        };
+        *measured = (*measured).max(self.last_reply.since(self.window.from));
+        if let (Some(rate), Arrival::Constant, Some(0)) =
+            (self.load.rate, self.load.arrival, self.requests_left)
+        {
+            let gaps = requests.min(self.taken * u64::from(self.cores));
+            *measured = (*measured).max(Duration::from_secs_f64(gaps as f64 / rate.per_second()));
+        }
+    }
+
     /// Called when no request is left in flight. Starts reading back every key if the load requires it, or else
     /// finishes.
     fn read_back(&mut self, cx: &mut impl Context<Message = Message>) {
+        self.extend_to_last_reply();
         if !self.load.read_back || self.result.cut_short {
             return self.finish(cx);
         }
@@ -152,10 +169,6 @@ impl Client {
         self.is_stage_reported = true;
         for timer in [TICK_TIMER, PACING_TIMER, END_TIMER, RAMP_TIMER] {
             cx.cancel_timer(timer);
-        }
-        if let (Some(0), Some(measured)) = (self.requests_left, &mut self.result.measured) {
-            // A run with a fixed number of requests lasts until the last reply.
-            *measured = (*measured).max(self.last_reply.since(self.window.from));
         }
         self.result.timeline.finish();
         cx.shutdown_complete();
@@ -208,18 +221,20 @@ impl Client {
     }
 
     /// Checks this tick's share of the connections, and closes each connection whose oldest unanswered request was sent
-    /// before `then`.
+    /// before `then`. With HTTP/2, only the overdue streams are closed.
     fn close_overdue(&mut self, then: Instant, cx: &mut impl Context<Message = Message>) {
         let (count, part) = (u64::from(self.connections.count()), self.ticks % OVERDUE_TICKS);
-        let [mut from, until] = [part, part + 1].map(|part| (count * part).div_ceil(OVERDUE_TICKS) as u32);
+        let [from, until] = [part, part + 1].map(|part| (count * part).div_ceil(OVERDUE_TICKS) as u32);
         let mut is_overdue = false;
-        while let Some(index) = self.connections.next_overdue(from..until, then) {
-            if let Some(conn) = self.connections.conn(index) {
+        for index in from..until {
+            let Some(conn) = self.connections.conn(index) else { continue };
+            if self.sessions.is_http2() {
+                is_overdue |= self.cancel_overdue_streams(index, conn, then, cx);
+            } else if self.connections.oldest(index).is_some_and(|request| request.sent < then) {
                 cx.abort(conn);
+                self.on_connection_lost(index, ErrorKind::Timeout, cx.now());
+                is_overdue = true;
             }
-            self.on_connection_lost(index, ErrorKind::Timeout, cx.now());
-            from = index;
-            is_overdue = true;
         }
         if is_overdue && self.last_reply == Instant::ZERO {
             self.on_silent_server(cx);

@@ -84,7 +84,7 @@ impl Client {
         let (ending, is_closing) = (session.ending(), session.is_closing());
         let unprocessed = session.take_unprocessed();
         input.consume(count);
-        self.result.received += count as u64;
+        self.count_bytes(count, input.received_at);
         let reconnects = self.load.reconnect && self.stage == Stage::Running && !finished.is_empty();
         let ending = ending.or(reconnects.then_some(Ending::Graceful));
         for stream in finished.drain(..) {
@@ -98,6 +98,41 @@ impl Client {
             self.on_session_closing(index, &unprocessed);
         }
         self.advance(cx);
+    }
+
+    /// Fails the requests that were sent before `then`, and returns whether there were any. The other streams continue, unless the server
+    /// has also ignored a PING since `then`, which shows that the connection is dead.
+    pub(super) fn cancel_overdue_streams(
+        &mut self,
+        index: u32,
+        conn: ConnId,
+        then: Instant,
+        cx: &mut impl Context<Message = Message>,
+    ) -> bool {
+        let overdue = self.connections.requests(index).filter(|request| request.sent < then);
+        let numbers: Vec<u64> = overdue.map(|request| request.operation.version).collect();
+        let (Some(Some(session)), false) = (self.sessions.all.get_mut(index as usize), numbers.is_empty())
+        else {
+            return false;
+        };
+        if session.probe(cx.now()) < then {
+            cx.abort(conn);
+            self.on_connection_lost(index, ErrorKind::Timeout, cx.now());
+            return true;
+        }
+        numbers.iter().for_each(|number| session.cancel(*number));
+        session.flush(|frames| cx.write(conn, frames));
+        let ending = session.ending().or(self.load.reconnect.then_some(Ending::Graceful));
+        for number in numbers {
+            self.connections.move_to_front(index, number);
+            let request = self.connections.on_reply(index, cx.now(), None).expect("the request is in flight");
+            self.record_failure(ErrorKind::Timeout, &request, cx.now());
+        }
+        if let Some(ending) = ending {
+            cx.abort(conn);
+            self.on_session_end(index, ending, cx.now());
+        }
+        true
     }
 
     fn on_stream_end(
@@ -117,8 +152,7 @@ impl Client {
                 (Some(to), Some(status)) => self.follow(index, request, (status, &to), is_closing, cx),
                 _ => self.on_reply(index, request, reply, received, cx.now()),
             },
-            Err(error) => {
-                let message = format!("HTTP/2: {error}");
+            Err(message) => {
                 self.result.record_refusal(message.as_bytes());
                 self.on_reply(index, request, Reply::Error(message.as_bytes()), received, cx.now());
             }

@@ -1,6 +1,6 @@
 //! Checks which requests a capture becomes, and when they are due.
 
-use super::capture::STAND_IN;
+use super::capture_builder::STAND_IN;
 use super::scripts::{Scripts, digest};
 use super::{Capture, RedisLoad, Schedule, Source};
 use machine::Instant;
@@ -82,46 +82,65 @@ fn a_transaction_is_one_request() {
     );
 }
 
+/// Checks the order in which the requests are sent, given by their names.
+#[track_caller]
+fn check_order(lines: &str, expected: &str) {
+    let capture = parse(&capture_of(lines)).unwrap();
+    let names: Vec<_> =
+        capture.requests.iter().map(|request| &capture.names[request.shape.name][..]).collect();
+    assert_eq!(names.join(" "), expected);
+}
+
 #[test]
-fn a_blocking_command_is_sent_when_it_had_returned_and_does_not_wait() {
+fn a_blocking_command_follows_the_write_that_woke_it_and_does_not_wait() {
     check(
-        "0 a BRPOP q 0\n0 b LPUSH q 1\n0 a XREADGROUP GROUP block c BLOCK 0 STREAMS s >\n0 b PING",
+        "0 a BRPOP q 0\n0 b LPUSH q 1\n0 a XREADGROUP GROUP block c BLOCK 0 STREAMS s >\n0 b XADD s 1 f v",
         &[
-            "0 c0 d0 LPUSH q 1",
-            "1 c1 d0 MULTI BRPOP q 0 EXEC",
-            "2 c0 d0 PING",
-            "2 c1 d0 XREADGROUP GROUP block c STREAMS s >",
+            "0 c1 d0 LPUSH q 1",
+            "0 c0 d0 MULTI BRPOP q 0 EXEC",
+            "2 c1 d0 XADD s 1 f v",
+            "2 c0 d0 XREADGROUP GROUP block c STREAMS s >",
         ],
+    );
+    check_order("0 a BLPOP q 0\n0 b BRPOP q 0\n0 c LPUSH q 1\n0 c RPUSH q 2", "LPUSH BLPOP RPUSH BRPOP");
+    check_order("0 a BLPOP r 0\n0 b BRPOPLPUSH q r 0\n0 c LPUSH q 1", "LPUSH BRPOPLPUSH BLPOP");
+}
+
+#[test]
+fn a_blocking_command_that_nothing_woke_keeps_its_place() {
+    check_order("0 b LPUSH q 1\n0 a BLPOP q 0\n0 b LPUSH q 2\n0 a PING", "LPUSH BLPOP LPUSH PING");
+    check_order("0 a BLPOP q 0.0005\n0 b LPUSH q 1", "BLPOP LPUSH");
+    check_order("0 a BLPOP q 0\n0 a PING\n0 b LPUSH q 1", "BLPOP PING LPUSH");
+    check_order("0 a BLPOP q 0\n1 b LPUSH q 1", "BLPOP LPUSH");
+}
+
+#[test]
+fn a_blocking_command_precedes_the_acknowledgement_of_a_job_from_before_the_capture() {
+    check_order(
+        "0 a BRPOPLPUSH wait active 5\n0 b LREM active 1 old\n0 c LPUSH wait new",
+        "BRPOPLPUSH LREM LPUSH",
+    );
+    check_order(
+        "0 a XREADGROUP GROUP streams c BLOCK 0 STREAMS s t > >\n0 b XACK t streams 1\n0 c XADD t 2 f v",
+        "XREADGROUP XACK XADD",
     );
 }
 
 #[test]
-fn a_blocking_command_precedes_its_acknowledgement_on_the_same_connection() {
-    check(
-        "0 a BRPOPLPUSH wait active 5\n0 b LLEN active\n1 b LREM active 1 job\n0 b LREM active 1 job\n0 a PING",
-        &[
-            "0 c0 d0 LLEN active",
-            "1 c0 d1 LREM active 1 job",
-            "2 c0 d0 MULTI BRPOPLPUSH wait active 5 EXEC",
-            "2 c0 d0 LREM active 1 job",
-            "3 c1 d0 PING",
-        ],
-    );
-    check(
-        "0 a XREADGROUP GROUP streams c BLOCK 0 STREAMS s t > >\n0 b XACK t other 1\n0 b XACK t streams 1\n\
-         0 a BRPOP q 0\n0 b XACK s streams 1",
-        &[
-            "0 c0 d0 XACK t other 1",
-            "1 c0 d0 XREADGROUP GROUP streams c STREAMS s t > >",
-            "1 c0 d0 XACK t streams 1",
-            "3 c0 d0 XACK s streams 1",
-            "3 c1 d0 MULTI BRPOP q 0 EXEC",
-        ],
-    );
-    check(
-        "0 a BLMOVE wait active LEFT LEFT 0\n0 b EVAL source 0\n0 lua lrem active 1 job",
-        &["0 c0 d0 MULTI BLMOVE wait active LEFT LEFT 0 EXEC", "0 c0 d0 EVAL source 0"],
-    );
+fn commands_with_wrong_arguments_do_not_panic() {
+    let names = "BLPOP BLMOVE BRPOPLPUSH BLMPOP ZMPOP LPOP LPUSH LREM LTRIM ZADD ZREM RENAME SORT XREAD XREADGROUP XACK \
+                 XGROUP EVAL EVALSHA FCALL MSET";
+    for name in names.split(' ') {
+        for word in
+            ["q", "1", "-9223372036854775808", "18446744073709551615", "nan", "GROUP", "BLOCK", "STREAMS"]
+        {
+            for count in 0..6 {
+                let arguments = format!(" {word}").repeat(count);
+                parse(&capture_of(&format!("0 a LPUSH q 1\n0 a {name} q{arguments}\n0 a {name}{arguments}")))
+                    .unwrap();
+            }
+        }
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::words::{Words, is_among};
 use crate::options::text_file::read_bytes;
 use sha1::{Digest as _, Sha1};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 #[derive(Debug, Default)]
@@ -12,6 +12,8 @@ pub(super) struct Scripts {
     sources: BTreeMap<String, Vec<u8>>,
     /// The scripts that a capture has sent with `EVAL`. They are loaded only if it also calls them by their digest.
     evaluated: BTreeMap<String, Vec<u8>>,
+    /// The names of the libraries that a capture has replaced by another version.
+    replaced: BTreeSet<Vec<u8>>,
     /// The digests of the `--script` files, in the order of the options.
     pub(super) of_files: Vec<String>,
 }
@@ -27,9 +29,12 @@ pub(super) fn digest(source: &[u8]) -> String {
 }
 
 /// A library is recognized by the name in its first line, such as `#!lua name=queue`.
-fn is_library(source: &[u8]) -> bool {
+fn library_name(source: &[u8]) -> Option<&[u8]> {
     let first_line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    first_line.starts_with(b"#!") && contains(first_line, b" name=")
+    first_line
+        .strip_prefix(b"#!")?
+        .split(u8::is_ascii_whitespace)
+        .find_map(|word| word.strip_prefix(b"name="))
 }
 
 fn contains(text: &[u8], part: &[u8]) -> bool {
@@ -55,6 +60,25 @@ impl Scripts {
         digest
     }
 
+    /// Like [`add`](Self::add), for a source that a capture loads. Only one version of a library can be loaded before the run, so its
+    /// functions become unknown once it is replaced.
+    pub(super) fn add_loaded(&mut self, source: &[u8]) -> String {
+        if let Some(name) = library_name(source)
+            && self.sources.values().any(|known| library_name(known) == Some(name) && known != source)
+        {
+            self.replaced.insert(name.to_vec());
+            return digest(source);
+        }
+        self.add(source)
+    }
+
+    /// Returns whether the script is loaded, and appears to call commands.
+    pub(super) fn calls_commands(&self, digest: &str) -> bool {
+        self.sources
+            .get(digest)
+            .is_some_and(|source| contains(source, b".call") || contains(source, b".pcall"))
+    }
+
     /// Remembers a script for [`require`](Self::require), and returns its digest.
     pub(super) fn add_evaluated(&mut self, source: &[u8]) -> String {
         let digest = digest(source);
@@ -71,7 +95,10 @@ impl Scripts {
     /// Returns whether a library contains the name in quotes, as it does when it registers the function.
     pub(super) fn has_function(&self, name: &[u8]) -> bool {
         let quoted = [b"'", b"\""].map(|quote| [&quote[..], name, &quote[..]].concat());
-        let mut libraries = self.sources.values().filter(|source| is_library(source));
+        let mut libraries = self
+            .sources
+            .values()
+            .filter(|source| library_name(source).is_some_and(|library| !self.replaced.contains(library)));
         libraries.any(|source| quoted.iter().any(|name| contains(source, name)))
     }
 
@@ -82,7 +109,8 @@ impl Scripts {
 
     pub(super) fn load_commands(&self) -> impl Iterator<Item = Words> {
         self.sources.values().map(|source| {
-            let command = if is_library(source) { "FUNCTION LOAD REPLACE" } else { "SCRIPT LOAD" };
+            let command =
+                if library_name(source).is_some() { "FUNCTION LOAD REPLACE" } else { "SCRIPT LOAD" };
             command.split(' ').map(Vec::from).chain([source.clone()]).collect()
         })
     }

@@ -42,6 +42,9 @@ impl RedisLoad {
                 {
                     capture.speed = Some(factor);
                 }
+                if options.unordered {
+                    capture.remove_order();
+                }
                 if load.rate.is_some() || capture.speed.is_some() {
                     load.pipeline = load.pipeline.max(SCHEDULED_DEPTH);
                 }

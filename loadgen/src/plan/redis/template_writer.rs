@@ -3,6 +3,7 @@
 use super::templates::{Piece, Template};
 use crate::options::{KeyChoice, OperationKind, ValueSizes};
 use crate::plan::keys::KeyPicker;
+use crate::plan::values::{self, scramble};
 use crate::plan::{Load, Operation, value_size, write_key, write_value};
 use machine::{Rng, Seed};
 use wire::resp::{Version, Writer};
@@ -17,9 +18,10 @@ pub(crate) struct TemplateWriter {
     key_count: u64,
     value_sizes: ValueSizes,
     is_sequential: bool,
-    /// Draws `{key2}` to `{key9}`.
+    /// Draws `{key2}` to `{key9}`, and `__key__`.
     picker: KeyPicker,
     rng: Rng,
+    seed: u64,
     argument: Vec<u8>,
 }
 
@@ -32,6 +34,7 @@ impl TemplateWriter {
             is_sequential: load.key_choice == KeyChoice::Sequential,
             picker: KeyPicker::new(load.key_choice, load.keys, core, cores),
             rng: Seed::new(load.seed).derive("core", u64::from(core)).stream("further keys"),
+            seed: load.seed,
             argument: Vec::new(),
         }
     }
@@ -64,7 +67,7 @@ impl TemplateWriter {
             for argument in command {
                 match &argument[..] {
                     [Piece::Text(text)] => writer.bulk(text),
-                    pieces => writer.bulk(self.fill(pieces, operation, &keys)),
+                    pieces => writer.bulk(self.fill(pieces, template.draws, operation, &keys)),
                 }
             }
         }
@@ -74,22 +77,50 @@ impl TemplateWriter {
     /// Returns the key that selects the request's node. The further keys of a request must be in the same slot as `{key}`, so their
     /// values do not matter here.
     pub(crate) fn routing_key(&mut self, template: &Template, operation: &Operation) -> &[u8] {
-        self.fill(&template.routing_key, operation, &[operation.key; KEYS_MAX])
+        self.fill(&template.routing_key, template.draws, operation, &[operation.key; KEYS_MAX])
     }
 
-    fn fill(&mut self, pieces: &[Piece], operation: &Operation, keys: &[u64; KEYS_MAX]) -> &[u8] {
-        let Operation { key, version, .. } = *operation;
-        let into = &mut self.argument;
-        into.clear();
-        for piece in pieces {
-            match piece {
-                Piece::Text(text) => into.extend_from_slice(text),
-                Piece::Key(index) => write_key(into, keys[*index], self.key_size),
-                Piece::Value => write_value(into, key, version, value_size(&self.value_sizes, key, version)),
-                Piece::Number => into.extend_from_slice(itoa::Buffer::new().format(key).as_bytes()),
-                Piece::Id => into.extend_from_slice(itoa::Buffer::new().format(version).as_bytes()),
+    /// Returns the key of one of a request's `draws`. It depends only on the operation, so a redirected request keeps its keys.
+    fn drawn_key(&mut self, operation: &Operation, draw: u64, draws: u64) -> u64 {
+        match draw {
+            // While preloading, each placeholder must visit every key.
+            _ if operation.version == 0 => (operation.key + draw) % self.key_count,
+            _ if self.is_sequential => (operation.key * draws + draw) % self.key_count,
+            0 => operation.key,
+            _ => {
+                let seed =
+                    Seed::new(self.seed).derive("draw", scramble(operation.version).wrapping_add(draw));
+                self.picker.draw(OperationKind::Get, &mut seed.stream("key"))
             }
         }
-        into
+    }
+
+    fn append_value(&mut self, key: u64, version: u64) {
+        write_value(&mut self.argument, key, version, value_size(&self.value_sizes, key, version));
+    }
+
+    fn fill(&mut self, pieces: &[Piece], draws: u64, operation: &Operation, keys: &[u64; KEYS_MAX]) -> &[u8] {
+        let Operation { key, version, .. } = *operation;
+        self.argument.clear();
+        for piece in pieces {
+            match piece {
+                Piece::Text(text) => self.argument.extend_from_slice(text),
+                Piece::Key(index) => write_key(&mut self.argument, keys[*index], self.key_size),
+                Piece::DrawnKey(draw) => {
+                    let key = self.drawn_key(operation, *draw, draws);
+                    write_key(&mut self.argument, key, self.key_size);
+                }
+                Piece::Value => self.append_value(key, version),
+                Piece::DrawnValue { position, draw } => {
+                    let key = self.drawn_key(operation, *draw, draws);
+                    // Another version gives the value another size and content.
+                    let offset = if *position == 0 { 0 } else { scramble(*position) };
+                    self.append_value(key, version.wrapping_add(offset) % values::KEYS_MAX);
+                }
+                Piece::Number => self.argument.extend_from_slice(itoa::Buffer::new().format(key).as_bytes()),
+                Piece::Id => self.argument.extend_from_slice(itoa::Buffer::new().format(version).as_bytes()),
+            }
+        }
+        &self.argument
     }
 }

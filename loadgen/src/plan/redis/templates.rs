@@ -25,6 +25,8 @@ pub(crate) struct Template {
     pub(super) routing_key: Argument,
     /// The highest number of a key placeholder, and at least 1.
     pub(super) keys: usize,
+    /// The number of keys that a request draws for [`Piece::DrawnKey`].
+    pub(super) draws: u64,
     pub(crate) shape: Shape,
 }
 
@@ -35,7 +37,14 @@ pub(super) enum Piece {
     Text(Vec<u8>),
     /// One of the request's keys, numbered from 0.
     Key(usize),
+    /// A `__key__`, with the number of its draw.
+    DrawnKey(u64),
     Value,
+    /// A `__data__`, with its position among them, and the draw of the preceding `__key__`.
+    DrawnValue {
+        position: u64,
+        draw: u64,
+    },
     Number,
     Id,
 }
@@ -71,6 +80,10 @@ impl Templates {
         &self.weighted[self.weighted.partition_point(|(until, _)| *until <= random)].1
     }
 
+    pub(super) fn draws_several_keys(&self) -> bool {
+        self.weighted.iter().any(|(_, template)| template.draws > 1)
+    }
+
     pub(super) fn calls_scripts(&self) -> bool {
         let mut all = self.weighted.iter().map(|(_, template)| template).chain(&self.preload);
         all.any(|template| template.shape.script_calls > 0)
@@ -92,13 +105,12 @@ fn parse(text: &str, name: usize, scripts: &Scripts) -> Result<(u32, String, Tem
     let is_in_transaction = check(&words, &names)?;
     let mut commands = Vec::new();
     for (words, name) in words.iter().zip(&names) {
-        // In Lua, `{key}` is a table, so the source of a script has no placeholders.
-        let argument = |(index, word): (usize, &Vec<u8>)| match index == 1 && is_among(name, "EVAL EVAL_RO") {
-            true => Ok(vec![Piece::Text(word.clone())]),
-            false => pieces(word, scripts),
+        let argument = |(index, word): (usize, &Vec<u8>)| {
+            pieces(word, index == 1 && is_among(name, "EVAL EVAL_RO"), scripts)
         };
         commands.push(words.iter().enumerate().map(argument).collect::<Result<Vec<_>, _>>()?);
     }
+    let draws = number_draws(&mut commands);
     let key_of = |piece: &Piece| if let Piece::Key(index) = piece { Some(*index) } else { None };
     let keys = 1 + commands.iter().flatten().flatten().filter_map(key_of).max().unwrap_or(0);
     let routing_key = commands.iter().zip(&names).find_map(|(arguments, name)| first_key(name, arguments));
@@ -109,7 +121,28 @@ fn parse(text: &str, name: usize, scripts: &Scripts) -> Result<(u32, String, Tem
         has_transaction: names.iter().any(|name| name == "EXEC"),
     };
     let routing_key = routing_key.cloned().unwrap_or_default();
-    Ok((weight, names.join(" "), Template { commands, is_in_transaction, routing_key, keys, shape }))
+    Ok((weight, names.join(" "), Template { commands, is_in_transaction, routing_key, keys, draws, shape }))
+}
+
+/// Numbers the placeholders of memtier_benchmark, and returns the number of draws. Draw 0 belongs to `{key}` if the template has one.
+fn number_draws(commands: &mut [Vec<Argument>]) -> u64 {
+    let mut draws = u64::from(commands.iter().flatten().flatten().any(|piece| *piece == Piece::Key(0)));
+    let mut values = 0;
+    for piece in commands.iter_mut().flatten().flatten() {
+        match piece {
+            Piece::DrawnKey(draw) => {
+                *draw = draws;
+                draws += 1;
+            }
+            Piece::DrawnValue { position, draw } => {
+                *position = values;
+                *draw = draws.saturating_sub(1);
+                values += 1;
+            }
+            Piece::Text(_) | Piece::Key(_) | Piece::Value | Piece::Number | Piece::Id => {}
+        }
+    }
+    draws.max(1)
 }
 
 /// Returns the argument that is the command's first key. For a rare command, this may be another argument; the cluster then redirects the
@@ -161,10 +194,11 @@ fn check(commands: &[Words], names: &[String]) -> Result<Vec<bool>, String> {
     }
 }
 
-fn pieces(mut word: &[u8], scripts: &Scripts) -> Result<Argument, String> {
+fn pieces(mut word: &[u8], is_lua: bool, scripts: &Scripts) -> Result<Argument, String> {
     let mut pieces = Vec::new();
     while let Some(&byte) = word.first() {
-        let found = placeholder(word, scripts)?;
+        // In Lua, `{key}` is a table.
+        let found = if is_lua && byte == b'{' { None } else { placeholder(word, scripts)? };
         word = &word[found.as_ref().map_or(1, |(_, length)| *length)..];
         match (found, pieces.last_mut()) {
             (Some((piece, _)), _) => pieces.push(piece),
@@ -175,7 +209,7 @@ fn pieces(mut word: &[u8], scripts: &Scripts) -> Result<Argument, String> {
     Ok(pieces)
 }
 
-/// Returns the placeholder with which `text` begins, and its length. `__key__` and `__data__` are the spellings of memtier_benchmark.
+/// Returns the placeholder with which `text` begins, and its length. `__key__` and `__data__` come from memtier_benchmark.
 fn placeholder(text: &[u8], scripts: &Scripts) -> Result<Option<(Piece, usize)>, String> {
     let sha = |index: usize| match scripts.of_files.get(index) {
         Some(digest) => Ok(Piece::Text(digest.clone().into_bytes())),
@@ -186,9 +220,15 @@ fn placeholder(text: &[u8], scripts: &Scripts) -> Result<Option<(Piece, usize)>,
         [b'{', b's', b'h', b'a', digit @ b'1'..=b'9', b'}', ..] => (sha(usize::from(digit - b'1'))?, 6),
         _ if text.starts_with(b"{sha}") => (sha(0)?, 5),
         _ if text.starts_with(b"{key}") => (Piece::Key(0), 5),
-        _ if text.starts_with(b"__key__") => (Piece::Key(0), 7),
+        _ if text.starts_with(b"__key__") => (Piece::DrawnKey(0), 7),
         _ if text.starts_with(b"{value}") => (Piece::Value, 7),
-        _ if text.starts_with(b"__data__") => (Piece::Value, 8),
+        _ if text.starts_with(b"__data__") => (Piece::DrawnValue { position: 0, draw: 0 }, 8),
+        _ if text.starts_with(b"__monitor_line") => {
+            return Err("__monitor_line is not supported: use --replay".to_owned());
+        }
+        _ if text.starts_with(b"__scan_cursor__") => {
+            return Err("__scan_cursor__ is not supported: write a fixed cursor".to_owned());
+        }
         _ if text.starts_with(b"{number}") => (Piece::Number, 8),
         _ if text.starts_with(b"{id}") => (Piece::Id, 4),
         _ => return Ok(None),

@@ -1,5 +1,8 @@
 //! Splits text into commands and their arguments, with the quoting rules of redis-cli. `MONITOR` quotes its output by the same rules.
 
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::str::FromStr;
+
 /// The name of a command, followed by its arguments. It is never empty.
 pub(super) type Words = Vec<Vec<u8>>;
 
@@ -20,6 +23,23 @@ pub(super) fn is_among(name: &str, names: &str) -> bool {
 /// Returns whether the argument at `index` is `keyword`, in any case.
 pub(super) fn has_keyword(words: &[Vec<u8>], index: usize, keyword: &str) -> bool {
     words.get(index).is_some_and(|word| word.eq_ignore_ascii_case(keyword.as_bytes()))
+}
+
+/// Parses the argument at `index`.
+pub(super) fn number<T: FromStr>(words: &[Vec<u8>], index: usize) -> Option<T> {
+    str::from_utf8(words.get(index)?).ok()?.parse().ok()
+}
+
+/// Returns the keys that follow their count, which is the argument at `index`.
+pub(super) fn counted_keys(words: &[Vec<u8>], index: usize) -> &[Vec<u8>] {
+    number::<usize>(words, index).and_then(|count| words[index + 1..].get(..count)).unwrap_or_default()
+}
+
+/// Returns a deterministic hash, which represents a key or an element in less memory.
+pub(super) fn hash_of(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
 }
 
 /// Splits `text` into commands at each unquoted semicolon, and splits each command into words. Empty commands are left out.

@@ -1,0 +1,61 @@
+//! Collects the reasons why a replay may leave other data than the captured traffic. The report shows them as warnings.
+
+use super::words::{has_keyword, is_among};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default)]
+pub(crate) struct Divergences {
+    /// How often each reason occurs. The reasons contain no text of the capture, so there are few.
+    counts: BTreeMap<String, u64>,
+    has_expiry: bool,
+}
+
+impl Divergences {
+    pub(super) fn add(&mut self, reason: &str) {
+        *self.counts.entry(reason.to_owned()).or_default() += 1;
+    }
+
+    pub(super) fn on_skipped(&mut self, what: &str) {
+        if is_among(what, "FLUSHALL FLUSHDB SWAPDB MIGRATE")
+            || matches!(what, "lua line without a script" | "truncated last line")
+        {
+            self.add(&format!("skipped {what}"));
+        }
+    }
+
+    pub(super) fn on_command(&mut self, name: &str, words: &[Vec<u8>]) {
+        let has = |keyword| (2..words.len()).any(|index| has_keyword(words, index, keyword));
+        match name {
+            "SPOP" => self.add("SPOP removes random members"),
+            "XADD" if has("*") => self.add("XADD * generates other IDs, which XACK and XDEL then miss"),
+            "EXPIRE" | "PEXPIRE" | "SETEX" | "PSETEX" | "HEXPIRE" | "HPEXPIRE" => self.has_expiry = true,
+            "SET" | "GETEX" | "HSETEX" | "HGETEX" if !has("EXAT") && !has("PXAT") => {
+                self.has_expiry |= has("EX") || has("PX")
+            }
+            "SET" | "GETEX" | "HSETEX" | "HGETEX" | "EXPIREAT" | "PEXPIREAT" | "HEXPIREAT" | "HPEXPIREAT" => {
+                self.add("an absolute expiry time may have passed");
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks the names of the commands that a script called, if the script itself runs again.
+    pub(super) fn on_real_script<'a>(&mut self, mut calls: impl Iterator<Item = &'a str>) {
+        if let Some(name) =
+            calls.find(|name| is_among(name, "TIME RANDOMKEY SRANDMEMBER HRANDFIELD ZRANDMEMBER"))
+        {
+            self.add(&format!("a script gets another result from {name}"));
+        }
+    }
+
+    /// Returns the reasons for a replay at this multiple of the captured speed.
+    pub(crate) fn describe(&self, speed: Option<f64>) -> Vec<String> {
+        let counted = self.counts.iter().map(|(reason, count)| match count {
+            1 => reason.clone(),
+            _ => format!("{reason} ({count} times)"),
+        });
+        let expiry = (self.has_expiry && speed != Some(1.0))
+            .then(|| "keys expire between other commands at this speed".to_owned());
+        counted.chain(expiry).collect()
+    }
+}

@@ -1,0 +1,130 @@
+"""Captures traffic on Redis and on dht. A replay must leave the same data as the captured server has."""
+
+import contextlib
+import json
+import random
+import re
+
+import pytest
+import redis
+from dht.server import Server
+from support.redis_server import Redis
+from support.waiting import until
+
+from loadgen.test_redis_commands import client, end_capture, loadgen, start_capture, url
+
+APPEND = "return redis.call('RPUSH', 'log', ARGV[1])"
+CATCH = "redis.pcall('INCR', 'log') redis.call('SELECT', 2) return redis.call('APPEND', KEYS[1], 'caught')"
+LIBRARY = "#!lua name=library\nredis.register_function('add', function() return redis.call('RPUSH', 'log', %d) end)"
+# `Q` stands for a random list, and `V` for a unique value.
+WRITES = [
+    *("RPUSH Q V", "LPUSH Q V V", "LPOP Q", "LMOVE Q Q LEFT RIGHT", "LTRIM Q 1 -1", "DEL Q", "APPEND text V"),
+    *("MSET a V b V", "COPY a c REPLACE", "ZADD scores V V", "ZADD scores 0 marker", "XADD stream V field V"),
+]
+BLOCKING = [
+    *("BLPOP Q Q 0", "BRPOP Q 0", "BLMOVE Q taken LEFT RIGHT 0", "BRPOPLPUSH Q Q 0", "BLMPOP 0 1 Q RIGHT COUNT 2"),
+    *("BZPOPMIN scores 0", "XREADGROUP GROUP group V COUNT 1 BLOCK 0 STREAMS stream >"),
+]
+
+
+def contents(server):
+    def read(data, key):
+        if data.type(key) == "stream":
+            pending = data.xpending_range(key, "group", "-", "+", 10_000)
+            return data.xrange(key), [(entry["message_id"], entry["consumer"]) for entry in pending]
+        command = {"string": "GET {}", "list": "LRANGE {} 0 -1", "zset": "ZRANGE {} 0 -1"}[data.type(key)]
+        return data.execute_command(*command.format(key).split())
+
+    databases = [client(server, number) for number in range(3)]
+    return [{key: read(data, key) for key in data.scan_iter()} for data in databases]
+
+
+def scripts_and_transactions(source, digests, _steps):
+    first, second = client(source), client(source, 1)
+    first.pipeline().evalsha(digests[0], 0, "queued").select(2).incr("count").select(0).execute()
+    first.evalsha(digests[1], 1, "text")
+    for version in 1, 2, 3:
+        first.function_load(LIBRARY % version, replace=True)
+        second.fcall("add", 0)
+    script = second.register_script(APPEND + " -- loaded by another client")
+    with pytest.raises(redis.exceptions.NoScriptError):
+        second.evalsha(script.sha, 0, "once")
+    first.script_load(script.script)
+    script(args=["once"])
+    for is_disturbed in False, True:
+        with second.pipeline() as watcher, contextlib.suppress(redis.WatchError):
+            watcher.watch("watched")
+            if is_disturbed:
+                second.append("watched", "disturbed")
+                second.pipeline().incr("unrelated").execute()
+            watcher.multi()
+            watcher.append("watched", "committed").execute()
+    with pytest.raises(redis.ResponseError):
+        first.pipeline().incr("aborted").execute_command("NONSENSE").execute()
+    for ending in "DISCARD", "RESET":
+        for command in "MULTI", "RPUSH log dropped", ending, "RPUSH log kept":
+            first.execute_command(*command.split())
+        client(source).rpush("log", "other")
+    assert first.blpop("late", 0.01) is None
+    second.pipeline().select(0).rpush("late", "stays").execute()
+
+
+def pipelines(source, digests, steps):
+    pipeline = client(source).pipeline(transaction=False)
+    for step in range(steps // 10):
+        pipeline.evalsha(digests[0], 0, step).rpush("log", "plain").append(f"text{step}", "first")
+        pipeline.execute_command("MULTI").append(f"text{step}", "queued").execute_command("EXEC")
+        pipeline.append(f"text{step}", "last")
+    pipeline.execute()
+
+
+def workers_and_producers(source, _digests, steps):
+    rng, observer = random.Random(1), client(source)
+    observer.xgroup_create("stream", "group", mkstream=True)
+    idle = [redis.Connection(*source.resp) for _ in range(8)]
+    busy = []
+
+    def has_settled():
+        for connection in [connection for connection in busy if connection.can_read()]:
+            connection.read_response()
+            busy.remove(connection)
+            idle.append(connection)
+        return observer.info("clients")["blocked_clients"] == len(busy)
+
+    for step in range(1, steps):
+        command = rng.choice(BLOCKING if len(busy) < 5 and rng.random() < 0.4 else WRITES)
+        busy.append(idle.pop(rng.randrange(len(idle))))
+        busy[-1].send_command(*({"Q": rng.choice("pq"), "V": step}.get(word, word) for word in command.split()))
+        # The replies usually arrive before `until` would poll for the second time.
+        if not any(has_settled() for _ in range(10)):
+            until(has_settled)
+
+
+@pytest.mark.parametrize("traffic", [scripts_and_transactions, pipelines, workers_and_producers])
+@pytest.mark.parametrize("kind", [Redis, Server], ids=["redis", "dht"])
+def test_a_replay_leaves_the_data_of_the_captured_server(kind, traffic, full, tmp_path):
+    capture = tmp_path / "capture.txt"
+    with kind() as source, kind() as target:
+        digests = [client(source).script_load(script) for script in (APPEND, CATCH)]
+        start_capture(source, capture)
+        traffic(source, digests, 1000 if full else 200)
+        end_capture(source, capture)
+        # The test's own polling would take most of the replay's time.
+        text = re.sub(r'.*"INFO".*\n', "", capture.read_text())
+        capture.unlink()
+        capture.write_text(text)
+        for options in ["--speed", 1000], ["--speed", "max", "-c", 3]:
+            client(target).flushall()
+            done = loadgen("run", url(target), "--replay", capture, "--json", *options)
+            assert done.returncode == 0, done.stderr
+            assert contents(target) == contents(source), json.loads(done.stdout).get("warnings")
+
+
+def test_a_replay_warns_of_the_writes_that_it_cannot_repeat(tmp_path):
+    capture = tmp_path / "capture.txt"
+    capture.write_text('1.0 [0 lua] "INCR" "a"\n1.0 [0 a:1] "FLUSHDB"\n1.0 [0 a:1] "SPOP" "s"\n')
+    with Redis() as server:
+        done = loadgen("run", url(server), "--replay", capture, "--out", tmp_path)
+    for text in done.stdout, done.stderr, (tmp_path / "report.html").read_text():
+        warnings = "".join(line for line in text.splitlines() if "WARNING" in line)
+        assert all(reason in warnings for reason in ("skipped FLUSHDB", "SPOP", "skipped lua line")), text
