@@ -1,11 +1,14 @@
 """Tests that /readyz of faas fails, with a reason, for as long as the store refuses work."""
 
 import os
+import shutil
+import signal
 import subprocess
 from pathlib import Path
 
 import pytest
 from support.ports import claim
+from support.processes import freeze
 from support.programs import FAAS
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
@@ -137,15 +140,19 @@ def test_a_full_disk_of_the_log_is_reported(public_path):
         service.worker()
         function = service.register(len)
         filler = Path(f"/proc/{service.process.pid}/root{public_path}/filler")
+        # A log that is short of space deletes its spare segment, and would recover. Hard links keep that space in use.
+        freeze(service.process)
+        shutil.copytree(filler.with_name("log"), filler, copy_function=os.link)
         with pytest.raises(OSError, match="No space"):
-            filler.write_bytes(bytes(DISK_BYTES))
+            (filler / "zeros").write_bytes(bytes(DISK_BYTES))
+        service.process.send_signal(signal.SIGCONT)
         until(lambda: post(service, Call(function, bytes(8 << 20))).status_code == 503, "the log to fill the disk")
         # Perhaps only one core's log is full, and any core may accept a new connection.
         for _ in range(10):
             service.http.close()
             response = service.get("/readyz")
             assert response.status_code == 503 and "disk is full" in response.text
-        filler.unlink()
+        shutil.rmtree(filler)
         wait_for_recovery(service)
 
 
