@@ -1,4 +1,4 @@
-"""A task runs the client's version of its project, or fails with an error that names the module."""
+"""A task runs the client's version of its project, or has a warning that names the module."""
 
 import contextlib
 import shutil
@@ -54,7 +54,8 @@ with Pool({options}) as pool:
     except ringwise.PicklingError as error:
         print(json.dumps(f"submit raised: {{error}}"))
     else:
-        print(json.dumps(str(future.exception() or future.result())))
+        outcome, differing = future.exception() or future.result(), future.output.partition("client's in")[2]
+        print(json.dumps(f"{{outcome}}{{differing and ', differs:'}}{{differing.rstrip()}}"))
 """
 
 
@@ -92,22 +93,39 @@ def edit(file, text="RATE = 2\n"):
 
 
 @pytest.mark.parametrize(("side", "options"), [("client", ""), ("worker", "initializer=os.getpid")])
-def test_an_indirect_import_that_differs_never_runs(copies, side, options):
+def test_an_indirect_import_that_differs_never_runs_silently(copies, side, options):
     edit(getattr(copies, side) / "rates.py")
     edit(getattr(copies, side) / "plugin.py")
     copies.serve()
     assert copies.call("copyable", options=options) == f"{2 if side == 'client' else 1} by value"
-    assert "rates.py) differs from the client's" in copies.call("uncopyable", options=options)
-    assert "rates.py) differs from the client's" in copies.call("copyable", options=options, is_outside=True)
-    assert "differs from the client's" in copies.call("mixes", options=options)
+    rate = 1 if side == "client" else 2
+    assert copies.call("uncopyable", options=options) == f"{rate}, differs: rates"
+    assert copies.call("copyable", options=options, is_outside=True).endswith(", differs: rates")
+    assert copies.call("mixes", options=options).endswith("True), differs: rates")
+
+
+def test_a_copy_that_imports_its_own_classes_is_reported(copies):
+    edit(copies.worker / "rates.py")
+    copies.serve()
+    then = "first = Pool().submit(tasks.mixes)\nfirst.result()"
+    assert "worker's classes of store.parts.kinds" in copies.call("pool.submit(str, first.output)", then=then)
+
+
+@pytest.mark.parametrize("options", ["", "initializer=os.getpid"])
+def test_old_and_new_clients_share_a_worker_during_a_deployment(copies, options):
+    copies.serve()
+    edit(copies.client / "rates.py")
+    assert copies.call("uncopyable", options=options) == "1, differs: rates"
+    edit(copies.worker / "rates.py")
+    assert copies.call("uncopyable", options=options) == "2"
+    edit(copies.client / "rates.py", FILES["rates.py"])
+    assert copies.call("uncopyable", options=options) == "2, differs: rates"
 
 
 def test_a_task_cannot_hide_that_a_late_import_differs(copies):
     edit(copies.worker / "plugin.py")
     copies.serve()
-    assert "plugin.py) differs" in copies.call("optional")
-    edit(copies.client / "plugin.py", "# ringwise: may differ\n")
-    assert copies.call("optional") == "2"
+    assert [copies.call("optional") for _ in range(2)] == ["2, differs: plugin"] * 2
 
 
 @pytest.mark.parametrize("options", ["", "initializer=os.getpid"])
@@ -134,8 +152,8 @@ def test_a_preloaded_module_counts_as_it_was_imported(copies):
     edit(copies.worker / "rates.py")
     assert copies.call("copyable") == "1 by name"
     edit(copies.client / "rates.py")
-    assert "has imported a module rates that differs" in copies.call("uncopyable")
     assert copies.call("copyable") == "2 by value"
+    assert copies.call("uncopyable") == "1, differs: rates"
     edit(copies.client / "rates.py", FILES["rates.py"])
     assert copies.call("copyable") == "1 by name"
 

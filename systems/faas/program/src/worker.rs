@@ -361,7 +361,11 @@ if sys.version_info < (3, 8):
     sys.exit('Python %s is too old: 3.8 is the oldest that can run slots' % sys.version.split()[0])
 sys.path[:0] = sys.argv[2:]
 for name in sys.argv[1].split(','):
-    __import__(name)
+    try:
+        __import__(name)
+    except ModuleNotFoundError as error:
+        if error.name != 'ringwise':  # The zygote provides this package.
+            raise
 ";
 
 /// Checks that the configured Python can run slots, so that a wrong interpreter is reported at startup.

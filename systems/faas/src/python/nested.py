@@ -44,6 +44,7 @@ class Relay:
         self.hello = self.initializer = b""
         self.manifest: tuple[dict[str, str], bytes, bytes] = {}, b"", b""  # The manifest of the running task.
         self.packages: set[str] = set()  # The clients' local packages that this process has imported by name.
+        self.is_importing_project = lambda: False
         self.task: records.Task | None = None
         self.children: socket.socket | None = None
         self.shared_client: Any = None

@@ -1,8 +1,9 @@
-"""Decides whether a task imports its project here or uses the client's copies, and refuses code that differs.
+"""Decides whether a task imports its project here or uses the client's copies, and reports code that differs.
 
 A function comes with a manifest, which has the hash of each module of the client's project. Its pickle and those of
-its arguments may have one form by name and one by value. A task never sees a module that differs from the manifest,
-and it never sees both a class of this worker and the client's copy of that class.
+its arguments may have one form by name and one by value. If the worker's code differs, copies are preferred. A task
+that needs the worker's modules runs with a warning, because a deployment must not fail the queued tasks. Hashes do not
+show which side is newer.
 """
 
 from __future__ import annotations
@@ -29,7 +30,9 @@ MANIFESTS_MAX = 32  # This many parsed manifests are cached.
 LISTS_MAX = 256  # This many parsed lists of modules are cached.
 STANDARD_LIBRARY = os.path.dirname(os.__file__) + "/"
 UNREAD = "unread"  # This stands in for a hash, and matches none.
-ADVICE = "deploy the same code on both sides, and restart a client or a worker with --preload that has older code"
+ADVICE = "deploy the same code on both sides"
+WARNING = "faas: warning: "  # The client logs a line of a task's output that begins like this.
+WARNING_CHARS_MAX = 500
 
 
 def sent_sources(spec: Any) -> Any:
@@ -80,11 +83,11 @@ class Manifest:
         self.for_children = self.hashes, prefix, hashlib.sha256(prefix).digest()
         self.checked_at = -1  # The value of `Project.loads` at which all imported modules matched.
         self.matching: set[str] = set()  # The modules whose files were found to match.
-        self.errors: dict[str, str] = {}  # Why modules cannot be imported.
+        self.errors: dict[tuple[str, bool], str] = {}  # Why `try_import` has failed.
         self.missing: set[str] = set()  # The packages that this worker lacks.
 
     def differs(self, name: str, found: str) -> bool:
-        """Whether the client has another version of a module. The client leaves a hash empty to allow that."""
+        """Whether the client has another version of a module. The hash of a namespace package is empty."""
         return (self.hashes.get(name) or found) != found
 
 
@@ -113,8 +116,13 @@ class Project:
         self.why_hidden = ""
         self.hidden_at = 0  # The value of `loads` when they were hidden.
         # The modules and packages of which the task has copies, each with the reason, if any, why the worker's own
-        # version must not be imported. The dict is replaced, and never changed.
+        # version should not be imported. The dict is replaced, and never changed.
         self.copied: dict[str, str] = {}
+        self.accepted: dict[str, str] = {}  # The client's hash of each module that is in use although it differs.
+        self.differing: set[str] = set()  # The modules of this process that differ for the running task.
+        self.doubled: set[str] = set()  # The modules of this process of which the running task also has copies.
+        self.is_strict = False  # Whether an import must match, because copies can still be used instead.
+        self.is_initializing = self.has_returned = self.has_served = False
         self.problem = ""  # Why the task must fail, even if it has caught the exception.
         self.needs_new_process = False  # Whether the task has not started, and a new process may not have the problem.
 
@@ -132,6 +140,7 @@ class Project:
         # With this file name, tracebacks and warnings skip the frame, as they skip those of importlib.
         _load_unlocked.__code__ = _load_unlocked.__code__.replace(co_filename=plain.__code__.co_filename)
         bootstrap._load_unlocked = _load_unlocked
+        RELAY.is_importing_project = lambda: VARIABLES.depth > 0
         vars(sys).update(_ringwise_choose=self.choose)
 
     def is_named(self, spec: Any) -> bool:
@@ -143,17 +152,34 @@ class Project:
         if is_standard(spec) or sent_sources(spec):
             return
         if reason := self.copied.get(name):
-            # This is not a `problem`, because `pickle` tries such an import before a copy is pickled by value.
-            raise RuntimeError(f"the task cannot import {name}, because {reason}: {ADVICE}")
+            if self.has_returned:  # `pickle` tries such an import before a copy is pickled by value.
+                raise RuntimeError(f"the task cannot import {name}, because {reason}: {ADVICE}")
+            self.doubled.add(name)
         # Libraries are rarely in a manifest. If one turns up in a later manifest, a new process reads it.
         is_read = self.is_preloading or name in self.manifest.hashes or "-packages/" not in (spec.origin or "")
         found = hash_of(spec) if is_read else UNREAD
         if self.manifest.differs(name, found):
-            self.refuse(f"the worker's module {name} ({spec.origin}) differs from the client's")
+            if self.is_strict:
+                self.refuse(f"the worker's module {name} ({spec.origin}) differs from the client's")
+            self.accept(name)
         self.loaded[name] = found
         self.loads += 1
         if self.is_preloading:
             self.preloaded.add(name)
+
+    def accept(self, name: str) -> None:
+        self.accepted[name] = self.manifest.hashes[name]
+        self.differing.add(name)
+
+    def take_warning(self) -> bytes:
+        """Returns a line for the output of a task that had `differing` or `doubled` modules."""
+        kinds = (
+            ("the worker's code differs from the client's in", self.differing),
+            ("the task has both the client's and the worker's classes of", self.doubled),
+        )
+        text = "; ".join(f"{words} {', '.join(sorted(names))}" for words, names in kinds if names)
+        self.differing, self.doubled = set(), set()
+        return f"{WARNING}{text[:WARNING_CHARS_MAX]}\n".encode()
 
     def refuse(self, reason: str, needs_new_process: bool = False) -> None:
         self.problem, self.needs_new_process = reason, needs_new_process
@@ -162,25 +188,54 @@ class Project:
     def begin(self, manifest: Manifest, copied: dict[str, str]) -> None:
         """Starts a task. Raises Unloadable if the process has imported a module that the task must not see."""
         self.manifest, self.copied, RELAY.manifest = manifest, copied, manifest.for_children
+        self.has_returned = False
         if manifest.checked_at != self.loads:
-            for name in manifest.hashes.keys() & self.loaded.keys():
-                if manifest.differs(name, self.loaded[name]):
+            for name in self.mismatches():
+                if self.is_acceptable(name):
+                    self.accept(name)
+                else:
                     self.exclude(name, f"the worker has imported a module {name} that differs from the client's")
-            manifest.checked_at = -1 if self.hidden else self.loads
+            manifest.checked_at = -1 if self.hidden or self.differing else self.loads
             manifest.missing.clear()  # An import may have extended `sys.path`.
         if copied:
             self.check_copies()
 
+    def is_imported(self, name: str) -> bool:
+        return name in sys.modules and not sent_sources(getattr(sys.modules[name], "__spec__", None))
+
+    def mismatches(self) -> list[str]:
+        names = self.manifest.hashes.keys() & self.loaded.keys()
+        return [name for name in names if self.manifest.differs(name, self.loaded[name]) and self.is_imported(name)]
+
+    def is_set_up(self, name: str) -> bool:
+        """Whether an initializer or Django's registry of models may depend on a module."""
+        return VARIABLES.is_lasting or name in self.preloaded and "django.apps" in sys.modules
+
+    def is_acceptable(self, name: str) -> bool:
+        """Whether the client's tasks need a module that differs, and a new process would have the same version."""
+        is_needed = self.is_set_up(name) or self.accepted.get(name) == self.manifest.hashes[name]
+        return is_needed and (name in self.preloaded or self.loaded[name] == hash_of(locate(name)))
+
+    def can_hide(self, name: str) -> bool:
+        return name in self.preloaded and not self.hidden and not VARIABLES.active
+
+    def is_pinned(self, name: str) -> bool:
+        """Whether the process has a module that cannot be kept from the task."""
+        is_needed = self.is_set_up(name) or self.differing or not (self.has_served or self.can_hide(name))
+        return bool(is_needed) and self.is_imported(name)
+
     def check_copies(self) -> None:
         for name, reason in self.copied.items():
-            if reason:
+            if reason and self.is_pinned(name):
+                self.doubled.add(name)
+            elif reason:
                 self.exclude(name, f"the worker has imported {name}, but {reason}")
 
     def exclude(self, name: str, reason: str) -> None:
         """Keeps a module from the task. A new process would have a preloaded module too, so that is hidden instead."""
-        if name not in sys.modules or sent_sources(getattr(sys.modules[name], "__spec__", None)):
+        if not self.is_imported(name):
             return
-        if name not in self.preloaded or self.hidden or VARIABLES.active:
+        if not self.can_hide(name):
             self.refuse(reason, True)
         # Any other module of the project may refer to this one.
         packages = packages_of(" ".join(self.manifest.hashes))
@@ -202,8 +257,23 @@ class Project:
     def choose(self, offer: tuple[Any, Any, Any, str, str, str, str, str, str]) -> Any:
         """Returns the function that loads one of a pickle's forms. See by_name.py of the client."""
         by_value, by_name, values, uncopyable, named, copied, classes, imported, needed = offer
-        reason = self.why_hidden or self.why_not_by_name(f"{named} {copied}", imported, needed)
-        reason = reason or self.try_import(f"{named} {copied}", values)
+        used = f"{named} {copied}"
+        is_strict = not (uncopyable or self.is_initializing or self.shares_state(copied, classes))
+        reason = self.why_hidden or self.why_not_by_name(used, imported, needed, True)
+        if is_strict or not reason:
+            reason = reason or self.try_import(used, values, is_strict)
+        elif not (reason := self.why_not_by_name(used, imported, needed, False)):
+            self.reveal()
+            for name in self.mismatches():
+                self.accept(name)
+            self.check_copies()
+            # The client's variables belong to another version of the code.
+            reason = self.try_import(used, None, False)
+            if not reason and not uncopyable:
+                try:
+                    by_name = [by_name()].pop
+                except AttributeError as error:
+                    reason = f"the worker lacks a definition ({error})"
         if not reason:
             RELAY.packages.update(packages_of(copied))
             return by_name
@@ -213,19 +283,25 @@ class Project:
             has_classes = name in classes.split()
             if name not in self.copied or has_classes and not self.copied[name]:
                 spec = self.find_package(name.partition(".")[0]) and locate(name)
-                is_barred = (
-                    spec and not sent_sources(spec) and (has_classes or self.manifest.differs(name, hash_of(spec)))
-                )
+                is_barred = has_classes and spec and not sent_sources(spec)
                 self.copied = {**self.copied, name: reason if is_barred else ""}
         self.check_copies()
         return by_value
 
-    def try_import(self, named: str, values: Any) -> str:
+    def shares_state(self, copied: str, classes: str) -> bool:
+        """Whether copies would duplicate a class of this process, or miss a variable that the initializer has set."""
+        if any(map(self.copied.get, classes.split())):
+            return False  # The arguments must have the same classes as the function.
+        pinned = set(filter(self.is_pinned, copied.split()))
+        return not (pinned.isdisjoint(classes.split()) and pinned.isdisjoint(VARIABLES.reserved_modules))
+
+    def try_import(self, named: str, values: Any, is_strict: bool) -> str:
         """Imports modules and sets their variables. On failure, forgets the new project modules and returns why."""
         names = [name for name in named.split() if name not in sys.modules]
-        if names and named in self.manifest.errors:
-            return self.manifest.errors[named]
+        if names and (named, is_strict) in self.manifest.errors:
+            return self.manifest.errors[named, is_strict]
         before = set(sys.modules) if names else sys.modules.keys()
+        self.is_strict = is_strict
         try:
             for name in names:
                 step = f"import {name}"
@@ -235,10 +311,11 @@ class Project:
                 VARIABLES.apply(VARIABLES.load(*values))
         except (Exception, SystemExit) as error:
             self.problem = self.problem or f"the worker cannot {step} ({message_of(error)})"
+        self.is_strict = False
         reason, self.problem = self.problem, ""
         if reason:
             if step.startswith("import"):
-                self.manifest.errors[named] = reason
+                self.manifest.errors[named, is_strict] = reason
             for name in (sys.modules.keys() - before) & self.manifest.hashes.keys():
                 del sys.modules[name]
         return reason
@@ -249,12 +326,12 @@ class Project:
             self.manifest.missing.add(name)
         return spec
 
-    def why_not_by_name(self, used: str, imported: str, needed: str) -> str:
+    def why_not_by_name(self, used: str, imported: str, needed: str, is_strict: bool) -> str:
         """Compares the modules that a pickle uses, and those of the packages that its functions import."""
         for package in packages_of(f"{used} {imported}"):
             if self.find_package(package) is None:
                 return f"the worker has no module {package} on its --pythonpath"
-            if package in self.copied:
+            if is_strict and package in self.copied:
                 return self.copied[package] or f"the task already has a copy of {package}"
         for name in sorted({*used.split(), *imported.split(), *packages_of(used)} - self.manifest.matching):
             spec = locate(name)
@@ -262,10 +339,10 @@ class Project:
                 # A deployment may leave out other parts of a package, such as its tests.
                 if name in used.split() or name in needed.split():
                     return f"the worker has no module {name}"
-            elif self.manifest.differs(name, name in sys.modules and self.loaded.get(name) or hash_of(spec)):
-                return f"the worker's module {name} ({spec.origin}) differs from the client's"
-            else:
+            elif not self.manifest.differs(name, name in sys.modules and self.loaded.get(name) or hash_of(spec)):
                 self.manifest.matching.add(name)
+            elif is_strict:
+                return f"the worker's module {name} ({spec.origin}) differs from the client's"
         return ""
 
 

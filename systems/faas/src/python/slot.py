@@ -95,7 +95,7 @@ class Slot:
         self.functions: dict[bytes, Loaded] = {}
         # The worker sends a function's code only once, so the code is kept until it has been loaded.
         self.unloaded: dict[bytes, memoryview] = {}
-        self.is_child = self.retires = self.has_served = False
+        self.is_child = self.retires = False
         self.env = b""
         self.application: Application | None = None
         self.preloaded = config["preloaded"]
@@ -213,7 +213,9 @@ class Slot:
             ended = self.refused()
         elif ended.outcome == FAILED and any(PROJECT.copied.values()):
             self.retires = True  # A new process notices if the project has been deployed in the meantime.
-        self.has_served = True
+        PROJECT.has_served = True
+        if PROJECT.differing or PROJECT.doubled:
+            os.write(self.output.file.fd, PROJECT.take_warning())
         if VARIABLES.active:
             VARIABLES.end_task()
         if PROJECT.hidden and not self.application:
@@ -300,6 +302,7 @@ class Slot:
             finally:
                 ran = time.perf_counter_ns() - begun
                 sys.modules["__main__"] = self.main
+                PROJECT.has_returned = True
         except BaseException as error:
             if self.is_child:
                 os._exit(1)
@@ -324,13 +327,13 @@ class Slot:
         application = self.application = self.application or Application(self.state, self.config["umask"])
         try:
             with self.set_up.owned_by(self.state):
+                PROJECT.is_initializing = True  # A copy would not set up the modules that tasks import.
                 function, args = loads(pickled)
+                PROJECT.is_initializing = False
                 application.globals.run(function, args, application.run)
             VARIABLES.end_initializer()
         except BaseException as error:
             self.retires = True
-            if project.ADVICE in message_of(error):  # The client is not broken, because other workers may match it.
-                return failure(FUNCTION, message_of(error))
             broken = initializer.broken(self.with_limit(message_of(error), error))
             return Ended(FAILED, RAISED, message_of(broken), pickled_error(broken), 0, traceback_of(error))
         # The initializer's own tasks must not inherit it, or each of them would submit another one.
@@ -341,7 +344,7 @@ class Slot:
 
     def refused(self) -> Ended:
         """Fails a task whose project does not match, or exits if the task may succeed in a new process."""
-        if PROJECT.needs_new_process and self.has_served:
+        if PROJECT.needs_new_process and PROJECT.has_served:
             self.output.file.recalls.give_back()
             self.exit()
         self.retires = True  # The project may be partly imported.

@@ -200,6 +200,7 @@ class Variables:
         self.unsettled: list[Any] = []
         self.depth = 0
         self.reserved: set[Place] = set()  # The variables that belong to the process, whatever the client sends.
+        self.reserved_modules: set[str] = set()  # The modules that have such variables.
         self.digests: dict[Place, bytes] = {}  # The client's latest value of each variable.
         self.active: list[Offer] = []  # The offers of the running task.
         self.known: dict[bytes, Offer] = {}  # The offers of earlier tasks of the same function.
@@ -230,6 +231,7 @@ class Variables:
         self.reserved.update(place for place, before in self.settled.items() if outline(get(place)) != before)
         owners = {owner for owner, _ in self.settled}
         self.reserved.update(place for owner in owners for place in places_of(owner) if place not in self.settled)
+        self.reserved_modules = {getattr(owner, "__module__", None) or owner.__name__ for owner, _ in self.reserved}
         self.active = []
 
     def load(self, digest: bytes, is_large: bool, load: Callable[[], Any]) -> Offer:

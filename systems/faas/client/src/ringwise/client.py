@@ -87,7 +87,7 @@ class Client(concurrent.futures.Executor, Tracker):
         initargs: Iterable[Any] = (),
     ) -> None:
         tls = TlsSettings(tls_ca, tls_client_cert, tls_client_key, tls_server_name)
-        self._is_relayed = nested.uses_relay(url)
+        self._is_relayed = nested.uses_relay(url, bool(token or tls_client_cert or os.environ.get("RINGWISE_TOKEN")))
         url, token = url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN")
         self._service = nested.RelayedService() if self._is_relayed else Service(url, token, tls)
         self.url = self._service.url

@@ -30,7 +30,6 @@ START_SLACK_SECONDS = 0.02
 # These two values stand in for a hash. See project.py of the worker.
 UNCHECKED, UNKNOWN = "", "unknown"
 
-_EXEMPTION = re.compile(rb"^# ringwise: may differ", re.MULTILINE)
 # Matches import statements, and strings that may name a module, as those in Django's settings do.
 _MENTION = re.compile(rb"""from +(\w+)[\w.]* +import|import +([\w., ]+)|["'](\w+)[\w.:]*["']""")
 
@@ -44,7 +43,7 @@ class Manifest(NamedTuple):
 
 
 def _hash(source: bytes) -> str:
-    return UNCHECKED if _EXEMPTION.search(source) else hashlib.sha256(source.replace(b"\r\n", b"\n")).hexdigest()[:16]
+    return hashlib.sha256(source.replace(b"\r\n", b"\n")).hexdigest()[:16]
 
 
 @functools.lru_cache(ENTRIES_MAX)
@@ -123,8 +122,7 @@ class Project:
                 path = os.path.abspath(spec.origin)
                 if path not in self.imported:
                     is_edited = self.started < os.stat(path).st_ctime <= time.time()
-                    found = _read(path)[0]
-                    self.imported[path] = UNKNOWN if is_edited and found != UNCHECKED else found
+                    self.imported[path] = UNKNOWN if is_edited else _read(path)[0]
                 files[name] = path
         return files
 

@@ -51,9 +51,14 @@ class RelayedService(Service):
         self.current = self.addresses[0] = _RelayAddress(self.url, TlsSettings())
 
 
-def uses_relay(url: object) -> bool:
-    """Whether a new client uses the relay. Only a task that may use the network can choose another service."""
-    return RELAY is not None and not (url and RELAY.has_network)
+def uses_relay(url: object, has_credentials: bool) -> bool:
+    """Whether a new client uses the relay. Only a task that may use the network can choose another service.
+
+    A client at the top level of a project module is the program's own, which would use the relay if it were copied.
+    """
+    if RELAY is None:
+        return False
+    return not (url and RELAY.has_network) or RELAY.is_importing_project() and not has_credentials
 
 
 def with_lineage(service: Service, payload: bytes, fields: dict[str, Any]) -> tuple[bytes, dict[str, Any]]:

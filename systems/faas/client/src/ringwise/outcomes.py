@@ -19,6 +19,14 @@ ENDED = {"COMPLETED", "COMPLETE", "FAILED", "UNKNOWN"}
 # A poll reports a result above this size without its value, because the program may never read it. That is the case if
 # the future has become the input of another task since the poll began.
 INLINE_BYTES_MAX = 256 << 10
+# A worker ends a task's output with such a line if its code differs from the client's. See project.py of the worker.
+WARNING = "faas: warning: "
+WARNINGS_MAX = 64  # This many warnings are remembered, so that each is logged only once.
+
+
+@functools.lru_cache(WARNINGS_MAX)
+def _warn(text: str) -> None:
+    LOG.warning("%s%s", WARNING, text)
 
 
 def resolve(future: TaskFuture[Any], value: Any = None, error: BaseException | None = None) -> None:
@@ -64,7 +72,9 @@ def deliver(future: TaskFuture[Any], report: dict[str, Any], connection: Connect
         future.cancel()
     if future.done():
         return
-    future.output = report.get("output") or ""
+    future.output = output = report.get("output") or ""
+    if WARNING in output:
+        _warn(output.rpartition(WARNING)[2].partition("\n")[0])
     try:
         if report["status"] == "FAILED":
             resolve(future, error=_exception(future, report, connection))

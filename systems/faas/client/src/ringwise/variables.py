@@ -83,7 +83,7 @@ def offer(pickler: Pickler, entries: Iterable[Any]) -> tuple[bytes, bool, Any] |
         is_code = issubclass(type(value), (type, types.ModuleType, *_METHODS))
         if is_code and name_of(value) == (place[0], ".".join(filter(None, place[1:]))):
             continue
-        if PROJECT.latest.hashes[place[0]]:  # A module that may differ keeps the worker's values.
+        if PROJECT.latest.hashes[place[0]]:  # A namespace package has only submodules.
             is_shared = not is_code and type(value) not in (*CONSTANT, tuple, frozenset)
             is_shared &= not issubclass(type(value), enum.Enum) and not _is_proxy(value)
             groups.setdefault(id(value) if is_shared else place, (set(), value))[0].add(place)
