@@ -65,8 +65,9 @@ print(json.dumps([client.submit(*call).task_id for call in calls]))
 
 
 @pytest.mark.parametrize(("edited", "is_preloaded"), [(["jobs.py"], False), (FILES, False), (FILES, True)])
-def test_queued_tasks_survive_a_deployment(public_path, tmp_path, caplog, edited, is_preloaded):
+def test_queued_tasks_survive_a_deployment(public_path, tmp_path, caplog, monkeypatch, edited, is_preloaded):
     outcomes._warn.cache_clear()
+    monkeypatch.setattr(outcomes.LOG, "disabled", True)  # Django's LOGGING does this by default.
     port, shop = str(claim()), public_path / "shop"
     shop.mkdir()
     for name, text in FILES.items():

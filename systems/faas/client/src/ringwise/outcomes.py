@@ -26,7 +26,8 @@ WARNINGS_MAX = 64  # This many warnings are remembered, so that each is logged o
 
 @functools.lru_cache(WARNINGS_MAX)
 def _warn(text: str) -> None:
-    LOG.warning("%s%s", WARNING, text)
+    # The logger is created late, because Django's LOGGING disables the existing loggers by default.
+    LOG.getChild("versions").warning("%s%s", WARNING, text)
 
 
 def resolve(future: TaskFuture[Any], value: Any = None, error: BaseException | None = None) -> None:
