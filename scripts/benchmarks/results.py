@@ -273,4 +273,6 @@ def renew(root: Path) -> None:
         title = "Ringwise relative to the best peer"
         rows = {f"{result.program}, {result.title}": result.figures for result in summary.values()}
         (root / FOLDER / "summary.svg").write_text(chart.ratios(title, rows))
-        replace_block(root / "README.md", f"![{title}]({FOLDER}/summary.svg)\n\n{provenance(summary)}")
+        contents = "the absolute figures, all other rows, and the date, machine and command"
+        block = f"![{title}]({FOLDER}/summary.svg)\n\n[Benchmarks](docs/benchmarks.md) has {contents}.\n"
+        replace_block(root / "README.md", block)

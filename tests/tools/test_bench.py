@@ -186,9 +186,9 @@ def test_recording_some_rows_keeps_the_others(root):
     first = result([120, 125, 130])
     results.record({"dht-default-get": first, "dht-memory": dataclasses.replace(first, title="memory")}, root)
     results.record({"dht-default-get": dataclasses.replace(result([777] * 3), commit="def456")}, root)
-    for page in PAGES:
-        assert all(text in (root / page).read_text() for text in ["abc123", "def456"])
-    assert all(text in (root / "docs/benchmarks.md").read_text() for text in ["| 125 |", "| 777 |"])
+    page = (root / "docs/benchmarks.md").read_text()
+    assert all(text in page for text in ["abc123", "def456", "| 125 |", "| 777 |"])
+    assert "def456" not in (root / "README.md").read_text()
     assert "7.77" in ElementTree.parse(root / results.FOLDER / "summary.svg").getroot().itertext()
 
 
