@@ -12,6 +12,14 @@
 //! | `client` | connects, sends requests and reads replies on each core |
 //! | `report` | produces the verdict, tables, result files, the HTML page and comparisons |
 //! | `commands` | implements the subcommands, locally and on agents |
+//!
+//! | topic | module |
+//! |---|---|
+//! | pacing | `plan::pacing` |
+//! | Redis commands from templates, and the replay of a `MONITOR` capture | `plan::redis`, `client::service::redis` |
+//! | HTTP/2 | `client::http2`, `client::service::streams` |
+//! | the checks of histories | `measurement::linearizability`, `measurement::list_append` |
+//! | hiding credentials | `options::redaction` |
 
 #![forbid(unsafe_code)]
 

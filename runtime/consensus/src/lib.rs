@@ -53,6 +53,14 @@
 //! A node whose [disk hangs](Group::is_disk_hung) counts as failed, and gives up its leadership.
 //!
 //! This crate does not use sockets, clocks or files, and does not interpret the entries.
+//!
+//! # Source map
+//!
+//! | topic | module |
+//! |---|---|
+//! | leases and streamed snapshots | `group::leases`, `group::streamed_snapshots` |
+//! | a node whose disk hangs | `group::hung_disk` |
+//! | a cluster's identity, and replacing a lost disk | `group::membership` |
 
 #![forbid(unsafe_code)]
 

@@ -9,6 +9,16 @@
 //! services, the reactor and the simulator share: [ids](id), [integer time](time), [seeded random numbers](rng),
 //! [messages](message) between cores, a [slab], a [queue](reply_queue) that keeps replies in request order, [timers],
 //! the timeout policy for [closing] connections, and [metrics].
+//!
+//! | topic | module |
+//! |---|---|
+//! | the events of a service, and its requests | `service`, `context` |
+//! | requests and replies between cores | `core_call` |
+//! | calls for a connection of another core | `forward` |
+//! | the budget for the buffers of all connections | `buffer_budget` |
+//! | the order in which a connection tries the addresses of a host name | `address_race` |
+//! | blocking work | `blocking_work` |
+//! | compacting a log in time on a small disk | `disk_use` |
 
 #![forbid(unsafe_code)]
 

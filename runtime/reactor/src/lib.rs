@@ -1,11 +1,32 @@
 //! Runs a [`Service`](machine::Service) on real cores. [`run()`] starts an instance of the service on every core of a
 //! [`RuntimeConfig`], and performs the I/O that the instances request. When all cores have finished, it returns the
-//! instances. This is the only crate that uses glommio, io_uring, sockets, threads and files.
+//! instances. This is the only crate that uses glommio, flume and io_uring.
 //!
-//! Each core is a thread with its own io_uring. The thread runs an event loop, one round of which is called a [turn]. A
+//! Each core is a thread with its own io_uring. The thread runs an event loop, one round of which is called a *turn*. A
 //! turn handles due timers, messages from other cores, and I/O completions. It then executes the requests that the
-//! service made. All code is generic over the service. The request path has no dynamic dispatch or locks, and cores
-//! share only the counters of their [channels](cores::channels).
+//! service made. All code is generic over the service. Cores send each other batches of messages over flume channels.
+//!
+//! The event loop is the only task of the core's glommio executor, and does not use glommio's sockets or files. Where io_uring is
+//! unavailable, the loop runs on epoll, without an executor.
+//!
+//! | topic | module |
+//! |---|---|
+//! | the event loop, and sleeping between turns | `turn`, `cores::sleep`, `cores::coalescing` |
+//! | the two drivers, and the choice between them | `io_uring`, `epoll`, `driver` |
+//! | the executor, and the channels between cores | `cores::executor`, `cores::channels` |
+//! | the default number of cores | `cores::ceiling` |
+//! | pinning, and unpinning a core whose CPU is contended | `cores::pinning`, `cores::contention` |
+//! | accepting, reading, writing, back-pressure | `listeners`, `connections` |
+//! | TLS handshakes and records | `connections::tls_handshakes`, `connections::tls_layer` |
+//! | symbolic links in the path of a Unix socket | `connections::socket_file` |
+//! | links between nodes | `cluster` |
+//! | the write-ahead log: its format, detecting truncation, small disks | `wal::disk_format`, `wal::watermark`, `wal::space` |
+//! | large values in files | `blob_store` |
+//! | blocking work, and the files and UDP sockets of tasks | `work`, `thread_pool`, `file_io`, `udp` |
+//! | child processes: their isolation, users and leases | `supervisor` |
+//! | shutdown, signals, PID 1, restarting in place, hot upgrade | `lifecycle`, `hot_upgrade` |
+//! | heartbeats while a core is busy with a long event | `stall_heartbeats` |
+//! | answering clients while data loads | `stand_in` |
 
 mod blob_store;
 mod cluster;

@@ -23,6 +23,17 @@
 //!
 //! [`Service`] lists all events, [`Context`] all requests, and [`Runtime`] all settings. The [guide] explains them task
 //! by task, and describes the runtime's limitations.
+//!
+//! # Source map
+//!
+//! | topic | module |
+//! |---|---|
+//! | `async` handlers, their tasks and live responses | `app`, `app::tasks`, `app::live` |
+//! | streams, listeners, files and UDP | `app::net`, `app::fs`, `app::udp` |
+//! | tables, transactions, migrations and backups | `app::data` |
+//! | storing tables on one node or in a cluster | `app::storage` |
+//! | a durable map, and a replicated state machine | `durable_map`, `raft` |
+//! | HTTP in simulated tests | `sim_http` |
 #![forbid(unsafe_code)]
 
 /// Compiles the README's examples as doctests.

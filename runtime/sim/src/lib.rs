@@ -13,6 +13,12 @@
 //!
 //! This crate is independent of any service and uses no real sockets, clocks, threads or files. The exceptions are
 //! [`transcript::run_real`], files that a service has opened itself and sends, and the environment variables that [`seeds()`] reads.
+//!
+//! | topic | module |
+//! |---|---|
+//! | the settings of faults, and their injection | `setup`, `simulation` |
+//! | nodes with their own configuration, cores and clock rate | `simulation::node_settings`, `clock` |
+//! | blocking work, files and UDP | `simulation::work`, `file_system`, `simulation::datagrams` |
 
 #![forbid(unsafe_code)]
 

@@ -38,6 +38,18 @@
 //!
 //! A request may be answered later, and on any core of the process. To let another core answer, send that core the
 //! [`RequestId`] in a message. Responses are always sent in request order.
+//!
+//! # Source map
+//!
+//! | topic | module |
+//! |---|---|
+//! | the server and its tokens | `server`, `tokens` |
+//! | responding from a core that does not own the connection | `server::forward` |
+//! | event streams, WebSockets and streamed bodies | `server::streams` |
+//! | static files: lookups, ranges, reading without waiting for the disk | `files` |
+//! | symbolic links that other users control | `files::links` |
+//! | the HTTP client | `client` |
+//! | the style sheet of the pages | `runtime/web/kit/kit.css` |
 #![forbid(unsafe_code)]
 
 mod asset;

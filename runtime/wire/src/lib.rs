@@ -8,6 +8,12 @@
 //! same rules. Incomplete input is never an error, every length is checked against a limit before it is used, and no
 //! memory is allocated merely because a peer announces a length. Parsing a message in a thousand pieces costs about as
 //! much as parsing it whole.
+//!
+//! | topic | module |
+//! |---|---|
+//! | the protocols of clients and applications | `resp`, `http`, `fastcgi` |
+//! | authentication, and the negotiation of TLS between nodes | `cluster_auth`, `link_tls` |
+//! | whether an error names a setting by its command-line option or by the library's API | `advice` |
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]

@@ -17,17 +17,23 @@
 //! - with [`Http2`], the buffers of all connections together stay within [`Settings::buffer_memory`];
 //! - a response is either forwarded completely, or the client can detect that it was truncated.
 //!
+//! The steps of a request, such as `Ruling`, `RateLimiter` and `Output`, return decisions, and `Proxy` acts on them.
+//!
 //! | look for | in |
 //! |---|---|
 //! | algorithms, and the replicas as each core knows them | [`balancing`] |
 //! | the choice of an application by host and path | `routing` |
 //! | routes within an application, access rules | `routes`, `selection`, `proxy::steps` |
 //! | static files, compression, buffered requests, FastCGI | `proxy::downloads`, `compression`, `proxy::uploads`, `proxy::fastcgi` |
-//! | applications, their versions, deploys, workers | `controller` |
-//! | requests, responses, retries, timeouts, errors | `proxy` |
+//! | applications, their versions, deploys | `controller` |
+//! | workers and release commands | `controller::jobs` |
+//! | the path of a request | `proxy::requests`, `proxy::responses`, `proxy::delivery` |
+//! | retries, timeouts, errors, buffered responses | `proxy`, `timer`, `proxy::buffering` |
+//! | the guards of the file that answers a request | `selection::answer` |
+//! | the redirect to HTTPS | `proxy::https` |
 //! | start, replacement, removal and hot upgrade of replicas | [`replicas`] |
 //! | health checks and ejection | [`health`] |
-//! | HTTP/2 to clients and replicas | `http2` |
+//! | HTTP/2 to clients and replicas, and its share of the buffer budget | `http2`, `http2::budget` |
 //! | cookie affinity, redirects, header rules, rate limits, error pages | [`rules`] |
 //! | the state of certificates | [`https`] |
 //! | the list of problems | `problems` |

@@ -1,5 +1,5 @@
 //! A distributed hash table for clients of RESP, the protocol of Redis, and of a simpler framed text protocol. The keys are partitioned
-//! among the cores.
+//! into one store for each core. Under a light load, core 0 holds all stores and connections. A busy node spreads them over more cores.
 //!
 //! A client is connected to one core, but the key of a request may be owned by another core. If the client's core owns the key, the request
 //! is read, executed and answered within one call. Otherwise the client's core reserves a place in the client's queue of replies and sends
@@ -17,6 +17,31 @@
 //! each of which uses only those before it: `timer`, `failed_logins`, `arrangement`, `node_config`, `membership`, `shard_map`, `stats`,
 //! `message`, `log`, `replicaof`, `replication`, `broadcast`, `cluster`, `execution`, `clients` and `service`. None of these modules deals
 //! directly with sockets, threads, clocks or files.
+//!
+//! | topic | module |
+//! |---|---|
+//! | the work around every event, the phases of a turn, and the invariants between events | `service::events`, `execution::engine` |
+//! | forwarding, transactions, locks, the memory limit | `execution` |
+//! | when to spread or gather | `arrangement` |
+//! | moving stores and connections between cores | `execution::rearrangement`, `service::transfers` |
+//! | the time that commands see, and steps of the wall clock | `execution::clock` |
+//! | running scripts | `execution::script_host` |
+//! | blocking commands | `execution::blocking`, `clients::waits` |
+//! | clients that read slowly, and output limits | `clients::slow_readers` |
+//! | the enforcement of ACLs | `service::permissions` |
+//! | `CONFIG SET` | `service::config_commands`, `service::settings` |
+//! | the sequencer, snapshots, recovery | `log` |
+//! | the leader, joining, snapshot transfers | `replication`, and on each core `execution::engine::replicated` |
+//! | forming a cluster from one command line | `replication::joining::forming` |
+//! | detecting diverged logs | `log::history` |
+//! | whether a node executes a request, delays it, or forwards it to the leader | `service::routing::decisions` |
+//! | TLS for forwarded requests | `service::routing::encrypted_pipes` |
+//! | redirections, nodes, slots | `cluster` |
+//! | links between shards, creating a shard, the coordinator | `replication::shards` |
+//! | planning and performing the moves of slots between shards | `shard_map`, `execution::migration` |
+//! | choosing the shard for a request, and forwarding the request | `service::routing::placement`, `clients::relay` |
+//! | pub/sub, users, functions and scripts across shards | `broadcast` |
+//! | following a Redis server with `REPLICAOF` | `replicaof`, `execution::following` |
 
 #![forbid(unsafe_code)]
 

@@ -19,11 +19,14 @@
 //! | the task queue, retries, results, and clients that wait for results | `tasks` |
 //! | which worker gets a task, leases, heartbeats, the protocol with workers | [`dispatch`] |
 //! | log, snapshots, recovery, and dependencies between tasks and concurrency limits across cores | `persistence` |
-//! | the connection to a shared store | `redis` |
-//! | functions, tasks and results in Redis, Valkey or `dht`, shared by several services | `shared_store` |
-//! | large arguments and results | `data` |
+//! | the connection to a shared store, and Sentinel discovery | `redis` |
+//! | functions, tasks and results in Redis, Valkey or `dht`, shared by several services | `shared_store`, `api::shared` |
+//! | large arguments and results | `data`, `persistence::data_files` |
 //! | the worker program: connection to the service, process pool | [`worker`] |
 //! | the Python code that runs functions, and its sandbox | [`python`], `restrictions` |
+//! | tasks that a worker resumes in its next session | `dispatch::resuming`, `tasks::resuming` |
+//! | tasks that submit tasks | `worker::pool::relay`, `worker::pool::sizing` |
+//! | the output of running tasks | `live_output` |
 
 #![forbid(unsafe_code)]
 

@@ -16,6 +16,23 @@
 //! once it is committed. The leader chooses a worker (`leader`) and proposes the assignment. Once that is committed, the worker starts the
 //! program (`worker`). When the program ends, the worker proposes the result repeatedly, until the result appears in the worker's own copy
 //! of the jobs. There is a [`CrashPoint`] between each pair of steps.
+//!
+//! | topic | module |
+//! |---|---|
+//! | choosing the worker for a job | `leader::placement` |
+//! | leases, and stopping the jobs of a lost worker | `lease`, `leader::liveness` |
+//! | dependencies, runs, arrays, and the history of jobs | `state_machine`, `state_machine::records` |
+//! | cron expressions, and starting exactly one run for each occurrence | `schedule`, `state_machine::definitions::occurrences` |
+//! | late runs | `state_machine::definitions::alarms` |
+//! | hung jobs | `state_machine::definitions::hung`, `leader::shares` |
+//! | reporting why a job is waiting | `node::waiting` |
+//! | starting jobs on a full disk | `node::unlogged_starts` |
+//! | nodes that join and leave | `members`, `node::reconfiguration` |
+//! | shutdown and rolling upgrades | `node::shutdown`, `node::upgrade` |
+//! | secrets | `cipher`, `worker::mask` |
+//! | notifications | `state_machine::notifications`, `node::webhooks` |
+//! | the files of jobs: their format, their copies on the nodes, and a job's directory | `file_set`, `chunks`, `workspace` |
+//! | jobs that were imported from a crontab | `worker::cron` |
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! The `balancer` program and its subcommands.
+//! The `balancer` program and its subcommands. The module `acme` obtains and renews certificates.
 //!
 //! This library is internal. Only the items that `serve` re-exports are released.
 

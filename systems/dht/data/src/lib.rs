@@ -4,6 +4,19 @@
 //!
 //! The modules are layers, each of which uses only those before it: [`protocol`], [`acl`], [`config`], [`sharding`], [`values`],
 //! [`keyspace`], [`rdb`] and [`commands`].
+//!
+//! | topic | module |
+//! |---|---|
+//! | the commands, in a file for each family | `commands` |
+//! | hashes, lists, sets, sorted sets and streams in memory | `values` |
+//! | long replies, which are written a piece at a time | `protocol::continuation`, `commands::long_replies` |
+//! | the format of `DUMP`, `RESTORE` and the files of Redis | `rdb` |
+//! | databases, effects, expiry, eviction, `WATCH` | `keyspace` |
+//! | the rollback of scripts | `keyspace::undo` |
+//! | blocked commands and pub/sub | `keyspace::waiters`, `keyspace::events` |
+//! | the rules of ACLs, and their evaluation | `acl`, `commands::permissions` |
+//! | the slots that a shard serves, and the settings that it stores | `keyspace::ownership`, `config::stored_settings` |
+//! | users, functions and scripts across shards | `keyspace::definitions` |
 
 #![forbid(unsafe_code)]
 #![allow(

@@ -1,5 +1,7 @@
 //! The `dht` program: its options and its startup sequence.
 //!
+//! The module `loading` answers clients while the data loads. `exchange` has `dht import` and `dht export`, for the data files of Redis.
+//!
 //! This library is internal. Only the items that `serve` re-exports are released.
 
 #![forbid(unsafe_code)]

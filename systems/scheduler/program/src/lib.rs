@@ -5,6 +5,12 @@
 //! clients of a cluster.
 //!
 //! This library is internal. Only the items that `serve` re-exports are released.
+//!
+//! | topic | module |
+//! |---|---|
+//! | job files and crontabs | `commands::apply`, `commands::crontab` |
+//! | running imported jobs as cron does, and their mail | `cron` |
+//! | the systemd service | `install` |
 
 #![forbid(unsafe_code)]
 #![doc(hidden)]
