@@ -66,7 +66,7 @@ fn helper(role: &str) -> Command {
     use std::os::unix::process::CommandExt as _;
     let mut command = Command::new(OWN_PROGRAM);
     // Setting the group makes the standard library fork. Its usual `posix_spawn` would leave two signals ignored in the child.
-    command.arg(role).env_clear().gid(nix_process::unistd::getgid().as_raw());
+    command.arg(role).env_clear().gid(nix::unistd::getgid().as_raw());
     command
 }
 

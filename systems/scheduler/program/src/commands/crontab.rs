@@ -91,7 +91,7 @@ pub(crate) fn refusal_by_cron(text: &str) -> Option<String> {
 }
 
 fn is_unknown_user(name: &str) -> bool {
-    matches!(nix_process::unistd::User::from_name(name), Ok(None))
+    matches!(nix::unistd::User::from_name(name), Ok(None))
 }
 
 pub(crate) fn is_crontab_entry(line: &str) -> bool {

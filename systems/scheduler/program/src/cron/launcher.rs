@@ -3,9 +3,9 @@
 
 use super::{LAUNCHER, RUNNER, duplicate, helper, read_message, write_message};
 use cli::process::logs::{self, Level};
-use nix_process::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix_process::sys::signal::{SigSet, SigmaskHow};
-use nix_process::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{SigSet, SigmaskHow};
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use reactor::ExitError;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use scheduler::cron::Launcher;
@@ -72,8 +72,7 @@ pub(super) fn connect(launcher: &Launcher) -> Option<UnixStream> {
 }
 
 fn is_own_user(stream: &UnixStream) -> bool {
-    getsockopt(stream, PeerCredentials)
-        .is_ok_and(|peer| peer.uid() == nix_process::unistd::geteuid().as_raw())
+    getsockopt(stream, PeerCredentials).is_ok_and(|peer| peer.uid() == nix::unistd::geteuid().as_raw())
 }
 
 pub(super) fn run() -> io::Result<i32> {

@@ -1,7 +1,7 @@
 //! The resource limits and the priority that `pam_limits` gives to the jobs of cron; see limits.conf(5).
 
 use super::environment::lines;
-use nix_process::unistd::{Gid, Group, User};
+use nix::unistd::{Gid, Group, User};
 use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimit};
 use std::path::PathBuf;
 

@@ -5,7 +5,7 @@
 
 use super::shell::Shell;
 use super::{duplicate, launcher, read_message, write_message};
-use nix_process::sys::signal::{SigSet, Signal};
+use nix::sys::signal::{SigSet, Signal};
 use scheduler::cron::{Report, Request};
 use std::fs::File;
 use std::io::{self, BufReader, Read as _, Write as _};

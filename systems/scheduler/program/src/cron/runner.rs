@@ -3,7 +3,7 @@
 use super::sendmail::{self, Envelope, MAIL_BYTES_MAX};
 use super::shell::{Shell, signal_descendants};
 use super::{NOT_STARTED, duplicate, launcher, read_message, write_message};
-use nix_process::sys::signal::Signal;
+use nix::sys::signal::Signal;
 use scheduler::cron::{MAILED, Mail, Mask, NO_MAILER, REFUSED, Report, Request, Session};
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek as _, Write as _};
@@ -25,7 +25,7 @@ static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
 pub(super) fn run() -> io::Result<i32> {
-    nix_process::unistd::setsid()?;
+    nix::unistd::setsid()?;
     let proxy: UnixStream = duplicate(io::stdin())?;
     let mut control = BufReader::new(proxy.try_clone()?);
     let request: Request = read_message(&mut control)?;
@@ -56,7 +56,7 @@ pub(super) fn run() -> io::Result<i32> {
         None => _ = finish(None),
     }
     std::thread::Builder::new()
-        .spawn(|| while nix_process::sys::wait::wait() != Err(nix_process::errno::Errno::ECHILD) {})?;
+        .spawn(|| while nix::sys::wait::wait() != Err(nix::errno::Errno::ECHILD) {})?;
     let _ = discarding?.join();
     Ok(0)
 }

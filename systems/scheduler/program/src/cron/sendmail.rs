@@ -4,8 +4,8 @@
 //! outside the sandbox. The relay reads an [`Envelope`] and a mail, and replies with the exit status of `sendmail`.
 
 use super::{NOT_STARTED, duplicate, read_message, session, write_message};
-use nix_process::sys::signal::{Signal, killpg};
-use nix_process::unistd::{Pid, geteuid};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::{Pid, geteuid};
 use scheduler::cron::{Session, is_plain_address};
 use serde::{Deserialize, Serialize};
 use std::fs::File;

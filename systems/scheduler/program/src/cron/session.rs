@@ -1,8 +1,8 @@
 //! Sets a process up as cron and its PAM modules do, and then replaces it with the shell or with `sendmail`.
 
 use super::{SESSION, environment, helper, limits};
-use nix_process::sys::signal::SigSet;
-use nix_process::unistd::{self, User};
+use nix::sys::signal::SigSet;
+use nix::unistd::{self, User};
 use rustix::fs::{FileType, Mode, fstat};
 use scheduler::cron::Session;
 use std::ffi::CString;

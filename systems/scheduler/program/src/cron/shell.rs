@@ -1,9 +1,9 @@
 //! The shell of an imported job. Both its output streams are one pipe, so their lines stay in order.
 
 use super::session;
-use nix_process::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix_process::sys::signal::{Signal, kill};
-use nix_process::unistd::Pid;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use rustix::process::{WaitOptions, wait};
 use scheduler::cron::{Report, Request};
 use std::io::{self, PipeReader, Read as _, Write as _};
@@ -27,7 +27,7 @@ pub(super) struct Shell {
 impl Shell {
     /// Starts the job. The calling process adopts the job's orphans, so that it can stop them with the job.
     pub(super) fn start(request: &Request) -> io::Result<Self> {
-        nix_process::sys::prctl::set_child_subreaper(true)?;
+        nix::sys::prctl::set_child_subreaper(true)?;
         let (output, writer) = io::pipe()?;
         let mut command = session::command(&request.session, &request.shell, &["-c", &request.command])?;
         let mut child = command.stdin(Stdio::piped()).stdout(writer.try_clone()?).stderr(writer).spawn()?;

@@ -14,11 +14,8 @@ const DIRECTORY: &str = "/etc/cron.d";
 
 /// Returns the files whose names cron accepts. Other users than root get none.
 fn files() -> Vec<PathBuf> {
-    let entries = fs::read_dir(DIRECTORY)
-        .into_iter()
-        .filter(|_| nix_process::unistd::geteuid().is_root())
-        .flatten()
-        .flatten();
+    let entries =
+        fs::read_dir(DIRECTORY).into_iter().filter(|_| nix::unistd::geteuid().is_root()).flatten().flatten();
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-".contains(byte);
     let accepted = entries.filter(|entry| entry.file_name().as_encoded_bytes().iter().all(is_plain));
     let mut files: Vec<_> = accepted.map(|entry| entry.path()).collect();
@@ -32,7 +29,7 @@ pub(super) fn all() -> impl Iterator<Item = Crontab> {
 
 /// Returns the crontabs with these names, or all suitable ones if `names` is empty.
 pub(super) fn select(names: &[String]) -> Result<Vec<Crontab>, ExitError> {
-    if !nix_process::unistd::geteuid().is_root() {
+    if !nix::unistd::geteuid().is_root() {
         return Err(ExitError::misuse("--from-cron-d needs root"));
     }
     let files = files();
