@@ -81,22 +81,27 @@ def pipelines(source, digests, steps):
 def workers_and_producers(source, _digests, steps):
     rng, observer = random.Random(1), client(source)
     observer.xgroup_create("stream", "group", mkstream=True)
-    idle = [redis.Connection(*source.resp) for _ in range(8)]
-    busy = []
+    connections = [redis.Connection(*source.resp) for _ in range(8)]
+    # The words of each blocking command that has not returned, by its connection.
+    busy = {}
 
     def has_settled():
         for connection in [connection for connection in busy if connection.can_read()]:
             connection.read_response()
-            busy.remove(connection)
-            idle.append(connection)
+            del busy[connection]
         return observer.info("clients")["blocked_clients"] == len(busy)
 
     for step in range(1, steps):
         command = rng.choice(BLOCKING if len(busy) < 5 and rng.random() < 0.4 else WRITES)
-        busy.append(idle.pop(rng.randrange(len(idle))))
-        busy[-1].send_command(*({"Q": rng.choice("pq"), "V": step}.get(word, word) for word in command.split()))
-        # The replies usually arrive before `until` would poll for the second time.
-        if not any(has_settled() for _ in range(10)):
+        words = [{"Q": rng.choice("pq"), "V": step}.get(word, word) for word in command.split()]
+        connection = rng.choice([connection for connection in connections if connection not in busy])
+        connection.send_command(*words)
+        if command in BLOCKING:
+            busy[connection] = words
+        else:
+            connection.read_response()
+        # INFO takes milliseconds on a debug build of dht, so it is sent only if a client may block or wake up.
+        if any(word in waiting for waiting in busy.values() for word in words):
             until(has_settled)
 
 
@@ -107,7 +112,7 @@ def test_a_replay_leaves_the_data_of_the_captured_server(kind, traffic, full, tm
     with kind() as source, kind() as target:
         digests = [client(source).script_load(script) for script in (APPEND, CATCH)]
         start_capture(source, capture)
-        traffic(source, digests, 1000 if full else 200)
+        traffic(source, digests, 3000 if full else 200)
         end_capture(source, capture)
         # The test's own polling would take most of the replay's time.
         text = re.sub(r'.*"INFO".*\n', "", capture.read_text())
@@ -128,3 +133,31 @@ def test_a_replay_warns_of_the_writes_that_it_cannot_repeat(tmp_path):
     for text in done.stdout, done.stderr, (tmp_path / "report.html").read_text():
         warnings = "".join(line for line in text.splitlines() if "WARNING" in line)
         assert all(reason in warnings for reason in ("skipped FLUSHDB", "SPOP", "skipped lua line")), text
+
+
+READ = "b XREADGROUP GROUP g c BLOCK 0 STREAMS s >"
+
+
+@pytest.mark.parametrize(
+    ("lines", "reason"),
+    [
+        (f"a XADD s 1 f v; a XDEL s 1; {READ}; a XADD s 2 f v", "blocking command"),
+        (f"a XADD s 1 f v; a XTRIM s MAXLEN 0; {READ}; a XADD s 2 f v", "blocking command"),
+        (f"a XADD s 1 f v; a XGROUP DESTROY s g; a XGROUP CREATE s g $; {READ}; a XADD s 2 f v", "blocking command"),
+        (f"a XADD s 1 f v; {READ}; b XDEL s 1; {READ}; b XAUTOCLAIM s g c 0 0", None),
+        ("a XAUTOCLAIM s g c 100 0", "XAUTOCLAIM"),
+        ("a RESTORE k 100 payload ABSTTL", "absolute expiry"),
+        ("a EVAL redis.call('SET','k',math.random()) 0; lua SET k 0.5", "math.random"),
+        ("b BLPOP q 0; a EVAL redis.call('RPUSH','q',1) 0; b PING", "no lua lines"),
+        ("b BLPOP q 0; a EVAL redis.call('RPUSH','q',1) 0; lua RPUSH q 1; b PING", None),
+    ],
+)
+def test_a_replay_warns_only_if_the_capture_does_not_determine_the_data(lines, reason, tmp_path):
+    capture = tmp_path / "capture.txt"
+    with capture.open("w") as file:
+        for sender, *words in map(str.split, lines.split(";")):
+            print(f"1.0 [0 {sender}]", *map(json.dumps, words), file=file)
+    with Redis() as server:
+        client(server).xgroup_create("s", "g", mkstream=True)
+        warnings = json.loads(loadgen("run", url(server), "--replay", capture, "--json").stdout).get("warnings")
+    assert reason in str(warnings) if reason else warnings is None

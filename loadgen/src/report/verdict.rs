@@ -85,7 +85,7 @@ impl Verdict {
         };
         let mut reasons = Vec::new();
         if stats.arrivals().replies == 0 {
-            let why = "no rate was measured: every reply arrived after the end of --duration";
+            let why = "no rate was measured: every reply arrived after the end of the run";
             reasons.push((InvalidReason::Unanswered, why.to_owned()));
         }
         let stalled = (stats.stalled.as_secs_f64() / measured.as_secs_f64().max(1e-9)).min(1.0);

@@ -5,7 +5,7 @@ use super::blocking::{BLOCKING, BlockedClients, remove_block_option, timeout_of}
 use super::capture::{Capture, CapturedRequest};
 use super::monitor_line::{self, MonitorLine};
 use super::ordering::{Footprint, link};
-use super::scripts::{Scripts, digest, is_script_call};
+use super::scripts::{Scripts, calls_commands, digest, is_script_call};
 use super::words::{UNPAIRED, Words, has_keyword, is_among, name_of, number};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -227,9 +227,9 @@ impl<'a> Builder<'a> {
     /// Adds the script to the command's name. If the script's source is unknown, the command becomes a call of [`STAND_IN`].
     fn resolve_script(&mut self, command: &mut Command) {
         let Some(script) = command.words.get(1) else { return };
-        let (is_known, name) = match command.name.as_str() {
-            "EVAL" | "EVAL_RO" => (true, digest(script)[..8].to_owned()),
-            "FCALL" | "FCALL_RO" => (self.scripts.has_function(script), script_name(&command.words)),
+        let (source, name) = match command.name.as_str() {
+            "EVAL" | "EVAL_RO" => (Some(script), digest(script)[..8].to_owned()),
+            "FCALL" | "FCALL_RO" => (self.scripts.library_of(script), script_name(&command.words)),
             _ => {
                 let digest = script_name(&command.words).to_ascii_lowercase();
                 (self.scripts.require(&digest), digest.chars().take(8).collect())
@@ -239,13 +239,18 @@ impl<'a> Builder<'a> {
         let has_failed = self.has_lua_lines
             && command.calls.is_empty()
             && command.name == "EVALSHA"
-            && self.scripts.calls_commands(&script_name(&command.words).to_ascii_lowercase());
+            && source.is_some_and(|source| calls_commands(source));
         command.name = format!("{} {name}", command.name);
-        if is_known && !has_failed {
-            self.capture.divergences.on_real_script(command.calls.iter().map(|call| call.name.as_str()));
+        if let (Some(source), false) = (source, has_failed) {
+            let calls = command.calls.iter().map(|call| call.name.as_str());
+            self.capture.divergences.on_real_script(
+                &command.name,
+                source,
+                self.has_lua_lines.then_some(calls),
+            );
             return;
         }
-        self.capture.stand_ins += u64::from(!is_known);
+        self.capture.stand_ins += u64::from(source.is_none());
         if !self.has_lua_lines {
             self.capture.divergences.add("skipped an unknown script, of which the capture has no lua lines");
         }

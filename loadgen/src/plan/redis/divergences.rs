@@ -1,13 +1,16 @@
 //! Collects the reasons why a replay may leave other data than the captured traffic. The report shows them as warnings.
 
-use super::words::{has_keyword, is_among};
-use std::collections::BTreeMap;
+use super::scripts::{calls_commands, contains};
+use super::words::{has_keyword, is_among, number};
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(crate) struct Divergences {
     /// How often each reason occurs. The reasons contain no text of the capture, so there are few.
     counts: BTreeMap<String, u64>,
     has_expiry: bool,
+    /// The names of the scripts whose source has been searched.
+    scripts: BTreeSet<String>,
 }
 
 impl Divergences {
@@ -28,19 +31,39 @@ impl Divergences {
         match name {
             "SPOP" => self.add("SPOP removes random members"),
             "XADD" if has("*") => self.add("XADD * generates other IDs, which XACK and XDEL then miss"),
+            "XCLAIM" | "XAUTOCLAIM" if number(words, 4) != Some(0_u64) => {
+                self.add(&format!("{name} depends on how long entries have been idle"));
+            }
+            "RESTORE" if number(words, 2) == Some(0_u64) => {}
+            "RESTORE" if !has("ABSTTL") => self.has_expiry = true,
             "EXPIRE" | "PEXPIRE" | "SETEX" | "PSETEX" | "HEXPIRE" | "HPEXPIRE" => self.has_expiry = true,
             "SET" | "GETEX" | "HSETEX" | "HGETEX" if !has("EXAT") && !has("PXAT") => {
                 self.has_expiry |= has("EX") || has("PX")
             }
-            "SET" | "GETEX" | "HSETEX" | "HGETEX" | "EXPIREAT" | "PEXPIREAT" | "HEXPIREAT" | "HPEXPIREAT" => {
+            "SET" | "GETEX" | "HSETEX" | "HGETEX" | "EXPIREAT" | "PEXPIREAT" | "HEXPIREAT" | "HPEXPIREAT"
+            | "RESTORE" => {
                 self.add("an absolute expiry time may have passed");
             }
             _ => {}
         }
     }
 
-    /// Checks the names of the commands that a script called, if the script itself runs again.
-    pub(super) fn on_real_script<'a>(&mut self, mut calls: impl Iterator<Item = &'a str>) {
+    /// Checks a script that runs again. `calls` has the names of the commands that it called, if the capture shows them.
+    pub(super) fn on_real_script<'a>(
+        &mut self,
+        name: &str,
+        source: &[u8],
+        calls: Option<impl Iterator<Item = &'a str>>,
+    ) {
+        if self.scripts.insert(name.to_owned()) && calls_commands(source) {
+            if contains(source, b"math.random(") {
+                self.add("a script uses math.random");
+            }
+            if calls.is_none() {
+                self.add("the capture has no lua lines, so the writes of a script are unknown");
+            }
+        }
+        let Some(mut calls) = calls else { return };
         if let Some(name) =
             calls.find(|name| is_among(name, "TIME RANDOMKEY SRANDMEMBER HRANDFIELD ZRANDMEMBER"))
         {

@@ -79,6 +79,12 @@ struct Stream {
     read: BTreeMap<u64, u64>,
 }
 
+impl Stream {
+    fn has_unread(&self) -> bool {
+        self.added > self.read.values().copied().min().unwrap_or(0)
+    }
+}
+
 /// A command that takes elements.
 pub(super) struct Take {
     pub(super) keys: Vec<u64>,
@@ -237,6 +243,9 @@ impl Queues {
                 let stream = self.streams.entry(key_at(2)?).or_default();
                 let read = if has_keyword(words, 4, "$") { stream.added } else { 0 };
                 stream.read.entry(hash_of(words.get(3)?)).or_insert(read);
+                if !["$", "0", "0-0"].iter().any(|id| has_keyword(words, 4, id)) {
+                    self.distrust(key_at(2)?);
+                }
             }
             "XACK" | "XACKDEL" => {
                 let list = hash_of((key, hash_of(words.get(2)?)));
@@ -246,7 +255,10 @@ impl Queues {
                 *pending = pending.saturating_sub(count);
                 return is_unknown.then_some(list);
             }
-            "XGROUP" if has_keyword(words, 1, "SETID") => self.distrust(key_at(2)?),
+            "XGROUP" if has_keyword(words, 1, "SETID") || has_keyword(words, 1, "DESTROY") => {
+                self.distrust(key_at(2)?)
+            }
+            "XDEL" | "XTRIM" if self.streams.get(&key).is_some_and(Stream::has_unread) => self.distrust(key),
             "RENAME" | "RENAMENX" | "COPY" => {
                 [key, key_at(2)?].into_iter().for_each(|key| self.distrust(key))
             }

@@ -37,7 +37,12 @@ fn library_name(source: &[u8]) -> Option<&[u8]> {
         .find_map(|word| word.strip_prefix(b"name="))
 }
 
-fn contains(text: &[u8], part: &[u8]) -> bool {
+/// Returns whether a script or a library appears to call commands.
+pub(super) fn calls_commands(source: &[u8]) -> bool {
+    contains(source, b".call") || contains(source, b".pcall")
+}
+
+pub(super) fn contains(text: &[u8], part: &[u8]) -> bool {
     text.windows(part.len().max(1)).any(|window| window == part)
 }
 
@@ -72,13 +77,6 @@ impl Scripts {
         self.add(source)
     }
 
-    /// Returns whether the script is loaded, and appears to call commands.
-    pub(super) fn calls_commands(&self, digest: &str) -> bool {
-        self.sources
-            .get(digest)
-            .is_some_and(|source| contains(source, b".call") || contains(source, b".pcall"))
-    }
-
     /// Remembers a script for [`require`](Self::require), and returns its digest.
     pub(super) fn add_evaluated(&mut self, source: &[u8]) -> String {
         let digest = digest(source);
@@ -86,20 +84,20 @@ impl Scripts {
         digest
     }
 
-    /// Makes sure that a script is loaded before the run. Returns false if its source is unknown.
-    pub(super) fn require(&mut self, digest: &str) -> bool {
+    /// Makes sure that a script is loaded before the run. Returns its source, if that is known.
+    pub(super) fn require(&mut self, digest: &str) -> Option<&Vec<u8>> {
         self.sources.extend(self.evaluated.remove_entry(digest));
-        self.sources.contains_key(digest)
+        self.sources.get(digest)
     }
 
-    /// Returns whether a library contains the name in quotes, as it does when it registers the function.
-    pub(super) fn has_function(&self, name: &[u8]) -> bool {
+    /// Returns the source of the library that contains the name in quotes, as it does when it registers the function.
+    pub(super) fn library_of(&self, name: &[u8]) -> Option<&Vec<u8>> {
         let quoted = [b"'", b"\""].map(|quote| [&quote[..], name, &quote[..]].concat());
         let mut libraries = self
             .sources
             .values()
             .filter(|source| library_name(source).is_some_and(|library| !self.replaced.contains(library)));
-        libraries.any(|source| quoted.iter().any(|name| contains(source, name)))
+        libraries.find(|source| quoted.iter().any(|name| contains(source, name)))
     }
 
     /// Returns the sorted digests of the scripts and libraries that are loaded before the run.
