@@ -18,7 +18,7 @@ pub const PROXY: &str = "cron-proxy";
 /// The argument that makes the program send a notification. The path of `sendmail` and an optional sender follow it.
 pub const NOTIFIER: &str = "cron-notifier";
 
-/// Who runs a process, and in which environment.
+/// The user and the environment of a process.
 #[derive(Serialize, Deserialize, Clone)]
 pub struct Session {
     /// `None` stands for the current user.
