@@ -17,6 +17,13 @@ from scheduler.webhooks import receiver
 HANG = "echo $SCHEDULED_TIME. >> $HOME/marks; sleep 600"
 
 
+def end(node, is_killed):
+    if is_killed:
+        node.kill(1)
+    else:
+        stop(node.processes[1])
+
+
 def marks(node, name="marks"):
     return (node.home / name).read_text().split()
 
@@ -133,10 +140,7 @@ def test_a_restart_repeats_only_jobs_that_were_not_imported(is_killed):
         run = node.run("run", "mine")
         node.submit("echo . >> $HOME/other; sleep 600")
         until(lambda: marks(node) and marks(node, "other"), "both jobs")
-        if is_killed:
-            node.kill(1)
-        else:
-            stop(node.processes[1])
+        end(node, is_killed)
         mail_about(node.serve(), "was interrupted")
         until(lambda: len(marks(node, "other")) == 2, "the second attempt")
         assert "not repeated" in node.attempt("status", "--check").stdout
@@ -160,35 +164,38 @@ def start_confined_job(node, keys="soft-limits = false"):
     return expect
 
 
+@pytest.mark.parametrize("is_killed", [False, True])
 @pytest.mark.parametrize("keys", ["soft-limits = false", 'outputs = ["a"]'])
-def test_an_imported_job_that_a_restart_kills_is_repeated_once(keys):
+def test_an_imported_job_that_a_restart_kills_is_repeated_once(keys, is_killed):
     with Single("--drain-timeout=1s") as node:
         expect = start_confined_job(node, keys)
         for state in ["running", "lost"]:
-            stop(node.processes[1])
+            end(node, is_killed)
             node.serve()
             expect(state, 2)
 
 
 @pytest.mark.root
-def test_an_isolated_imported_job_is_repeated_after_a_restart():
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_an_isolated_imported_job_is_repeated_after_a_restart(is_killed):
     with Single("--drain-timeout=1s").with_tokens("0123456789abcdef0123") as node:
         node.serve().apply(imported(node, f"HOME=/\n{LEAP_DAY} test $ATTEMPT = 2 && echo again || sleep 600"))
         node.run("run", "mine")
         until(lambda: "running" in node.run("list"), "the job")
-        stop(node.processes[1])
+        end(node, is_killed)
         node.serve()
         until(lambda: node.take_mail().get_content() == "again\n", "the output")
 
 
 @pytest.mark.root
-def test_an_imported_job_that_a_reboot_kills_is_not_repeated():
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_an_imported_job_that_a_reboot_kills_is_not_repeated(is_killed):
     with Single("--drain-timeout=1s") as node:
         expect = start_confined_job(node)
         (node.home / "boot").write_text("another")
         script = 'mount --bind boot /proc/sys/kernel/random/boot_id && exec "$@"'
         for _ in range(2):
-            stop(node.processes[1])
+            end(node, is_killed)
             node.serve("unshare", "--mount", "sh", "-c", script, "sh")
             expect("lost", 1)
 
@@ -202,6 +209,26 @@ def test_a_killed_imported_job_is_not_repeated_on_a_full_disk():
         (disk / "filler").unlink()
         node.serve()
         expect("lost", 1)
+
+
+@pytest.mark.root
+def test_an_imported_job_that_has_finished_on_a_full_disk_is_not_repeated_after_a_crash():
+    with memory_disk("40m") as disk, Single(data=disk / "data") as node:
+        line = "until test -e go; do sleep 0.1; done; echo . >> marks"
+        node.serve().apply(imported(node, f"{LEAP_DAY} {line}") + "\nsoft-limits = false")
+        run = node.run("run", "mine")
+        until(lambda: "running" in node.run("list"), "the job")
+        fill(disk, node)
+        (node.home / "go").touch()
+        until(lambda: marks(node), "the end of the job")
+        node.kill(1)
+        (disk / "filler").unlink()
+        node.serve().submit("true", "--wait")
+        until(lambda: "lost" in node.run("show", run), "the loss")
+        assert (len(marks(node)), [job["attempt"] for job in node.query("jobs")["jobs"] if job["state"] == "lost"]) == (
+            1,
+            [1],
+        )
 
 
 @pytest.mark.root

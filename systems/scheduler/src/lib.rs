@@ -27,6 +27,7 @@
 //! | hung jobs | `state_machine::definitions::hung`, `leader::shares` |
 //! | reporting why a job is waiting | `node::waiting` |
 //! | starting jobs on a full disk | `node::unlogged_starts` |
+//! | repeating imported jobs that were killed with their node | `node::confined_runs` |
 //! | nodes that join and leave | `members`, `node::reconfiguration` |
 //! | shutdown and rolling upgrades | `node::shutdown`, `node::upgrade` |
 //! | secrets | `cipher`, `worker::mask` |

@@ -6,6 +6,7 @@
 
 pub(crate) mod bulk;
 mod clock;
+mod confined_runs;
 mod crash;
 mod discovery;
 mod disk_notices;
@@ -31,6 +32,7 @@ mod upgrade;
 mod waiting;
 mod webhooks;
 
+pub(crate) use confined_runs::CONFINED_RUNS;
 pub(crate) use requests::{ReadKind, RequestOutcome};
 pub(crate) use status::MemberStatus;
 pub(crate) use unlogged_starts::UNLOGGED_STARTS;
@@ -45,6 +47,7 @@ use crate::resources::{LoadSensor, Resources};
 use crate::state_machine::JobStore;
 use crate::worker::Worker;
 use crate::workspace::Workspaces;
+use confined_runs::ConfinedRuns;
 use consensus::Group;
 use discovery::Discovery;
 use files::CopyGoal;
@@ -97,6 +100,7 @@ pub struct Node {
     store: JobStore,
     storage: Storage,
     pub(crate) unlogged_starts: UnloggedStarts,
+    pub(crate) confined_runs: ConfinedRuns,
     /// Whether the disk was full when `watch_disk` last examined it.
     reported_disk_low: Option<bool>,
     pub(crate) chunks: ChunkStore,
@@ -161,6 +165,7 @@ impl Node {
             store: JobStore::default(),
             storage: Storage::default(),
             unlogged_starts: UnloggedStarts::default(),
+            confined_runs: ConfinedRuns::default(),
             reported_disk_low: None,
             chunks: ChunkStore::new(number, boot_id, settings.data_dir.clone(), config.result_ttl),
             workspaces: Workspaces::new(settings, seed.stream("workspaces")),
@@ -222,6 +227,7 @@ impl Node {
     pub(crate) fn start(&mut self, cx: &mut impl Cx) {
         self.restore_jobs();
         self.unlogged_starts = UnloggedStarts::open(&self.settings, cx);
+        self.confined_runs = ConfinedRuns::open(&self.settings, cx);
         self.raft.on_start(cx.now());
         self.check_identity();
         self.connect_members(cx);

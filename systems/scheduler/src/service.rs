@@ -5,7 +5,7 @@ use crate::chunks::CHECKS;
 use crate::config::{Config, Settings};
 use crate::download::DOWNLOADS;
 use crate::message::{ArchivedMessage, Cx, Message};
-use crate::node::{ADVANCE, CORE, Node, RAFT, TICK, UNLOGGED_STARTS};
+use crate::node::{ADVANCE, CONFINED_RUNS, CORE, Node, RAFT, TICK, UNLOGGED_STARTS};
 use crate::workspace::WORKSPACES;
 use core::marker::PhantomData;
 use machine::{
@@ -209,6 +209,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
             CHECKS => node.chunks.on_work_done(result, cx),
             WORKSPACES => node.workspaces.on_work_done(result),
             UNLOGGED_STARTS => node.unlogged_starts.on_work_done(result, cx),
+            CONFINED_RUNS => node.confined_runs.on_work_done(result, cx.now()),
             DOWNLOADS => self.api.downloads.on_work_done(result, &mut self.api.server, cx),
             COMPUTATION => self.api.on_computed(result, node, cx),
             other => unreachable!("unknown work {other:?}"),

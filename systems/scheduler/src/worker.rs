@@ -44,8 +44,6 @@ pub(crate) enum WorkerEvent {
     Started,
     Ended,
     ResultSent(JobId),
-    /// The shutdown stops an imported job that cannot outlive the node.
-    Interrupted(AttemptId),
 }
 
 /// Runs this node's programs.
@@ -71,6 +69,8 @@ pub(crate) struct Worker {
     /// An attempt starts once that entry has been applied.
     requested: BTreeMap<AttemptId, u64>,
     given_up: BTreeSet<AttemptId>,
+    /// The attempts of imported jobs that cannot outlive the node, and are running or were stopped by the shutdown.
+    pub(crate) confined: BTreeSet<AttemptId>,
     probes: DirectoryProbes,
     /// Events that the node has not handled yet.
     pub(crate) events: Vec<WorkerEvent>,
@@ -97,6 +97,7 @@ impl Worker {
             by_pipe: BTreeMap::new(),
             requested: BTreeMap::new(),
             given_up: BTreeSet::new(),
+            confined: BTreeSet::new(),
             probes: DirectoryProbes::default(),
             events: Vec::new(),
             started: 0,
@@ -157,6 +158,9 @@ impl Worker {
         } else {
             if attempt.was_stopped() {
                 self.given_up.insert(*id);
+            }
+            if attempt.stop_reason != Some(StopReason::Shutdown) {
+                self.confined.remove(id);
             }
             self.fenced += u64::from(attempt.stop_reason == Some(StopReason::LeaseExpired));
             self.by_process.remove(&child);
@@ -300,11 +304,6 @@ impl Worker {
             // A proxy passes SIGTERM on to its job, but SIGKILL alone leaves the job running.
             let is_left =
                 run.stop_reason.is_none() && run.proxy.as_ref().is_some_and(|proxy| proxy.outlives_node);
-            let is_imported =
-                || store.has_level(2) && store.job(id).is_some_and(|job| job.spec.is_imported());
-            if !is_left && run.is_running() && run.stop_reason.is_none() && is_imported() {
-                self.events.push(WorkerEvent::Interrupted(key));
-            }
             run.stop(StopReason::Shutdown, if is_left { now } else { kill_at }, cx);
         }
         let is_due = run.reported_at.is_none_or(|at| now.since(at) >= REPEAT_AFTER);

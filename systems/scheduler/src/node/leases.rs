@@ -36,6 +36,12 @@ impl Node {
         // A registration just before the level rises would lose the former host name.
         let is_due = is_due && (self.store.is_upgraded() || self.outdated_member(1).is_some());
         let Some(worker) = self.worker.as_ref().filter(|_| is_due && self.shutdown.is_none()) else { return };
+        let Some(mut killed) = self.confined_runs.killed().cloned() else { return };
+        match self.is_disk_low() {
+            None if !killed.is_empty() => return,
+            Some(true) => killed.clear(),
+            None | Some(false) => {}
+        }
         let mut labels = self.settings.labels.clone();
         labels.insert("node".into(), self.me.name.to_string());
         let profile = Profile {
@@ -44,7 +50,6 @@ impl Node {
             timeout: worker.lease.timeout,
             pid: self.config.pid,
             pid_space: self.settings.pid_space.clone(),
-            interrupted: std::collections::BTreeSet::new(),
             details: Some(Details {
                 scheduled_timeout: WorkerTimeout::new(self.settings.scheduled_timeout),
                 former_hosts: self.former_hosts(),
@@ -56,7 +61,7 @@ impl Node {
         };
         self.propose_operation(
             now,
-            &Operation::Register(Registration { worker: self.me.node.0, replaces, profile }),
+            &Operation::Register(Registration { worker: self.me.node.0, replaces, profile, killed }),
         );
     }
 

@@ -10,6 +10,7 @@ use crate::state_machine::{Change, Operation};
 use crate::worker::WorkerEvent;
 use consensus::Standing;
 use machine::NodeId;
+use std::collections::BTreeSet;
 
 impl Node {
     /// Runs the leader and the worker, and sends their proposals. Returns whether this node's Raft group has new work.
@@ -51,8 +52,12 @@ impl Node {
                 worker.forget_requested();
             }
             let changes = worker.step(&self.store, &mut self.workspaces, cx);
+            // On a full disk, the log may lack these jobs and their repetitions, so none may be repeated.
+            let confined =
+                if is_full || self.storage.has_unlogged() { &BTreeSet::new() } else { &worker.confined };
+            self.confined_runs.store(confined, cx);
             for event in core::mem::take(&mut worker.events) {
-                self.on_worker_event(event, cx);
+                self.on_worker_event(event);
             }
             for change in changes {
                 self.proposals.add_report(cx.now(), change);
@@ -127,7 +132,7 @@ impl Node {
         }
     }
 
-    fn on_worker_event(&mut self, event: WorkerEvent, cx: &impl Cx) {
+    fn on_worker_event(&mut self, event: WorkerEvent) {
         match event {
             WorkerEvent::Received(id) => {
                 self.log(&format!("Received payload: {id}"));
@@ -136,9 +141,6 @@ impl Node {
             }
             WorkerEvent::Started => self.crash_at(CrashPoint::AfterStarting),
             WorkerEvent::Ended => self.crash_at(CrashPoint::BeforeResult),
-            WorkerEvent::Interrupted((id, attempt)) => {
-                self.propose_operation(cx.now(), &Operation::Interrupted { id, attempt });
-            }
             WorkerEvent::ResultSent(id) => {
                 let leader = self.raft.leader().and_then(|node| self.config.member(node));
                 let port = leader.map_or(0, |member| port(&member.http));

@@ -27,6 +27,8 @@ pub(super) struct ScheduleTimer {
     proposed: Option<(Arc<str>, u64, Instant)>,
     /// The store's applied index at the last search of the queues, and the time of that search.
     queues_searched: Option<(u64, Instant)>,
+    /// The last time at which no schedule was due, in Unix milliseconds.
+    caught_up_ms: Option<u64>,
     /// When the next schedule is due.
     pub(super) due_at: Option<Instant>,
 }
@@ -44,6 +46,9 @@ impl Node {
         }
         let Some(now_ms) = self.agreed_time_ms(now) else { return };
         let timer = &mut self.schedule_timer;
+        if due_ms > now_ms {
+            timer.caught_up_ms = Some(now_ms);
+        }
         timer.due_at =
             (due_ms > now_ms).then(|| now.at + Duration::from_millis(due_ms - now_ms).min(WAIT_MAX));
         if let Some((id, version, at)) = &timer.proposed
@@ -63,7 +68,8 @@ impl Node {
         let is_unlogged = |job: &str, at_ms| {
             is_single && (self.storage.is_deferring() || self.unlogged_starts.has_occurrence(job, at_ms))
         };
-        let steps = self.store.plan_steps(now_ms, with_queues, is_unlogged);
+        let gap_ms = timer.caught_up_ms.and_then(|since_ms| now_ms.checked_sub(since_ms));
+        let steps = self.store.plan_steps(now_ms, gap_ms, with_queues, is_unlogged);
         timer.proposed = steps.first().map(|first| (first.id.clone(), first.version, now.at));
         if !steps.is_empty() {
             self.propose_operation(now.at, &Operation::Definitions(DefinitionChange::Steps(steps)));

@@ -3,6 +3,12 @@
 use super::timetable::{Timetable, check_schedule, is_reboot};
 use serde::{Deserialize, Serialize};
 
+/// After a gap of up to this length, Debian's cron starts all runs that it has missed.
+const CRON_SHORT_GAP_MS: u64 = 5 * 60 * 1000;
+
+/// After a gap of up to this length, it starts those at fixed times of day.
+const CRON_LONG_GAP_MS: u64 = 3 * 3600 * 1000;
+
 /// The default for `missed_after_s`. It is longer than an election or a restart, so that neither causes a scheduled start to be missed.
 const MISSED_AFTER_S: u64 = 60;
 const MISSED_AFTER_MAX_S: u64 = 7 * 24 * 3600;
@@ -83,6 +89,14 @@ impl ScheduleSpec {
             return Err(format!("\"warn_after_s\" has to be from 1 to {WARN_AFTER_MAX_S}"));
         }
         check_schedule(&self.cron, &self.timezone)
+    }
+
+    /// Returns a copy that starts the overdue occurrences, if cron would start them after its clock has jumped forward by `gap_ms`.
+    pub(crate) fn catching_up_like_cron(&self, gap_ms: u64) -> Option<Self> {
+        let has_fixed_times = || self.timetable().is_ok_and(|timetable| timetable.has_fixed_times);
+        let catches_up = gap_ms <= CRON_SHORT_GAP_MS || (gap_ms <= CRON_LONG_GAP_MS && has_fixed_times());
+        (self.missed == MissedPolicy::Skip && catches_up)
+            .then(|| Self { missed: MissedPolicy::All, ..self.clone() })
     }
 
     pub(crate) fn is_reboot(&self) -> bool {

@@ -48,7 +48,7 @@ pub(super) fn is_reboot(cron: &str) -> bool {
 pub(crate) struct Timetable {
     cron: Cron,
     zone: TimeZone,
-    has_fixed_times: bool,
+    pub(super) has_fixed_times: bool,
     /// `@reboot` occurs at no time.
     is_reboot: bool,
 }

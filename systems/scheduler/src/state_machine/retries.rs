@@ -29,7 +29,8 @@ const LINE_CHARS_MAX: usize = 200;
 pub const NODE_STOPPED: &str = "not finished, its node was stopped";
 
 /// The reason recorded when an imported job is repeated.
-const REPEATED: &str = "it is repeated once, because its node stopped it and has restarted without a reboot";
+const REPEATED: &str =
+    "it is repeated once, because it was killed with its node, which has restarted without a reboot";
 
 /// The name of the history event that is recorded when a stopping worker gives a job back without having started it.
 const RETURNED: &str = "returned";

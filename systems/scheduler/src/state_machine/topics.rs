@@ -108,11 +108,6 @@ pub(crate) enum Operation {
         id: JobId,
         attempt: u32,
     },
-    /// The worker's shutdown has stopped this attempt of an imported job.
-    Interrupted {
-        id: JobId,
-        attempt: u32,
-    },
     SetLost {
         node: u16,
         name: String,
@@ -206,10 +201,6 @@ impl JobStore {
             }
             Operation::Forgotten { id, attempt } => {
                 self.change(at, id, |job| job.end_forgotten(at, attempt));
-                Reply::ok(json!({}))
-            }
-            Operation::Interrupted { id, attempt } => {
-                self.record_interruption(id, attempt);
                 Reply::ok(json!({}))
             }
             Operation::SetLost { node, name, is_lost } => {

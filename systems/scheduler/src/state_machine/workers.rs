@@ -20,9 +20,6 @@ pub(crate) struct Profile {
     /// Stored from feature level 1 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) details: Option<Details>,
-    /// The attempts of imported jobs that this process has stopped at its shutdown. There is at most one for each running job.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) interrupted: BTreeSet<(JobId, u32)>,
 }
 
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -50,13 +47,16 @@ pub(crate) struct Registration {
     /// registration is ignored. A delayed registration from before the worker's restart therefore cannot overwrite the current profile.
     pub(crate) replaces: Option<u64>,
     pub(crate) profile: Profile,
+    /// The attempts of imported jobs that were killed with an earlier process of the worker. It is empty below feature level 2.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) killed: BTreeSet<(JobId, u32)>,
 }
 
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Workers(BTreeMap<u16, Profile>);
 
 impl Workers {
-    pub(super) fn register(&mut self, Registration { worker, replaces, profile }: Registration) {
+    pub(super) fn register(&mut self, Registration { worker, replaces, profile, .. }: Registration) {
         if self.boot_id(worker) == replaces {
             self.0.insert(worker, profile);
         }
@@ -100,14 +100,14 @@ impl JobStore {
             details.slots.take_if(|_| !self.has_level(2));
         }
         let worker = registration.worker;
+        let killed = core::mem::take(&mut registration.killed);
         let before = self.topics.workers.clone();
         self.topics.workers.register(registration);
         let workers = &self.topics.workers;
         let boot = |workers: &Workers| workers.profile(worker)?.pid_space.clone();
         let new_boot = boot(workers).filter(|new| boot(&before).is_some_and(|old| old != *new));
         let may_repeat = workers.boot_id(worker) != before.boot_id(worker)
-            && boot(workers).is_some_and(|new| boot(&before) == Some(new))
-            && !workers.is_disk_low(worker);
+            && boot(workers).is_some_and(|new| boot(&before) == Some(new));
         // From level 2 on, each node reports its own disk.
         if !self.has_level(2) && workers.is_disk_low(worker) && !before.is_disk_low(worker) {
             self.notify_of_node(&format!("node-{worker}"), "disk_full", "has a full disk");
@@ -117,19 +117,11 @@ impl JobStore {
             let earlier = before.0.iter().filter(|(_, profile)| profile.pid_space.as_ref() == Some(&boot));
             self.start_reboot_schedules(at, worker, &earlier.map(|(other, _)| *other).collect::<Vec<_>>());
         }
-        if let Some(profile) = before.profile(worker).filter(|_| may_repeat) {
-            profile.interrupted.iter().for_each(|(id, attempt)| self.repeat(at, *id, *attempt));
-        }
-    }
-
-    /// Only the worker's next registration shows whether the machine has rebooted, so its profile keeps the attempt until then.
-    pub(super) fn record_interruption(&mut self, id: JobId, attempt: u32) {
-        let job = self.job(id).filter(|job| job.attempt == attempt);
-        if let Some((worker, boot_id)) = job.and_then(|job| Some((job.worker?, job.worker_boot_id)))
-            && let Some(profile) = self.topics.workers.0.get_mut(&worker)
-            && profile.boot_id == boot_id
-        {
-            profile.interrupted.insert((id, attempt));
+        for (id, attempt) in killed.into_iter().filter(|_| may_repeat) {
+            // Only attempts of the previous process are repeated, because an older one may have run before a reboot.
+            if self.job(id).is_some_and(|job| Some(job.worker_boot_id) == before.boot_id(worker)) {
+                self.repeat(at, id, attempt);
+            }
         }
     }
 

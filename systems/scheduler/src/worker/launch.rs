@@ -57,6 +57,10 @@ impl Worker {
         let grace = if request.is_some() { options.grace().max(PROXY_GRACE_MIN) } else { options.grace() };
         let mut attempt = Attempt::new(Some(process), timeout, grace, mask, cx.now());
         attempt.proxy = request.as_ref().map(Proxy::new);
+        let outlives_node = attempt.proxy.as_ref().is_some_and(|proxy| proxy.outlives_node);
+        if store.has_level(2) && job.spec.is_imported() && !outlives_node {
+            self.confined.insert((job.id, job.attempt));
+        }
         Ok(attempt.keeping_output(options.keep_output.then_some(self.kept_output_max)))
     }
 }

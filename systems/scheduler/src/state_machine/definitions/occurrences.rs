@@ -51,10 +51,13 @@ impl JobStore {
     /// Computes the steps for the leader's next entry. With `with_queues`, it also looks for queued occurrences that
     /// can now start. That search is optional, because it visits every schedule that has a queue.
     ///
+    /// `gap_ms` is the time since this process last found no schedule due. It is long after a stall, a suspension or a step of the clock.
+    ///
     /// `is_unlogged` returns whether a job, given by its full name, may have run for an occurrence that the log does not show.
     pub(crate) fn plan_steps(
         &self,
         now_ms: u64,
+        gap_ms: Option<u64>,
         with_queues: bool,
         is_unlogged: impl Fn(&str, u64) -> bool,
     ) -> Vec<ScheduleStep> {
@@ -64,7 +67,12 @@ impl JobStore {
         let mut steps = Vec::new();
         let mut cost = 0;
         for schedule in definitions.schedules.needing_step(now_ms).chain(released) {
-            let step = schedule.position.step(definitions.spec_of(schedule), now_ms);
+            let spec = definitions.spec_of(schedule);
+            let is_imported = || definitions.jobs_of(schedule).iter().all(|(_, job)| job.is_imported());
+            let like_cron = gap_ms
+                .filter(|gap_ms| *gap_ms >= spec.missed_after_s * 1000 && is_imported())
+                .and_then(|gap_ms| spec.catching_up_like_cron(gap_ms));
+            let step = schedule.position.step(like_cron.as_ref().unwrap_or(spec), now_ms);
             cost += step.cost();
             if let events @ 1.. = step.due.len() + step.missed.len() + schedule.queue.len().min(1) {
                 cost += events * definitions.jobs_of(schedule).len();

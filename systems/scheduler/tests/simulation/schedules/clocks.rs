@@ -1,6 +1,6 @@
 //! Steps of the wall clocks of one node or of all nodes.
 
-use super::harness::{Harness, MINUTE, NODES, job};
+use super::harness::{HOUR, Harness, MINUTE, NODES, job};
 use machine::BlobKey;
 use scheduler::job::{JobId, JobState};
 use serde_json::json;
@@ -49,4 +49,40 @@ fn clock_steps_lose_no_job_result_or_upload_and_stall_no_schedule() {
         counts.add(cluster.simulation.counts());
     });
     counts.assert_all(&["clock set back", "clock set forward"]);
+}
+
+#[test]
+fn imported_jobs_catch_up_after_a_jump_as_under_cron() {
+    // Each row has the length of a jump over 04:00, and whether a fixed time, a wildcard and an ordinary job then run.
+    for (jump, expected) in [(4 * MINUTE, [1, 1, 0]), (40 * MINUTE, [1, 0, 0]), (200 * MINUTE, [0, 0, 0])] {
+        let mut cluster = imported_jobs_at(4 * HOUR - MINUTE);
+        cluster.set_clocks(4 * HOUR - MINUTE + jump);
+        cluster.run(5000);
+        assert_eq!(["fixed", "wildcard", "ordinary"].map(|name| cluster.started(name).len()), expected);
+    }
+}
+
+#[test]
+fn imported_jobs_do_not_catch_up_after_an_outage() {
+    let mut cluster = imported_jobs_at(4 * HOUR - MINUTE);
+    cluster.outage_until(4 * HOUR + 3 * MINUTE);
+    assert_eq!(cluster.start_count(), 0);
+    assert_eq!(cluster.schedule("fixed")["counts"]["missed"], 1);
+}
+
+/// Starts a cluster at `time`, with three schedules that are due at 04:00.
+fn imported_jobs_at(time: i64) -> Harness {
+    let mut cluster = Harness::new(1);
+    cluster.pass(time);
+    let schedule = |cron, job| json!({"cron": cron, "jobs": [job], "missed": "skip", "overlap": "allow"});
+    cluster.apply(&json!({
+        "jobs": {"imported": {"program": "5", "like_cron": true}, "own": job(5)},
+        "schedules": {
+            "fixed": schedule("0 4 * * *", "imported"),
+            "wildcard": schedule("*/30 4 * * *", "imported"),
+            "ordinary": schedule("0 4 * * *", "own"),
+        },
+    }));
+    cluster.run(1000);
+    cluster
 }
