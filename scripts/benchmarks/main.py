@@ -4,6 +4,7 @@ Each benchmark is called a row. For each row, the script prints the ratio betwee
 its 95 % confidence interval. A ratio above 1 means that our program is better.
 
   scripts/bench                                  build, install the peers under target/, and measure the headline rows
+  scripts/bench --published                      measure all rows of docs/benchmarks.md
   scripts/bench --only dht-core,http2            measure some rows
   scripts/bench --only skew -- --duration 3s     pass options to loadgen
   scripts/bench --only kills --with times=5      change a parameter of a load
@@ -64,6 +65,7 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
     names = {"type": lambda text: text.lower().split(","), "action": "extend", "default": [], "metavar": "NAME,..."}
     add("--only", **names, help="select rows by name or part of a name")
     add("--all", action="store_true", help="also measure the extra rows; special rows run only if --only selects them")
+    add("--published", action="store_true", help="measure all rows of docs/benchmarks.md")
     add("--profile", action="store_true", help="run each load once on our program under perf, without the peers")
     add("--peers", **names, help=f"compare only with these peers; the choices are {', '.join(rows.PEERS)}")
     add("--rounds", type=int, default=ROUNDS, help="more rounds narrow the intervals (default: %(default)s)")
@@ -133,10 +135,13 @@ def current_commit() -> str:
 def provenance(arguments: argparse.Namespace) -> dict[str, str]:
     """Returns the date, commit, machine and command line of this run.
 
-    The command line includes only the options that affect the figures. Paths are omitted, because they mean nothing on
-    another machine.
+    The command line includes only the options that affect the figures. Paths outside the repository are omitted,
+    because they mean nothing on another machine.
     """
     words = ["scripts/bench"] + ["--profile"] * arguments.profile + ["--all"] * arguments.all
+    words += ["--published"] * arguments.published
+    if arguments.programs and arguments.programs.is_relative_to(ROOT):
+        words += ["--programs", str(arguments.programs.relative_to(ROOT))]
     for option, default in {"only": [], "peers": [], "rounds": ROUNDS, "seconds": SECONDS, "scale": 1}.items():
         if (value := getattr(arguments, option)) != default:
             words += [f"--{option}", ",".join(value) if isinstance(value, list) else str(value)]
@@ -152,8 +157,12 @@ def provenance(arguments: argparse.Namespace) -> dict[str, str]:
     }
 
 
+def patterns(arguments: argparse.Namespace) -> list[str]:
+    return arguments.only + rows.PUBLISHED * arguments.published
+
+
 def select(arguments: argparse.Namespace, peers: list[str]) -> list[Setup]:
-    setups = rows.select(arguments.only, peers, Tier.EXTRA if arguments.all else Tier.HEADLINE)
+    setups = rows.select(patterns(arguments), peers, Tier.EXTRA if arguments.all else Tier.HEADLINE)
     functions = [setup.start for setup in setups] + [row.load for setup in setups for row in setup.rows]
     choices = set().union(*map(parameters, functions))
     if unknown := dict(arguments.overrides).keys() - choices:
@@ -285,7 +294,7 @@ def profile(arguments: argparse.Namespace) -> int:
 def main(words: list[str]) -> int:
     arguments = parse_arguments(words)
     if arguments.list:
-        for setup in rows.select(arguments.only, arguments.peers, Tier.SPECIAL):
+        for setup in rows.select(patterns(arguments), arguments.peers, Tier.SPECIAL):
             for row in setup.rows:
                 tier = f" ({row.tier.name.lower()})" if row.tier else ""
                 print(f"{row.name:38}{setup.title}: {row.title}{tier}")

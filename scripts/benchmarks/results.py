@@ -9,17 +9,24 @@ import json
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
+from statistics import geometric_mean
 
 from benchmarks import chart
-from benchmarks.ratios import INVALID, Figure, Sample, change, figures, medians
-from benchmarks.rows import HEADLINE, NAMES
+from benchmarks.ratios import INVALID, PER_CPU_SECOND, Figure, Sample, change, figures, medians
+from benchmarks.rows import NAMES, SUMMARY
 from benchmarks.tools import Unusable
 
 FOLDER = "bench-results/headline"
 BEGIN = "<!-- written by scripts/bench: begin -->\n"
 END = "<!-- written by scripts/bench: end -->"
-# A row's flame graph is published only if one of the row's ratios is below this goal.
-RATIO_GOAL = 1.2
+COMMANDS = "Many commands of dht"
+# The section for the rows whose names contain each word. Any other row is in the section of its program.
+SECTIONS = {
+    "runtime-": "The runtime beside other runtimes",
+    "-epoll-": "Without io_uring",
+    "dht-command-": COMMANDS,
+    "balancer-site-": "A whole site on balancer",
+}
 # A run needs at least this many rounds to be recorded or compared. With fewer rounds, the intervals are too wide.
 ROUNDS_MIN = 3
 
@@ -232,20 +239,41 @@ def record_profiles(profiles: Profiles, graphs: Path, root: Path) -> None:
     print(f"Recorded in {FOLDER} and docs/benchmarks.md.")
 
 
-def profile_section(run: Run, profiles: Profiles, root: Path) -> str:
-    """Returns the table of the profiles, and deletes the flame graphs of rows whose ratios all reach RATIO_GOAL."""
-    text = "### CPU profiles\n\n| row | lowest ratio | kernel | TCP send path | largest function in user space | samples |\n"
-    text += "|---|--:|--:|--:|---|--:|\n"
+def profile_section(profiles: Profiles) -> str:
+    text = "## CPU profiles\n\n| flame graph | kernel | TCP send path | largest function in user space | samples |\n"
+    text += "|---|--:|--:|---|--:|\n"
     for name, profile in profiles.items():
-        ratio = min((figure.ratio for figure in run[name].figures.values()), default=None) if name in run else None
-        graph = f"{FOLDER}/flame-{name}.svg"
-        if ratio is None or ratio >= RATIO_GOAL:
-            (root / graph).unlink(missing_ok=True)
-        label = f"`{name}`" + f" ([flame graph](../{graph}))" * (root / graph).exists()
         shares = (f"{100 * share:.0f} %" for share in (profile.kernel, profile.sending))
         largest = "".join(f"`{function}`, {100 * share:.0f} %" for function, share in profile.user_functions[:1])
-        text += line(label, f"{ratio:.2f}" if ratio else "", *shares, largest, f"{profile.sample_count:,}")
-    return f"{text}\n{provenance(profiles)}"
+        text += line(f"[`{name}`](../{FOLDER}/flame-{name}.svg)", *shares, largest, f"{profile.sample_count:,}")
+    commands = sorted({f"`{profile.command}` at commit {profile.commit}" for profile in profiles.values()})
+    return f"{text}\nThe profiles were recorded with {', and '.join(commands)}.\n"
+
+
+def section_of(name: str, result: Result) -> str:
+    return next((title for part, title in SECTIONS.items() if part in name), result.program)
+
+
+def command_summary(run: Run) -> str:
+    """Summarizes the many rows of dht's commands. `losses` lists those in which a peer is faster."""
+    ratios = {name: result.figures[PER_CPU_SECOND].ratio for name, result in run.items()}
+    lowest, highest = min(ratios, key=ratios.__getitem__), max(ratios, key=ratios.__getitem__)
+    return (
+        f"Over the rows `dht-command-*`, the geometric mean of the ratio to the best peer is "
+        f"**{geometric_mean(ratios.values()):.2f}** per CPU-second, and {sum(ratio > 1 for ratio in ratios.values())} "
+        f"of {len(ratios)} ratios are above 1.\nThey range from {ratios[lowest]:.2f} (`{lowest}`) to {ratios[highest]:.2f} "
+        f"(`{highest}`). [The saved run](../{FOLDER}/result.json) has all samples.\n"
+    )
+
+
+def losses(run: Run) -> str:
+    """Returns the section with the figures whose whole interval is below 1."""
+    text = ""
+    for name, result in run.items():
+        lost = [f"{figure} {unit}, {figure.peer}" for unit, figure in result.figures.items() if figure.high < 1]
+        text += line(f"`{name}`", result.title, "; ".join(lost)) if lost else ""
+    header = "| row | load | ratio (95 % interval), best peer |\n|---|---|---|\n"
+    return "## Where a peer is better\n\n" + (header + text if text else "No interval lies below 1.\n")
 
 
 def replace_block(path: Path, block: str) -> None:
@@ -257,19 +285,17 @@ def replace_block(path: Path, block: str) -> None:
 
 def renew(root: Path) -> None:
     run = load(root / FOLDER / "result.json")
-    sections = []
-    for program in dict.fromkeys(result.program for result in run.values()):
-        part = {name: result for name, result in run.items() if result.program == program}
-        title, paragraphs = program, [*tables(part), provenance(part)]
-        if bars := {result.title: result.figures for result in part.values() if result.figures}:
-            title += " relative to the best peer"
-            (root / FOLDER / f"{program}.svg").write_text(chart.ratios(title, bars))
-            paragraphs.insert(0, f"![{title}](../{FOLDER}/{program}.svg)\n")
-        sections.append("\n".join([f"### {title}\n", *paragraphs]))
+    parts: dict[str, Run] = {}
+    for name, result in run.items():
+        parts.setdefault(section_of(name, result), {})[name] = result
+    sections = [provenance(run)]
+    for title, part in parts.items():
+        sections += [f"## {title}\n", *([command_summary(part)] if title == COMMANDS else tables(part))]
+    sections.append(losses(run))
     if profiles := recorded_profiles(root):
-        sections.append(profile_section(run, profiles, root))
+        sections.append(profile_section(profiles))
     replace_block(root / "docs/benchmarks.md", "\n".join(sections))
-    if summary := {name: run[name] for name in HEADLINE if name in run}:
+    if summary := {name: run[name] for name in SUMMARY if name in run}:
         title = "Ringwise relative to the best peer"
         rows = {f"{result.program}, {result.title}": result.figures for result in summary.values()}
         (root / FOLDER / "summary.svg").write_text(chart.ratios(title, rows))

@@ -21,6 +21,7 @@ import time
 from support.processes import Process, resident
 
 from benchmarks import tools
+from benchmarks.ratios import PER_CPU_SECOND, PER_SECOND
 from benchmarks.testbed import CLIENT_CPUS, CPUS, LOG_BYTES_MAX, CpuTimer, Server, Testbed
 
 PEERS = ["tokio", "glommio", "monoio", "compio", "compio-multishot"]
@@ -51,6 +52,11 @@ class Contestant:
         return Server([bed.serve(words, port, cpus=cpus)], port)
 
 
+def exists(runtime: str, workload: str) -> bool:
+    # compio's adapter for poll-based I/O has no multishot mode.
+    return (runtime, workload) != ("compio-multishot", "http")
+
+
 def built_in(program: str, runtime: str, workload: str) -> Contestant:
     upstream = "127.0.0.1:{upstream}" if workload == "proxy" else ""
     return Contestant(runtime, workload, f"{shlex.quote(program)} {runtime} {workload} 127.0.0.1:{{port}} {upstream}")
@@ -67,7 +73,11 @@ def measure(bed: Testbed, program: str, contestant: Contestant, connections: int
     is_proxy = contestant.kind == "proxy"
     upstream = built_in(program, "tokio", "echo").start(bed, CLIENT_CPUS).port if is_proxy else None
     server = contestant.start(bed, bed.cpus, upstream)
-    words = [program, "client", "echo" if is_proxy else contestant.kind, f"127.0.0.1:{server.port}"]
+    return apply_load(bed, program, server, contestant.kind, connections)
+
+
+def apply_load(bed: Testbed, program: str, server: Server, kind: str, connections: int) -> dict[str, float]:
+    words = [program, "client", "echo" if kind == "proxy" else kind, f"127.0.0.1:{server.port}"]
     client = bed.spawn(words, CLIENT_CPUS, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     replies(client, f"open {min(connections, WARM_UP_CONNECTIONS)}")
     replies(client, f"load {WARM_UP_SECONDS}")
@@ -79,8 +89,10 @@ def measure(bed: Testbed, program: str, contestant: Contestant, connections: int
     timer = CpuTimer(server)
     start = time.monotonic()
     count = replies(client, f"load {bed.seconds}")
-    sample = {"rate": count / (time.monotonic() - start), "cpu_rate": count / timer.seconds()}
-    return sample | {"idle": growth / max(added, 1), "resident": resident(server.processes[0])}
+    sample = {PER_SECOND: count / (time.monotonic() - start), PER_CPU_SECOND: count / timer.seconds()}
+    sample |= {"idle": growth / max(added, 1), "resident": resident(server.processes[0])}
+    client.kill_tree()
+    return sample
 
 
 def print_table(results: dict[tuple[str, int], dict[str, list[dict]]]) -> None:
@@ -93,13 +105,14 @@ def print_table(results: dict[tuple[str, int], dict[str, list[dict]]]) -> None:
             name: {key: statistics.median(sample[key] for sample in samples) for key in samples[0]}
             for name, samples in row.items()
         }
-        best = max((medians[name]["cpu_rate"] for name in row if name in PEERS), default=None)
+        best = max((medians[name][PER_CPU_SECOND] for name in row if name in PEERS), default=None)
         for name, median in medians.items():
-            rates = [sample["cpu_rate"] for sample in row[name]]
-            ratio = f"{median['cpu_rate'] / best:.2f}" if best else ""
+            rates = [sample[PER_CPU_SECOND] for sample in row[name]]
+            ratio = f"{median[PER_CPU_SECOND] / best:.2f}" if best else ""
             idle = f"{median['idle']:,.0f}" if connections >= MEMORY_CONNECTIONS_MIN else ""
             print(
-                f"| {workload:5} | {connections:6,} | {name:16} | {median['rate']:7,.0f} | {median['cpu_rate']:7,.0f} "
+                f"| {workload:5} | {connections:6,} | {name:16} | {median[PER_SECOND]:7,.0f} "
+                f"| {median[PER_CPU_SECOND]:7,.0f} "
                 f"| {min(rates):7,.0f} to {max(rates):7,.0f} | {ratio} | {idle:>6} | {median['resident'] / 2**20:3.0f} |"
             )
 
@@ -144,8 +157,7 @@ def main() -> None:
         built_in(program, runtime, workload)
         for runtime in options.runtimes
         for workload in WORKLOADS
-        # compio's adapter for poll-based I/O has no multishot mode.
-        if (runtime, workload) != ("compio-multishot", "http")
+        if exists(runtime, workload)
     ] + [Contestant(*words) for words in options.external]
     rows = [(workload, fitted(workload, count)) for workload in options.servers for count in options.connections]
     results: dict = {row: collections.defaultdict(list) for row in rows}

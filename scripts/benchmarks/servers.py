@@ -6,6 +6,8 @@ Our programs keep their defaults. bench-results/METHOD.md explains the settings 
 import grp
 import os
 import pwd
+from collections.abc import Callable
+from unittest import mock
 
 from support.processes import Process
 from support.waiting import until
@@ -55,6 +57,16 @@ def store(bed: Testbed, name: str, durability: str | None = None, has_tls: bool 
     server = Server([process], port, tls_port=tls_port, may_spin=name.endswith(IO_THREADS))
     until(lambda: ask(server.address, "DBSIZE") == 0, f"a reply from {name}")
     return server
+
+
+def on_epoll(start: Callable[[Testbed, str], Server]) -> Callable[[Testbed, str], Server]:
+    """Makes a set-up's server use epoll, as it does where io_uring is refused. The clients keep io_uring."""
+
+    def start_on_epoll(bed: Testbed, name: str) -> Server:
+        with mock.patch.dict(os.environ, RINGWISE_IO="epoll"):
+            return start(bed, name)
+
+    return start_on_epoll
 
 
 def nginx(

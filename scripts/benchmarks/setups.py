@@ -22,7 +22,7 @@ class Tier(enum.IntEnum):
     HEADLINE = 0
     # Runs with --all.
     EXTRA = 1
-    # Runs only when --only selects it.
+    # Runs only when --only or --published selects it.
     SPECIAL = 2
 
 

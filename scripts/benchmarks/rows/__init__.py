@@ -2,11 +2,27 @@
 
 import dataclasses
 
-from benchmarks.rows import balancer, dht, dht_cluster, dht_commands, faas, library, library_bank, loadgen, scheduler
+from benchmarks.rows import (
+    balancer,
+    balancer_site,
+    dht,
+    dht_cluster,
+    dht_command_costs,
+    dht_commands,
+    faas,
+    library,
+    library_bank,
+    loadgen,
+    runtime,
+    scheduler,
+)
 from benchmarks.setups import Setup, Tier, tool_of
 from benchmarks.tools import Unusable
 
-TOPICS = dht, dht_cluster, dht_commands, balancer, faas, scheduler, library, library_bank, loadgen
+TOPICS = [
+    *(runtime, dht, dht_cluster, dht_commands, dht_command_costs, balancer, balancer_site),
+    *(faas, scheduler, library, library_bank, loadgen),
+]
 SETUPS = [setup for topic in TOPICS for setup in topic.SETUPS]
 ROWS = {row.name: row for setup in SETUPS for row in setup.rows}
 NAMES = list(ROWS)
@@ -20,6 +36,14 @@ HEADLINE = [
 ]
 for headline in HEADLINE:
     ROWS[headline].tier = Tier.HEADLINE
+# The rows of the README's chart.
+SUMMARY = ["runtime-http-1", "runtime-http-10000", "dht-ten-thousand", *HEADLINE]
+# The patterns of the rows in docs/benchmarks.md.
+PUBLISHED = [
+    *HEADLINE,
+    *("runtime-", "dht-ten-thousand", "-epoll-", "dht-command-", "balancer-site-"),
+    *("dht-replicated-", "dht-failover", "balancer-kills", "scheduler-alone", "scheduler-workers", "scheduler-leaders"),
+]
 PEERS = sorted({tool_of(peer).lower() for setup in SETUPS for peer in setup.contestants[1:]})
 # --only also accepts these names, which earlier releases used for the `dht-core` rows.
 ALIASES = {"closed": "dht-core", "dht-closed": "dht-core"}

@@ -30,7 +30,7 @@ from benchmarks.clients import (
 )
 from benchmarks.loads import idle, latency_ms, paced, rates, throughput, wrk
 from benchmarks.ratios import Sample
-from benchmarks.servers import PAGE, nginx
+from benchmarks.servers import PAGE, nginx, on_epoll
 from benchmarks.setups import Experiment, Row, Setup, Special
 from benchmarks.testbed import CLIENT_CPUS, CpuTimer, Server, Testbed, await_start, family
 
@@ -282,6 +282,10 @@ RINGS = {
 
 SETUPS = [
     Setup("all cores", PROXIES, proxy, proxy_rows("balancer-default"), tools="nginx openssl"),
+    Setup("epoll, all cores", PROXIES[:3], on_epoll(proxy), tools="nginx openssl", rows=[
+        Special("balancer-epoll-http1", "HTTP/1.1", throughput),
+        Special("balancer-epoll-h2", "HTTP/2 with TLS", h2load, "h2load"),
+    ]),
     Setup("one core", PROXIES, proxy, has_one_core=True, tools="nginx openssl", rows=[
         *proxy_rows("balancer-core"),
         Row("balancer-core-http1-check", "HTTP/1.1 by wrk", wrk, "wrk"),

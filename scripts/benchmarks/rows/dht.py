@@ -16,7 +16,7 @@ from benchmarks.clients import benchmark_rate, run_jobs, spin_until, start_bench
 from benchmarks.loads import KEYS, fill, idle, p99, paced, rates, throughput
 from benchmarks.ratios import BYTES, HIT_RATIO, MILLISECONDS, Sample
 from benchmarks.rows.faas import celery_worker, tasks
-from benchmarks.servers import IO_THREADS, ONE_CORE, STORES, store
+from benchmarks.servers import IO_THREADS, ONE_CORE, STORES, on_epoll, store
 from benchmarks.setups import Experiment, Row, Setup, Special
 from benchmarks.testbed import CpuTimer, Server, Testbed, ask
 from benchmarks.tools import HERE
@@ -31,6 +31,7 @@ OWNERS_PORTS = "dht through the port of each key's core"
 
 gets = partial(throughput, options="--mix get=1")
 sets = partial(throughput, options="--mix set=1")
+ten_thousand = partial(throughput, options="--mix get=1 --timeout 30s", connections=10_000, length=6)
 
 
 def checked_gets(bed: Testbed, server: Server, connections: int = 50, depth: int = 1) -> Sample:
@@ -163,9 +164,15 @@ SETUPS = [
     Setup("one core", STORES, store, has_one_core=True, rows=[
         *store_rows("dht-core"),
         Row("dht-core-thousand", "GET, 1,000 connections", partial(gets, connections=1000, length=2)),
-        Row("dht-ten-thousand", "GET, 10,000 connections",
-            partial(throughput, options="--mix get=1 --timeout 30s", connections=10_000, length=6)),
+        Row("dht-ten-thousand", "GET, 10,000 connections", ten_thousand),
         Row("dht-skew", "p99 at 30,000 per second, zipfian keys", partial(p99, options="-r 30k --key-choice zipfian")),
+    ]),
+    Setup("epoll, all cores", THREADED_STORES, on_epoll(store), [
+        Special("dht-epoll-get", "GET", gets),
+        Special("dht-epoll-get16", "GET, depth 16", partial(gets, depth=16)),
+    ]),
+    Setup("epoll, one core", STORES, on_epoll(store), has_one_core=True, rows=[
+        Special("dht-epoll-10000", "GET, 10,000 connections", ten_thousand),
     ]),
     Setup("with a log", THREADED_STORES, partial(store, durability="batch"), [
         Row("dht-log-set", "SET", sets),
