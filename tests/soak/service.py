@@ -38,6 +38,8 @@ class Service:
     # The peak rates per second of `request`, and of the load from `load_words`.
     requests_per_second = 20
     load_per_second = 0
+    # The value of RINGWISE_IO. With "auto", the server uses io_uring where that is allowed.
+    driver = "auto"
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -72,7 +74,7 @@ class Service:
         return {}
 
     def start(self) -> None:
-        env = environment(XDG_STATE_HOME=str(self.data), TMPDIR=self.temporary.name)
+        env = environment(XDG_STATE_HOME=str(self.data), TMPDIR=self.temporary.name, RINGWISE_IO=self.driver)
         options = {"cwd": self.folder, "env": env, "stdout": subprocess.PIPE, "text": True}
         self.process = Process(self.command(), self.folder / MESSAGES, **options)
         ready(self.process, self.name)

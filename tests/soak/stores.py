@@ -85,6 +85,13 @@ class Store(Service):
         return {"changes of the arrangement": self.changes + int(fields["arrangement_changes"])}
 
 
+class MixedCluster(Cluster):
+    """Node 2 uses epoll."""
+
+    def spawn(self, name, command, **options):
+        super().spawn(name, ["env", "RINGWISE_IO=epoll", *command] if name == 2 else command, **options)
+
+
 class ReplicatedStore(Store):
     """Clients always use node 1, whichever node leads."""
 
@@ -92,7 +99,8 @@ class ReplicatedStore(Store):
     load_per_second = 500
 
     def start(self):
-        self.cluster = Cluster(DHT, *STORAGE, "--replication-backlog", "1mb", "--election-timeout", "3s").__enter__()
+        options = *STORAGE, "--replication-backlog", "1mb", "--election-timeout", "3s"
+        self.cluster = MixedCluster(DHT, *options).__enter__()
         self.cluster.folder = self.cluster.folder.rename(self.data)
         self.cluster.key = self.data / "key"
         self.cluster.form()

@@ -33,6 +33,7 @@ files = "public"
 class Website(Service):
     name = "balancer"
     load_per_second = 500
+    driver = "epoll"
 
     def __init__(self, folder, site: Site):
         super().__init__(folder)

@@ -63,6 +63,7 @@ class Queue(Service):
 class Scheduler(Queue):
     name = "scheduler"
     requests_per_second = 4
+    driver = "epoll"
     URL = "http://127.0.0.1:3001/api/v1/jobs"
 
     def command(self):
