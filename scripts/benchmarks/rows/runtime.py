@@ -26,28 +26,28 @@ def start(bed: Testbed, name: str, workload: str) -> Server:
 
 def closed_loop(bed: Testbed, server: Server, workload: str, connections: int = 1) -> Sample:
     sample = runtimes.apply_load(bed, program(bed), server, workload, bed.scaled(connections))
-    # Closing the connections must not disturb the next measurement, and the next proxy needs the origin's descriptors.
-    for each in filter(None, [server, bed.origin]):
-        descriptors = f"/proc/{each.processes[0].pid}/fd"
-        until(lambda path=descriptors: len(os.listdir(path)) < runtimes.SPARE_FILES, "the connections to close")
+    if workload == "proxy":
+        # Some proxies keep their connections to the origin after a client's reset.
+        server.processes[0].kill_tree()
+    # Closing the connections must not disturb the next measurement.
+    descriptors = f"/proc/{(bed.origin or server).processes[0].pid}/fd"
+    until(lambda: len(os.listdir(descriptors)) < runtimes.SPARE_FILES, "the connections to close")
     return {unit: sample[unit] for unit in (PER_CPU_SECOND, PER_SECOND)}
 
 
-def setup(workload: str) -> Setup:
-    # A proxy needs two descriptors for each connection, and the limit is often 20,000.
-    counts = 1, 50, 9900 if workload == "proxy" else 10_000
-    rows = [
-        Special(
-            f"runtime-{workload}-{count}",
-            f"{TITLES[workload]}, {count:,} connection{'s' * (count > 1)}",
-            partial(closed_loop, workload=workload, connections=count),
-            "",
-        )
-        for count in counts
-    ]
+def setup(workload: str, count: int) -> Setup:
+    """Each row has its own set-up, because a proxy is killed after its load."""
+    title = f"{TITLES[workload]}, {count:,} connection{'s' * (count > 1)}"
+    load = partial(closed_loop, workload=workload, connections=count)
+    row = Special(f"runtime-{workload}-{count}", title, load, "", has_profile=workload != "proxy")
     peers = [peer for peer in runtimes.PEERS if runtimes.exists(peer, workload)]
     start_server = partial(start, workload=workload)
-    return Setup("one core", ["Ringwise", *peers], start_server, rows, has_one_core=True, tools="runtime_bench")
+    return Setup("one core", ["Ringwise", *peers], start_server, [row], has_one_core=True, tools="runtime_bench")
 
 
-SETUPS = list(map(setup, runtimes.WORKLOADS))
+SETUPS = [
+    setup(workload, count)
+    for workload in runtimes.WORKLOADS
+    # A proxy needs two descriptors for each connection, and the limit is often 20,000.
+    for count in (1, 50, 9900 if workload == "proxy" else 10_000)
+]
