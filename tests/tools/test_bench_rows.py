@@ -6,6 +6,7 @@ from xml.etree import ElementTree
 
 import pytest
 from benchmarks import results, rows, tools
+from benchmarks.testbed import parameters
 from support.installs import cargo_output
 from support.programs import BALANCER, DHT, EXAMPLES, PROGRAMS, ROOT, SCHEDULER
 
@@ -27,7 +28,7 @@ def test_rows_report_a_result_for_each_contestant(setup, tmp_path):
     names, saved = [row.name for row in setup.rows], tmp_path / "run.json"
     crates = [f"--use={name}={cargo_output(ROOT / 'scripts' / name)}" for name in tools.CRATES & {*setup.tools.split()}]
     # On a busy machine, h2load needs a long warm-up, and loadgen must end after some requests instead of some time.
-    warm_up = ["--with=warm_up_ms=5000"] * any(row.tools == "h2load" for row in setup.rows)
+    warm_up = ["--with=warm_up_ms=5000"] * any("warm_up_ms" in parameters(row.load) for row in setup.rows)
     size = ["--rounds=1", "--seconds=0.5", "--scale=0.01", *warm_up, "--", *LOADGEN_OPTIONS.split()]
     run("bench", f"--only={','.join(names)}", f"--programs={PROGRAMS}", f"--save={saved}", *crates, *size)
     measured = results.load(saved)

@@ -32,12 +32,18 @@ OTHER_HOSTS = [f"other{number}" for number in range(100)]
 NGINX_FILES = """types {{ text/html html; text/javascript js; application/json json; }} default_type image/png;
   sendfile on; root {root};
 """
-ORIGIN = "server {{ listen 127.0.0.1:{port}; root {root}/static; location /upload {{ return 200 ok; }} }}"
+ORIGIN = """server {{
+    listen 127.0.0.1:{port}; root {root}/static;
+    location /ok {{ return 200 ok; }}
+    # `mirror` makes nginx read the whole body before it responds.
+    location /upload {{ client_body_buffer_size 1m; mirror /ok; error_page 404 405 =200 /ok; log_not_found off; }}
+  }}
+"""
 NGINX_SITE = """gzip on; gzip_comp_level 4; gzip_types text/javascript application/json;
   ssl_protocols TLSv1.3; ssl_certificate "{cert}"; ssl_certificate_key "{key}";
   upstream origin {{ server 127.0.0.1:{origin}; keepalive 64; }}
   server {{
-    {listen} server_name localhost; access_log access.log;
+    {listen} backlog=4096 reuseport; server_name localhost; access_log access.log combined buffer=32k;
     {routes}
     location /static {{}}
     location / {{
@@ -78,7 +84,7 @@ def start_origin(bed: Testbed) -> Server:
         (root / "static" / name).write_bytes(text[:size] if name in TEXT_FILES else rng.randbytes(size))
     bed.folder.chmod(0o755)  # If root starts nginx, its workers run as another user.
     process = nginx(bed, (NGINX_FILES + ORIGIN).format(port=port, root=root), port, CLIENT_CPUS)
-    await_start(process, lambda: Http(("127.0.0.1", port)).text("GET", "/upload"))
+    await_start(process, lambda: Http(("127.0.0.1", port)).text("GET", "/ok"))
     return Server([process], port)
 
 
@@ -92,10 +98,10 @@ def site(bed: Testbed, name: str) -> Server:
         config += "".join(f'[app.{host}]\nhost = "{host}.example"\nfiles = "{root}"\n' for host in OTHER_HOSTS)
         process = bed.serve([bed.tools[name], "serve", "--config", "site.toml"], port, {"site.toml": config})
     else:
-        listen = f"listen 127.0.0.1:{port} ssl http2;"
+        listen = f"listen 127.0.0.1:{port} ssl http2"
         routes = " ".join(f"location ~ {route} {{ deny all; }}" for route in ROUTES)
         config = (NGINX_FILES + NGINX_SITE).format(routes=routes, listen=listen, **values)
-        config += "".join(f"server {{ {listen} server_name {host}.example; }}\n" for host in OTHER_HOSTS)
+        config += "".join(f"server {{ {listen}; server_name {host}.example; }}\n" for host in OTHER_HOSTS)
         process = nginx(bed, config, port, bed.cpus)
     return Server([process], port, "http", "localhost", tls_port=port)
 

@@ -102,7 +102,7 @@ OPERATIONS = {
 }
 FILL_DEPTH = 1000
 TRIAL_DEPTH = 20
-# A batch takes about this long, so that its system calls hardly count.
+# A batch takes about this long, or has DEPTH_MAX operations.
 BATCH_SECONDS = 0.002
 DEPTH_MAX = 100
 BATCHES_MIN, BATCHES_MAX = 2, 100
