@@ -23,8 +23,8 @@ pub(crate) struct ConfinedRuns {
     path: Option<PathBuf>,
     /// The content of the file when this process started, or `None` until it has been read.
     killed: Option<Attempts>,
-    /// The latest list that this process has stored or is storing. It is empty after a failure, which deletes the file.
-    stored: Attempts,
+    /// The latest list that this process has stored or is storing. It is `None` after a failure.
+    stored: Option<Attempts>,
     is_writing: bool,
     /// After a failure, the time of the next try.
     retry_at: Option<Instant>,
@@ -37,7 +37,7 @@ impl ConfinedRuns {
             let work = move || Parcel::new(read(&path).unwrap_or_default(), 0);
             cx.run_blocking(CONFINED_RUNS, Work::new(work));
         }
-        Self { killed: path.is_none().then(Attempts::new), path, ..Self::default() }
+        Self { killed: path.is_none().then(Attempts::new), path, stored: Some(Attempts::new()), ..Self::default() }
     }
 
     /// Returns the attempts that were killed with an earlier process of this node, or `None` while the file is being read.
@@ -48,11 +48,11 @@ impl ConfinedRuns {
     /// Stores the list if it has changed. The call has no effect while the file is in use, so the caller must repeat it after each event.
     pub(super) fn store(&mut self, running: &Attempts, cx: &mut impl Context) {
         let is_waiting = self.is_writing || self.killed.is_none() || self.retry_at > Some(cx.now());
-        if is_waiting || self.stored == *running {
+        if is_waiting || self.stored.as_ref() == Some(running) {
             return;
         }
         let Some(path) = self.path.clone() else { return };
-        self.stored.clone_from(running);
+        self.stored = Some(running.clone());
         self.is_writing = true;
         let text = serde_json::json!(running).to_string();
         let work = move || Parcel::new(replace(&path, &text), 0);
@@ -64,7 +64,7 @@ impl ConfinedRuns {
         if self.killed.is_none() {
             self.killed = Some(result.open().unwrap_or_default());
         } else if !result.open::<bool>().unwrap_or_default() {
-            self.stored.clear();
+            self.stored = None;
             self.retry_at = Some(now + RETRY_AFTER);
         }
     }

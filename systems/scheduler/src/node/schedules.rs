@@ -27,7 +27,7 @@ pub(super) struct ScheduleTimer {
     proposed: Option<(Arc<str>, u64, Instant)>,
     /// The store's applied index at the last search of the queues, and the time of that search.
     queues_searched: Option<(u64, Instant)>,
-    /// The last time at which no schedule was due, in Unix milliseconds.
+    /// The last time at which no schedule was due, in Unix milliseconds. It is `None` after an outage or a change of the leader.
     caught_up_ms: Option<u64>,
     /// When the next schedule is due.
     pub(super) due_at: Option<Instant>,
@@ -36,6 +36,7 @@ pub(super) struct ScheduleTimer {
 impl Node {
     pub(super) fn advance_schedules(&mut self, now: Now) {
         self.schedule_timer.due_at = None;
+        let caught_up_ms = self.schedule_timer.caught_up_ms.take();
         let schedules = &self.store.definitions().schedules;
         let Some(due_ms) = schedules.next_due_ms().filter(|_| self.is_leader() && self.is_active()) else {
             return;
@@ -46,9 +47,7 @@ impl Node {
         }
         let Some(now_ms) = self.agreed_time_ms(now) else { return };
         let timer = &mut self.schedule_timer;
-        if due_ms > now_ms {
-            timer.caught_up_ms = Some(now_ms);
-        }
+        timer.caught_up_ms = if due_ms > now_ms { Some(now_ms) } else { caught_up_ms };
         timer.due_at =
             (due_ms > now_ms).then(|| now.at + Duration::from_millis(due_ms - now_ms).min(WAIT_MAX));
         if let Some((id, version, at)) = &timer.proposed

@@ -51,7 +51,7 @@ impl JobStore {
     /// Computes the steps for the leader's next entry. With `with_queues`, it also looks for queued occurrences that
     /// can now start. That search is optional, because it visits every schedule that has a queue.
     ///
-    /// `gap_ms` is the time since this process last found no schedule due. It is long after a stall, a suspension or a step of the clock.
+    /// `gap_ms` is the time since this leader last found no schedule due. It is long after a stall, a suspension or a step of the clock.
     ///
     /// `is_unlogged` returns whether a job, given by its full name, may have run for an occurrence that the log does not show.
     pub(crate) fn plan_steps(

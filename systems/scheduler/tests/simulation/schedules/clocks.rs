@@ -70,6 +70,20 @@ fn imported_jobs_do_not_catch_up_after_an_outage() {
     assert_eq!(cluster.schedule("fixed")["counts"]["missed"], 1);
 }
 
+#[test]
+fn leader_that_has_survived_an_outage_does_not_catch_up() {
+    let mut cluster = imported_jobs_at(4 * HOUR - MINUTE);
+    let leader = cluster.leader();
+    for node in NODES.into_iter().filter(|node| *node != leader) {
+        cluster.simulation.power_cut(node);
+    }
+    cluster.run(10_000);
+    cluster.set_clocks(4 * HOUR + 3 * MINUTE);
+    cluster.settle();
+    cluster.run(2000);
+    assert_eq!((cluster.leader(), cluster.start_count()), (leader, 0));
+}
+
 /// Starts a cluster at `time`, with three schedules that are due at 04:00.
 fn imported_jobs_at(time: i64) -> Harness {
     let mut cluster = Harness::new(1);
