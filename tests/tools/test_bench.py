@@ -192,7 +192,7 @@ def test_recording_some_rows_keeps_the_others(root):
     assert "7.77" in ElementTree.parse(root / results.FOLDER / "summary.svg").getroot().itertext()
 
 
-def test_profile_is_published_with_a_flame_graph_only_below_the_goal(root, tmp_path):
+def test_profile_is_published_with_its_flame_graph(root, tmp_path):
     sending = "\n\tffffffff81000010 copy\n\tffffffff81000020 tcp_sendmsg\n\t   4a0 main\n\n"
     stacks = profiles.parse(
         sending * 2 + "\tffffffff81000030 schedule\n\t 4a0 main\n\n\t ffff <A as B>::f\n\t 4a0 main\n"
@@ -204,11 +204,26 @@ def test_profile_is_published_with_a_flame_graph_only_below_the_goal(root, tmp_p
     for name in measured:
         (tmp_path / f"flame-{name}.svg").write_text(flame.draw(name, stacks))
         results.record_profiles({name: profile}, tmp_path, root)
-    [graph] = (root / results.FOLDER).glob("flame-*")
+    graph = root / results.FOLDER / "flame-dht-log-set.svg"
     assert {"dht-log-set", "main 100.0%", "copy 50.0%"} <= set(ElementTree.parse(graph).getroot().itertext())
     page = (root / "docs/benchmarks.md").read_text()
-    assert "| `dht-core-get` | 1.30 | 75 % | 50 % | `<A as B>::f`, 25 % | 4 |" in page
-    assert graph.name in page
+    for name in measured:
+        assert f"flame-{name}.svg) | 75 % | 50 % | `<A as B>::f`, 25 % | 4 |" in page
+
+
+def test_commands_are_summarized_and_only_clear_losses_are_listed(root):
+    ours = {"get": [400] * 3, "info": [50] * 3, "copy": [20, 50, 125]}
+    results.record({f"dht-command-{name}": result(each, ratios.PER_CPU_SECOND) for name, each in ours.items()}, root)
+    page = (root / "docs/benchmarks.md").read_text()
+    assert "**1.00** per CPU-second, and 1 of 3 ratios" in page
+    losses = page.partition("## Where a peer is better")[2]
+    assert "| `dht-command-info` | GET | 0.50 " in losses and "dht-command-copy" not in losses
+
+
+def test_recorded_run_has_exactly_the_published_rows_from_one_run():
+    run = results.load(ROOT / results.FOLDER / "result.json")
+    assert set(run) == {name for pattern in rows.PUBLISHED for name in rows.matching(pattern)}
+    assert len({(row.date, row.commit, row.machine, row.command) for row in run.values()}) == 1
 
 
 def test_pages_match_the_recorded_run(root):

@@ -36,8 +36,9 @@ HEADLINE = [
 ]
 for headline in HEADLINE:
     ROWS[headline].tier = Tier.HEADLINE
-# The rows of the README's chart.
-SUMMARY = ["runtime-http-1", "runtime-http-10000", "dht-ten-thousand", *HEADLINE]
+# The rows of the README's chart. It omits gzip, because only the balancer caches the compressed page.
+SUMMARY = ["runtime-echo-1", "runtime-echo-10000", "runtime-http-10000", "dht-ten-thousand"]
+SUMMARY += [name for name in HEADLINE if name != "balancer-files-gzip"]
 # The patterns of the rows in docs/benchmarks.md.
 PUBLISHED = [
     *HEADLINE,

@@ -37,7 +37,12 @@ impl ConfinedRuns {
             let work = move || Parcel::new(read(&path).unwrap_or_default(), 0);
             cx.run_blocking(CONFINED_RUNS, Work::new(work));
         }
-        Self { killed: path.is_none().then(Attempts::new), path, stored: Some(Attempts::new()), ..Self::default() }
+        Self {
+            killed: path.is_none().then(Attempts::new),
+            path,
+            stored: Some(Attempts::new()),
+            ..Self::default()
+        }
     }
 
     /// Returns the attempts that were killed with an earlier process of this node, or `None` while the file is being read.
