@@ -38,6 +38,10 @@ def optional():
     except Exception:
         return "default"
 
+def imports_late(state=None):
+    from store.parts.kinds import State
+    return state is State.PAID
+
 def mixes():
     return RATE, importlib.import_module("store.parts.kinds").State is State
 """,
@@ -109,6 +113,17 @@ def test_a_copy_that_imports_its_own_classes_is_reported(copies):
     copies.serve()
     then = "first = Pool().submit(tasks.mixes)\nfirst.result()"
     assert "worker's classes of store.parts.kinds" in copies.call("pool.submit(str, first.output)", then=then)
+
+
+def test_a_copy_that_imports_its_classes_from_sent_sources_is_reported(copies):
+    shutil.rmtree(copies.worker / "store")
+    copies.serve()
+    then = """
+first = Pool()
+futures = [first.submit(tasks.imports_late, state) for state in (tasks.State.PAID, None, tasks.State.PAID)]
+warned = [(future.result(), "classes of store.parts.kinds" in future.output) for future in futures]
+"""
+    assert copies.call("pool.submit(str, warned)", then=then) == "[(False, True), (False, False), (False, True)]"
 
 
 @pytest.mark.parametrize("options", ["", "initializer=os.getpid"])

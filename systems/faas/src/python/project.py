@@ -85,6 +85,7 @@ class Manifest:
         self.matching: set[str] = set()  # The modules whose files were found to match.
         self.errors: dict[tuple[str, bool], str] = {}  # Why `try_import` has failed.
         self.missing: set[str] = set()  # The packages that this worker lacks.
+        self.copied_classes: set[str] = set()  # The modules of which a task has had copies of classes.
 
     def differs(self, name: str, found: str) -> bool:
         """Whether the client has another version of a module. The hash of a namespace package is empty."""
@@ -170,6 +171,12 @@ class Project:
     def accept(self, name: str) -> None:
         self.accepted[name] = self.manifest.hashes[name]
         self.differing.add(name)
+
+    def check_sent_modules(self) -> None:
+        """Notes the modules whose classes the task had both as copies and from the sources that the client has sent."""
+        for name in self.manifest.copied_classes:
+            if name in self.copied and sent_sources(getattr(sys.modules.get(name), "__spec__", None)):
+                self.doubled.add(name)
 
     def take_warning(self) -> bytes:
         """Returns a line for the output of a task that had `differing` or `doubled` modules."""
@@ -285,6 +292,7 @@ class Project:
                 spec = self.find_package(name.partition(".")[0]) and locate(name)
                 is_barred = has_classes and spec and not sent_sources(spec)
                 self.copied = {**self.copied, name: reason if is_barred else ""}
+        self.manifest.copied_classes.update(classes.split())
         self.check_copies()
         return by_value
 

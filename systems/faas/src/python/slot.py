@@ -214,6 +214,7 @@ class Slot:
         elif ended.outcome == FAILED and any(PROJECT.copied.values()):
             self.retires = True  # A new process notices if the project has been deployed in the meantime.
         PROJECT.has_served = True
+        PROJECT.check_sent_modules()
         if PROJECT.differing or PROJECT.doubled:
             os.write(self.output.file.fd, PROJECT.take_warning())
         if VARIABLES.active:
