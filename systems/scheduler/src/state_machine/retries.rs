@@ -89,11 +89,11 @@ impl Job {
             );
         }
         if runs_once {
-            return self.finish(
-                at,
-                JobState::Lost,
-                &format!("it was interrupted or outlived its node, and is not repeated now: {why}"),
+            let why = format!(
+                "it was interrupted or outlived its node: {why}. If it was killed with the node, it may start again when \
+                 the node is back; otherwise it is not repeated"
             );
+            return self.finish(at, JobState::Lost, &why);
         }
         if self.workers_lost >= ATTEMPTS_MAX {
             let lost = self.workers_lost;
