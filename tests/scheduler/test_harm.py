@@ -1,11 +1,13 @@
 """Tests that hung jobs, restarts and full disks neither stop nor repeat other work, and that each is reported."""
 
 import os
+import signal
 import subprocess
 import time
 
 import pytest
 from dht.disks import memory_disk
+from support.process_tree import children
 from support.processes import stop
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
@@ -255,6 +257,21 @@ def test_a_full_disk_is_reported_and_a_restart_repeats_no_imported_job():
         more_runs()
         assert len(marks(node)) == len(set(marks(node)))
         mail_about(node, "has disk space again")
+
+
+@pytest.mark.root
+def test_a_restarted_node_reports_the_recovery_of_a_disk_that_filled_between_two_samples():
+    with memory_disk("40m") as disk, Single(data=disk / "data") as node:
+        node.apply(imported(node.serve(), f"MAILTO=ann\n{LEAP_DAY} true"))
+        [sensor] = [pid for pid, command in children(node.processes[1].pid) if " sense " in command]
+        os.kill(sensor, signal.SIGKILL)
+        fill(disk, node)
+        mail_about(node, "has a full disk")
+        until((node.data / "disk-full").exists, "the marker")
+        node.kill(1)
+        (disk / "filler").unlink()
+        mail_about(node.serve(), "has disk space again")
+        until(lambda: not (node.data / "disk-full").exists(), "the removal of the marker")
 
 
 @pytest.mark.root

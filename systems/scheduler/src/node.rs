@@ -9,6 +9,7 @@ mod clock;
 mod confined_runs;
 mod crash;
 mod discovery;
+mod disk_marker;
 mod disk_notices;
 mod files;
 mod leases;
@@ -33,6 +34,7 @@ mod waiting;
 mod webhooks;
 
 pub(crate) use confined_runs::CONFINED_RUNS;
+pub(crate) use disk_marker::DISK_MARKER;
 pub(crate) use requests::{ReadKind, RequestOutcome};
 pub(crate) use status::MemberStatus;
 pub(crate) use unlogged_starts::UNLOGGED_STARTS;
@@ -50,6 +52,7 @@ use crate::workspace::Workspaces;
 use confined_runs::ConfinedRuns;
 use consensus::Group;
 use discovery::Discovery;
+use disk_marker::DiskMarker;
 use files::CopyGoal;
 use logs::Logs;
 use machine::{
@@ -103,6 +106,7 @@ pub struct Node {
     pub(crate) confined_runs: ConfinedRuns,
     /// Whether the disk was full when `watch_disk` last examined it.
     reported_disk_low: Option<bool>,
+    pub(crate) disk_marker: DiskMarker,
     pub(crate) chunks: ChunkStore,
     pub(crate) workspaces: Workspaces,
     copy_goal: CopyGoal,
@@ -167,6 +171,7 @@ impl Node {
             unlogged_starts: UnloggedStarts::default(),
             confined_runs: ConfinedRuns::default(),
             reported_disk_low: None,
+            disk_marker: DiskMarker::default(),
             chunks: ChunkStore::new(number, boot_id, settings.data_dir.clone(), config.result_ttl),
             workspaces: Workspaces::new(settings, seed.stream("workspaces")),
             copy_goal: CopyGoal::default(),
@@ -227,6 +232,7 @@ impl Node {
     pub(crate) fn start(&mut self, cx: &mut impl Cx) {
         self.restore_jobs();
         self.unlogged_starts = UnloggedStarts::open(&self.settings, cx);
+        self.disk_marker = DiskMarker::open(&self.settings, cx);
         self.confined_runs = ConfinedRuns::open(&self.settings, cx);
         self.raft.on_start(cx.now());
         self.check_identity();

@@ -5,7 +5,7 @@ use crate::chunks::CHECKS;
 use crate::config::{Config, Settings};
 use crate::download::DOWNLOADS;
 use crate::message::{ArchivedMessage, Cx, Message};
-use crate::node::{ADVANCE, CONFINED_RUNS, CORE, Node, RAFT, TICK, UNLOGGED_STARTS};
+use crate::node::{ADVANCE, CONFINED_RUNS, CORE, DISK_MARKER, Node, RAFT, TICK, UNLOGGED_STARTS};
 use crate::workspace::WORKSPACES;
 use core::marker::PhantomData;
 use machine::{
@@ -210,6 +210,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
             WORKSPACES => node.workspaces.on_work_done(result),
             UNLOGGED_STARTS => node.unlogged_starts.on_work_done(result, cx),
             CONFINED_RUNS => node.confined_runs.on_work_done(result, cx.now()),
+            DISK_MARKER => node.disk_marker.on_work_done(result),
             DOWNLOADS => self.api.downloads.on_work_done(result, &mut self.api.server, cx),
             COMPUTATION => self.api.on_computed(result, node, cx),
             other => unreachable!("unknown work {other:?}"),

@@ -6,7 +6,7 @@ use crate::job::JobId;
 use crate::state_machine::hung::{HungJob, hung_jobs};
 use crate::state_machine::{LEVEL, Operation, Run};
 use core::time::Duration;
-use machine::{Instant, Now};
+use machine::{Context, Instant, Now};
 use std::collections::BTreeSet;
 
 /// A node is reported as lost after this much silence, which is longer than a restart takes.
@@ -114,8 +114,9 @@ impl Node {
     }
 
     /// Reports that this node's disk has filled up or has space again. The notification bypasses the log, which may be on that disk.
-    pub(super) fn watch_disk(&mut self, now: Now) {
+    pub(super) fn watch_disk(&mut self, cx: &mut impl Context) {
         let Some(is_low) = self.is_disk_low() else { return };
+        let Some(is_marked) = self.disk_marker.is_set() else { return };
         // After a restart, the receivers are known only once the log has been applied.
         let is_current = self.store.topics.workers.boot_id(self.me.node.0) == Some(self.boot_id)
             || self.storage.is_full
@@ -129,12 +130,14 @@ impl Node {
         // A disk that is still full after a restart is reported again, because the first notification may have been lost.
         let is_news = match self.reported_disk_low.replace(is_low) {
             Some(reported) => reported != is_low,
-            None => is_low || self.store.topics.workers.is_disk_low(self.me.node.0),
+            None => is_low || is_marked || self.store.topics.workers.is_disk_low(self.me.node.0),
         };
         if is_news {
-            let at_ms = self.cluster_time_ms(now);
+            let at_ms = self.cluster_time_ms(cx.clocks());
             self.webhooks.disk_notices.add(&self.store, &self.me.name, is_low, at_ms);
         }
+        let has_undelivered = self.webhooks.disk_notices.heads().next().is_some();
+        self.disk_marker.store(is_low || has_undelivered, cx);
     }
 
     /// Returns a sentence for each problem of the cluster that this node knows of.

@@ -19,7 +19,7 @@ impl Node {
             return false;
         }
         self.raise_level(cx.now());
-        self.watch_disk(cx.clocks());
+        self.watch_disk(cx);
         self.watch_jobs(cx.clocks());
         self.register_worker(cx.now());
         self.raise_alarms(cx.clocks());
