@@ -116,7 +116,8 @@ class Service:
             return
         pace = [f"--rate={round(share * self.load_per_second)}", f"--connections={round(share * 100)}"]
         times = [f"--duration={seconds}s", f"--timeout={WAIT_SECONDS_MAX}s"]
-        command = map(str, [LOADGEN, "run", *self.load_words(), *pace, *times, "--cores=0", "--json"])
+        # A pinned loadgen spins by default, which would take a whole CPU from the servers.
+        command = map(str, [LOADGEN, "run", *self.load_words(), *pace, *times, "--cores=0", "--spin=0s", "--json"])
         with subprocess.Popen(list(command), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as load:
             yield report
             output, errors = load.communicate()
