@@ -229,3 +229,7 @@ def test_a_capture_of_sidekiq_is_replayed_and_compared(tmp_path):
         for file in (side / "run.json" for side in sides):
             file.write_text(json.dumps(json.loads(file.read_text()) | {"verdict": verdict}))
         assert ("verdict is unreliable" in loadgen("compare", *sides).stdout) == (verdict == "INVALID")
+
+
+def test_selecting_a_database_causes_no_mismatch_of_the_counts(server):
+    assert run(f"{url(server)}/2", "-c", 1, "-n", 20, "--command", "PING")["requests"] == 20

@@ -4,6 +4,7 @@ import contextlib
 import json
 import random
 import re
+import time
 
 import pytest
 import redis
@@ -66,6 +67,8 @@ def scripts_and_transactions(source, digests, _steps):
             first.execute_command(*command.split())
         client(source).rpush("log", "other")
     assert first.blpop("late", 0.01) is None
+    # Redis stamps the captured line after it has started the timeout, so the deadline can appear to be later.
+    time.sleep(0.02)
     second.pipeline().select(0).rpush("late", "stays").execute()
 
 
@@ -135,6 +138,24 @@ def test_a_replay_warns_of_the_writes_that_it_cannot_repeat(tmp_path):
         assert all(reason in warnings for reason in ("skipped FLUSHDB", "SPOP", "skipped lua line")), text
 
 
+def write_capture(folder, lines):
+    capture = folder / "capture.txt"
+    with capture.open("w") as file:
+        for sender, *words in map(str.split, lines.split(";")):
+            print(f"1.0 [0 {sender}]", *map(json.dumps, words), file=file)
+    return capture
+
+
+@pytest.mark.parametrize(
+    "update", ["ZINCRBY z 1 x", "ZADD z INCR -1 x", "ZADD z NX 1 x", "ZADD z GT 1 x", "ZADD z LT 9 y"]
+)
+def test_a_replay_follows_the_scores_to_know_that_a_client_has_blocked(update, tmp_path):
+    lines = f"a ZADD z 5 x 3 y; a {update}; a ZPOPMIN z; a ZREM z x; b BZPOPMIN z 0; a ZADD z 1 w 2 v; b PING"
+    with Redis() as server:
+        loadgen("run", url(server), "--replay", write_capture(tmp_path, lines))
+        assert client(server).zrange("z", 0, -1) == ["v"]
+
+
 READ = "b XREADGROUP GROUP g c BLOCK 0 STREAMS s >"
 
 
@@ -145,6 +166,12 @@ READ = "b XREADGROUP GROUP g c BLOCK 0 STREAMS s >"
         (f"a XADD s 1 f v; a XTRIM s MAXLEN 0; {READ}; a XADD s 2 f v", "blocking command"),
         (f"a XADD s 1 f v; a XGROUP DESTROY s g; a XGROUP CREATE s g $; {READ}; a XADD s 2 f v", "blocking command"),
         (f"a XADD s 1 f v; {READ}; b XDEL s 1; {READ}; b XAUTOCLAIM s g c 0 0", None),
+        (f"a XADD s 1 f v; a XADD s MAXLEN 1 2 f v; {READ}", "blocking command"),
+        (f"a XADD s 1 f v; a XADD s MINID 2 2 f v; {READ}", "blocking command"),
+        (f"a XADD s 1 f v; a XADD s MAXLEN ~ 2 2 f v; {READ}", None),
+        ("a RPUSH p x; a COPY p r; b BLPOP q 0; a LMOVE r q LEFT RIGHT; b PING", "blocking command"),
+        ("a EVAL redis.call('SET','k',redis.call('PTTL','l')) 0; lua PTTL l; lua SET k 5", "time to live"),
+        ("a EVAL redis.call('INCR','k')redis.call('PTTL','k') 0; lua INCR k; lua PTTL k", None),
         ("a XAUTOCLAIM s g c 100 0", "XAUTOCLAIM"),
         ("a RESTORE k 100 payload ABSTTL", "absolute expiry"),
         ("a EVAL redis.call('SET','k',math.random()) 0; lua SET k 0.5", "math.random"),
@@ -153,10 +180,7 @@ READ = "b XREADGROUP GROUP g c BLOCK 0 STREAMS s >"
     ],
 )
 def test_a_replay_warns_only_if_the_capture_does_not_determine_the_data(lines, reason, tmp_path):
-    capture = tmp_path / "capture.txt"
-    with capture.open("w") as file:
-        for sender, *words in map(str.split, lines.split(";")):
-            print(f"1.0 [0 {sender}]", *map(json.dumps, words), file=file)
+    capture = write_capture(tmp_path, lines)
     with Redis() as server:
         client(server).xgroup_create("s", "g", mkstream=True)
         warnings = json.loads(loadgen("run", url(server), "--replay", capture, "--json").stdout).get("warnings")

@@ -33,7 +33,7 @@ impl CounterComparison {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CounterReading {
     requests: u64,
-    /// The number of requests sent to take this reading. The server's counter will include these requests in the next reading, so `compare`
+    /// The number of requests that a reading sends, including its login. The server counts that many between two readings, so `compare`
     /// subtracts them.
     own: u64,
 }
@@ -85,7 +85,8 @@ impl CounterReading {
                 Err(_) => return Ok(None),
             }
         }
-        Ok(Some(Self { requests, own: if only_scripts { 0 } else { load.targets.len() as u64 } }))
+        let own = if only_scripts { 0 } else { load.targets.len() * (load.login.commands().len() + 1) };
+        Ok(Some(Self { requests, own: own as u64 }))
     }
 
     /// Compares the counter's increase during the run with `written`, the number of requests sent. `self` is the

@@ -177,7 +177,7 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) metric: Option<String>,
 
-    /// Request timeout. A request that waits longer counts as an error, and its connection is closed.
+    /// Request timeout. A request that waits longer counts as an error, and its connection or HTTP/2 stream is closed.
     #[arg(long, default_value = "5s", value_parser = units::duration)]
     pub(crate) timeout: Duration,
 

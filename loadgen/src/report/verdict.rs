@@ -80,8 +80,12 @@ impl Verdict {
     /// Judges a run. `busy` is the fraction of the time for which the busiest worker was busy, if known.
     pub(crate) fn of(load: &Load, stats: &Statistics, busy: Option<f64>) -> Self {
         let Some(measured) = stats.measured.filter(|_| stats.answered > 0) else {
-            let why = "nothing was measured: no request succeeded".to_owned();
-            return Self { reasons: vec![(InvalidReason::Unanswered, why)] };
+            let why = if stats.answered == 0 && stats.arrivals().replies > 0 {
+                "no latency was measured: only requests of the warm-up succeeded"
+            } else {
+                "nothing was measured: no request succeeded"
+            };
+            return Self { reasons: vec![(InvalidReason::Unanswered, why.to_owned())] };
         };
         let mut reasons = Vec::new();
         if stats.arrivals().replies == 0 {
@@ -154,7 +158,7 @@ fn changed_figures(load: &Load, stats: &Statistics, stalled: f64) -> Vec<String>
         changed.extend(describe("p50 of the service time", service, by, FIGURES[0].2));
     }
     if load.rate.is_none() && stats.offered.is_none() && stalled > CHANGE_MAX {
-        changed.push(format!("the rate is too low by {:.1} %", stalled * 100.0));
+        changed.push(format!("the rate may be too low by up to {:.1} %", stalled * 100.0));
     }
     changed
 }
@@ -271,7 +275,7 @@ mod tests {
         check(|run| stalled(run, 999), "");
         check(
             |run| stalled(run, 99_000),
-            "machine stalled: loadgen was off the CPU for 100.0 % of the run, so the rate is too low by 100.0 %",
+            "machine stalled: loadgen was off the CPU for 100.0 % of the run, so the rate may be too low by up to 100.0 %",
         );
     }
 
@@ -295,5 +299,10 @@ mod tests {
         check(|run| run.stats.measured = None, "nothing was measured");
         check(|run| run.stats.arrived = Some(Arrivals::default()), "no rate was measured");
         check(|run| run.stats.answered = 0, "nothing was measured");
+        let backlog = |run: &mut Run| {
+            run.stats.answered = 0;
+            run.stats.arrived = Some(Arrivals { replies: 100, bytes: 500 });
+        };
+        check(backlog, "no latency was measured");
     }
 }

@@ -129,7 +129,7 @@ fn a_blocking_command_precedes_the_acknowledgement_of_a_job_from_before_the_capt
 #[test]
 fn commands_with_wrong_arguments_do_not_panic() {
     let names = "BLPOP BLMOVE BRPOPLPUSH BLMPOP ZMPOP LPOP LPUSH LREM LTRIM ZADD ZREM RENAME SORT XREAD XREADGROUP XACK \
-                 XGROUP EVAL EVALSHA FCALL MSET";
+                 XADD XGROUP ZINCRBY EVAL EVALSHA FCALL MSET";
     for name in names.split(' ') {
         for word in
             ["q", "1", "-9223372036854775808", "18446744073709551615", "nan", "GROUP", "BLOCK", "STREAMS"]

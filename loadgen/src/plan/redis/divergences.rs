@@ -1,5 +1,6 @@
 //! Collects the reasons why a replay may leave other data than the captured traffic. The report shows them as warnings.
 
+use super::ordering::READS;
 use super::scripts::{calls_commands, contains};
 use super::words::{has_keyword, is_among, number};
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,11 +64,16 @@ impl Divergences {
                 self.add("the capture has no lua lines, so the writes of a script are unknown");
             }
         }
-        let Some(mut calls) = calls else { return };
-        if let Some(name) =
-            calls.find(|name| is_among(name, "TIME RANDOMKEY SRANDMEMBER HRANDFIELD ZRANDMEMBER"))
-        {
-            self.add(&format!("a script gets another result from {name}"));
+        // Many rate limiters only return the time to live, which changes no data.
+        let mut has_read_ttl = false;
+        for name in calls.into_iter().flatten() {
+            if is_among(name, "TIME RANDOMKEY SRANDMEMBER HRANDFIELD ZRANDMEMBER") {
+                return self.add(&format!("a script gets another result from {name}"));
+            }
+            if has_read_ttl && !is_among(name, READS) {
+                return self.add("a script writes after reading a time to live");
+            }
+            has_read_ttl |= is_among(name, "TTL PTTL HTTL HPTTL EXPIRETIME PEXPIRETIME");
         }
     }
 

@@ -56,19 +56,32 @@ impl Queue {
         (last.max(-1)..length - 1).for_each(|_| _ = self.pop(false));
     }
 
-    /// Applies `ZADD`. Of its options, only `XX` affects the number of members.
+    /// Applies `ZADD` or `ZINCRBY`.
     fn add_members(&mut self, words: &[Vec<u8>]) -> Option<()> {
         let first = (2..words.len()).find(|at| number::<f64>(words, *at).is_some())?;
-        let only_updates = (2..first).any(|at| has_keyword(words, at, "XX"));
+        let [only_adds, only_updates, only_raises, only_lowers, has_incr] = ["NX", "XX", "GT", "LT", "INCR"]
+            .map(|option| (2..first).any(|at| has_keyword(words, at, option)));
+        let increments = has_incr || has_keyword(words, 0, "ZINCRBY");
         for pair in words[first..].chunks(2) {
-            let (score, member) = (number::<f64>(pair, 0)?, hash_of(pair.get(1)?));
-            // The bits of positive floats have the same order as their values.
-            let magnitude = score.abs().to_bits() as i64;
-            if self.remove(member, 0) || !only_updates {
+            let member = hash_of(pair.get(1)?);
+            let old = self.score(member);
+            let score = number::<f64>(pair, 0)? + if increments { old.unwrap_or(0.0) } else { 0.0 };
+            let is_skipped = old.map_or(only_updates, |old| {
+                only_adds || (only_raises && score <= old) || (only_lowers && score >= old)
+            });
+            if !is_skipped {
+                // The bits of positive floats have the same order as their values.
+                let magnitude = score.abs().to_bits() as i64;
+                self.remove(member, 0);
                 self.insert(if score < 0.0 { -magnitude } else { magnitude }, member);
             }
         }
         Some(())
+    }
+
+    fn score(&self, member: u64) -> Option<f64> {
+        let (_, place) = self.by_element.range((member, i64::MIN)..=(member, i64::MAX)).next()?;
+        Some(f64::from_bits(place.unsigned_abs()).copysign(*place as f64))
     }
 }
 
@@ -80,8 +93,20 @@ struct Stream {
 }
 
 impl Stream {
-    fn has_unread(&self) -> bool {
-        self.added > self.read.values().copied().min().unwrap_or(0)
+    /// Returns the number of entries that the slowest group has not read.
+    fn unread(&self) -> u64 {
+        self.added - self.read.values().copied().min().unwrap_or(0)
+    }
+
+    /// Applies `XADD`, and returns whether its options may have trimmed unread entries.
+    fn add(&mut self, words: &[Vec<u8>]) -> bool {
+        self.added += 1;
+        (2..words.len()).any(|at| {
+            // The limit may follow `~` or `=`.
+            let limit = || number::<u64>(words, at + 1).or_else(|| number(words, at + 2));
+            (has_keyword(words, at, "MAXLEN") && limit().is_some_and(|limit| self.unread() > limit))
+                || (has_keyword(words, at, "MINID") && self.unread() > 1)
+        })
     }
 }
 
@@ -185,6 +210,11 @@ impl Queues {
 
     pub(super) fn serve(&mut self, take: &Take) {
         for &key in &take.keys {
+            if let TakeKind::Move { to, .. } = take.kind
+                && self.uncertain.contains(&key)
+            {
+                self.distrust(to);
+            }
             match take.kind {
                 _ if !self.can_serve(take, key) => {}
                 TakeKind::Pop { is_left } => {
@@ -234,9 +264,13 @@ impl Queues {
                     self.streams.remove(&key);
                 }
             }
-            "RENAME" if self.has_elements(key) => *self.fill(key_at(2)?) = self.queues.remove(&key)?,
+            "RENAME" if self.has_elements(key) && !self.uncertain.contains(&key) => {
+                *self.fill(key_at(2)?) = self.queues.remove(&key)?
+            }
             "XADD" => {
-                self.streams.entry(key).or_default().added += 1;
+                if self.streams.entry(key).or_default().add(words) {
+                    self.uncertain.insert(key);
+                }
                 self.filled.push(key);
             }
             "XGROUP" if has_keyword(words, 1, "CREATE") => {
@@ -258,7 +292,9 @@ impl Queues {
             "XGROUP" if has_keyword(words, 1, "SETID") || has_keyword(words, 1, "DESTROY") => {
                 self.distrust(key_at(2)?)
             }
-            "XDEL" | "XTRIM" if self.streams.get(&key).is_some_and(Stream::has_unread) => self.distrust(key),
+            "XDEL" | "XTRIM" if self.streams.get(&key).is_some_and(|stream| stream.unread() > 0) => {
+                self.distrust(key)
+            }
             "RENAME" | "RENAMENX" | "COPY" => {
                 [key, key_at(2)?].into_iter().for_each(|key| self.distrust(key))
             }
