@@ -237,7 +237,7 @@ def test_an_imported_job_that_has_finished_on_a_full_disk_is_not_repeated_after_
 def test_a_full_disk_is_reported_and_a_restart_repeats_no_imported_job():
     def more_runs():
         since = time.strftime("%FT%T", time.gmtime(time.time() + 1))
-        until(lambda: max(marks(node)) > since, "a new run")
+        until(lambda: max(marks(node), default="") > since, "a new run")
 
     with memory_disk("40m") as disk, Single("--drain-timeout=1s", data=disk / "data") as node:
         jobs = imported(node.serve(), f"MAILTO=ann\nCRON_TZ=UTC\n{LEAP_DAY} {HANG}")
@@ -269,7 +269,8 @@ def test_a_restarted_node_reports_the_recovery_of_a_disk_that_filled_between_two
         mail_about(node, "has a full disk")
         until((node.data / "disk-full").exists, "the marker")
         node.kill(1)
-        (disk / "filler").unlink()
+        for path in [disk / "filler", *node.home.glob("sendmail.mail.*")]:
+            path.unlink()
         mail_about(node.serve(), "has disk space again")
         until(lambda: not (node.data / "disk-full").exists(), "the removal of the marker")
 

@@ -7,6 +7,7 @@ from support.process_tree import alive
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
+from scheduler.cluster import LEAP_DAY
 from scheduler.single import SENDMAIL, Single
 from scheduler.webhooks import receiver
 
@@ -20,12 +21,13 @@ AWAIT_GATE = "until test -e gate -o ! -e key; do sleep 0.1; done"
 
 @pytest.fixture
 def node():
-    with Single("--drain-timeout=2s") as single:
+    # A node that stops has about half of this time to store the output of its jobs.
+    with Single("--drain-timeout=6s") as single:
         yield single.serve()
 
 
 def move(node, line, keys=""):
-    node.apply(node.run("import-crontab", "-", text=f"@yearly {line}") + "\n" + keys)
+    node.apply(node.run("import-crontab", "-", text=f"{LEAP_DAY} {line}") + "\n" + keys)
 
 
 def test_a_released_import_outlives_a_crash_and_mails_masked_output(node):
@@ -180,7 +182,7 @@ def test_the_import_warns_of_an_unknown_user(node):
 
 
 def test_a_failure_is_no_problem_while_all_schedules_of_the_job_are_paused(node):
-    node.apply('job.a.command = "false"\nschedule.b.cron = "@yearly"\nschedule.c.cron = "@yearly"')
+    node.apply(f'job.a.command = "false"\nschedule.b.cron = "{LEAP_DAY}"\nschedule.c.cron = "{LEAP_DAY}"')
     node.run("run", "--wait", "a", status=1)
     for action, name, status in [("pause", "b", 1), ("pause", "c", 0), ("resume", "b", 1)]:
         node.run("schedules", action, name)
