@@ -47,6 +47,10 @@ class Figure(NamedTuple):
         spread = f"{self.low:.2f}–{self.high:.2f}" if math.isfinite(self.high) else "one round"
         return f"{self.ratio:.2f} ({spread})"
 
+    def is_loss(self) -> bool:
+        """Whether the whole interval is below 1. `high` is rounded up, so 1.00 stands for a bound above 0.99."""
+        return self.high <= 1 and self.ratio < 1
+
     def overlaps(self, other: "Figure") -> bool:
         return self.low <= other.high and other.low <= self.high
 

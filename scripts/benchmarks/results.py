@@ -270,7 +270,7 @@ def losses(run: Run) -> str:
     """Returns the section with the figures whose whole interval is below 1."""
     text = ""
     for name, result in run.items():
-        lost = [f"{figure} {unit}, {figure.peer}" for unit, figure in result.figures.items() if figure.high < 1]
+        lost = [f"{figure} {unit}, {figure.peer}" for unit, figure in result.figures.items() if figure.is_loss()]
         text += line(f"`{name}`", result.title, "; ".join(lost)) if lost else ""
     header = "| row | load | ratio (95 % interval), best peer |\n|---|---|---|\n"
     return "## Where a peer is better\n\n" + (header + text if text else "No interval lies below 1.\n")
