@@ -1,8 +1,7 @@
 //! Collects the reasons why a replay may leave other data than the captured traffic. The report shows them as warnings.
 
-use super::ordering::READS;
 use super::scripts::{calls_commands, contains};
-use super::words::{has_keyword, is_among, number};
+use super::words::{READS, has_keyword, is_among, number};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
