@@ -10,7 +10,7 @@ pub const WRITE_MAX: usize = 1024 * 1024;
 
 /// An operation for the disk. The bytes and the descriptor that it refers to stay valid until [`completed`](super::Log::completed) is
 /// called, even if the log is moved. The log must not be dropped while an operation is in flight.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub enum Operation<'a> {
     /// Write these bytes at this offset (pwrite).
     Write {
