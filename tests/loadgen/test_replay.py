@@ -156,6 +156,15 @@ def test_a_replay_follows_the_scores_to_know_that_a_client_has_blocked(update, t
         assert client(server).zrange("z", 0, -1) == ["v"]
 
 
+def test_a_replay_orders_equal_scores_by_name(tmp_path):
+    lines = "a ZADD z 1 a{0} 1 b{0}; a ZPOPMIN z; a ZREM z b{0}; b BZPOPMIN z 0; a ZADD z 1 w 2 v; b PING"
+    with Redis() as server:
+        for number in range(8):
+            client(server).flushall()
+            loadgen("run", url(server), "--replay", write_capture(tmp_path, lines.format(number)))
+            assert client(server).zrange("z", 0, -1) == ["v"]
+
+
 READ = "b XREADGROUP GROUP g c BLOCK 0 STREAMS s >"
 
 

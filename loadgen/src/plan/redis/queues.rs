@@ -1,50 +1,57 @@
 //! A model of the lists, sorted sets and streams that a capture writes, which shows whether a blocking command found an element.
 //!
-//! The model begins empty, and holds only hashes of keys and elements.
+//! The model begins empty, and holds only hashes of keys and of list elements.
 
 use super::words::{counted_keys, has_keyword, hash_of, number};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A list or a sorted set. The place of an element is its position or its score.
+/// A list or a sorted set. The place of an element is its position or its score. A member of a sorted set also keeps its
+/// name, which orders equal scores. The name is empty in a list.
 #[derive(Default)]
 struct Queue {
-    by_place: BTreeSet<(i64, u64)>,
-    by_element: BTreeSet<(u64, i64)>,
+    by_place: BTreeSet<(i64, Box<[u8]>, u64)>,
+    by_element: BTreeMap<(u64, i64), Box<[u8]>>,
 }
 
 impl Queue {
-    fn insert(&mut self, place: i64, element: u64) {
-        self.by_place.insert((place, element));
-        self.by_element.insert((element, place));
+    fn insert(&mut self, place: i64, name: &[u8], element: u64) {
+        self.by_place.insert((place, name.into(), element));
+        self.by_element.insert((element, place), name.into());
+    }
+
+    fn remove_at(&mut self, place: i64, element: u64) {
+        if let Some(name) = self.by_element.remove(&(element, place)) {
+            self.by_place.remove(&(place, name, element));
+        }
     }
 
     fn end(&self, is_left: bool) -> Option<(i64, u64)> {
-        if is_left { self.by_place.first().copied() } else { self.by_place.last().copied() }
+        let end = if is_left { self.by_place.first() } else { self.by_place.last() };
+        end.map(|(place, _, element)| (*place, *element))
     }
 
     fn push(&mut self, is_left: bool, element: u64) {
         let step = if is_left { -1 } else { 1 };
-        self.insert(self.end(is_left).map_or(0, |(place, _)| place.saturating_add(step)), element);
+        self.insert(self.end(is_left).map_or(0, |(place, _)| place.saturating_add(step)), &[], element);
     }
 
     fn pop(&mut self, is_left: bool) -> Option<u64> {
         let (place, element) = self.end(is_left)?;
-        self.by_place.remove(&(place, element));
-        self.by_element.remove(&(element, place));
+        self.remove_at(place, element);
         Some(element)
     }
 
     /// Removes occurrences of an element as `LREM` does. Returns whether there were any.
     fn remove(&mut self, element: u64, count: i64) -> bool {
-        let all = self.by_element.range((element, i64::MIN)..=(element, i64::MAX)).map(|(_, place)| *place);
+        let all =
+            self.by_element.range((element, i64::MIN)..=(element, i64::MAX)).map(|((_, place), _)| *place);
         let places: Vec<i64> = match count {
             0 => all.collect(),
             1.. => all.take(count as usize).collect(),
             _ => all.rev().take(count.unsigned_abs() as usize).collect(),
         };
         for place in &places {
-            self.by_place.remove(&(*place, element));
-            self.by_element.remove(&(element, *place));
+            self.remove_at(*place, element);
         }
         !places.is_empty()
     }
@@ -73,14 +80,14 @@ impl Queue {
                 // The bits of positive floats have the same order as their values.
                 let magnitude = score.abs().to_bits() as i64;
                 self.remove(member, 0);
-                self.insert(if score < 0.0 { -magnitude } else { magnitude }, member);
+                self.insert(if score < 0.0 { -magnitude } else { magnitude }, &pair[1], member);
             }
         }
         Some(())
     }
 
     fn score(&self, member: u64) -> Option<f64> {
-        let (_, place) = self.by_element.range((member, i64::MIN)..=(member, i64::MAX)).next()?;
+        let ((_, place), _) = self.by_element.range((member, i64::MIN)..=(member, i64::MAX)).next()?;
         Some(f64::from_bits(place.unsigned_abs()).copysign(*place as f64))
     }
 }
