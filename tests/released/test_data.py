@@ -1,5 +1,6 @@
 """The programs still load all the data and backups of each release, and still accept its options."""
 
+import base64
 import functools
 import json
 import pathlib
@@ -7,10 +8,12 @@ import re
 import subprocess
 import tempfile
 
+import dill
 import pytest
 from support.programs import PROGRAMS
 
 from released.archives import ARCHIVES
+from released.local_paths import local_paths
 from released.programs import recorded, run, title
 
 
@@ -26,6 +29,13 @@ def test_recorded_data_opens_whole(archive):
 
 def test_every_kind_of_archive_is_recorded():
     assert {archive.name.removesuffix(".tar.xz") for archive in recorded("*.tar.xz")} == set(ARCHIVES)
+
+
+@pytest.mark.parametrize("encode", [bytes, base64.b64encode, base64.encodebytes])
+def test_the_writer_finds_a_path_in_pickled_code(encode):
+    for file, is_local in [(__file__, True), ("/var/lib/write.py", True), ("triple.py", False)]:
+        content = b"payload" + encode(dill.dumps(compile("3 * x", file, "eval")))
+        assert bool(local_paths(content)) == is_local, file
 
 
 @functools.cache
