@@ -34,12 +34,14 @@ EDITS = {
         "with ringwise.Client(proxy.url) as client:": "with ringwise.Client(proxy.url, early_ids=True) as client:",
     },
     "6e15616": {},
+    "caf0486a": {},
 }
 # CI runs the tests in which the releases differ, except for one that waits for the grace period of `shutdown`.
 SHORT = {
     "9e792de": "not older",
     "3780d8d": "(test_executor or large_intermediate or an_id_can) and not (older or processes)",
     "6e15616": "(endless or huge or exit_does_not or needs_no_service or id_is_none) and not older",
+    "caf0486a": "(needs_no_service or id_is_none or an_id_can) and not older",
 }
 EXAMPLE_URL = "http://127.0.0.1:8000"
 
