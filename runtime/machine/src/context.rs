@@ -413,6 +413,20 @@ pub trait Context {
     /// durable up to that position.
     fn append_record(&mut self, record: &[u8]) -> LogPosition;
 
+    /// Tries to write the appended records to the page cache now, and returns the position up to which the log survives the end of the
+    /// process. The call blocks for as long as the kernel delays that write.
+    ///
+    /// Records that were written in this way are synced a fraction of a second later. The others become durable as usual, so call this
+    /// method again in later turns.
+    #[doc(hidden)]
+    fn write_log(&mut self) -> LogPosition {
+        LogPosition::default()
+    }
+
+    /// Syncs the records that [`write_log`](Self::write_log) has written, without the usual delay.
+    #[doc(hidden)]
+    fn sync_log(&mut self) {}
+
     /// Returns whether the disk is running out of space, so that the service should begin a snapshot now, even if its own schedule does
     /// not call for one yet. If the service waits, the log may take the space that a snapshot needs. The call is cheap.
     fn is_snapshot_needed(&self) -> bool {

@@ -370,6 +370,14 @@ impl<M: Message> Context for CoreContext<M> {
         self.storage.write_snapshot(part);
     }
 
+    fn write_log(&mut self) -> LogPosition {
+        self.storage.write_log()
+    }
+
+    fn sync_log(&mut self) {
+        self.storage.sync_log();
+    }
+
     fn is_snapshot_needed(&self) -> bool {
         self.storage.is_snapshot_needed()
     }

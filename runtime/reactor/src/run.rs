@@ -315,7 +315,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         files: Files::default(),
         udp: UdpSockets::default(),
         pending_work: 0,
-        storage: Storage::new(start.generations.clone(), start.warn),
+        storage: Storage::new(shard.core, start.generations.clone(), start.warn),
         links: Links::new(start.name, start.cluster, start.warn),
         collections: Collections::default(),
         lifecycle: CoreLifecycle::default(),
@@ -349,7 +349,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         if found.is_torn {
             eprintln!(
                 "{name}: core {} kept {} snapshot parts and {} records, and discarded an unfinished \
-                 write after them that was never acknowledged",
+                 write after them that was never synced",
                 shard.core.0, found.parts, found.records
             );
         }

@@ -1,8 +1,8 @@
 //! The write-ahead log of a core. It holds records, and periodic snapshots that replace the records before them.
 //!
-//! [`Log`] performs no writes itself. It turns the service's requests into write and sync operations, and their results
+//! [`Log`] turns the service's requests into write and sync operations, and their results
 //! into [`StorageEvent`]s. The core's io_uring executes the operations ([`disk_io`]). Tests can supply the results
-//! themselves.
+//! themselves. The only writes that the log performs itself are those of `Context::write_log`.
 //!
 //! The log consists of files called *segments*. A *spare* is a file that has been prepared to become the next segment.
 //! If a write or sync of a segment fails, that segment is abandoned and its last records are rewritten to another
@@ -31,6 +31,7 @@ mod segments;
 mod snapshot;
 mod space;
 pub(crate) mod storage;
+mod sync_times;
 mod watermark;
 mod watermark_writer;
 
@@ -130,6 +131,14 @@ impl Log {
             self.measure_space();
         }
         LogPosition(end)
+    }
+
+    /// Tries to write the appended records to the page cache, and returns the position up to which the log survives a killed process.
+    fn write_to_cache(&mut self) -> LogPosition {
+        if !self.space.holds_records(self.groups.survives_kill(), self.groups.end) {
+            self.groups.write_to_cache(&self.directory);
+        }
+        LogPosition(self.groups.survives_kill())
     }
 
     fn measure_space(&mut self) {
@@ -243,12 +252,14 @@ impl Log {
     fn wants_tick(&self) -> bool {
         self.wants_retry()
             || self.holds_records()
+            || !self.groups.is_idle()
             || self.watermark.as_ref().is_some_and(|writer| writer.is_paused)
     }
 
     /// Does the work that is due every [`RETRY_MS`].
     fn tick(&mut self) {
         self.retry();
+        self.groups.request_sync();
         self.measure_space();
         self.space.tick(self.groups.durable);
         if let Some(writer) = &mut self.watermark {

@@ -12,6 +12,8 @@ pub(crate) const SECTOR: u64 = 512;
 const RECORD_HEADER: u64 = 8;
 /// The limit on buffered snapshot bytes. It is small so that services reach it in tests.
 const SAVING_HIGH: usize = 2048;
+/// As in the reactor, records that begin a new segment must wait for a commit. Segments are small so that this happens in tests.
+const SEGMENT: u64 = 4096;
 
 /// The ways in which [`Simulation::damage_disk`](crate::Simulation::damage_disk) can destroy durable data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +55,8 @@ pub(crate) struct Log {
     durable: LogPosition,
     /// Everything before this position is durable or part of the commit in progress.
     submitted: LogPosition,
+    /// Everything before this position has been written to the page cache, so only a power cut can lose it.
+    cached: LogPosition,
     next: LogPosition,
     /// Whether a commit is in progress. If `lying` is also set, the commit will report success without making anything
     /// durable.
@@ -80,6 +84,13 @@ impl Log {
         self.next.0 += RECORD_HEADER + record.len() as u64;
         self.records.push_back((self.next, record.into()));
         self.next
+    }
+
+    pub(crate) fn write_to_cache(&mut self) -> LogPosition {
+        if !self.failed && !self.reported_full && self.next.0 / SEGMENT == self.claimed.0 / SEGMENT {
+            self.cached = self.next;
+        }
+        self.cached.max(self.claimed)
     }
 
     pub(crate) fn save(&mut self, part: &[u8]) {
@@ -196,7 +207,8 @@ impl Log {
     /// If `power` is set, the crash is a power cut, and each sector that was not yet durable may be lost. Otherwise
     /// only the process dies, and the kernel may still write a prefix of the submitted data. If `unchecked` is set,
     /// recovery ignores checksums and accepts torn records.
-    pub(crate) fn cut(self, power: bool, unchecked: bool, disk: &mut Rng) -> (Self, bool) {
+    pub(crate) fn cut(mut self, power: bool, unchecked: bool, disk: &mut Rng) -> (Self, bool) {
+        self.submitted = self.submitted.max(self.cached);
         let mut records = self.records;
         let mut survives = self.durable;
         if self.submitted > self.durable && power {
@@ -212,7 +224,7 @@ impl Log {
                     .for_each(|(position, record)| zero_lost_sectors(record, *position, self.durable, &lost));
             }
         } else if self.submitted > self.durable {
-            survives = LogPosition(disk.between(self.durable.0, self.submitted.0));
+            survives = LogPosition(disk.between(self.durable.0, self.submitted.0)).max(self.cached);
         }
         let torn = records.iter().any(|(position, _)| *position > survives);
         records.retain(|(position, _)| *position <= survives);

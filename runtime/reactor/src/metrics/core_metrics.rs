@@ -18,6 +18,7 @@ impl<M> CoreContext<M> {
         );
         self.write_link_metrics(into);
         self.budget.write_metrics(into);
+        self.storage.syncs.write_metrics(self.now.at, into);
         self.stall_detector.write_metrics(into);
         self.handshakes.write_metrics(self.shard.core.0 == 0, into);
         if self.shard.core.0 == 0 {

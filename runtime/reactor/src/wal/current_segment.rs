@@ -62,6 +62,11 @@ impl CurrentSegment {
         self.base + self.length.saturating_sub(HEADER as u64)
     }
 
+    /// Returns the file offset of a log position.
+    pub(super) fn offset_of(&self, position: u64) -> u64 {
+        position.saturating_sub(self.base) + HEADER as u64
+    }
+
     pub(super) fn last_block_bytes(&self) -> &[u8] {
         &self.last[self.last.len() - (self.length - self.last_block()) as usize..]
     }
@@ -81,7 +86,7 @@ impl CurrentSegment {
     /// would otherwise rewrite a block that holds part of a record longer than [`KEPT_RECORD_MAX`]. `long_end` is the
     /// position after the last such record.
     pub(super) fn padding_behind_long(&self, end: u64, long_end: u64) -> usize {
-        let offset = |position: u64| position.saturating_sub(self.base) as usize + HEADER;
+        let offset = |position: u64| self.offset_of(position) as usize;
         let in_block = offset(end) % BLOCK;
         let last_block = offset(end) - in_block;
         if in_block == 0 || last_block == 0 || offset(long_end) <= last_block {

@@ -62,6 +62,14 @@ pub(super) struct LogFile {
     pub(super) prewritten: u64,
 }
 
+impl LogFile {
+    /// Makes all further writes go through the page cache. No write may be in flight. If the kernel refuses, `is_direct` stays set.
+    pub(super) fn use_page_cache(&mut self) {
+        // SAFETY: the descriptor is open, and the other arguments are integers. `O_DIRECT` is its only status flag.
+        self.is_direct &= unsafe { libc::fcntl(self.descriptor.as_raw_fd(), libc::F_SETFL, 0) } != 0;
+    }
+}
+
 /// A segment that precedes the current one.
 #[derive(Debug)]
 pub(super) struct Segment {
@@ -261,7 +269,7 @@ pub(super) fn drop_page_cache(directory: &Path) {
         // Skip a file that cannot be opened. Recovery will report that error.
         let Ok(file) = File::open(path) else { continue };
         // Sync first, because only clean pages can be evicted. An error can be ignored, because data that is still
-        // unsynced was never acknowledged.
+        // unsynced was never reported as durable.
         drop(file.sync_data());
         // SAFETY: the descriptor is open, and the other arguments are integers.
         unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };

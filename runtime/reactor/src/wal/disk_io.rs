@@ -4,7 +4,7 @@
 use super::{DiskQueue, Operation, RETRY_MS};
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Tag};
-use crate::timers::RuntimeTimer;
+use crate::timers::{RuntimeTimer, clock};
 use machine::StorageEvent;
 use std::time::Duration;
 
@@ -18,6 +18,9 @@ impl<M> CoreContext<M> {
         }
         let Some(log) = &mut self.storage.log else { return };
         let is_exiting = self.storage.is_exiting;
+        if is_exiting {
+            log.groups.request_sync();
+        }
         for index in 0..self.storage.in_flight.len() {
             let operation = match DiskQueue::ALL.get(index) {
                 _ if self.storage.in_flight[index] => None,
@@ -27,6 +30,9 @@ impl<M> CoreContext<M> {
             };
             let Some(operation) = operation else { continue };
             self.storage.in_flight[index] = true;
+            if index == DiskQueue::Records as usize {
+                self.storage.syncs.begin(&operation, clock::instant());
+            }
             let tag = Tag::new(Op::Disk, index as u32, 0);
             match operation {
                 Operation::Write { fd, offset, bytes, is_synced } => {
@@ -54,6 +60,9 @@ impl<M> CoreContext<M> {
         self.storage.in_flight[index] = false;
         let Some(log) = &mut self.storage.log else { return };
         let Some(queue) = DiskQueue::ALL.get(index) else { return log.watermark_completed(result) };
+        if *queue == DiskQueue::Records {
+            self.storage.syncs.end(self.now.at);
+        }
         let Some(event) = log.completed(*queue, result) else { return };
         if let StorageEvent::SnapshotCommitted(_) = event
             && let Some(generations) = self.storage.generations.take()
@@ -70,6 +79,7 @@ impl<M> CoreContext<M> {
 
     pub(crate) fn retry_disk(&mut self) {
         self.storage.is_retrying = false;
+        self.storage.syncs.warn_if_overdue(self.now.at);
         if let Some(log) = &mut self.storage.log {
             log.tick();
         }

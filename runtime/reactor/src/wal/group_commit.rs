@@ -6,8 +6,12 @@
 //! ([`current_segment`](super::current_segment)). In both cases the segment is abandoned. The failed group, and the durable records that
 //! shared a block with it, are rewritten to another segment. If that fails too, the log fails permanently.
 //!
+//! A service can also have its records written to the [`page_cache`] before their group begins.
+//!
 //! Positions and durability are checked with assertions that stay on in release builds. The assertions depend only on the log's own
 //! bookkeeping, so a damaged file or a failing disk cannot trigger them.
+
+mod page_cache;
 
 use super::aligned_blocks::{AlignedBlocks, BLOCK};
 use super::calls::Call;
@@ -18,6 +22,7 @@ use super::file_names::serial_of;
 use super::operation::{DiskError, Operation, WRITE_MAX, check_sync, check_write};
 use super::segments::Segments;
 use machine::{LogPosition, StorageEvent};
+use page_cache::{Cached, Mode};
 use std::os::fd::AsRawFd;
 
 #[derive(Debug)]
@@ -28,6 +33,9 @@ pub(super) struct GroupCommit {
     /// Whether `pending` contains any of the service's records. When a segment is reopened, the log queues a `Reopened` record of its own,
     /// but that record alone does not trigger a write.
     has_records: bool,
+    mode: Mode,
+    /// The records between `group` and `pending`.
+    cached: Cached,
     group: AlignedBlocks,
     /// The offset in `group` at which the new records begin. The bytes before this offset are either the existing contents of the segment's
     /// last block, or the header of a new segment.
@@ -94,6 +102,8 @@ impl GroupCommit {
             segments,
             pending,
             has_records: false,
+            mode: Mode::Undecided,
+            cached: Cached::default(),
             group: AlignedBlocks::default(),
             old: 0,
             written: 0,
@@ -130,11 +140,16 @@ impl GroupCommit {
 
     pub(super) fn waiting_bytes(&self) -> usize {
         let pending = if self.has_records { self.pending.len() } else { 0 };
-        if self.health == Health::Failed { 0 } else { pending + self.group.len() - self.old }
+        if self.health == Health::Failed {
+            0
+        } else {
+            pending + self.cached.records.len() + self.group.len() - self.old
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.step == Step::Idle && !self.is_in_flight && (!self.has_records || self.health == Health::Failed)
+        let has_work = self.has_records || !self.cached.records.is_empty();
+        self.step == Step::Idle && !self.is_in_flight && (!has_work || self.health == Health::Failed)
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -182,10 +197,14 @@ impl GroupCommit {
             return None;
         }
         if self.step == Step::Idle {
-            if !self.has_records {
+            if !self.has_records && !self.cached.is_sync_due {
                 return None;
             }
-            self.begin_group(directory);
+            if self.cached.records.is_empty() {
+                self.begin_group(directory);
+            } else {
+                self.begin_cached_group();
+            }
         }
         self.is_in_flight = true;
         let file = &self.segments.current.file;
@@ -213,8 +232,7 @@ impl GroupCommit {
             && self.group.whole().len() <= WRITE_MAX
     }
 
-    /// Turns all pending records into the next group, adding notices, padding and a file header as needed.
-    fn begin_group(&mut self, directory: &LogDirectory) {
+    fn append_notices(&mut self) {
         if self.durable > self.noticed {
             self.noticed = self.durable;
             self.append_kind(Kind::Notice, &self.durable.to_le_bytes());
@@ -222,16 +240,36 @@ impl GroupCommit {
         if let Some(serial) = self.replaced.take() {
             self.append_kind(Kind::Notice, &disk_format::replaced(serial));
         }
+    }
+
+    /// Whether the pending records belong in a new segment.
+    fn must_change_segment(&self) -> bool {
         let current = &self.segments.current;
-        let after = current.length + self.pending.len() as u64;
-        let is_over = after > current.file.prewritten && current.length > HEADER as u64;
-        if (is_over || self.wants_new_segment) && current.length > 0 && self.segments.has_spare() {
-            self.change_segment(false);
-        }
+        let is_over = current.offset_of(self.end) > current.file.prewritten && current.length > HEADER as u64;
+        (is_over || self.wants_new_segment) && current.length > 0 && self.segments.has_spare()
+    }
+
+    fn append_padding(&mut self) {
         let padding = self.segments.current.padding_behind_long(self.end, self.long_end);
         if padding > 0 {
             self.append_kind(Kind::Notice, &vec![0; padding - PREFIX]);
         }
+    }
+
+    /// Turns all pending records into the next group, adding notices, padding and a file header as needed.
+    fn begin_group(&mut self, directory: &LogDirectory) {
+        self.append_notices();
+        if self.must_change_segment() {
+            self.change_segment(false);
+        }
+        match self.mode {
+            Mode::Undecided => self.mode = Mode::Direct,
+            Mode::Buffered if self.segments.current.length == 0 => {
+                self.segments.current.file.use_page_cache()
+            }
+            Mode::Buffered | Mode::Direct => {}
+        }
+        self.append_padding();
         self.assert_positions();
         let pending = std::mem::take(&mut self.pending);
         self.fill_group(&pending, directory);
@@ -246,7 +284,7 @@ impl GroupCommit {
     fn assert_positions(&self) {
         let current = &self.segments.current;
         assert_eq!(
-            current.end() + self.pending.len() as u64,
+            current.end() + (self.cached.records.len() + self.pending.len()) as u64,
             self.end,
             "the pending records must extend from the end of the segment to the end of the log"
         );
@@ -261,6 +299,7 @@ impl GroupCommit {
     }
 
     fn fill_group(&mut self, records: &[u8], directory: &LogDirectory) {
+        let promised = self.survives_kill();
         let current = &mut self.segments.current;
         self.group.clear();
         self.written = 0;
@@ -269,7 +308,7 @@ impl GroupCommit {
             current.first_salt = directory.salt();
             current.salt = current.first_salt;
             let header = directory.header(FileKind::Segment, current.base, current.salt, current.number);
-            self.header = (current.base < self.durable).then_some(header);
+            self.header = (current.base < promised).then_some(header);
             self.group.extend(if self.header.is_some() { &[0; HEADER] } else { &header });
         }
         self.old = self.group.len();
@@ -352,7 +391,8 @@ impl GroupCommit {
             DiskError::Full => {
                 if self.step == Step::Sync {
                     // Write the whole group again. The kernel may have dropped the pages that did not fit on the disk,
-                    // and a second sync would not report that.
+                    // and a second sync would not report that. The same holds for the records that were cached during the sync.
+                    self.cached.move_to(&mut self.group);
                     self.step = Step::Write;
                     self.written = 0;
                 }
@@ -375,6 +415,7 @@ impl GroupCommit {
         self.gave_up = true;
         self.replaced = serial_of(&self.segments.current.file.name);
         self.remove_if_nothing_durable(directory);
+        self.cached.move_to(&mut self.group);
         let mut records = self.segments.current.endangered().to_vec();
         records.extend_from_slice(&self.group.bytes()[self.old..]);
         records.append(&mut self.pending);
@@ -405,6 +446,7 @@ impl GroupCommit {
         }
         self.health = Health::Failed;
         self.pending = Vec::new();
+        self.cached.records = Vec::new();
         self.has_records = false;
         self.old = 0;
         if !self.is_in_flight {

@@ -1,8 +1,10 @@
 //! The service's interface to its core's log. The log exists only if the program has a data directory.
 
 use super::generations::Generations;
+use super::sync_times::SyncTimes;
 use super::{DiskQueue, Log, disk_format};
 use crate::missing_settings::no_data;
+use crate::timers::clock;
 use machine::{CoreId, LogPosition, StorageEvent};
 use std::sync::Arc;
 
@@ -21,6 +23,7 @@ pub(crate) struct Storage {
     /// For each [`DiskQueue`] and then for the watermark, whether one of its operations is in flight.
     pub(super) in_flight: [bool; DiskQueue::ALL.len() + 1],
     pub(super) is_exiting: bool,
+    pub(crate) syncs: SyncTimes,
     /// The bytes of records appended since the last `DiskFull` event.
     appended_while_full: usize,
     /// Whether the timer for `Log::tick` is running.
@@ -40,11 +43,12 @@ pub(crate) struct Storage {
 
 impl Storage {
     /// Creates the storage without a log. `open` adds the log after recovery. `warn` is called when the disk is full or fails.
-    pub(crate) fn new(generations: Option<Arc<Generations>>, warn: fn(&str)) -> Self {
+    pub(crate) fn new(core: CoreId, generations: Option<Arc<Generations>>, warn: fn(&str)) -> Self {
         Self {
             log: None,
             in_flight: [false; _],
             is_exiting: false,
+            syncs: SyncTimes::new(core, warn),
             appended_while_full: 0,
             is_retrying: false,
             has_refused: false,
@@ -70,6 +74,19 @@ impl Storage {
             self.appended_while_full += disk_format::PREFIX + record.len();
         }
         self.log.as_mut().map_or_else(LogPosition::default, |log| log.append(record))
+    }
+
+    pub(crate) fn write_log(&mut self) -> LogPosition {
+        let began = clock::instant();
+        let position = self.log.as_mut().map_or_else(LogPosition::default, Log::write_to_cache);
+        self.syncs.count_if_slow(began, clock::instant());
+        position
+    }
+
+    pub(crate) fn sync_log(&mut self) {
+        if let Some(log) = &mut self.log {
+            log.groups.request_sync();
+        }
     }
 
     pub(crate) fn write_snapshot(&mut self, part: &[u8]) {

@@ -2,6 +2,7 @@
 
 mod failed_writes;
 mod full_and_failing_disks;
+mod page_cache;
 mod power_cuts;
 mod recovery;
 mod short_logs;

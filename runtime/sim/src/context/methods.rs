@@ -320,6 +320,13 @@ impl<M: Message> Context for SimContext<M> {
         self.log.append(record)
     }
 
+    fn write_log(&mut self) -> LogPosition {
+        self.log.write_to_cache()
+    }
+
+    // The simulated disk never delays the start of a commit.
+    fn sync_log(&mut self) {}
+
     fn is_snapshot_needed(&self) -> bool {
         self.log.needs_snapshot
     }
