@@ -152,6 +152,7 @@ impl<S: 'static, T: Storage> Calls<S, T> {
                 storage.start(caller, access, cx);
                 return None;
             }
+            (Job::Data(Access::CheckDisk), None) => return Some(Ok(Box::new(false))),
             (Job::Data(_), None) => {
                 return Some(Err("a table needs a data directory: set one with `Runtime::data`".into()));
             }

@@ -6,6 +6,7 @@ use super::error::HttpError;
 use super::handle::Core;
 use super::request::Request;
 use super::response::Response;
+use super::storage::Access;
 use std::time::Duration;
 
 /// The longest wait for the cluster. It covers a usual failover.
@@ -13,8 +14,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<S: 'static> App<S> {
     /// Adds two [routes](Self::route) for probes. `/healthz` returns status 200 while the process serves requests. `/readyz` returns 200 if
-    /// the tables can be read, and otherwise 503 with the reason: a restore or a migration is running, the data needs a newer program, or
-    /// the node has not reached a majority within 1 s.
+    /// the tables can be used, and otherwise 503 with the reason: a restore or a migration is running, the data needs a newer program, the
+    /// disk is full, or the node has not reached a majority within 1 s.
     ///
     /// These routes take precedence over all others, such as `/{name}`.
     pub fn health_routes(mut self) -> Self {
@@ -30,6 +31,12 @@ impl<S: 'static> App<S> {
 async fn readiness<S: 'static>(_: Request, core: Core<S>) -> Result<Response, HttpError> {
     if !core.has_open_tables() {
         return Err(HttpError::new(503, "the tables are not ready yet"));
+    }
+    // Each core has its own log.
+    for owner in core.shard().all_cores() {
+        if core.access::<bool>(owner, Access::CheckDisk).await? {
+            return Err(HttpError::new(503, "the disk is full"));
+        }
     }
     if core.data().is_replicated {
         let read = core.timeout(PROBE_TIMEOUT, probe(&core)).await;

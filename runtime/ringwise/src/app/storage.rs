@@ -45,6 +45,8 @@ pub(super) enum Access {
     Watch(Vec<u8>, u64),
     /// Completes the matching `Watch`, if it is still waiting.
     Unwatch(Vec<u8>, u64),
+    /// Returns a `bool`: whether this core refuses writes because the disk is full.
+    CheckDisk,
 }
 
 /// The keys that a closure may read.

@@ -195,6 +195,9 @@ impl Storage for Cluster {
             Access::Write(_, body) => self.submitter.push(Waiting::new(caller, body, cx.now())),
             Access::Watch(prefix, id) => return self.watchers.add(prefix, id, caller),
             Access::Unwatch(prefix, id) => return self.watchers.cancel(&prefix, id, caller),
+            Access::CheckDisk => {
+                return self.finished.push_back((caller, Ok(Box::new(self.replica.is_disk_full()))));
+            }
         }
         cx.set_timer(TIMER, Duration::ZERO);
     }

@@ -62,6 +62,7 @@ impl Storage for Local {
             Access::Read(scope, body) | Access::Write(scope, body) => self.run(caller, &scope, body, cx),
             Access::Watch(prefix, id) => self.watchers.add(prefix, id, caller),
             Access::Unwatch(prefix, id) => self.watchers.cancel(&prefix, id, caller),
+            Access::CheckDisk => self.finished.push_back((caller, Ok(Box::new(self.map.is_disk_full())))),
         }
     }
 

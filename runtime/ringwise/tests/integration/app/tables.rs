@@ -115,7 +115,7 @@ fn list_pages_through_one_table_in_key_order() {
 
 #[test]
 fn full_disk_refuses_writes_and_serves_reads_of_durable_data() {
-    sim::seeds(5).run(app().listen("localhost:80"), |sim: &mut Sim| {
+    sim::seeds(5).run(app().health_routes().listen("localhost:80"), |sim: &mut Sim| {
         send(sim, ClientRequest::post("/a"));
         sim.fill_disk(NodeId(0));
         let waiting = sim.start_http(ClientRequest::post("/b"));
@@ -125,8 +125,12 @@ fn full_disk_refuses_writes_and_serves_reads_of_durable_data() {
         assert_eq!(get(sim, "/b"), "507 the disk is full");
         assert_eq!(get(sim, "/a"), "200 1");
         assert_eq!(get(sim, "/?prefix=/a"), r#"200 [["/a",1]]"#);
+        assert_eq!(get(sim, "/readyz"), "503 the disk is full");
+        assert!(get(sim, "/healthz").starts_with("200"));
         sim.free_disk(NodeId(0));
         assert_eq!(sim.wait_http(waiting).unwrap().text(), "1");
+        sim.run_for(Duration::from_secs(1));
+        assert!(get(sim, "/readyz").starts_with("200"));
     });
 }
 

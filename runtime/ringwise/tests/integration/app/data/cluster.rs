@@ -160,7 +160,7 @@ fn watch_on_an_isolated_node_ends_with_an_error() {
 
 #[test]
 fn follower_with_a_full_disk_refuses_writes_and_delays_no_other_node() {
-    simulate(app(), |sim| {
+    simulate(app().health_routes(), |sim| {
         let [leader, _, full] = settle(sim);
         sim.fill_disk(full);
         let early = sim.start_http_at(full, 0, ClientRequest::post("/numbers/early"));
@@ -169,6 +169,7 @@ fn follower_with_a_full_disk_refuses_writes_and_delays_no_other_node() {
         (0..50).for_each(|_| assert_eq!(ask(sim, leader, increment()).0, 200));
         assert!(sim.now().since(start) < Duration::from_secs(1));
         assert_eq!(ask(sim, full, increment()).0, 507);
+        assert_eq!(ask(sim, full, ClientRequest::get("/readyz")).0, 503);
         sim.free_disk(full);
         assert_eq!(sim.wait_http(early).unwrap().status, 200);
     });
