@@ -21,7 +21,7 @@ IO_THREADS = " with I/O threads"
 ONE_CORE = " on one core"
 IO_THREADS_MAX = 8
 PAGE = "x" * 1000
-APPENDFSYNC = {"batch": "everysec", "sync": "always"}
+APPENDFSYNC = {"batch": "everysec", "write": "everysec", "sync": "always"}
 NGINX = """daemon off; pid nginx.pid; error_log stderr; worker_processes {workers};
 events {{ worker_connections {connections}; }}
 http {{

@@ -4,6 +4,8 @@ A test uses the fixture `server`, or says `with Server() as server:`, and connec
 the end, the process gets SIGTERM, and must exit with status 0.
 """
 
+import contextlib
+import http.client
 import subprocess
 
 from support.ports import address, addresses
@@ -45,6 +47,14 @@ class Server:
         with self.process.stdout:
             self.process.kill()
             self.process.wait(WAIT_SECONDS_MAX)
+
+    def get(self, path):
+        """Returns the status and the text of a page on the metrics port."""
+        connection = http.client.HTTPConnection(self.keys["metrics"], timeout=WAIT_SECONDS_MAX)
+        with contextlib.closing(connection):
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
 
     def log(self):
         return self.process.logged()

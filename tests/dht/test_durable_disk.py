@@ -4,10 +4,12 @@ heals when there is room, and that what was acknowledged is there afterwards.
 Mounts a tmpfs and an ext4 on a loop device, and so needs root, without which it is skipped, and mount.
 """
 
+import re
 import shutil
 import subprocess
 
 import pytest
+import redis
 
 from dht.disks import command, loop_disk, memory_disk
 from dht.server import Server
@@ -54,7 +56,12 @@ def kept(client, name, count):
         assert client.ask("GET", f"{name}{number}") == VALUE, f"{name}{number} was acknowledged and is gone"
 
 
-@pytest.mark.parametrize("durability", ["sync", "batch"])
+def health(server):
+    """Returns the first word of the reply to PING, and the statuses of /readyz and /healthz."""
+    return said(Client(server.resp), "PING").split()[0], server.get("/readyz")[0], server.get("/healthz")[0]
+
+
+@pytest.mark.parametrize("durability", ["sync", "write", "batch"])
 def test_a_full_disk_refuses_writes_answers_reads_and_heals(durability):
     with memory_disk("24m") as place:
         options = ["--data", str(place / "data"), "--durability", durability]
@@ -71,7 +78,9 @@ def test_a_full_disk_refuses_writes_answers_reads_and_heals(durability):
             told = client.ask("INFO", "persistence").decode()
             assert "aof_last_write_status:err" in told, told
             assert said(client, "SAVE").startswith("MISCONF"), "there is no room for a snapshot either"
+            assert health(server) == ("MISCONF", 503, 200)
             ballast.unlink()
+            until(lambda: health(server) == ("PONG", 200, 200), "the probes to pass without a further write")
             until(lambda: client.ask("SET", "after", "1") == b"OK", "a write")
             until(lambda: b"aof_last_write_status:ok" in client.ask("INFO", "persistence"), "the status")
         with Server(*options) as server:
@@ -97,6 +106,7 @@ def test_a_snapshot_without_room_is_given_up_and_the_log_goes_on():
             told = client.ask("INFO", "persistence").decode()
             assert "rdb_last_bgsave_status:err" in told, told
             assert client.ask("SET", "more", "1") == b"OK", "the log has room"
+            assert health(server) == ("PONG", 200, 200)
             ballast.unlink()
             assert client.ask("SAVE") == b"OK"
         with Server(*options) as server:
@@ -105,13 +115,16 @@ def test_a_snapshot_without_room_is_given_up_and_the_log_goes_on():
             assert client.ask("GET", "more") == b"1"
 
 
-def test_a_disk_that_turns_read_only_refuses_writes_for_good_and_reads_go_on():
+@pytest.mark.parametrize(("durability", "exit_status"), [("sync", 0), ("write", 6)])
+def test_a_disk_that_turns_read_only_refuses_writes_for_good_and_reads_go_on(durability, exit_status):
     with loop_disk(64) as (place, device):
-        options = ["--data", str(place / "data"), "--durability", "sync", "--log-segment", "1mb"]
-        with Server(*options) as server:
+        options = ["--data", str(place / "data"), "--durability", durability, "--log-segment", "1mb"]
+        server = Server(*options).start()
+        with server.process.stdout:
             client = Client(server.resp)
             for number in range(50):
                 client.ask("SET", f"key{number}", VALUE)
+            assert client.ask("WAITAOF", "1", "0", "0") == [1, 0]
             # What the kernel does when the disk fails under its journal.
             command("mount", "-o", "remount,abort", str(place))
             refusal = until(lambda: isinstance(answer := client.ask("SET", "late", VALUE), Error) and answer, "a refusal")
@@ -119,12 +132,38 @@ def test_a_disk_that_turns_read_only_refuses_writes_for_good_and_reads_go_on():
             assert client.ask("GET", "key7") == VALUE, "reads go on"
             assert isinstance(client.ask("SET", "late", "1"), Error), "it stays so"
             assert isinstance(client.ask("SAVE"), Error)
+            assert health(server) == ("MISCONF", 503, 503)
+            assert "key49" in command(str(DHT), "export", server.keys["resp"]), "the data can be rescued"
+            server.process.terminate()
+            assert server.process.wait(WAIT_SECONDS_MAX) == exit_status
         command("umount", str(place))
         command("mount", device, str(place))
         with Server(*options) as server:
             client = Client(server.resp)
             kept(client, "key", 50)
             assert client.ask("SET", "late", "1") == b"OK"
+
+
+def test_a_frozen_disk_is_reported_and_delays_only_writes():
+    with loop_disk(64) as (place, _), Server("--data", place / "data", "--log-segment", "1mb") as server:
+        reader, writer = redis.Redis(*server.resp), Wire(server.resp)
+        # A core creates its files itself, so it would block if it still had to prepare the spare segment.
+        until(lambda: len(list((place / "data").rglob("core-0-*.log"))) == 2, "the spare segment")
+        command("fsfreeze", "--freeze", str(place))
+        try:
+            reader.set("key", "early")
+            until(lambda: reader.info("persistence")["log_current_sync_us"] > 2_500_000, "a long sync")
+            writer.send(b"SET key late\r\n")
+            until(lambda: "the disk is slow" in server.log(), "a warning")
+            assert reader.info("persistence")["log_slow_syncs"] == 1
+            assert re.search(r"^reactor_log_current_sync_us\S* [1-9]", server.get("/metrics")[1], re.MULTILINE)
+            assert health(server) == ("PONG", 200, 200)
+            assert reader.get("key") == b"early"
+        finally:
+            command("fsfreeze", "--unfreeze", str(place))
+        assert decoded(writer.reply()) == b"OK"
+        until(lambda: reader.info("persistence")["log_current_sync_us"] == 0, "the end of the sync")
+        assert server.log().count("the disk is slow") == 1
 
 
 def test_a_start_on_a_read_only_disk_says_so():

@@ -178,6 +178,10 @@ SETUPS = [
         Row("dht-log-set", "SET", sets),
         Row("dht-log-set16", "SET, depth 16", partial(sets, depth=16)),
     ]),
+    Setup("with a log", STORES, partial(store, durability="write"), [
+        Row("dht-appendonly-set", "SET, write before each reply", sets),
+        Row("dht-appendonly-single", "SET, write before each reply, 1 connection", partial(sets, connections=1)),
+    ]),
     Setup("with a log", THREADED_STORES, partial(store, durability="sync"), [
         Row("dht-sync-set", "SET, fsync before each reply", sets),
     ]),

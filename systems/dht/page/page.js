@@ -69,6 +69,12 @@ function describeArrangement({ active_cores, data_cores, changes, reason }, core
   return changes === 0 ? state : `${state} Changes since startup: ${kit.whole(changes)}. Reason for the last: ${REASONS[reason] ?? reason}.`;
 }
 
+function showSyncs({ slow, last_us, current_us }) {
+  const longer = Math.max(last_us, current_us);
+  kit.say("sync", longer > 0 ? kit.micros(longer) : "–");
+  kit.say("sync-more", `${current_us > last_us ? "in progress, " : ""}${kit.whole(slow)} slow since startup`);
+}
+
 function tell(told) {
   const at_ms = told.at_ms;
   const rows = told.cores.map((core, index) => row_of(core, index, at_ms));
@@ -89,6 +95,7 @@ function tell(told) {
   const most = (of) => Math.max(...rows.map(of));
   kit.say("hop", kit.micros(most((row) => row.hop_p99_us)));
   kit.say("hop-more", `p50 ${kit.micros(most((row) => row.hop_p50_us))}, longest event ${kit.micros(most((row) => row.longest_us))}`);
+  showSyncs(told.syncs);
   lines.push(at_ms, Object.fromEntries(rows.map((row) => [`core ${row.core}`, row.rate])));
   const owned = sum((row) => row.slots);
   slots.tell(

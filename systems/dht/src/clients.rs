@@ -19,6 +19,7 @@ mod relaying;
 mod reply_order;
 pub(crate) mod session;
 mod sessions;
+mod slow_disk;
 mod slow_readers;
 mod streamed_reply;
 mod subscribers;
@@ -28,7 +29,7 @@ mod waits;
 
 use crate::arrangement::Arrangement;
 use crate::execution::transaction::WatchedKeys;
-use crate::message::{ClientLoad, DhtContext};
+use crate::message::{ClientLoad, DhtContext, LogState};
 use crate::stats::core_stats::CoreStats;
 use crate::timer::Timer;
 use client_info::{ClientInfo, Purpose};
@@ -47,6 +48,7 @@ use reply_order::ReplyWriter;
 use session::Session;
 use sessions::Sessions;
 use state::table::Object;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tracking::Tracking;
@@ -94,7 +96,9 @@ pub(crate) struct Clients {
     /// The output buffer of a connection to another node is full. While this is set, no framed text requests are read, because they might
     /// have to be forwarded.
     pub(crate) is_forwarding_blocked: bool,
-    is_log_congested: bool,
+    log_state: LogState,
+    /// The clients whose next request is a write that waits for the disk to catch up.
+    delayed_writers: BTreeSet<ConnId>,
     pub(crate) pause: Option<Pause>,
     /// If this is set, a client's next request is read only after its previous request has been answered.
     pub(crate) is_order_strict: bool,
@@ -119,7 +123,8 @@ impl Clients {
             accepted: 0,
             shutdown_requested_by: Vec::new(),
             is_forwarding_blocked: false,
-            is_log_congested: false,
+            log_state: LogState::Open,
+            delayed_writers: BTreeSet::new(),
             pause: None,
             is_order_strict: false,
             next_turn: Vec::new(),
@@ -239,7 +244,7 @@ impl Clients {
     /// other nodes, because two nodes could deadlock.
     #[inline]
     fn is_held_up(&self, session: &Session) -> bool {
-        self.is_log_congested
+        (self.log_state != LogState::Open && self.waits_for_log(session))
             || (self.is_order_strict && session.is_pipelining())
             || (self.is_forwarding_blocked && session.is_framed() && !session.peer.is_static_node)
     }
@@ -345,13 +350,6 @@ impl Clients {
     #[inline]
     pub(crate) fn take_unused_copy(&mut self) -> Option<Box<dyn Object>> {
         self.sessions.unused_copies.pop()
-    }
-
-    /// Stops or resumes reading. No request is read while the log has too much unwritten data.
-    pub(crate) fn set_log_congested(&mut self, is_congested: bool, cx: &mut impl Context) {
-        if core::mem::replace(&mut self.is_log_congested, is_congested) && !is_congested {
-            self.resume_all(cx);
-        }
     }
 
     /// Resumes a paused client, unless it is still blocked.

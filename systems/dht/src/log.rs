@@ -16,6 +16,7 @@ pub(crate) mod recovery;
 pub(crate) mod replicated;
 pub(crate) mod sequencer;
 pub(crate) mod snapshots;
+mod unwritten;
 
 use machine::CoreId;
 

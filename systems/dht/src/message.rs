@@ -124,6 +124,10 @@ pub enum ToSequencer {
 pub enum FromSequencer {
     /// The receiver's batches of effects up to this number are durable.
     Durable(u64),
+    /// With `write` durability, the receiver's batches up to this number are in the page cache, so their replies may be sent.
+    Written(u64),
+    /// `write` durability is in effect: the sequencer sends `Written` for all further batches.
+    HoldReplies,
     State(LogState),
     SnapshotRequested {
         waiter: u64,
@@ -198,6 +202,8 @@ pub enum ToReplica {
 pub enum LogState {
     #[default]
     Open,
+    /// Acknowledged writes have been waiting for the disk for seconds. Further writes wait, and reads go on.
+    Behind,
     /// So much data is waiting for the disk that no core reads further requests.
     Congested,
     /// Writes get this error, and reads go on.

@@ -397,13 +397,15 @@ impl DhtCore {
                     // It is unknown whether the writes of these clients will be committed.
                     clients.close_matching(Session::awaits_replies, cx);
                 }
-                clients.set_log_congested(state == LogState::Congested, cx);
+                clients.set_log_state(state, cx);
             }
             ArchivedFromSequencer::SnapshotRequested { waiter, outcome } => {
                 self.snapshots.on_requested(waiter.into(), unarchive(outcome), clients, cx)
             }
             ArchivedFromSequencer::BeginSnapshot { .. }
             | ArchivedFromSequencer::SnapshotCredit(_)
+            | ArchivedFromSequencer::Written(_)
+            | ArchivedFromSequencer::HoldReplies
             | ArchivedFromSequencer::BeginCheck(_) => {}
             ArchivedFromSequencer::SnapshotEnded { error, took_ms, .. } => {
                 self.snapshots.on_ended(unarchive(error), took_ms.into(), clients, &node.config, cx);

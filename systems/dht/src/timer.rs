@@ -12,7 +12,7 @@ pub(crate) enum Timer {
     IdleClients,
     /// Resumes clients that had used up their share of a turn.
     NextTurn,
-    /// Appends the buffered effects to the log under `--durability batch`.
+    /// Appends the buffered effects to the log under `--durability batch`, and checks whether the disk has fallen behind.
     Log,
     /// Resumes commands that were paused because a turn had produced too many effects.
     Resume,

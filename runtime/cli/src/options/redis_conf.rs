@@ -254,7 +254,7 @@ impl Persistence {
         let get = |name| value_of(settings, name).map(str::to_ascii_lowercase);
         let durability = match get("appendfsync").as_deref() {
             Some("always") => Some("sync"),
-            Some("everysec" | "no") => Some("batch"),
+            Some("everysec" | "no") => Some("write"),
             Some(_) => return Err("appendfsync must be always, everysec or no".to_owned()),
             None => None,
         };
@@ -270,7 +270,7 @@ impl Persistence {
         };
         let mut at_shutdown = ["shutdown-on-sigterm", "shutdown-on-sigint"].into_iter().filter_map(get);
         Ok(match save {
-            _ if appends => Self::Log(durability.unwrap_or("batch")),
+            _ if appends => Self::Log(durability.unwrap_or("write")),
             _ if !numbers.is_empty() => Self::Snapshots,
             Some(_) if at_shutdown.any(|flags| forces_save(&flags)) => Self::AtShutdown,
             Some(_) => Self::Nothing,

@@ -40,7 +40,7 @@ use cli::process::logs::{self, Level};
 use cli::security::auth;
 use dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits, Spread};
 use exchange::import::first_start::RedisFiles;
-use limits::{LimitOptions, PolicyOption};
+use limits::{LimitOptions, Refinements};
 pub(crate) use listeners::FRAME_PORT;
 use listeners::PortOptions;
 use loading::Loading;
@@ -106,9 +106,9 @@ struct Serve {
     cluster: static_nodes::Options,
     #[command(flatten)]
     replication: ReplicationOptions,
-    // This field must precede `limits`, whose parser removes the value that both read.
+    // This field must precede `limits`, whose parser removes the values that both read.
     #[command(flatten)]
-    policy: PolicyOption,
+    refinements: Refinements,
     #[command(flatten)]
     limits: LimitOptions,
     #[command(flatten)]
@@ -194,7 +194,7 @@ impl Serve {
                 Some(weaker) => {
                     return Err(ExitError::misuse(format!(
                         "{WHY}: leave out --durability {}",
-                        weaker.name()
+                        if self.refinements.writes_before_reply { "write" } else { weaker.name() }
                     )));
                 }
             }
@@ -205,7 +205,8 @@ impl Serve {
             (None, Some(_)) => Ok(Durability::Batch),
             (None, None) => Ok(Durability::Memory),
             (Some(Durability::Batch | Durability::Sync), None) => Err(ExitError::misuse(
-                "--durability batch and sync need a data directory: set one with --data DIR".to_owned(),
+                "--durability write, batch and sync need a data directory: set one with --data DIR"
+                    .to_owned(),
             )),
         }
     }
@@ -246,7 +247,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let users = args.limits.users()?;
     let mut settings = args.acl.settings(args.redis.settings());
     settings.replica_of = args.replica_of.settings()?;
-    settings.weighs_accesses = args.policy.0.weighs_accesses;
+    settings.weighs_accesses = args.refinements.policy.weighs_accesses;
+    settings.writes_before_reply = args.refinements.writes_before_reply;
     let acl = args.acl.access_control(&args.limits, &users, &settings)?;
     let mut common = args.common.clone();
     if args.ports.as_redis_server && args.ports.has_tcp() && acl.is_open() {

@@ -57,7 +57,7 @@ pub struct LimitOptions {
     /// minute, unless they occurred because the CPU was running another process
     #[arg(long, alias = "stall", env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = cli::options::values::span)]
     pub stall_threshold: Duration,
-    /// When writes are saved to disk, which determines how many a crash or a power failure can lose; batch and sync require --data
+    /// When writes are saved to disk, which determines how many a crash or a power failure can lose; all but memory require --data
     /// [default: sync with --key-file, batch with --data, otherwise memory]
     #[arg(long, env = "RINGWISE_DURABILITY", value_parser = one_of(DURABILITIES))]
     pub durability: Option<Durability>,
@@ -96,6 +96,11 @@ const ANNOUNCED: &[(&str, &str, Announce)] = &[
 const DURABILITIES: &[(&str, &str, Durability)] = &[
     ("memory", "With --data, only SAVE, BGSAVE and a graceful shutdown save the data", Durability::Memory),
     ("batch", "A crash can lose the last 10 ms of writes, plus any being synced", Durability::Batch),
+    (
+        "write",
+        "A killed process loses nothing; a power failure can lose the last 250 ms, plus any being synced",
+        Durability::Batch,
+    ),
     ("sync", "Every write is on disk before it is acknowledged", Durability::Sync),
 ];
 
@@ -175,14 +180,20 @@ impl LimitOptions {
     }
 }
 
-/// The whole value of `--max-memory-policy`. The released field [`LimitOptions::max_memory_policy`] can hold only its base.
+/// The parts of `--max-memory-policy` and `--durability` that the released fields of [`LimitOptions`] cannot hold.
 #[derive(Clone, Debug)]
-pub(super) struct PolicyOption(pub(super) PolicyChoice);
+pub(super) struct Refinements {
+    pub(super) policy: PolicyChoice,
+    pub(super) writes_before_reply: bool,
+}
 
-impl FromArgMatches for PolicyOption {
+impl FromArgMatches for Refinements {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let name = matches.get_raw("max_memory_policy").and_then(|mut values| values.next_back()?.to_str());
-        Ok(Self(name.and_then(PolicyChoice::named).unwrap_or_default()))
+        let value = |option| matches.get_raw(option).and_then(|mut values| values.next_back()?.to_str());
+        Ok(Self {
+            policy: value("max_memory_policy").and_then(PolicyChoice::named).unwrap_or_default(),
+            writes_before_reply: value("durability").is_some_and(|name| name.eq_ignore_ascii_case("write")),
+        })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -190,7 +201,7 @@ impl FromArgMatches for PolicyOption {
     }
 }
 
-impl Args for PolicyOption {
+impl Args for Refinements {
     fn augment_args(command: Command) -> Command {
         command
     }

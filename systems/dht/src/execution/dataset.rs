@@ -57,6 +57,11 @@ impl Dataset {
         }
     }
 
+    /// Makes replies wait for the log, as `write` durability requires.
+    pub(crate) fn hold_replies(&mut self) {
+        self.journal.hold_replies();
+    }
+
     #[inline]
     pub(super) fn now(&self) -> WallTime {
         self.clock.now()

@@ -1,5 +1,5 @@
-//! This core's side of the log. The core sends the effects of each turn to the sequencer as one batch. With `sync` durability, it also
-//! holds back each reply until the changes that the reply depends on are durable.
+//! This core's side of the log. The core sends the effects of each turn to the sequencer as one batch. With `sync` or `write` durability,
+//! it also holds back each reply until the changes that the reply depends on are durable.
 
 use crate::execution::dataset::Dataset;
 use crate::execution::outbox::{Outbox, Shipment};
@@ -38,6 +38,11 @@ impl CoreLog {
     #[inline]
     pub(super) fn refusal(&self) -> Option<StorageError> {
         if let LogState::Refusing(error) = self.state { Some(error) } else { None }
+    }
+
+    /// Returns the error that writes get, if its cause is the disk.
+    pub(crate) fn disk_error(&self) -> Option<StorageError> {
+        self.refusal().filter(|error| *error != StorageError::NotLeader)
     }
 
     /// Returns the buffer in which replies for the clients of core `home` wait until all effects in `journal` are durable.
@@ -88,7 +93,7 @@ impl CoreLog {
 
     pub(super) fn report(&self, stats: &mut CoreStats) {
         stats.log_held = self.held.iter().map(|held| replies::entries(&held.replies).count() as u64).sum();
-        stats.is_log_refused = self.refusal().is_some_and(|error| error != StorageError::NotLeader);
+        stats.is_log_refused = self.disk_error().is_some();
     }
 }
 

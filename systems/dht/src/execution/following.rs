@@ -124,7 +124,7 @@ impl Following {
         transaction.admission.log = match log_state {
             _ if is_refused || transaction.has_scripts() => self.check(WRITE).err(),
             LogState::Refusing(error) => Some(error.into()),
-            LogState::Open | LogState::Congested => None,
+            LogState::Open | LogState::Behind | LogState::Congested => None,
         };
     }
 
@@ -233,7 +233,7 @@ impl Following {
                 .iter_mut()
                 .for_each(|answer| (answer.status, answer.after) = (Err(error.into()), 0));
         }
-        while let Some(answer) = receiver.answers.pop_front_if(|answer| journal.is_durable(answer.after)) {
+        while let Some(answer) = receiver.answers.pop_front_if(|answer| journal.is_synced(answer.after)) {
             if let Some((home, to)) = answer.client {
                 let header = Header { to, kind: Kind::Reply, is_write: false };
                 let _ = replies::write(header, outbox.replies(home), |into| {

@@ -6,13 +6,14 @@
 use crate::log::record::RecordWriter;
 use crate::log::recovery::Summary;
 use crate::log::snapshots::Snapshots;
+use crate::log::unwritten::Unwritten;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, ToSequencer};
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::config::{Config, Durability, Limits};
 use dht_data::protocol::errors::StorageError;
-use machine::{CoreId, LogPosition, StorageEvent};
+use machine::{CoreId, Instant, LogPosition, StorageEvent};
 use std::collections::VecDeque;
 
 /// How long effects may wait to be appended under [`Durability::Batch`]. They become durable a little later, once the disk has written
@@ -20,6 +21,8 @@ use std::collections::VecDeque;
 const BATCH_TIME: Duration = Duration::from_millis(5);
 /// Once this many bytes of effects have accumulated, they are appended without waiting for `BATCH_TIME`.
 const BATCH_BYTES: usize = 1024 * 1024;
+/// Writes wait while an acknowledged write has been unsynced for this long, which bounds the loss in a power cut. Redis has the same limit.
+const LAG_MAX: Duration = Duration::from_secs(2);
 /// The log becomes congested when this many bytes are not yet durable. It stays congested until the backlog is below half of this.
 pub(crate) const CONGESTED_BYTES: usize = 16 * 1024 * 1024;
 /// With a memory limit, `1 / BACKLOG_SHARE` of that limit is enough, because several buffers grow to the size of the backlog.
@@ -61,7 +64,12 @@ pub(crate) struct Sequencer {
     appended_bytes: usize,
     /// The bytes of records and snapshot chunks at which the log becomes congested.
     backlog_max: usize,
-    has_timer: bool,
+    /// The position after the last record.
+    end: LogPosition,
+    /// Present with `write` durability, in which case `durability` is `Batch`.
+    unwritten: Option<Unwritten>,
+    /// The time for which `Timer::Log` is set.
+    timer: Option<Instant>,
     state: LogState,
     snapshots: Snapshots,
     records: u64,
@@ -75,6 +83,7 @@ struct Group {
     batches: Vec<(CoreId, u64)>,
     changes: u64,
     bytes: usize,
+    appended_at: Instant,
 }
 
 impl Sequencer {
@@ -86,11 +95,21 @@ impl Sequencer {
             appended: VecDeque::new(),
             appended_bytes: 0,
             backlog_max: backlog_max(&config.limits),
-            has_timer: false,
+            end: LogPosition::default(),
+            unwritten: None,
+            timer: None,
             state: LogState::Open,
             snapshots: Snapshots::new(config, recovered),
             records: 0,
             groups: [0; LOG_GROUPS],
+        }
+    }
+
+    /// Begins `write` durability, unless it is in effect.
+    pub(crate) fn acknowledge_writes(&mut self, cx: &mut impl DhtContext) {
+        if self.unwritten.is_none() {
+            self.unwritten = Some(Unwritten::default());
+            cx.send_to_all_cores(Message::FromSequencer(FromSequencer::HoldReplies));
         }
     }
 
@@ -100,6 +119,9 @@ impl Sequencer {
             LogInput::Batch { number, effects, changes, is_awaited, .. } => {
                 self.record.add(&effects);
                 self.pending.changes += changes;
+                if let Some(unwritten) = &mut self.unwritten {
+                    unwritten.add(from, number);
+                }
                 if is_awaited || self.durability == Durability::Sync {
                     self.pending.batches.retain(|(core, _)| *core != from);
                     self.pending.batches.push((from, number));
@@ -108,8 +130,13 @@ impl Sequencer {
             LogInput::SnapshotPoint(number) => {
                 let point = match self.state {
                     LogState::Refusing(error) => Err(error),
-                    LogState::Open | LogState::Congested => Ok(self.append(cx)),
+                    LogState::Open | LogState::Behind | LogState::Congested => Ok(self.append(cx)),
                 };
+                if self.unwritten.is_some() {
+                    // The snapshot cannot be committed before its point is durable.
+                    cx.write_log();
+                    cx.sync_log();
+                }
                 self.snapshots.on_point(number, point, cx);
             }
             LogInput::SnapshotChunk { number, effects, is_last } => {
@@ -128,11 +155,26 @@ impl Sequencer {
         self.backlog_max = backlog_max(limits);
         self.check_congestion(cx);
         self.snapshots.begin_if_due(limits.snapshot_after, cx);
-        let is_empty = self.record.len() == 0;
-        if (is_empty && self.pending.batches.is_empty()) || matches!(self.state, LogState::Refusing(_)) {
+        if matches!(self.state, LogState::Refusing(_)) {
             return;
         }
-        if is_empty {
+        let is_awaited = !self.pending.batches.is_empty();
+        if is_awaited || self.record.len() > 0 {
+            self.submit_pending(cx);
+        }
+        if let Some(unwritten) = &mut self.unwritten {
+            unwritten.write(self.end, cx);
+            if is_awaited {
+                cx.sync_log();
+            }
+        }
+        if let Some(at) = self.behind_at().filter(|_| self.state == LogState::Open) {
+            self.wake_by(at, cx);
+        }
+    }
+
+    fn submit_pending(&mut self, cx: &mut impl DhtContext) {
+        if self.record.len() == 0 {
             // These batches have no effects; their cores sent them only to wait for earlier writes. The batches count as durable once all
             // earlier records are durable.
             let batches = core::mem::take(&mut self.pending.batches);
@@ -141,17 +183,32 @@ impl Sequencer {
                 None => acknowledge(batches, cx),
             }
         } else if !self.pending.batches.is_empty()
+            || self.unwritten.is_some()
             || self.record.len() >= BATCH_BYTES
             || self.snapshots.is_stopping()
         {
             self.append(cx);
-        } else if !core::mem::replace(&mut self.has_timer, true) {
-            cx.set_timer(Timer::Log.id(), BATCH_TIME);
+        } else {
+            self.wake_by(cx.now() + BATCH_TIME, cx);
         }
     }
 
+    fn wake_by(&mut self, at: Instant, cx: &mut impl DhtContext) {
+        if self.timer.is_none_or(|set| at < set) {
+            self.timer = Some(at);
+            cx.set_timer_at(Timer::Log.id(), at);
+        }
+    }
+
+    /// Returns the time from which writes must wait, unless the disk makes progress.
+    #[inline]
+    fn behind_at(&self) -> Option<Instant> {
+        let (_, oldest) = self.appended.front()?;
+        (self.durability == Durability::Batch).then(|| oldest.appended_at + LAG_MAX)
+    }
+
     pub(crate) fn on_log_timer(&mut self, cx: &mut impl DhtContext) {
-        self.has_timer = false;
+        self.timer = None;
         if self.record.len() > 0 && !matches!(self.state, LogState::Refusing(_)) {
             self.append(cx);
         }
@@ -175,15 +232,15 @@ impl Sequencer {
 
     /// Appends the pending effects, even if there are none. Returns the position after them.
     fn append(&mut self, cx: &mut impl DhtContext) -> LogPosition {
-        let group = Group { bytes: self.record.len(), ..core::mem::take(&mut self.pending) };
-        let mut position = LogPosition::default();
-        self.record.finish(|record| position = cx.append_record(record));
+        let group =
+            Group { bytes: self.record.len(), appended_at: cx.now(), ..core::mem::take(&mut self.pending) };
+        self.record.finish(|record| self.end = cx.append_record(record));
         self.records += 1;
         self.appended_bytes += group.bytes;
         self.snapshots.log_bytes += group.bytes as u64;
-        self.appended.push_back((position, group));
+        self.appended.push_back((self.end, group));
         self.check_congestion(cx);
-        position
+        self.end
     }
 
     fn on_durable(&mut self, durable: LogPosition, cx: &mut impl DhtContext) {
@@ -206,7 +263,7 @@ impl Sequencer {
     #[inline]
     fn check_congestion(&mut self, cx: &mut impl DhtContext) {
         match self.state {
-            LogState::Open => self.set_congested_at(self.backlog_max, cx),
+            LogState::Open | LogState::Behind => self.set_congested_at(self.backlog_max, cx),
             LogState::Congested => self.set_congested_at(self.backlog_max / 2, cx),
             LogState::Refusing(_) => {}
         }
@@ -214,8 +271,14 @@ impl Sequencer {
 
     #[inline]
     fn set_congested_at(&mut self, backlog: usize, cx: &mut impl DhtContext) {
-        let is_congested = self.appended_bytes + self.snapshots.backlog() >= backlog;
-        self.set_state(if is_congested { LogState::Congested } else { LogState::Open }, cx);
+        let state = if self.appended_bytes + self.snapshots.backlog() >= backlog {
+            LogState::Congested
+        } else if self.behind_at().is_some_and(|at| at <= cx.now()) {
+            LogState::Behind
+        } else {
+            LogState::Open
+        };
+        self.set_state(state, cx);
     }
 
     fn set_state(&mut self, state: LogState, cx: &mut impl DhtContext) {

@@ -149,8 +149,7 @@ impl Link {
     /// Checks the timeouts, and sends an acknowledgement or a heartbeat if one is due.
     pub(super) fn maintain(&mut self, node: &Node<'_>, cx: &mut impl DhtContext) {
         let mut is_due = cx.now() >= self.heartbeat_at;
-        while let Some(applied) =
-            self.unconfirmed.pop_front_if(|next| node.journal.is_durable(next.log_batch))
+        while let Some(applied) = self.unconfirmed.pop_front_if(|next| node.journal.is_synced(next.log_batch))
         {
             // After a diskless transfer, the primary sends no commands before the first acknowledgement.
             is_due |= self.durable_offset.replace(applied.offset).is_none() || applied.needs_acknowledgement;

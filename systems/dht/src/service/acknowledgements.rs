@@ -2,7 +2,7 @@
 //! timeout.
 //!
 //! These commands are not read until the client's earlier requests have their replies (except for WAIT without replication). With `sync`
-//! durability, the client's writes are durable by then. With `batch` durability, their effects have been sent to the log, so it is enough
+//! durability, the client's writes are durable by then. With `batch` or `write`, their effects have been sent to the log, so it is enough
 //! to wait until this core's next batch is durable.
 
 use crate::clients::Clients;

@@ -61,12 +61,13 @@ impl DhtCore {
     ) -> bool {
         // A client cannot wait for its scripts and for the end of the pause at the same time. If it has a batch of scripts pending, submit
         // the batch, and delay this request until those scripts have finished. An invalid request gets its error at once.
-        if self.clients.pause.is_some()
+        if (self.clients.pause.is_some() || self.clients.is_log_behind())
             && session.port != Port::Sentinel
             && let Some(Ok(command)) = command.map(|command| table::resolve(command, words))
             && let is_write = pause::is_write(session, command, words, &self.engine)
             && (self.scripts.submit_before(session, None, &mut self.engine)
-                || self.clients.wait_if_paused(session, is_write))
+                || self.clients.wait_if_paused(session, is_write)
+                || self.clients.wait_if_log_is_behind(session, is_write && !command.has(PUBSUB)))
         {
             return true;
         }
@@ -186,6 +187,10 @@ impl DhtCore {
             check_subscriber(session, command)?;
         }
         self.engine.following.check_replica_allows(command)?;
+        // As in Redis, PING fails together with the writes, because health checks rely on it.
+        if let Some(error) = self.engine.log.disk_error().filter(|_| command.name == "ping") {
+            return Err(error.into());
+        }
         if !command.has(ALLOW_BUSY) {
             self.engine.long_script.check_busy()?;
         }

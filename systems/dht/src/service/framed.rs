@@ -102,7 +102,9 @@ impl DhtCore {
         {
             return Ok(());
         }
-        if self.clients.wait_if_paused(session, command != GET) {
+        if self.clients.wait_if_paused(session, command != GET)
+            || self.clients.wait_if_log_is_behind(session, command != GET)
+        {
             return Ok(());
         }
         let value_length = value.map_or(0, <[u8]>::len);

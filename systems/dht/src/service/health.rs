@@ -3,11 +3,20 @@
 use super::shutdown::Shutdown;
 use crate::execution::engine::Engine;
 use crate::stats::metrics_server::Probe;
+use dht_data::protocol::errors::StorageError;
 
 /// Returns the reason for which `/healthz`, `/healthz/leader` or `/readyz` fails.
 pub(super) fn problem(probe: Probe, shutdown: Shutdown, engine: &Engine) -> Option<String> {
     if !shutdown.is_running() {
         return Some("draining".to_owned());
+    }
+    match engine.log.disk_error() {
+        Some(StorageError::DiskFailed) => return Some("the disk has failed: restart the server".to_owned()),
+        // A restart would make no room, so the other probes pass.
+        Some(_) if probe == Probe::IsReady => {
+            return Some("writes are refused, because the disk is full".to_owned());
+        }
+        Some(_) | None => {}
     }
     if probe == Probe::Leads
         && let Some(primary) = engine.common.upstream.primary.as_ref()

@@ -4,12 +4,12 @@ use crate::node_config::Host;
 use crate::node_config::replication::Replication;
 use crate::stats::info::{ServerInfo, SnapshotInfo};
 use core::time::Duration;
-use dht_data::config::Config;
 use dht_data::config::access_control::AccessControl;
 use dht_data::config::encoding_parameters::EncodingParameters;
 use dht_data::config::settings::Settings;
 use dht_data::config::stored_settings::Values;
 use dht_data::config::tls::TlsSetup;
+use dht_data::config::{Config, Durability};
 use dht_data::keyspace::store::StoreId;
 use machine::{Instant, ShardInfo};
 use std::net::SocketAddr;
@@ -76,6 +76,11 @@ impl Node {
         self.encoding = values.encoding;
     }
 
+    /// Whether `--durability write` is in effect.
+    pub(super) fn writes_before_reply(&self) -> bool {
+        self.settings.writes_before_reply && self.config.durability == Durability::Batch
+    }
+
     pub(super) fn warn(&self, sentence: &str) {
         self.config.warn.inspect(|warn| warn(sentence));
     }
@@ -93,6 +98,7 @@ impl Node {
             limits: self.config.limits,
             cores: self.shard.cores,
             durability: self.config.durability,
+            writes_before_reply: self.writes_before_reply(),
             snapshots: SnapshotInfo::default(),
             is_cluster: port_store.is_some(),
             port_store,

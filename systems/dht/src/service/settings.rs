@@ -83,8 +83,12 @@ impl NodeSettings {
         let mut own = self.configured.clone().with(self.changes.iter().cloned());
         node.config.limits.reload(&own.limits);
         own.limits = node.config.limits;
+        own.settings.writes_before_reply |= node.settings.writes_before_reply;
         let values = engine.configure(own);
         node.copy_values(values);
+        if node.writes_before_reply() {
+            engine.write_before_replies(cx);
+        }
         let stored = engine.common.settings.clone();
         // When a stored setting is removed, the node must return to its configuration, and not to an earlier CONFIG SET.
         for change in stored.iter().flat_map(|stored| stored.changes()) {

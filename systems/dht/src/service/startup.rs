@@ -26,6 +26,7 @@ use crate::message::DhtContext;
 use crate::node_config::FullConfig;
 use crate::stats::metrics_server;
 use dht_data::commands::names::CommandNames;
+use dht_data::config::Durability;
 use dht_data::config::access_control::AccessControl;
 use dht_data::config::encoding_parameters::EncodingParameters;
 use dht_data::config::settings::Settings;
@@ -41,6 +42,10 @@ impl DhtCore {
         let mut acl = AccessControl::new(&config.users);
         let mut engine = Engine::new(&config, shard, seed);
         engine.configure_users(acl.users.clone(), false);
+        if settings.writes_before_reply && config.durability == Durability::Batch {
+            // A request may arrive before the sequencer's first message.
+            engine.data.hold_replies();
+        }
         engine.data.stores.replay_time = full.host.started_at;
         engine.stats.slow_request.renamed = full.renamed_commands.clone();
         engine.names = Arc::new(CommandNames::new(full.renamed_commands));

@@ -37,6 +37,7 @@ pub(crate) struct ServerInfo {
     pub(crate) limits: Limits,
     pub(crate) cores: u16,
     pub(crate) durability: Durability,
+    pub(crate) writes_before_reply: bool,
     pub(crate) snapshots: SnapshotInfo,
     /// The store at whose port the client is connected, if any.
     pub(crate) port_store: Option<StoreId>,
@@ -234,7 +235,12 @@ fn persistence(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "aof_current_size", sum(cores, |stats| stats.log_bytes));
     let is_refused = cores.iter().any(|stats| stats.is_log_refused);
     line(text, "aof_last_write_status", if is_refused { "err" } else { "ok" });
-    line(text, "durability", info.durability.name());
+    line(text, "durability", if info.writes_before_reply { "write" } else { info.durability.name() });
+    let syncs = info.runtime.as_ref().map(|runtime| runtime.syncs).unwrap_or_default();
+    line(text, "log_syncs", syncs.count);
+    line(text, "log_slow_syncs", syncs.slow);
+    line(text, "log_last_sync_us", syncs.last_us);
+    line(text, "log_current_sync_us", syncs.current_us);
     line(text, "log_runs", sum(cores, |stats| stats.log_runs));
     line(text, "log_groups", group_sizes(cores));
     line(text, "log_answers_waiting", sum(cores, |stats| stats.log_held));

@@ -3,7 +3,7 @@
 
 use crate::stats::arrangement;
 use crate::stats::key_survey::KeyReport;
-use crate::stats::runtime_stats::RuntimeStats;
+use crate::stats::runtime_stats::{RuntimeStats, SyncStats};
 use core::fmt::Write as _;
 use dht_data::values::Type;
 use machine::metrics::Value;
@@ -99,6 +99,9 @@ fn write_live(now: Now, cores: &[Metrics], into: &mut String) {
     let runtime = RuntimeStats::read(cores);
     let (at_ms, resident) = (now.at.nanos() / 1_000_000, runtime.resident_bytes);
     let _ = write!(into, "{{\"at_ms\":{at_ms},\"resident\":{resident},");
+    let SyncStats { slow, last_us, current_us, .. } = runtime.syncs;
+    let _ =
+        write!(into, "\"syncs\":{},", json!({ "slow": slow, "last_us": last_us, "current_us": current_us }));
     cores.first().into_iter().for_each(|first| arrangement::write_live(first, into));
     into.push_str("\"cores\":[");
     for (index, (core, runtime)) in cores.iter().zip(&runtime.cores).enumerate() {

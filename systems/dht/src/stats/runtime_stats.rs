@@ -14,6 +14,17 @@ pub struct RuntimeStats {
     /// The process's user and system CPU time, in microseconds.
     pub cpu_user_us: u64,
     pub cpu_system_us: u64,
+    pub syncs: SyncStats,
+}
+
+/// The syncs of the node's log.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SyncStats {
+    pub count: u64,
+    pub slow: u64,
+    pub last_us: u64,
+    /// The age of the sync in progress, or 0.
+    pub current_us: u64,
 }
 
 /// Counters of one core since the start.
@@ -50,6 +61,12 @@ impl RuntimeStats {
             sent_bytes: of_process("reactor_sent_bytes_total"),
             cpu_user_us: of_process("process_cpu_user_us_total"),
             cpu_system_us: of_process("process_cpu_system_us_total"),
+            syncs: SyncStats {
+                count: of_process("reactor_log_syncs_total"),
+                slow: of_process("reactor_log_slow_syncs_total"),
+                last_us: of_process("reactor_log_last_sync_us"),
+                current_us: of_process("reactor_log_current_sync_us"),
+            },
         }
     }
 }

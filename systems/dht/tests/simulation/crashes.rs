@@ -20,6 +20,8 @@ enum Promise {
     OlderThan(Duration),
     /// All writes that were acknowledged or read.
     Everything,
+    /// Like `Everything`, but the power is never cut.
+    EverythingAfterKill,
 }
 
 fn setup(seed: u64, durability: Durability) -> Setup<FullConfig> {
@@ -46,14 +48,19 @@ fn crash_repeatedly(mut run: Run, promise: Promise) -> Run {
         let delay_max_us = *run.simulation.workload().pick(&[50, 500, 8000]).expect("there are delays");
         run.run_for_up_to(Duration::from_micros(delay_max_us));
         let crashed_at = run.simulation.now();
-        crash(&mut run.simulation);
+        if matches!(promise, Promise::EverythingAfterKill) {
+            run.simulation.kill(NODE);
+            run.simulation.run_for(Duration::from_secs(1));
+        } else {
+            crash(&mut run.simulation);
+        }
         run.disconnect_all();
         run.simulation.free_disk(NODE);
         run.simulation.restart(NODE);
         run.check(match promise {
             Promise::Nothing => Required::default(),
             Promise::OlderThan(age) => run.ended_before(crashed_at, age),
-            Promise::Everything => run.all_acknowledged(),
+            Promise::Everything | Promise::EverythingAfterKill => run.all_acknowledged(),
         });
     }
     run
@@ -66,6 +73,28 @@ fn sync_keeps_every_write_that_was_acknowledged_or_read() {
         counts.add(run(seed, setup(seed, Durability::Sync), Promise::Everything).simulation.counts())
     });
     counts.assert_all(&["power cut", "kill", "log lost its tail", "on_stored logged", "on_stored saved"]);
+}
+
+#[test]
+fn write_keeps_everything_after_a_kill_and_a_prefix_after_a_power_cut() {
+    let write = |seed| {
+        let mut setup = setup(seed, Durability::Batch);
+        setup.config.settings.writes_before_reply = true;
+        setup
+    };
+    for_seeds(16, |seed| {
+        let full_disk = if seed % 3 == 0 { 50 } else { 0 };
+        run_with(
+            seed,
+            write(seed),
+            Promise::EverythingAfterKill,
+            Disturbances { full_disk, ..disturbances(seed) },
+        );
+        run(seed, write(seed), Promise::Nothing);
+    });
+    assert!(fails(40, |seed| run(seed, write(seed), Promise::Everything)), "replies wait for the sync");
+    let batch = |seed| run(seed, setup(seed, Durability::Batch), Promise::EverythingAfterKill);
+    assert!(fails(40, batch), "the check cannot detect a lost write");
 }
 
 #[test]

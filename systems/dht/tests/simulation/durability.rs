@@ -1,6 +1,6 @@
 //! Snapshots, shutdowns and restarts in fixed scenarios. `crashes` and `replay` test them with random requests.
 
-use crate::{Dht, NODE, ask, check, config, node_setup, racing_setup};
+use crate::{Dht, NODE, ask, ask_for_a_second, check, config, node_setup, racing_setup};
 use dht::{Config, Durability, Limits};
 use sim::{Client, Simulation, for_seeds};
 use std::time::Duration;
@@ -145,5 +145,51 @@ fn a_snapshot_excludes_writes_pipelined_after_save() {
         simulation.restart(NODE);
         let client = simulation.client();
         check(&mut simulation, client, &[("DBSIZE", ":4")]);
+    });
+}
+
+#[test]
+fn config_set_appendonly_makes_writes_survive_a_kill_but_waitaof_still_needs_a_sync() {
+    for_seeds(12, |seed| {
+        let mut simulation = calm_simulation(seed, 1 + (seed % 4) as u16, Durability::Batch);
+        let client = simulation.client();
+        set_many(&mut simulation, client, 10);
+        simulation.set_disk_hung(NODE, true);
+        check(&mut simulation, client, &[("CONFIG SET appendonly yes", "+OK"), ("DBSIZE", ":10")]);
+        set_many(&mut simulation, client, 20);
+        check(&mut simulation, client, &[("WAITAOF 1 0 100", "*2\r\n:0\r\n:0"), ("SET last 1", "+OK")]);
+        simulation.kill(NODE);
+        simulation.set_disk_hung(NODE, false);
+        simulation.restart(NODE);
+        let client = simulation.client();
+        check(&mut simulation, client, &[("DBSIZE", ":21")]);
+    });
+}
+
+#[test]
+fn writes_wait_and_reads_go_on_while_the_disk_is_seconds_behind() {
+    for_seeds(12, |seed| {
+        let mut simulation = calm_simulation(seed, 1 + (seed % 3) as u16, Durability::Batch);
+        let reader = simulation.client();
+        if seed % 2 == 0 {
+            check(&mut simulation, reader, &[("CONFIG SET appendonly yes", "+OK")]);
+        }
+        simulation.set_disk_hung(NODE, true);
+        check(&mut simulation, reader, &[("SET a 1", "+OK")]);
+        simulation.run_for(Duration::from_secs(3));
+        let writers = ["INCR a\r\n", "EVAL \"return redis.call('INCR', 'a')\" 0\r\n"].map(|request| {
+            let writer = simulation.client();
+            assert_eq!(ask_for_a_second(&mut simulation, writer, request), "");
+            writer
+        });
+        check(&mut simulation, reader, &[("GET a", "$1\r\n1"), ("PUBLISH news 1", ":0"), ("PING", "+PONG")]);
+        simulation.set_disk_hung(NODE, false);
+        simulation
+            .run_until(|simulation| writers.iter().all(|writer| !simulation.received(*writer).is_empty()));
+        check(&mut simulation, reader, &[("INCR a", ":4"), ("WAITAOF 1 0 0", "*2\r\n:1\r\n:0")]);
+        simulation.power_cut(NODE);
+        simulation.restart(NODE);
+        let client = simulation.client();
+        check(&mut simulation, client, &[("GET a", "$1\r\n4")]);
     });
 }

@@ -68,7 +68,7 @@ fn durability_is_at_least_as_strong_as_in_redis() {
     check("dir /d\nappendonly no\nsave \"\"", "durability=memory | ");
     check("dir /d\nsave \"\"\nsave 60 1", "dir=/d | ");
     check("dir /d\nsave \"\"\nshutdown-on-sigterm save", "dir=/d durability=memory | ");
-    check("dir /d\nappendonly yes\nappendfsync everysec\nsave \"\"", "dir=/d durability=batch | ");
+    check("dir /d\nappendonly yes\nappendfsync everysec\nsave \"\"", "dir=/d durability=write | ");
     check("dir /d\nappendfsync always", "dir=/d durability=sync | ");
     check("save 60 1", "dir=. | ");
     check("appendonly yes\nappendfsync always", "dir=. durability=sync | ");

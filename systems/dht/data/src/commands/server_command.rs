@@ -374,7 +374,7 @@ impl InfoSections {
 
     /// Whether any requested section needs the runtime's counters.
     pub fn need_runtime(&self) -> bool {
-        ["memory", "stats", "cpu", "cores"].iter().any(|section| self.has(section, true))
+        ["memory", "persistence", "stats", "cpu", "cores"].iter().any(|section| self.has(section, true))
     }
 }
 

@@ -44,6 +44,7 @@ pub enum ConfigChange {
     Encoding { index: u8, value: i64 },
     MessageDurationS(u32),
     MessagesMax(u32),
+    WriteBeforeReply,
 }
 
 impl ConfigChange {
@@ -92,6 +93,7 @@ impl ConfigChange {
             Self::Encoding { index, value } => encoding.set(index, value),
             Self::MessageDurationS(value) => settings.message_window.duration_s = value,
             Self::MessagesMax(value) => settings.message_window.size_max = value,
+            Self::WriteBeforeReply => settings.writes_before_reply = true,
         }
     }
 }
@@ -210,6 +212,10 @@ pub fn parse_changes(words: &[&[u8]], config: &Config, tls: &TlsSetup) -> Result
     for (name, value) in seen.into_iter().zip(words.iter().skip(1).step_by(2)) {
         let current = known.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value.as_str());
         changes.extend(parse_one(name, value, current, &config.limits)?);
+        // The value is `yes`. That has been reported all along, but a client that sets it expects the guarantee of Redis.
+        if name == "appendonly" && config.durability == Durability::Batch {
+            changes.push(ConfigChange::WriteBeforeReply);
+        }
     }
     Ok(changes)
 }

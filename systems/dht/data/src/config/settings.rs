@@ -44,6 +44,10 @@ pub struct Settings {
     /// The window of new streams (`stream-idmp-duration` and `stream-idmp-maxsize`).
     #[doc(hidden)]
     pub message_window: MessageWindow,
+    /// Turns `Durability::Batch` into `--durability write`: a reply waits until its changes are in the page cache. Other durabilities ignore
+    /// this field. It cannot be cleared while the service runs.
+    #[doc(hidden)]
+    pub writes_before_reply: bool,
 }
 
 impl Settings {
@@ -75,6 +79,7 @@ impl Default for Settings {
             replica_of: ReplicaOf::default(),
             weighs_accesses: false,
             message_window: MessageWindow::STANDARD,
+            writes_before_reply: false,
         }
     }
 }

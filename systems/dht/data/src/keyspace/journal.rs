@@ -2,7 +2,7 @@
 //!
 //! Effects are sent to the log in numbered batches. With `sync` durability, the journal remembers the last batch that changed each slot. A
 //! reply therefore waits for the disk in only two cases: its command wrote data, or its command used a slot whose last write is not durable
-//! yet.
+//! yet. `write` durability works in the same way, but a batch counts as durable once it is in the page cache, before it is *synced*.
 
 use crate::config::Durability;
 use crate::config::keyspace_events::{Class, KeyspaceEvents};
@@ -57,8 +57,10 @@ pub struct Journal {
     taken: u64,
     /// The number of the last durable batch.
     durable: u64,
-    /// With `sync` durability, this has a batch number for each slot. A command that uses the slot may reply only when that batch is
-    /// durable. With any other durability, the slice is empty.
+    /// The number of the last batch that survives a power cut.
+    synced: u64,
+    /// With `sync` or `write` durability, this has a batch number for each slot. A command that uses the slot may reply only when that
+    /// batch is durable. With any other durability, the slice is empty.
     batch_of_slot: Box<[u64]>,
     /// Like an entry of `batch_of_slot`, but it applies to every slot. It is set by changes such as FLUSHALL.
     batch_of_all: u64,
@@ -106,6 +108,17 @@ impl Journal {
             is_enabled: durability != Durability::Memory,
             batch_of_slot: vec![0; slots].into(),
             ..Self::default()
+        }
+    }
+
+    /// Makes replies wait for the log from now on.
+    pub fn hold_replies(&mut self) {
+        if self.batch_of_slot.is_empty() {
+            self.batch_of_slot = vec![0; Slot::COUNT].into();
+            if self.taken > 0 {
+                // The earlier batches will not be acknowledged, so a new batch must stand for them.
+                self.add_barrier(None);
+            }
         }
     }
 
@@ -306,6 +319,14 @@ impl Journal {
     }
 
     pub fn set_durable(&mut self, batch: u64) {
-        self.durable = batch;
+        self.durable = self.durable.max(batch);
+    }
+
+    pub fn is_synced(&self, batch: u64) -> bool {
+        batch <= self.synced
+    }
+
+    pub fn set_synced(&mut self, batch: u64) {
+        self.synced = batch;
     }
 }

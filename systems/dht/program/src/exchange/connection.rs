@@ -82,8 +82,8 @@ impl Connection {
     pub(super) fn open(address: &str, access: &Access<'_>) -> Result<Self, ExitError> {
         let mut connection = Self::connect(address, access, IO_TIMEOUT)?;
         match connection.call(&[b"PING"], error_text)? {
-            // A user who may not send PING may still be allowed to read or write keys.
-            Some(error) if !error.starts_with("NOPERM") => {
+            // A user who may not send PING may still be allowed to read or write keys. A server with a disk error still serves reads.
+            Some(error) if !error.starts_with("NOPERM") && !error.starts_with("MISCONF") => {
                 let hint = if error.starts_with("NOAUTH") { " (pass --auth-file)" } else { "" };
                 let address = connection.address;
                 Err(ExitError::unreadable(format!("the server at {address} refuses commands{hint}: {error}")))

@@ -92,7 +92,12 @@ impl Engine {
     /// Handles the engine's part of a message from the writer of the log.
     pub(crate) fn on_sequencer_message(&mut self, message: &ArchivedFromSequencer, cx: &mut impl DhtContext) {
         match message {
+            ArchivedFromSequencer::HoldReplies => self.data.journal.hold_replies(),
+            ArchivedFromSequencer::Written(batch) => {
+                self.log.on_durable(batch.into(), &mut self.data.journal, &mut self.outbox)
+            }
             ArchivedFromSequencer::Durable(batch) => {
+                self.data.journal.set_synced(batch.into());
                 self.log.on_durable(batch.into(), &mut self.data.journal, &mut self.outbox)
             }
             ArchivedFromSequencer::State(state) => self.on_log_state(unarchive(state)),
@@ -111,6 +116,15 @@ impl Engine {
                 self.collect_stores(Purpose::BeginCheck(WallTime::from_micros(cutoff.into())))
             }
             _ => {}
+        }
+    }
+
+    /// Changes the node's durability from `batch` to `write`, if this core has the sequencer. The other cores must follow the sequencer,
+    /// because they would otherwise wait for batches that it does not acknowledge.
+    pub(crate) fn write_before_replies(&mut self, cx: &mut impl DhtContext) {
+        if let Role::Sequencer(sequencer) = &mut self.role {
+            sequencer.acknowledge_writes(cx);
+            self.data.journal.hold_replies();
         }
     }
 
