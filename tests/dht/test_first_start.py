@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import subprocess
 
 import pytest
@@ -66,13 +65,14 @@ def reply(server, request="GET key"):
         (SNAPSHOT | {"appendonly.aof": HEADER + KEY + END + LOG}, "appendonly yes", b"logged"),
     ],
 )
-def test_the_files_are_loaded_once_and_left_unchanged(tmp_path, files, conf, expected):
+def test_the_files_are_loaded_once_and_kept(tmp_path, files, conf, expected):
     write(tmp_path, files)
     with serve(tmp_path, conf) as server:
         assert ask(server.resp, "GET", "key") == expected
         assert ask(server.resp, "FLUSHALL") == b"OK"
     assert reply(server) is None
-    assert {name: (tmp_path / name).read_bytes() for name in files} == files
+    kept = tmp_path / "set-aside-1" if conf else tmp_path
+    assert {name: (kept / name).read_bytes() for name in files} == files
 
 
 @pytest.mark.parametrize(
@@ -112,32 +112,12 @@ def test_a_load_that_is_killed_is_repeated(tmp_path):
     assert reply(serve(tmp_path)) == b"saved"
 
 
-@pytest.mark.parametrize("appendonly", ["yes", "no"])
-def test_the_operator_chooses_after_redis_has_run_again(tmp_path, appendonly):
-    def run_redis(value):
-        with Redis(dir=data, appendonly=appendonly, save="3600 1" if appendonly == "no" else "") as redis:
-            assert ask(redis.resp, "SET", "key", value) == b"OK"
-
-    data, copy, conf = tmp_path / "data", tmp_path / "copy", f"appendonly {appendonly}"
-    data.mkdir()
-    run_redis("old")
-    assert reply(serve(data, conf), "GETSET key dht") == b"old"
-    shutil.copytree(data, copy, copy_function=shutil.copy)
-    assert reply(serve(copy, conf)) == b"dht"
-    run_redis("new")
-    assert "written after dht's first start" in refusal(serve(data, conf))
-    for era in data.glob("era-*"):
-        shutil.rmtree(era)
-    for _ in range(2):
-        assert reply(serve(data, conf)) == b"new"
-
-
-def test_a_later_snapshot_stops_the_start_unless_it_is_a_backup_of_dht(tmp_path):
-    with serve(tmp_path, "save 60 1") as server, open(tmp_path / "dump.rdb", "wb") as backup:
-        command = [DHT, "export", "--rdb", server.keys["resp"]]
-        subprocess.run(command, stdout=backup, check=True, timeout=WAIT_SECONDS_MAX)
-        ask(server.resp, "SET", "key", "dht")
+def test_without_a_record_of_dumps_a_later_snapshot_of_redis_stops_the_start(tmp_path):
+    server = serve(tmp_path, "save 60 1")
+    reply(server, "SET key dht")
+    (tmp_path / "redis-files.json").unlink()
     assert reply(server) == b"dht"
+    (tmp_path / "redis-files.json").unlink()
     write(tmp_path, SNAPSHOT)
     assert "written after dht's first start" in refusal(server)
     (tmp_path / "dump.rdb").unlink()

@@ -146,8 +146,10 @@ def test_only_the_first_start_loads_the_file_that_redis_would_load(appendonly, m
     with Dht(home, conf) as dht:
         assert dht.client().flushall()
     with Dht(home, conf) as dht:
-        assert dht.client().dbsize() == 0 and "is NOT loaded" in dht.log()
-    assert redis_files(home) == files
+        assert dht.client().dbsize() == 0
+    kept = redis_files(home)
+    for path, content in files.items():
+        assert kept.get(home / "set-aside-1" / path.relative_to(home), kept.get(path)) == content
 
 
 def test_a_redis_conf_enables_the_value_size_limit_of_redis(home):
@@ -265,9 +267,8 @@ def test_a_snapshot_that_cannot_be_written_is_an_error(durability, home):
         assert client.save() and client.info("persistence")["rdb_last_bgsave_status"] == "ok"
 
 
-def test_without_a_directory_no_snapshot_starts(home):
-    with Dht(home, SOCKET_ONLY + 'save ""') as dht:
-        client = dht.client()
+def test_without_a_directory_no_snapshot_starts():
+    with Server() as dht, redis.Redis(*dht.resp) as client:
         for command in (client.save, client.bgsave, client.bgrewriteaof):
             with pytest.raises(redis.ResponseError, match="--data"):
                 command()

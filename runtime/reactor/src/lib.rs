@@ -76,6 +76,8 @@ pub use hot_upgrade::{PROTOCOL, UpgradeHandover};
 pub use lifecycle::fatal::{self, ExitError};
 #[doc(hidden)]
 pub use lifecycle::init::{fork_if_init, was_started_as_init};
+#[doc(hidden)]
+pub use lifecycle::postponement::postpone_exit;
 pub use lifecycle::signals::{reclaim_signals, shutdown_requested, terminate, wait_for_shutdown};
 pub use limits::Limits;
 pub use listeners::{AddressLimit, ListenAddresses, PortPolicy, TlsMode};
@@ -91,6 +93,8 @@ pub use wal::WalOptions;
 #[doc(hidden)]
 pub use wal::file_names::damage_of;
 pub use wal::generations::first_snapshot::FirstSnapshot;
+#[doc(hidden)]
+pub use wal::generations::lock_directory;
 pub use wal::generations::{LogSummary, RecoveryScope, inspect_logs};
 #[doc(hidden)]
 pub use wire::advice::option_or_api;

@@ -6,6 +6,7 @@ mod core_commands;
 pub mod fatal;
 pub(crate) mod init;
 pub(crate) mod main_thread;
+pub(crate) mod postponement;
 pub(crate) mod restart;
 mod shutdown;
 pub(crate) mod signals;

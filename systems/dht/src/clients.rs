@@ -99,6 +99,7 @@ pub(crate) struct Clients {
     log_state: LogState,
     /// The clients whose next request is a write that waits for the disk to catch up.
     delayed_writers: BTreeSet<ConnId>,
+    is_dump_congested: bool,
     pub(crate) pause: Option<Pause>,
     /// If this is set, a client's next request is read only after its previous request has been answered.
     pub(crate) is_order_strict: bool,
@@ -125,6 +126,7 @@ impl Clients {
             is_forwarding_blocked: false,
             log_state: LogState::Open,
             delayed_writers: BTreeSet::new(),
+            is_dump_congested: false,
             pause: None,
             is_order_strict: false,
             next_turn: Vec::new(),
@@ -135,8 +137,9 @@ impl Clients {
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.sessions.len() == 0
+    /// Whether no client remains that a shutdown must wait for.
+    pub(crate) fn have_left(&self) -> bool {
+        self.sessions.iter().all(|session| session.awaits_exit)
     }
 
     /// Accepts a client. Returns `false` if it was rejected because there are too many.
@@ -245,6 +248,7 @@ impl Clients {
     #[inline]
     fn is_held_up(&self, session: &Session) -> bool {
         (self.log_state != LogState::Open && self.waits_for_log(session))
+            || self.is_dump_congested
             || (self.is_order_strict && session.is_pipelining())
             || (self.is_forwarding_blocked && session.is_framed() && !session.peer.is_static_node)
     }
@@ -352,6 +356,13 @@ impl Clients {
         self.sessions.unused_copies.pop()
     }
 
+    /// Stops or resumes reading. No request is read while a dump holds too many old values.
+    pub(crate) fn set_dump_congested(&mut self, is_congested: bool, cx: &mut impl Context) {
+        if core::mem::replace(&mut self.is_dump_congested, is_congested) && !is_congested {
+            self.resume_all(cx);
+        }
+    }
+
     /// Resumes a paused client, unless it is still blocked.
     pub(crate) fn resume(&mut self, conn: ConnId, cx: &mut impl Context) {
         if let Some(session) = self.sessions.take(conn) {
@@ -411,7 +422,7 @@ impl Clients {
     pub(crate) fn release(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         self.writer.end_event(&mut session, cx);
         session.held.at_barrier &= session.is_pipelining();
-        if session.is_finished(self.is_shutting_down) {
+        if session.is_finished(self.is_shutting_down) && !(self.is_shutting_down && session.awaits_exit) {
             self.send_farewell(&session, cx);
             cx.close(session.conn);
             return self.sessions.remove(session);

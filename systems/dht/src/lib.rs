@@ -31,6 +31,7 @@
 //! | the enforcement of ACLs | `service::permissions` |
 //! | `CONFIG SET` | `service::config_commands`, `service::settings` |
 //! | the sequencer, snapshots, recovery | `log` |
+//! | writing Redis's `dump.rdb` | `service::dumps` |
 //! | the leader, joining, snapshot transfers | `replication`, and on each core `execution::engine::replicated` |
 //! | forming a cluster from one command line | `replication::joining::forming` |
 //! | detecting diverged logs | `log::history` |
@@ -96,6 +97,15 @@ pub use node_config::replication::Replication;
 #[doc(hidden)]
 pub use replication::exit::TO_JOIN_AGAIN;
 pub use service::{Dht, DhtWithSettings};
+
+#[doc(hidden)]
+pub mod dumps {
+    pub use crate::log::marks::MarkReader;
+    pub use crate::node_config::dumps::{
+        DumpDirectory, DumpFile, DumpPlan, DumpSettings, LogMark, SaveIntervals,
+    };
+    pub use dht_data::rdb::write::file::DUMP_FIELD;
+}
 
 #[doc(hidden)]
 pub mod rdb {

@@ -10,6 +10,7 @@ pub(crate) mod flushes;
 pub(crate) mod history;
 pub mod import;
 pub(crate) mod legacy;
+pub(crate) mod marks;
 mod piece_filter;
 pub(crate) mod record;
 pub(crate) mod recovery;

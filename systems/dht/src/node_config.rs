@@ -1,9 +1,11 @@
 //! The whole configuration of a node, including the parts that no command reads.
 
 pub(crate) mod container_memory;
+pub(crate) mod dumps;
 pub(crate) mod replication;
 
 use crate::arrangement::Spread;
+use crate::node_config::dumps::DumpSettings;
 use crate::node_config::replication::Replication;
 use dht_data::config::Config;
 use dht_data::config::access_control::AccessControl;
@@ -35,6 +37,9 @@ pub struct FullConfig {
     pub host: Host,
     #[doc(hidden)]
     pub renamed_commands: RenamedCommands,
+    /// Present if the server runs in Redis's place.
+    #[doc(hidden)]
+    pub dumps: Option<DumpSettings>,
     /// For simulations. If this is set, the service panics after any event that leaves its state inconsistent.
     #[doc(hidden)]
     pub checks_invariants: bool,
@@ -54,8 +59,16 @@ impl FullConfig {
             spread: Spread::default(),
             host: Host::default(),
             renamed_commands: RenamedCommands::default(),
+            dumps: None,
             checks_invariants: false,
         }
+    }
+
+    /// Whether the node shares its data with other nodes, through replication or through a ring.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_cluster_member(&self) -> bool {
+        self.replication.is_some() || !self.base.nodes.is_empty()
     }
 }
 

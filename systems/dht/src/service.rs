@@ -14,6 +14,7 @@ mod config_commands;
 mod connections;
 mod deliveries;
 mod dispatch;
+mod dumps;
 mod events;
 mod exports;
 mod following;
@@ -63,6 +64,7 @@ use broadcasts::Broadcasts;
 use core::marker::PhantomData;
 use dht_data::config::{Config, Durability};
 use dht_data::keyspace::export::ExportId;
+use dumps::{DUMP_WORK, Dumps};
 use exports::Exports;
 use key_transfers::KeyTransfers;
 use listeners::Listeners;
@@ -120,6 +122,9 @@ struct DhtCore {
     broadcaster: Broadcaster,
     trackers: TrackerState,
     snapshots: SnapshotRequests,
+    /// Present in Redis's place. Only core 0 has the scheduler.
+    dumps: Option<Box<Dumps>>,
+    dump_scheduler: Option<Box<dumps::Scheduler>>,
     exports: Exports,
     metrics_server: MetricsServer,
     shutdown: Shutdown,
@@ -227,6 +232,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Context<Message = Message>) {
         self.core.on_event(cx, |core, cx| match ticket {
             ACL_FILE_WORK => acl_commands::on_file_work_done(result, &mut core.clients, &mut core.engine, cx),
+            DUMP_WORK => core.dump_writer().expect("a dump ends after its work").on_work_done(result),
             _ => core.engine.on_work_done(ticket, result, cx),
         });
     }
@@ -261,6 +267,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     }
 
     fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context<Message = Message>) {
+        self.core.dump_writer().into_iter().for_each(|writer| writer.on_storage(event));
         self.core.on_event(cx, |core, cx| core.engine.on_storage(event, cx));
     }
 
@@ -317,6 +324,11 @@ impl DhtCore {
         Placement { engine: &self.engine }
     }
 
+    #[inline]
+    fn dump_writer(&mut self) -> Option<&mut dumps::Writer> {
+        self.dump_scheduler.as_mut()?.writer()
+    }
+
     fn on_timer(&mut self, timer: Timer, cx: &mut impl DhtContext) {
         let Self { clients, engine, .. } = self;
         match timer {
@@ -337,6 +349,14 @@ impl DhtCore {
             Timer::NextTurn => clients.begin_turn(cx),
             Timer::Log => engine.role.sequencer().on_log_timer(cx),
             Timer::LastSnapshot => self.shutdown.on_deadline(cx),
+            Timer::UnsavedChanges => self.dumps.iter_mut().for_each(|dumps| dumps.report(engine)),
+            Timer::DumpDue => self.dump_scheduler.iter_mut().for_each(|each| each.begin_if_due(engine, cx)),
+            Timer::DumpStall => {
+                let holds_clients = self.dumps.as_ref().is_some_and(|dumps| dumps.holds_clients());
+                self.dump_writer().into_iter().for_each(|writer| writer.on_stall_timer(holds_clients, cx));
+            }
+            Timer::LastDump => clients
+                .close_matching(|session| !session.awaits_exit || session.has_requests_at_shutdown(), cx),
             Timer::ExportCheck => self.exports.on_timer(clients, cx),
             Timer::PrimaryLink | Timer::PrimaryBatch => {}
             Timer::Pause => self.set_pause(None, cx),
@@ -407,10 +427,13 @@ impl DhtCore {
             | ArchivedFromSequencer::Written(_)
             | ArchivedFromSequencer::HoldReplies
             | ArchivedFromSequencer::BeginCheck(_) => {}
-            ArchivedFromSequencer::SnapshotEnded { error, took_ms, .. } => {
+            ArchivedFromSequencer::SnapshotEnded { number, error, took_ms } => {
                 self.snapshots.on_ended(unarchive(error), took_ms.into(), clients, &node.config, cx);
+                if let Some(writer) = self.dump_writer() {
+                    writer.on_snapshot_ended(number.into(), error.is_some());
+                }
             }
-            ArchivedFromSequencer::SnapshotBegan => self.snapshots.on_began(cx.now()),
+            ArchivedFromSequencer::SnapshotBegan => self.snapshots.status.on_began(cx.now()),
             ArchivedFromSequencer::View(view) => {
                 let view = unarchive(view.get());
                 self.sentinel.announce_view(&view, clients, engine, node, cx);
@@ -423,7 +446,10 @@ impl DhtCore {
                     state.on_lease(Instant::from_nanos(until.into()), cx.now());
                 }
             }
-            ArchivedFromSequencer::Stopped => self.shutdown = Shutdown::Stopped,
+            ArchivedFromSequencer::Stopped => {
+                self.shutdown = Shutdown::Stopped;
+                self.dump_scheduler.iter_mut().for_each(|scheduler| scheduler.stop(engine, cx));
+            }
         }
     }
 }

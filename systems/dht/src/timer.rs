@@ -65,10 +65,18 @@ pub(crate) enum Timer {
     KeyTransfers,
     /// Retries the blocked commands that time alone can satisfy.
     Polls,
+    /// Reports the number of unsaved changes to core 0.
+    UnsavedChanges,
+    /// Begins a dump at the end of an interval of `save`.
+    DumpDue,
+    /// Checks whether a write of a dump holds up clients.
+    DumpStall,
+    /// Closes the clients that would delay the last dump until the time for the shutdown is over.
+    LastDump,
 }
 
 impl Timer {
-    const ALL: [Self; 29] = [
+    const ALL: [Self; 33] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -98,6 +106,10 @@ impl Timer {
         Self::LoadWindow,
         Self::KeyTransfers,
         Self::Polls,
+        Self::UnsavedChanges,
+        Self::DumpDue,
+        Self::DumpStall,
+        Self::LastDump,
     ];
 
     pub(crate) const fn id(self) -> TimerId {

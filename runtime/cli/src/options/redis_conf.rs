@@ -125,9 +125,9 @@ const MAXIMA: &[(&str, u64)] = &[
     ("slowlog-max-len", 65_536),
 ];
 
-/// The settings that determine which of Redis's data files are loaded when the server starts for the first time.
-const FILE_SETTINGS: [&str; 6] =
-    ["dir", "dbfilename", "appenddirname", "appendfilename", "appendonly", "aof-load-truncated"];
+/// The settings that determine which of Redis's data files are loaded, and when they are written.
+const FILE_SETTINGS: [&str; 7] =
+    ["dir", "dbfilename", "appenddirname", "appendfilename", "appendonly", "aof-load-truncated", "save"];
 
 /// A setting's [plain name](plain_name) and its value.
 pub(super) type Setting = (String, String);

@@ -121,8 +121,11 @@ impl<C: Clone> MainThread<'_, C> {
                 break;
             }
             let now = Instant::now();
-            if state.ends_at.is_some_and(|at| at <= now) {
-                break;
+            if let Some(at) = state.ends_at.as_mut().filter(|at| **at <= now) {
+                if !super::postponement::is_exit_postponed() {
+                    break;
+                }
+                *at = now + GRACE;
             }
             if check_at.is_some_and(|at| at <= now) {
                 self.reload_certificates(|provider| provider.reload_if_changed());

@@ -305,7 +305,10 @@ impl Generation {
 
 /// Locks the data directory. Each log also has a lock, but a core takes that lock only after reading all other logs, which can take
 /// minutes. Without the directory's lock, a second process could start during that time.
-fn lock_directory(data: &Path) -> Result<File, ExitError> {
+///
+/// # Errors
+/// Returns exit status 5 if the directory cannot be opened, or if another process uses it.
+pub fn lock_directory(data: &Path) -> Result<File, ExitError> {
     let directory = File::open(data).map_err(|error| unusable(data, error))?;
     match retry_lock(|| directory.try_lock()) {
         Err(TryLockError::WouldBlock) => Err(unusable(data, IN_USE)),

@@ -1,6 +1,7 @@
 //! The `dht` program: its options and its startup sequence.
 //!
 //! The module `loading` answers clients while the data loads. `exchange` has `dht import` and `dht export`, for the data files of Redis.
+//! `volume` loads those files at start-up, and keeps them current.
 //!
 //! This library is internal. Only the items that `serve` re-exports are released.
 
@@ -29,6 +30,7 @@ mod salvage;
 mod shard_map;
 pub mod static_nodes;
 mod tls_setup;
+mod volume;
 
 use acl::AclOptions;
 use clap::{ArgAction, Args, Parser, Subcommand};
@@ -39,7 +41,6 @@ use cli::options;
 use cli::process::logs::{self, Level};
 use cli::security::auth;
 use dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits, Spread};
-use exchange::import::first_start::RedisFiles;
 use limits::{LimitOptions, Refinements};
 pub(crate) use listeners::FRAME_PORT;
 use listeners::PortOptions;
@@ -51,7 +52,9 @@ use redis_options::{RedisOptions, yes_or_no};
 use replica_of::ReplicaOfOptions;
 use replication::ReplicationOptions;
 use static_nodes::This;
+use std::path::Path;
 use tls_setup::TlsSetupOptions;
+use volume::Volume;
 
 #[derive(Parser)]
 #[command(name = "dht", version = env!("RINGWISE_VERSION"), about = "A distributed hash table: every core owns a part of all keys")]
@@ -355,15 +358,9 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     plan.cores = cores;
     // Load Redis's data files only after binding the ports. If a Redis server with the same redis.conf is still running, binding
     // fails, so files that are still in use are not loaded.
-    let redis_files = RedisFiles::new(
-        args.redis.redis_files.as_deref(),
-        args.redis.toml_redis_files.as_deref(),
-        common.data.as_deref(),
-    );
-    let converted = redis_files.load(plan.node, &plan.config)?;
-    plan.config.replication.iter_mut().for_each(|config| config.has_converted_data = converted.is_some());
-    let temporary = converted.and_then(|converted| converted.temporary);
-    plan.data = common.data.clone().or_else(|| Some(temporary.as_ref()?.path().to_owned()));
+    let volume =
+        Volume::open(args.redis.file_settings(), common.data.as_deref(), plan.node, &mut plan.config)?;
+    plan.data = volume.log_directory().map(Path::to_owned);
     plan.recovery = RecoveryScope::All;
     plan.log_version = dht::LOG_VERSION;
     plan.wal_options =
@@ -372,16 +369,17 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     args.limits.enlarge_buffers(&mut plan.limits);
     let prompt_at = listeners.frame.filter(|_| args.cluster.prompt);
     let credentials = args.limits.auth_file.as_deref().map(auth::first_credentials).transpose()?;
+    let on_recovered = volume.on_recovered();
     plan.on_ready = Box::new(move || {
+        on_recovered();
         picked.iter().for_each(PickedPorts::save);
         logs::ready(&ready);
         if let Some(frame) = prompt_at {
             client::start_prompt(frame, this, credentials, prompt_tls);
         }
     });
-    reactor::run_with_stand_in::<DhtWithSettings>(plan, &resp_addresses, loading)
-        .map_err(|error| redis_files.join_instead(error))
-        .map_err(replication::exit_error)?;
+    let outcome = reactor::run_with_stand_in::<DhtWithSettings>(plan, &resp_addresses, loading);
+    volume.close(outcome.map(drop)).map_err(replication::exit_error)?;
     logs::say(Level::Info, "drained");
     Ok(())
 }

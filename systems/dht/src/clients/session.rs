@@ -45,6 +45,8 @@ pub(crate) struct Session {
     pub(crate) held: Held,
     /// Nothing more is read, and the connection is closed after its last reply.
     pub(crate) is_closing: bool,
+    /// The connection stays open until the process exits, so that `redis-cli shutdown` returns only after the last dump.
+    pub(crate) awaits_exit: bool,
     /// On a follower, the requests that have been forwarded to the leader.
     pub(crate) pipe: Option<Box<Pipe>>,
     pub(crate) peer: Peer,
@@ -147,6 +149,7 @@ impl Session {
             input: InputState::default(),
             held: Held::default(),
             is_closing: false,
+            awaits_exit: false,
             pipe: None,
             peer: Peer::default(),
             routing: Routing { is_cluster_client: port == Port::ClusterClient, ..Routing::default() },
@@ -344,7 +347,7 @@ impl Session {
         self.pace.end_event(before - unread);
     }
 
-    pub(super) fn has_requests_at_shutdown(&self) -> bool {
+    pub(crate) fn has_requests_at_shutdown(&self) -> bool {
         !self.input.is_drained() || self.awaits_replies()
     }
 

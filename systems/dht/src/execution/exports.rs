@@ -1,4 +1,4 @@
-//! This core's part in exports: point-in-time copies of all keys, which clients read as RDB files.
+//! This core's part in exports: point-in-time copies of all keys, which clients read as RDB files, or which become dumps.
 //!
 //! As with a snapshot, a transaction that holds all stores begins the copy on every core at the same moment. After that, the client's core
 //! requests one part at a time from the cores, whenever the connection has room for more output. Keys that a core has copied but not yet
@@ -12,7 +12,7 @@ use crate::message::{DhtContext, ExportRequest};
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::config::Limits;
-use dht_data::keyspace::export::{Backlog, Chunk, ExportId};
+use dht_data::keyspace::export::{Backlog, BacklogLimits, Chunk, ExportId};
 use dht_data::keyspace::snapshot::Output as _;
 use dht_data::keyspace::snapshot::Snapshot;
 use dht_data::keyspace::store::Store;
@@ -31,6 +31,11 @@ const PART_BYTES: usize = 512 * 1024;
 /// A store's backlog is limited to its share of the hard `client-output-buffer-limit` for the client class `replica`, but may always hold
 /// this many bytes. The value must be high enough that the scan alone, without concurrent writes, never fills the backlog.
 const BACKLOG_LIMIT_MIN: usize = 8 * 1024 * 1024;
+/// Clients wait while the backlogs of a dump exceed this fraction of `maxmemory`, or `DUMP_BACKLOG` bytes without a limit. Each store may
+/// hold at least `DUMP_BACKLOG_MIN` bytes.
+const DUMP_BACKLOG_DIVISOR: usize = 32;
+const DUMP_BACKLOG: usize = 256 * 1024 * 1024;
+const DUMP_BACKLOG_MIN: usize = 2 * 1024 * 1024;
 /// The interval at which requests are retried while a transaction has borrowed the stores.
 const RETRY_INTERVAL: Duration = Duration::from_micros(250);
 
@@ -54,15 +59,14 @@ impl Exports {
         let only = transaction.extent.only();
         let mut stores =
             Vec::from_iter(stores.iter_mut().filter(|store| only.is_none_or(|only| only == store.id)));
-        if stores.iter().any(|store| store.exports.len() >= EXPORTS_MAX) {
+        let downloads =
+            |store: &Store| store.exports.iter().filter(|export| !export.output.id.is_dump()).count();
+        if !id.is_dump() && stores.iter().any(|store| downloads(store) >= EXPORTS_MAX) {
             return ExportPart::Refused;
         }
-        let backlog_max = match limits.output.replica.hard {
-            0 => usize::MAX,
-            limit => (limit as usize / stores.len()).max(BACKLOG_LIMIT_MIN),
-        };
+        let limits = backlog_limits(id, limits, stores.len());
         for store in &mut stores {
-            store.exports.push(Snapshot::new(Backlog::new(id, write_entry, backlog_max)));
+            store.exports.push(Snapshot::new(Backlog::new(id, write_entry, limits)));
         }
         ExportPart::Began {
             version: version_for(stores.iter().map(|store| &**store)),
@@ -131,12 +135,13 @@ impl Exports {
         }
         if export.output.bytes() < PART_BYTES && export.output.large.is_empty() {
             export.scan_some(&store.databases, STEP_ENTRIES, STEP_BYTES);
+            export.output.on_scanned();
         }
         let chunks = export.output.take(PART_BYTES);
         // The parts of a large key must not be interleaved with other keys, so the backlog is sent before a large key begins.
         let remaining = if export.output.bytes() > 0 || export.output.has_overflowed {
             Remaining::Keys
-        } else if let Some(key) = export.output.large.pop() {
+        } else if let Some(key) = export.output.take_large() {
             self.writers.push((id, LargeKeyWriter::new(key)));
             Remaining::RestOfKey
         } else if export.has_scanned_all() {
@@ -153,4 +158,22 @@ impl Exports {
             .filter_map(|(_, writer)| writer.into_key().into_object())
             .for_each(|object| store.discard(object));
     }
+}
+
+/// Returns the limits for one of `stores` stores.
+fn backlog_limits(id: ExportId, limits: &Limits, stores: usize) -> BacklogLimits {
+    if id.is_dump() {
+        let total = match limits.memory_max {
+            0 => DUMP_BACKLOG,
+            limit => limit as usize / DUMP_BACKLOG_DIVISOR,
+        };
+        let soft = (total / stores).max(DUMP_BACKLOG_MIN);
+        // Scripts, a leader and a primary can go on changing keys while the clients wait.
+        return BacklogLimits { soft, hard: soft + DUMP_BACKLOG };
+    }
+    let hard = match limits.output.replica.hard {
+        0 => usize::MAX,
+        limit => (limit as usize / stores).max(BACKLOG_LIMIT_MIN),
+    };
+    BacklogLimits { soft: usize::MAX, hard }
 }

@@ -5,8 +5,10 @@ use crate::execution::migration::shipment::MigrationShipment;
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Plan, Release, Transaction};
 use crate::failed_logins::LoginSource;
+use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;
 use crate::message::{ClientLoad, DhtContext, MemoryUse, Message};
+use crate::node_config::dumps::SaveIntervals;
 use crate::replicaof::Order;
 use crate::replicaof::batch::Batch;
 use crate::replication::directive::Directive;
@@ -14,6 +16,7 @@ use crate::shard_map::topology::Topology;
 use crate::stats::Stats;
 use dht_data::acl::denial::Denial;
 use dht_data::acl::log::AclLogEntry;
+use dht_data::commands::server_command::SnapshotRequest;
 use dht_data::keyspace::common::{Common, Source};
 use dht_data::keyspace::directory::TopicChange;
 use dht_data::keyspace::events::Event;
@@ -22,6 +25,8 @@ use dht_data::keyspace::invalidations::Invalidation;
 use dht_data::keyspace::stores::Stores;
 use dht_data::keyspace::waiters::Waiter;
 use dht_data::protocol::buffer::Buffer;
+use dht_data::protocol::errors::Error;
+use dht_data::protocol::reply::ReplyTo;
 use machine::id::Key;
 use machine::{ConnId, CoreId, Now, Parcel, ShardInfo, WallTime};
 use state::table::Object;
@@ -85,6 +90,37 @@ pub(crate) enum Shipment {
     },
     /// A part of an export, sent to the core to which the export's client is connected.
     Export(ExportId, ExportPart),
+    DumpRequest(Box<DumpRequest>),
+    Dump(Box<DumpEvent>),
+}
+
+/// A message to core 0 about [dumps](crate::node_config::dumps).
+#[derive(Debug)]
+pub(crate) enum DumpRequest {
+    Command(ReplyTo, SnapshotRequest),
+    /// A client has sent BGREWRITEAOF.
+    Rewrite,
+    /// A client has sent SHUTDOWN NOSAVE.
+    NoSave,
+    /// The sender has made this many changes since the last dump began.
+    Unsaved(u64),
+    SetIntervals(SaveIntervals),
+}
+
+/// A message to any core about dumps.
+#[derive(Clone, Debug)]
+pub(crate) enum DumpEvent {
+    Began,
+    Ended {
+        has_failed: bool,
+        took_ms: u64,
+    },
+    Reply(ReplyTo, Result<&'static str, Error>),
+    /// The dump of this SHUTDOWN SAVE has succeeded.
+    ShutDown(ReplyTo),
+    Intervals(SaveIntervals),
+    /// The sender has begun or ceased to hold too many old values for the dump.
+    Congested(bool),
 }
 
 /// A message between cores about a [change of the arrangement](super::rearrangement).
@@ -183,6 +219,17 @@ pub(crate) enum Remaining {
     Nothing,
 }
 
+impl Remaining {
+    /// Updates the queue of cores with keys, whose first core has sent the part.
+    pub(crate) fn advance(self, cores: &mut VecDeque<CoreId>) {
+        match self {
+            Self::RestOfKey => {}
+            Self::Keys => cores.rotate_left(1),
+            Self::Nothing => _ = cores.pop_front(),
+        }
+    }
+}
+
 /// The contents of a parcel.
 pub(crate) type Shipments = VecDeque<Shipment>;
 
@@ -224,6 +271,8 @@ impl Shipment {
                 | Self::Discard(_)
                 | Self::Evict(_)
                 | Self::LoadRequest
+                | Self::DumpRequest(_)
+                | Self::Dump(_)
                 | Self::Load(_)
                 | Self::Rearrangement(_)
                 | Self::Delivered(_)
@@ -322,6 +371,14 @@ impl Outbox {
 
     pub(super) fn ship_to_all(&mut self, shipment: impl Fn() -> Shipment) {
         (0..self.destinations.len() as u16).for_each(|core| self.ship(CoreId(core), shipment()));
+    }
+
+    pub(crate) fn request_dump(&mut self, request: DumpRequest) {
+        self.ship(SEQUENCER, Shipment::DumpRequest(Box::new(request)));
+    }
+
+    pub(crate) fn announce_dump(&mut self, event: &DumpEvent) {
+        self.ship_to_all(|| Shipment::Dump(Box::new(event.clone())));
     }
 
     pub(super) fn ship_to_others(&mut self, shipment: impl Fn() -> Shipment) {

@@ -78,6 +78,15 @@ pub(crate) fn snapshot_start(number: u64) -> Vec<u8> {
     [&[SNAPSHOT_START][..], &number.to_le_bytes()].concat()
 }
 
+/// Returns the number of the snapshot that begins with this part.
+pub(super) fn snapshot_number(part: &[u8]) -> Option<u64> {
+    part.strip_prefix(&[SNAPSHOT_START])?.try_into().ok().map(u64::from_le_bytes)
+}
+
+pub(super) fn has_effects(record: &[u8]) -> bool {
+    matches!(record, [WHOLE..=LAST_PIECE, ..])
+}
+
 pub(crate) fn is_legacy(record: &[u8]) -> bool {
     record.first().is_none_or(|kind| *kind < WHOLE)
 }

@@ -5,6 +5,7 @@ use crate::log::SEQUENCER;
 use crate::log::flushes::Flushes;
 use crate::log::history::History;
 use crate::log::legacy;
+use crate::log::marks::MarkReader;
 use crate::log::piece_filter::PieceFilter;
 use crate::log::record::{self, Record, RecordReader};
 use crate::log::replicated::{Committed, EntryReader, Membership, Placement, Stored};
@@ -36,6 +37,8 @@ pub(crate) struct Summary {
     pub(crate) log_bytes: u64,
     /// The number of the last snapshot, or 0 if there is none.
     pub(crate) last_snapshot: u64,
+    /// Has the mark at which the log ends.
+    pub(crate) end: MarkReader,
     /// The number of incomplete transactions of format 1 or 2 that were undone.
     pub(crate) undone: u64,
     /// Whether any effects were read.
@@ -66,6 +69,7 @@ impl Recovery {
         let (Recovered::Record(bytes) | Recovered::SnapshotPart(bytes)) = stored;
         let summary = &mut self.summary;
         summary.pieces += 1;
+        summary.end.read(stored);
         match stored {
             Recovered::Record(_) => summary.log_bytes += bytes.len() as u64,
             Recovered::SnapshotPart(_) => summary.snapshot_bytes += bytes.len() as u64,

@@ -8,6 +8,7 @@ use crate::log::recovery::Summary;
 use crate::log::snapshots::Snapshots;
 use crate::log::unwritten::Unwritten;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, ToSequencer};
+use crate::node_config::dumps::LogMark;
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::timer::Timer;
 use core::time::Duration;
@@ -52,6 +53,15 @@ pub(crate) enum LogInput {
     },
 }
 
+/// The event after which a state survives a crash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// The log is durable up to this position.
+    Log(LogPosition),
+    /// The snapshot with this number is committed.
+    Snapshot(u64),
+}
+
 #[derive(Debug)]
 pub(crate) struct Sequencer {
     durability: Durability,
@@ -72,6 +82,8 @@ pub(crate) struct Sequencer {
     timer: Option<Instant>,
     state: LogState,
     snapshots: Snapshots,
+    /// The end of the appended records.
+    mark: LogMark,
     records: u64,
     /// A histogram of the number of changes that became durable together, with logarithmic buckets.
     groups: [u64; LOG_GROUPS],
@@ -100,6 +112,7 @@ impl Sequencer {
             timer: None,
             state: LogState::Open,
             snapshots: Snapshots::new(config, recovered),
+            mark: recovered.end.mark,
             records: 0,
             groups: [0; LOG_GROUPS],
         }
@@ -130,13 +143,9 @@ impl Sequencer {
             LogInput::SnapshotPoint(number) => {
                 let point = match self.state {
                     LogState::Refusing(error) => Err(error),
-                    LogState::Open | LogState::Behind | LogState::Congested => Ok(self.append(cx)),
+                    LogState::Open | LogState::Behind | LogState::Congested => Ok(self.append_and_sync(cx)),
                 };
-                if self.unwritten.is_some() {
-                    // The snapshot cannot be committed before its point is durable.
-                    cx.write_log();
-                    cx.sync_log();
-                }
+                self.mark = LogMark { snapshot: number, bytes: 0 };
                 self.snapshots.on_point(number, point, cx);
             }
             LogInput::SnapshotChunk { number, effects, is_last } => {
@@ -214,6 +223,19 @@ impl Sequencer {
         }
     }
 
+    /// Begins to make the current state durable. Returns its mark, and the event to wait for, if the node stores anything.
+    pub(crate) fn persist(
+        &mut self,
+        cx: &mut impl DhtContext,
+    ) -> Result<(LogMark, Option<Awaited>), StorageError> {
+        let awaited = match (self.state, self.durability) {
+            (LogState::Refusing(error), _) => return Err(error),
+            (_, Durability::Memory) => self.snapshots.begin_without_log(cx).map(Awaited::Snapshot),
+            (_, Durability::Batch | Durability::Sync) => Some(Awaited::Log(self.append_and_sync(cx))),
+        };
+        Ok((self.mark, awaited))
+    }
+
     pub(crate) fn on_credit_timer(&mut self, cx: &mut impl DhtContext) {
         self.snapshots.grant_credit(cx);
     }
@@ -230,12 +252,23 @@ impl Sequencer {
         self.snapshots.on_storage(event, cx);
     }
 
+    /// Like `append`, for a snapshot or a dump that cannot be committed before the returned position is durable.
+    fn append_and_sync(&mut self, cx: &mut impl DhtContext) -> LogPosition {
+        let end = self.append(cx);
+        if self.unwritten.is_some() {
+            cx.write_log();
+            cx.sync_log();
+        }
+        end
+    }
+
     /// Appends the pending effects, even if there are none. Returns the position after them.
     fn append(&mut self, cx: &mut impl DhtContext) -> LogPosition {
         let group =
             Group { bytes: self.record.len(), appended_at: cx.now(), ..core::mem::take(&mut self.pending) };
         self.record.finish(|record| self.end = cx.append_record(record));
         self.records += 1;
+        self.mark.bytes += group.bytes as u64;
         self.appended_bytes += group.bytes;
         self.snapshots.log_bytes += group.bytes as u64;
         self.appended.push_back((self.end, group));

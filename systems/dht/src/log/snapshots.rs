@@ -113,6 +113,17 @@ impl Snapshots {
         }
     }
 
+    /// Begins or schedules a snapshot if snapshots are the node's only storage, and returns its number. A shutdown has its own snapshot.
+    pub(super) fn begin_without_log(&mut self, cx: &mut impl DhtContext) -> Option<u64> {
+        let number =
+            (self.saves_at_stop && self.drained < cx.shard().cores).then_some(self.last_number + 1)?;
+        match self.current {
+            Some(_) => self.is_scheduled = true,
+            None => _ = self.begin(true, cx),
+        }
+        Some(number)
+    }
+
     pub(crate) fn on_message(&mut self, from: CoreId, message: ToSequencer, cx: &mut impl DhtContext) {
         match message {
             ToSequencer::RequestSnapshot { waiter, is_urgent, is_scheduled } => {

@@ -118,7 +118,7 @@ impl Replica {
     }
 
     /// Whether this node has a complete, though possibly outdated, copy of the cluster's data in memory.
-    fn has_data(&self) -> bool {
+    pub(crate) fn has_data(&self) -> bool {
         self.install.is_none() && self.raft.group.applied() > 0
     }
 

@@ -27,8 +27,9 @@ impl DhtCore {
         {
             return Err(NOT_REPLICATED);
         }
-        let snapshots = self.snapshots.info(cx.now());
-        let server = ServerInfo { snapshots, ..self.node.server_info(session.port.store(), cx.now()) };
+        let snapshots = self.snapshots.status.info(cx.now());
+        let dumps = self.dumps.as_ref().map(|dumps| dumps.info(cx.now()));
+        let server = ServerInfo { snapshots, dumps, ..self.node.server_info(session.port.store(), cx.now()) };
         let own = (self.answer(&query, cx), self.transfers.stamp(&self.engine));
         self.queries.ask_other_cores(session, query, server, own, &mut self.clients, &mut self.engine, cx);
         Ok(())
@@ -150,6 +151,7 @@ impl DhtCore {
     pub(super) fn core_stats(&self) -> CoreStats {
         let mut stats = self.engine.report();
         self.clients.report(&mut stats);
+        stats.unsaved = self.dumps.as_ref().map_or(stats.unsaved, |dumps| dumps.unsaved(&self.engine));
         stats.arrangement = self.spreading.stats(&self.engine);
         stats.forwarded = self.nodes.forwarded;
         stats.forward_failures = self.nodes.failed;

@@ -1,5 +1,6 @@
 //! CONFIG GET, and the choice of the subsystem that executes a CONFIG SET.
 
+use super::dumps::Dumps;
 use super::node::Node;
 use super::submission::submit_shard_change;
 use super::{DhtCore, following, settings};
@@ -33,6 +34,16 @@ impl DhtCore {
             self.permissions().check(session, &COMMANDS[REPLICAOF], &[b"replicaof", b"", b""], cx)?;
             return following::change_role(session, change, &mut self.engine);
         }
+        let mut words = words.to_vec();
+        let intervals = if self.dumps.is_some() { Dumps::take_intervals(&mut words)? } else { None };
+        self.set_parameters(session, &words, cx)?;
+        if let Some((dumps, intervals)) = self.dumps.as_mut().zip(intervals) {
+            dumps.set_intervals(intervals, &mut self.engine);
+        }
+        Ok(())
+    }
+
+    fn set_parameters(&mut self, session: &mut Session, words: &[&[u8]], cx: &mut impl DhtContext) -> Result {
         let changes = parameters::parse_changes(words, &self.node.config, &self.node.tls)?;
         if let Some(password) = parameters::new_password(words) {
             return self.set_default_password(session, password, changes, cx);
@@ -99,6 +110,8 @@ impl DhtCore {
         let acl_file = acl.file.as_ref().map(|file| file.path.display().to_string());
         let wanted: Vec<(&[u8], String)> = parameters::all(config, settings, *encoding, unix_socket, tls)
             .into_iter()
+            .filter(|(name, _)| *name != "save" || self.dumps.is_none())
+            .chain(self.dumps.iter().flat_map(|dumps| dumps.parameters()))
             .chain([("aclfile", acl_file.unwrap_or_default())])
             .chain(replication::replicaof_parameter(
                 view.as_deref(),

@@ -13,6 +13,21 @@ use machine::CoreId;
 impl DhtCore {
     pub(super) fn on_shipment(&mut self, from: CoreId, shipment: Shipment, cx: &mut impl DhtContext) {
         match shipment {
+            Shipment::DumpRequest(request) => {
+                if let Some(scheduler) = &mut self.dump_scheduler {
+                    scheduler.on_request(from, *request, &mut self.engine, cx);
+                }
+            }
+            Shipment::Dump(event) => {
+                if let Some(dumps) = &mut self.dumps {
+                    dumps.on_event(*event, &mut self.clients, &mut self.engine, &self.node.config, cx);
+                }
+            }
+            Shipment::Export(id, part) if id.is_dump() => {
+                if let Some(writer) = self.dump_scheduler.as_mut().and_then(|scheduler| scheduler.writer()) {
+                    writer.on_part(id, part, &mut self.engine, cx);
+                }
+            }
             Shipment::Export(id, part) => {
                 return self.exports.on_part(id, part, &mut self.clients, cx);
             }

@@ -56,6 +56,10 @@ impl DhtCore {
         self.trackers().push_postponed(cx);
         self.engine.continue_migration(cx);
         self.spreading.end_turn(self.shutdown, &mut self.engine, cx);
+        if let Some(dumps) = &mut self.dumps {
+            dumps.end_turn(&mut self.engine, cx);
+            self.dump_scheduler.iter_mut().for_each(|scheduler| scheduler.end_turn(&mut self.engine, cx));
+        }
         self.deliver_own_shipments(cx);
     }
 
@@ -108,7 +112,8 @@ impl DhtCore {
     #[inline]
     fn report_progress(&mut self, cx: &mut impl DhtContext) {
         self.publish_client_load(cx);
-        self.shutdown.advance(&self.metrics_server, &self.clients, &self.engine, cx);
+        let is_dumping = self.dump_writer().is_some();
+        self.shutdown.advance(&self.metrics_server, &self.clients, &self.engine, is_dumping, cx);
     }
 
     #[inline]
@@ -171,6 +176,9 @@ impl DhtCore {
             if saves {
                 self.spreading.spread_for_last_snapshot(&mut self.engine);
             }
+        }
+        if self.dumps.is_some() {
+            cx.set_timer(Timer::LastDump.id(), by.since(cx.now()) * 3 / 4);
         }
         self.metrics_server.drain(cx);
         self.exports.abort_all(&mut self.clients, cx);

@@ -8,7 +8,7 @@ use super::shutdown::Shutdown;
 use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::execution::engine::Engine;
-use crate::execution::outbox::{ExportPart, Remaining};
+use crate::execution::outbox::ExportPart;
 use crate::execution::transaction::Transaction;
 use crate::message::{DhtContext, ExportRequest, Message};
 use crate::timer::Timer;
@@ -149,11 +149,7 @@ impl Exports {
                 for Chunk { database, bytes } in chunks {
                     parts.extend([export.file.add(database, &bytes), bytes]);
                 }
-                match remaining {
-                    Remaining::RestOfKey => {}
-                    Remaining::Keys => export.cores.rotate_left(1),
-                    Remaining::Nothing => _ = export.cores.pop_front(),
-                }
+                remaining.advance(&mut export.cores);
             }
         }
         if export.cores.is_empty() {

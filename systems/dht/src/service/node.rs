@@ -100,6 +100,7 @@ impl Node {
             durability: self.config.durability,
             writes_before_reply: self.writes_before_reply(),
             snapshots: SnapshotInfo::default(),
+            dumps: None,
             is_cluster: port_store.is_some(),
             port_store,
             is_sentinel: false,

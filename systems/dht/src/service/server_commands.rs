@@ -1,5 +1,6 @@
 //! Executes connection commands and server commands.
 
+use super::dumps::Dumps;
 use super::queries::Asker;
 use super::submission::refuse;
 use super::{
@@ -7,11 +8,14 @@ use super::{
 };
 use crate::clients::Port;
 use crate::clients::session::Session;
+use crate::execution::outbox::DumpRequest;
 use crate::membership::view::View;
 use crate::message::DhtContext;
 use dht_data::commands::request::{Decoded, Request};
 use dht_data::commands::row::Handler;
-use dht_data::commands::server_command::{ClientCommand, Hello, Pause, Query, ReplyMode, ServerCommand};
+use dht_data::commands::server_command::{
+    ClientCommand, Hello, Pause, Query, ReplyMode, ServerCommand, SnapshotRequest,
+};
 use dht_data::commands::stateless::write_stateless;
 use dht_data::commands::tracking::TrackingCommand;
 use dht_data::config::REDIS_VERSION;
@@ -43,6 +47,32 @@ impl DhtCore {
             let _ = self.clients.try_reply(session, |_| Err(error));
         }
         pubsub::announce_topics(&mut self.clients, &mut self.engine);
+    }
+
+    fn shut_down(&mut self, session: &mut Session, saves: Option<bool>, cx: &mut impl DhtContext) -> Result {
+        let terminate = self.node.config.terminate.ok_or("ERR SHUTDOWN is disabled on this server")?;
+        session.awaits_exit = self.dumps.is_some();
+        match saves {
+            Some(true) => return self.save(session, SnapshotRequest::Shutdown, cx),
+            Some(false) => self.engine.outbox.request_dump(DumpRequest::NoSave),
+            None => {}
+        }
+        self.shutdown.on_requested(session, saves.is_none(), &mut self.clients);
+        terminate();
+        Ok(())
+    }
+
+    /// In Redis's place, SAVE and BGSAVE write a dump instead of a snapshot.
+    fn save(&mut self, session: &mut Session, request: SnapshotRequest, cx: &mut impl DhtContext) -> Result {
+        match (&self.dumps, request) {
+            (None, _) => {}
+            (Some(_), SnapshotRequest::BgRewriteAof) => self.engine.outbox.request_dump(DumpRequest::Rewrite),
+            (Some(_), _) => {
+                Dumps::request(session, request, &mut self.engine);
+                return Ok(());
+            }
+        }
+        self.snapshots.request(session, request, &self.node.config, cx)
     }
 
     /// Executes a command and writes its reply. On an error, the caller writes the reply.
@@ -111,13 +141,9 @@ impl DhtCore {
             ServerCommand::Wait(wanted) => {
                 return acknowledgements::wait(session, wanted, clients, engine, &node.config, cx);
             }
-            ServerCommand::Snapshot(request) => {
-                return self.snapshots.request(session, request, &node.config, cx);
-            }
+            ServerCommand::Snapshot(request) => return self.save(session, request, cx),
             ServerCommand::Sync => return self.exports.sync(session, self.shutdown, engine, cx),
-            ServerCommand::Shutdown { saves } => {
-                return self.shutdown.request(session, saves, &mut self.snapshots, clients, &node.config, cx);
-            }
+            ServerCommand::Shutdown { saves } => return self.shut_down(session, saves, cx),
             ServerCommand::ConfigGet(args) => return self.config_get(session, args),
             ServerCommand::ConfigSet(args) => return self.config_set(session, &args.words[1..], cx),
             ServerCommand::Reset => {
@@ -162,7 +188,8 @@ impl DhtCore {
                 return self.query_every_core(session, query, cx);
             }
             ServerCommand::LastSave => {
-                let second = self.snapshots.info(cx.now()).last_second as i64;
+                let dumps = self.dumps.as_ref().map(|dumps| dumps.info(cx.now()).saves);
+                let second = dumps.unwrap_or(self.snapshots.status.info(cx.now())).last_second as i64;
                 return clients.reply_resp(session, |writer| writer.integer(second));
             }
             ServerCommand::Acl(command) => {

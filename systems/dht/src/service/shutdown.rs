@@ -1,7 +1,6 @@
 //! Shutdown. Requests that were read are answered, every change is written to the log or to a final snapshot, and then the connections are
 //! closed.
 
-use super::snapshots::SnapshotRequests;
 use crate::clients::Clients;
 use crate::clients::session::Session;
 use crate::execution::engine::Engine;
@@ -9,9 +8,6 @@ use crate::log::SEQUENCER;
 use crate::log::snapshots::LAST_SNAPSHOT_LOST;
 use crate::message::{DhtContext, Message, ToSequencer};
 use crate::stats::metrics_server::MetricsServer;
-use dht_data::commands::server_command::SnapshotRequest;
-use dht_data::config::Config;
-use dht_data::protocol::errors::Result;
 
 /// The stages of a core's shutdown, in the order in which they occur. `saves` is false after SHUTDOWN NOSAVE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +21,7 @@ pub(super) enum Shutdown {
     },
     /// This core's clients make no more changes, and the sequencer has been notified.
     Drained,
-    /// All cores have drained, and the data are safe. Clients may still have to read replies.
+    /// All cores have drained, and the data are safe. Clients may still have to read replies, and core 0 writes the last dump.
     Stopped,
     Complete,
 }
@@ -43,6 +39,7 @@ impl Shutdown {
         metrics_server: &MetricsServer,
         clients: &Clients,
         engine: &Engine,
+        is_dumping: bool,
         cx: &mut impl DhtContext,
     ) {
         match *self {
@@ -52,7 +49,7 @@ impl Shutdown {
                 *self = Self::Drained;
                 cx.send_to_core(SEQUENCER, Message::ToSequencer(ToSequencer::Drained { saves }));
             }
-            Self::Stopped if clients.is_empty() && metrics_server.is_empty() => {
+            Self::Stopped if !is_dumping && clients.have_left() && metrics_server.is_empty() => {
                 *self = Self::Complete;
                 cx.shutdown_complete();
             }
@@ -66,26 +63,12 @@ impl Shutdown {
         }
     }
 
-    /// Executes SHUTDOWN. The client gets no reply, because its connection ends with the process.
-    pub(super) fn request(
-        &mut self,
-        session: &mut Session,
-        saves: Option<bool>,
-        snapshots: &mut SnapshotRequests,
-        clients: &mut Clients,
-        config: &Config,
-        cx: &mut impl DhtContext,
-    ) -> Result {
-        let terminate = config.terminate.ok_or("ERR SHUTDOWN is disabled on this server")?;
-        if saves == Some(true) {
-            return snapshots.request(session, SnapshotRequest::Shutdown, config, cx);
-        }
+    /// Records a SHUTDOWN without SAVE. The client gets no reply, because its connection ends with the process.
+    pub(super) fn on_requested(&mut self, session: &mut Session, saves: bool, clients: &mut Clients) {
         if let Self::Running { saves: saves_at_stop } = self {
-            *saves_at_stop = saves.is_none();
+            *saves_at_stop = saves;
         }
         let by = session.reserve_reply();
         clients.shutdown_requested(session, by);
-        terminate();
-        Ok(())
     }
 }

@@ -16,6 +16,12 @@ use machine::{Instant, Slab, WallTime};
 #[derive(Debug, Default)]
 pub(super) struct SnapshotRequests {
     waiters: Slab<Waiter>,
+    pub(super) status: SaveStatus,
+}
+
+/// The progress and the results of snapshots or of dumps.
+#[derive(Debug, Default)]
+pub(super) struct SaveStatus {
     began_at: Option<Instant>,
     info: SnapshotInfo,
 }
@@ -28,10 +34,10 @@ struct Waiter {
     outcome: Option<RequestOutcome>,
 }
 
-impl SnapshotRequests {
-    /// The start of the server counts as the last save.
-    pub(super) fn on_ready(&mut self, now: WallTime) {
-        self.info.last_second = now.millis() / 1000;
+impl SaveStatus {
+    /// Sets the time of the last save. At first, that is normally the start of the server.
+    pub(super) fn set_last(&mut self, at: WallTime) {
+        self.info.last_second = at.millis() / 1000;
     }
 
     pub(super) fn on_began(&mut self, now: Instant) {
@@ -42,6 +48,22 @@ impl SnapshotRequests {
         SnapshotInfo { running_seconds: self.began_at.map(|at| now.since(at).as_secs()), ..self.info }
     }
 
+    pub(super) fn is_running(&self) -> bool {
+        self.began_at.is_some()
+    }
+
+    pub(super) fn on_ended(&mut self, has_failed: bool, took_ms: u64, now: WallTime) {
+        self.began_at = None;
+        self.info.has_last_failed = has_failed;
+        self.info.last_took_ms = took_ms;
+        if !has_failed {
+            self.info.finished += 1;
+            self.set_last(now);
+        }
+    }
+}
+
+impl SnapshotRequests {
     pub(super) fn request(
         &mut self,
         session: &mut Session,
@@ -50,7 +72,7 @@ impl SnapshotRequests {
         cx: &mut impl DhtContext,
     ) -> Result {
         if !config.has_data {
-            self.info.has_last_failed = true;
+            self.status.info.has_last_failed = true;
             cx.send_to_core(SEQUENCER, Message::ToSequencer(ToSequencer::NoDataDirectory));
             return Err(StorageError::NoDataDirectory.into());
         }
@@ -91,14 +113,7 @@ impl SnapshotRequests {
         config: &Config,
         cx: &mut impl DhtContext,
     ) {
-        let SnapshotRequests { began_at, info, .. } = self;
-        *began_at = None;
-        info.has_last_failed = error.is_some();
-        info.last_took_ms = took_ms;
-        if error.is_none() {
-            info.finished += 1;
-            info.last_second = cx.wall_time().millis() / 1000;
-        }
+        self.status.on_ended(error.is_some(), took_ms, cx.wall_time());
         for key in self.waiters.keys() {
             let Some(waiter) = self.waiters.get_mut(key) else { continue };
             let Waiter { reply_to, request, .. } = *waiter;

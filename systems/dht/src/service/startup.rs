@@ -1,6 +1,7 @@
 //! Builds the state of a core from the configuration.
 
 use super::blocking::Polls;
+use super::dumps::{Dumps, Scheduler};
 use super::exports::Exports;
 use super::key_transfers::KeyTransfers;
 use super::listeners::Listeners;
@@ -22,6 +23,7 @@ use crate::broadcast::Broadcaster;
 use crate::clients::Clients;
 use crate::cluster::node_connections::NodeConnections;
 use crate::execution::engine::Engine;
+use crate::log::SEQUENCER;
 use crate::message::DhtContext;
 use crate::node_config::FullConfig;
 use crate::stats::metrics_server;
@@ -79,6 +81,11 @@ impl DhtCore {
             broadcaster: Broadcaster::default(),
             trackers: TrackerState::default(),
             snapshots: SnapshotRequests::default(),
+            dumps: full.dumps.clone().map(|settings| Box::new(Dumps::new(settings, shard.core))),
+            dump_scheduler: full
+                .dumps
+                .filter(|_| shard.core == SEQUENCER)
+                .map(|settings| Box::new(Scheduler::new(settings, &config, shard.cores))),
             exports: Exports::new(config.warn),
             metrics_server,
             shutdown: Shutdown::Running { saves: true },
@@ -103,11 +110,13 @@ impl DhtCore {
     /// Begins to serve, once the recovery has ended.
     pub(super) fn on_ready(&mut self, cx: &mut impl DhtContext) {
         self.node.started_at = cx.now();
-        self.snapshots.on_ready(cx.wall_time());
+        self.snapshots.status.set_last(cx.wall_time());
         self.engine.start(&self.node.config, self.node.replication.as_ref(), cx);
         self.node_settings.apply(&mut self.clients, &mut self.engine, &mut self.node, cx);
         self.refresh_users(cx);
         acl_commands::warn_of_overridden_users(&self.engine, &self.node);
+        self.dump_scheduler.iter_mut().for_each(|scheduler| scheduler.on_ready(cx));
+        self.dumps.iter_mut().for_each(|dumps| dumps.on_ready(&mut self.engine, cx));
         self.listeners.open(self.spreading.mode(), &self.node, cx);
         self.spreading.begin(&mut self.engine, cx);
     }

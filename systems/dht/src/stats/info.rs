@@ -39,6 +39,7 @@ pub(crate) struct ServerInfo {
     pub(crate) durability: Durability,
     pub(crate) writes_before_reply: bool,
     pub(crate) snapshots: SnapshotInfo,
+    pub(crate) dumps: Option<DumpInfo>,
     /// The store at whose port the client is connected, if any.
     pub(crate) port_store: Option<StoreId>,
     /// The client is treated as a cluster client.
@@ -49,6 +50,14 @@ pub(crate) struct ServerInfo {
     pub(crate) is_tls: bool,
     /// The runtime's counters, if the requested sections need them.
     pub(crate) runtime: Option<RuntimeStats>,
+}
+
+/// The values about dumps that INFO shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DumpInfo {
+    pub(crate) saves: SnapshotInfo,
+    /// Whether a dump also replaces the append-only files.
+    pub(crate) is_append_only: bool,
 }
 
 /// The snapshot values that INFO shows.
@@ -212,26 +221,34 @@ fn program_lines(text: &mut String, cores: &[CoreStats]) {
 }
 
 fn persistence(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
-    let snapshots = &info.snapshots;
+    let snapshots = info.snapshots;
+    let saves = info.dumps.map_or(snapshots, |dumps| dumps.saves);
     let is_loading =
         cores.iter().flat_map(|stats| &stats.replicaof).any(|status| status.upstream.is_loading());
     line(text, "loading", u8::from(is_loading));
     line(text, "async_loading", 0);
     let seconds = |seconds: Option<u64>| seconds.map_or(-1, |seconds| seconds as i64);
-    let took = (snapshots.finished > 0 || snapshots.has_last_failed).then_some(snapshots.last_took_ms / 1000);
+    let took = (saves.finished > 0 || saves.has_last_failed).then_some(saves.last_took_ms / 1000);
     line(text, "rdb_changes_since_last_save", sum(cores, |stats| stats.unsaved));
-    line(text, "rdb_bgsave_in_progress", u8::from(snapshots.running_seconds.is_some()));
-    line(text, "rdb_last_save_time", snapshots.last_second);
-    line(text, "rdb_last_bgsave_status", if snapshots.has_last_failed { "err" } else { "ok" });
+    line(text, "rdb_bgsave_in_progress", u8::from(saves.running_seconds.is_some()));
+    line(text, "rdb_last_save_time", saves.last_second);
+    line(text, "rdb_last_bgsave_status", if saves.has_last_failed { "err" } else { "ok" });
     line(text, "rdb_last_bgsave_time_sec", seconds(took));
-    line(text, "rdb_current_bgsave_time_sec", seconds(snapshots.running_seconds));
-    line(text, "rdb_saves", snapshots.finished);
+    line(text, "rdb_current_bgsave_time_sec", seconds(saves.running_seconds));
+    line(text, "rdb_saves", saves.finished);
     line(text, "rdb_last_cow_size", sum(cores, |stats| stats.snapshot_memory));
     line(text, "aof_enabled", u8::from(info.durability != Durability::Memory));
-    // BGREWRITEAOF starts a snapshot, as BGSAVE does.
-    line(text, "aof_rewrite_in_progress", u8::from(snapshots.running_seconds.is_some()));
+    // BGREWRITEAOF starts a snapshot, and with `appendonly yes` also a dump.
+    let rewrites =
+        [snapshots, if info.dumps.is_some_and(|dumps| dumps.is_append_only) { saves } else { snapshots }];
+    line(
+        text,
+        "aof_rewrite_in_progress",
+        u8::from(rewrites.iter().any(|each| each.running_seconds.is_some())),
+    );
     line(text, "aof_rewrite_scheduled", 0);
-    line(text, "aof_last_bgrewrite_status", if snapshots.has_last_failed { "err" } else { "ok" });
+    let has_rewrite_failed = rewrites.iter().any(|each| each.has_last_failed);
+    line(text, "aof_last_bgrewrite_status", if has_rewrite_failed { "err" } else { "ok" });
     line(text, "aof_current_size", sum(cores, |stats| stats.log_bytes));
     let is_refused = cores.iter().any(|stats| stats.is_log_refused);
     line(text, "aof_last_write_status", if is_refused { "err" } else { "ok" });

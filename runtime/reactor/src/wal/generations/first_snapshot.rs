@@ -40,10 +40,8 @@ impl FirstSnapshot {
         let wrong = |error: io::Error| unusable(data, error);
         create_private_folder(data).map_err(wrong)?;
         let lock = lock_directory(data)?;
-        for generation in list(data).map_err(wrong)? {
-            if was_used(&generation).map_err(wrong)? {
-                return Ok(None);
-            }
+        if Self::is_used(data).map_err(wrong)? {
+            return Ok(None);
         }
         let path = data.join(directory_name(0, 1));
         if path.exists() {
@@ -68,6 +66,12 @@ impl FirstSnapshot {
         };
         snapshot.in_flight.extend(header.write());
         Ok(Some(Self { path, file, snapshot, data: lock }))
+    }
+
+    /// Whether a service has used the directory.
+    #[doc(hidden)]
+    pub fn is_used(data: &Path) -> io::Result<bool> {
+        list(data)?.iter().try_fold(false, |is_used, generation| Ok(is_used || was_used(generation)?))
     }
 
     /// Appends a part of at most [`RECORD_MAX`](crate::wal::RECORD_MAX) bytes.

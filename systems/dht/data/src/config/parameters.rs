@@ -104,7 +104,7 @@ const FIXED: &[(&str, &str)] = &[
     ("cluster-require-full-coverage", "no"),
     ("min-replicas-to-write", "0"),
     ("rdbcompression", "no"),
-    // Snapshots are never started on a schedule.
+    // Only a server in Redis's place has intervals, and it reports them itself.
     ("save", ""),
     ("stop-writes-on-bgsave-error", "no"),
 ];

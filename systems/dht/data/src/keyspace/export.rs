@@ -15,12 +15,35 @@ use std::collections::VecDeque;
 /// A chunk is closed once it has this many bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
 
+/// A large collection counts as at most this many bytes, because its copy shares all unchanged chunks with the stored value.
+const COLLECTION_BYTES_MAX: usize = 1024 * 1024;
+
 /// Identifies an export on all cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExportId {
     /// The core that owns the client's connection.
     pub home: CoreId,
     pub number: u64,
+}
+
+impl ExportId {
+    const DUMP_BIT: u64 = 1 << 63;
+
+    /// Returns the ID of an export that the server writes to its own disk.
+    pub fn of_dump(home: CoreId, number: u64) -> Self {
+        Self { home, number: number | Self::DUMP_BIT }
+    }
+
+    pub fn is_dump(self) -> bool {
+        self.number & Self::DUMP_BIT != 0
+    }
+}
+
+/// The sizes in bytes at which a backlog is congested, and at which it overflows.
+#[derive(Clone, Copy, Debug)]
+pub struct BacklogLimits {
+    pub soft: usize,
+    pub hard: usize,
 }
 
 /// Encoded keys of one database.
@@ -58,16 +81,38 @@ pub struct Backlog {
     open: [Vec<u8>; DATABASES as usize],
     /// The bytes in `closed` and `open`.
     bytes: usize,
-    bytes_max: usize,
-    /// The backlog has exceeded `bytes_max` and was discarded, so the export cannot be completed.
+    limits: BacklogLimits,
+    /// The backlog has exceeded its hard limit and was discarded, so the export cannot be completed.
     pub has_overflowed: bool,
     pub large: Vec<LargeKey>,
+    /// The number of keys at the start of `large` that the scan has added. The others were about to change.
+    scanned: usize,
 }
 
 impl Backlog {
-    pub fn new(id: ExportId, encode: fn(&Entry<'_>, &mut Vec<u8>), bytes_max: usize) -> Self {
+    pub fn new(id: ExportId, encode: fn(&Entry<'_>, &mut Vec<u8>), limits: BacklogLimits) -> Self {
         let (closed, open, large) = Default::default();
-        Self { id, encode, closed, open, bytes: 0, bytes_max, has_overflowed: false, large }
+        Self { id, encode, closed, open, bytes: 0, limits, has_overflowed: false, large, scanned: 0 }
+    }
+
+    /// Whether the encoded keys and the old values of large keys together exceed the soft limit.
+    pub fn is_congested(&self) -> bool {
+        let old_values = self.large[self.scanned..].iter().map(|key| match &key.value {
+            SharedValue::String(blob) => blob.len(),
+            SharedValue::Collection(_, object) => object.bytes().min(COLLECTION_BYTES_MAX),
+        });
+        self.bytes + old_values.sum::<usize>() > self.limits.soft
+    }
+
+    /// Must follow each step of the scan, which begins only when no large key is waiting.
+    pub fn on_scanned(&mut self) {
+        self.scanned = self.large.len();
+    }
+
+    pub fn take_large(&mut self) -> Option<LargeKey> {
+        let key = self.large.pop();
+        self.scanned = self.scanned.min(self.large.len());
+        key
     }
 
     /// Removes and returns chunks of about `bytes_max` bytes in total, or all chunks if the backlog is smaller.
@@ -113,7 +158,7 @@ impl Output for Backlog {
         if open.len() >= CHUNK_BYTES {
             self.close(database);
         }
-        if self.bytes > self.bytes_max {
+        if self.bytes > self.limits.hard {
             self.has_overflowed = true;
             self.take(usize::MAX);
         }
@@ -121,6 +166,10 @@ impl Output for Backlog {
 
     fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    fn is_behind(&self) -> bool {
+        !self.large.is_empty()
     }
 
     fn into_objects(self) -> impl Iterator<Item = Box<dyn Object>> {

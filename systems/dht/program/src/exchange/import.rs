@@ -8,13 +8,11 @@
 //! snapshot or an export needs no replay, and is streamed.
 
 mod command;
-mod conversion;
-mod fingerprints;
-pub(crate) mod first_start;
+pub(crate) mod conversion;
 mod input;
 mod manifest;
 mod reader;
-mod redis_files;
+pub(crate) mod redis_files;
 mod replay;
 mod report;
 mod source;

@@ -57,6 +57,8 @@ impl Engine {
             | Shipment::Tracking(_)
             | Shipment::Topology(_)
             | Shipment::Export(..)
+            | Shipment::DumpRequest(_)
+            | Shipment::Dump(_)
             | Shipment::Blocked(..)
             | Shipment::WaitEnded(_)
             | Shipment::ClientLoad(_)

@@ -56,6 +56,8 @@ impl Engine {
             }
             Purpose::BeginExport(id) => {
                 let part = Exports::begin(id, transaction, stores, self.settings.limits());
+                // A dump marks its place in the log when this part arrives.
+                self.log.send_effects(&mut self.data.journal, &mut self.outbox);
                 self.outbox.ship(id.home, Shipment::Export(id, part));
             }
             Purpose::Rearrange(plan) => {

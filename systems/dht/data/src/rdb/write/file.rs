@@ -24,20 +24,42 @@ pub fn version_for<'a>(stores: impl IntoIterator<Item = &'a Store>) -> u16 {
     stores.into_iter().map(version_of).fold(STREAM_VERSION, u16::max)
 }
 
+/// If Redis 7.0 and Valkey cannot load this version, returns which servers can, and which data need it.
+pub fn newer_version_note(version: u16) -> Option<&'static str> {
+    match version {
+        PRODUCERS_VERSION => {
+            Some("a stream has idempotent producers, so only dht and Redis 8.6 or later can load it")
+        }
+        FIELD_EXPIRY_VERSION => {
+            Some("fields of a hash expire, so only dht and Redis 7.4 or later can load it")
+        }
+        _ => None,
+    }
+}
+
+/// This auxiliary field distinguishes a dump that the server has written to its own disk from a download. Redis ignores it.
+pub const DUMP_FIELD: &str = "dht-dump";
+
 /// The state of a file that is being written.
 #[derive(Debug, Default)]
 pub struct FileWriter {
     database: Option<u8>,
     checksum: u64,
+    is_dump: bool,
 }
 
 impl FileWriter {
+    pub fn for_dump() -> Self {
+        Self { is_dump: true, ..Self::default() }
+    }
+
     /// Returns the first bytes of the file, which end with the [encoded](super::encode_libraries) `libraries`.
     pub fn begin(&mut self, version: u16, libraries: &[u8], now: WallTime) -> Vec<u8> {
         let mut header = format!("REDIS{version:04}").into_bytes();
         write_at_once(&mut header, async |encoder| {
-            for (name, value) in [("redis-ver", REDIS_VERSION), ("ctime", &(now.millis() / 1000).to_string())]
-            {
+            let second = (now.millis() / 1000).to_string();
+            let fields = [("redis-ver", REDIS_VERSION), ("ctime", &second)];
+            for (name, value) in fields.into_iter().chain(self.is_dump.then_some((DUMP_FIELD, "yes"))) {
                 encoder.raw(&[opcode::AUX]);
                 encoder.string(name.as_bytes()).await;
                 encoder.string(value.as_bytes()).await;

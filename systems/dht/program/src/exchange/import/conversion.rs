@@ -15,7 +15,7 @@ use std::thread;
 const QUEUED_PARTS_MAX: usize = 64;
 
 /// Writes the snapshot, and returns the number of its keys. `begin` begins the snapshot again.
-pub(super) fn convert(
+pub(crate) fn convert(
     file: &RedisFile,
     settings: FileSettings<'_>,
     mut snapshot: FirstSnapshot,

@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 
 /// The settings of Redis that concern its files, as lines of `NAME VALUE`.
 #[derive(Clone, Copy)]
-pub(super) struct FileSettings<'a> {
+pub(crate) struct FileSettings<'a> {
     /// From a redis.conf or the command line of redis-server. With these, Redis's defaults apply to `dir` and `appendonly`.
-    pub(super) redis: Option<&'a str>,
-    pub(super) toml: Option<&'a str>,
+    pub(crate) redis: Option<&'a str>,
+    pub(crate) toml: Option<&'a str>,
 }
 
 impl<'a> FileSettings<'a> {
-    fn get(self, name: &str) -> Option<&'a str> {
+    pub(crate) fn get(self, name: &str) -> Option<&'a str> {
         self.redis
             .into_iter()
             .chain(self.toml)
@@ -24,7 +24,7 @@ impl<'a> FileSettings<'a> {
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
     }
 
-    pub(super) fn flag(self, name: &str) -> Option<bool> {
+    pub(crate) fn flag(self, name: &str) -> Option<bool> {
         yes_or_no(self.get(name)?).ok()
     }
 
@@ -33,14 +33,30 @@ impl<'a> FileSettings<'a> {
         self.flag("appendonly").or(self.redis.map(|_| false))
     }
 
+    pub(crate) fn is_append_only(self) -> bool {
+        self.appends() == Some(true)
+    }
+
+    pub(crate) fn snapshot_name(self) -> &'a str {
+        self.get("dbfilename").unwrap_or("dump.rdb")
+    }
+
+    pub(crate) fn log_directory_name(self) -> &'a str {
+        self.get("appenddirname").unwrap_or("appendonlydir")
+    }
+
+    pub(crate) fn log_name(self) -> &'a str {
+        self.get("appendfilename").unwrap_or("appendonly.aof")
+    }
+
     /// Returns the directory in which Redis would keep its files.
-    pub(super) fn directory(self) -> Option<&'a Path> {
+    pub(crate) fn directory(self) -> Option<&'a Path> {
         self.redis.map(|_| Path::new(self.get("dir").unwrap_or(".")))
     }
 }
 
 /// A complete copy of Redis's data.
-pub(super) enum RedisFile {
+pub(crate) enum RedisFile {
     Snapshot(PathBuf),
     /// The manifest of a multi-part append-only file.
     Manifest(PathBuf),
@@ -50,9 +66,9 @@ pub(super) enum RedisFile {
 
 impl RedisFile {
     /// Returns the append-only file and the snapshot of a directory, as far as they exist.
-    pub(super) fn find(directory: &Path, settings: FileSettings<'_>) -> Vec<Self> {
-        let logs = directory.join(settings.get("appenddirname").unwrap_or("appendonlydir"));
-        let name = settings.get("appendfilename").unwrap_or("appendonly.aof");
+    pub(crate) fn find(directory: &Path, settings: FileSettings<'_>) -> Vec<Self> {
+        let logs = directory.join(settings.log_directory_name());
+        let name = settings.log_name();
         let manifest = || Self::Manifest(logs.join(format!("{name}.manifest")));
         // Redis 7 moves a single file into the directory of the manifest.
         let candidates =
@@ -64,7 +80,7 @@ impl RedisFile {
                 .any(|entry| entry.file_name().to_string_lossy().starts_with(&format!("{name}.")))
                 .then(manifest)
         });
-        let name = settings.get("dbfilename").unwrap_or("dump.rdb");
+        let name = settings.snapshot_name();
         let snapshot = Self::Snapshot(directory.join(name));
         log.into_iter().chain((!name.is_empty() && snapshot.exists()).then_some(snapshot)).collect()
     }
@@ -73,7 +89,7 @@ impl RedisFile {
     ///
     /// # Errors
     /// Status 5 if an append-only file may or may not be outdated. Redis leaves that file behind when `appendonly` is turned off.
-    pub(super) fn choose<'f>(found: &'f [Self], settings: FileSettings<'_>) -> Result<&'f Self, ExitError> {
+    pub(crate) fn choose<'f>(found: &'f [Self], settings: FileSettings<'_>) -> Result<&'f Self, ExitError> {
         let snapshot = found.iter().find(|file| file.is_snapshot());
         let log = found.iter().find(|file| !file.is_snapshot());
         let appends = settings.appends();
@@ -102,17 +118,17 @@ impl RedisFile {
         }
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         let (Self::Snapshot(path) | Self::Manifest(path) | Self::SingleLog(path)) = self;
         path
     }
 
-    pub(super) fn is_snapshot(&self) -> bool {
+    pub(crate) fn is_snapshot(&self) -> bool {
         matches!(self, Self::Snapshot(_))
     }
 
     /// Returns the files that hold the data, in the order in which they must be read.
-    pub(super) fn parts(&self) -> Result<Vec<PathBuf>, ExitError> {
+    pub(crate) fn parts(&self) -> Result<Vec<PathBuf>, ExitError> {
         match self {
             Self::Manifest(path) => input::read_manifest(path),
             Self::Snapshot(path) | Self::SingleLog(path) => Ok(vec![path.clone()]),

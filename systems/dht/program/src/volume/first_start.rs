@@ -1,18 +1,19 @@
 //! When the server first starts in a directory with the files of Redis, it loads them or refuses to start.
 //!
 //! Those files are converted into the first snapshot of the data directory before the server starts, so clients never see partial
-//! data. Redis's files are not modified. Once the server has run with this data directory, Redis's files are never loaded again.
+//! data. Once the server has run with this data directory, only a [restore](super::restore) loads Redis's files again.
 
-use super::conversion::convert;
 use super::fingerprints::{Comparison, Fingerprints};
-use super::redis_files::{FileSettings, RedisFile};
+use super::header::{Header, Origin};
+use super::own_log::OwnLog;
+use super::record::Record;
+use crate::exchange::import::conversion::convert;
+use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use cli::process::logs::{self, Level};
 use dht::{FullConfig, Replication};
 use machine::{Address, NodeId};
 use reactor::{ExitError, FirstSnapshot};
-use std::fs::DirEntry;
 use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
-use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -22,23 +23,22 @@ use tempfile::TempDir;
 const JOINS_VARIABLE: &str = "DHT_JOINS_CLUSTER";
 
 /// The files in which Redis keeps its data.
-pub(crate) struct RedisFiles<'a> {
+pub(super) struct RedisFiles<'a> {
     settings: FileSettings<'a>,
     /// The data directory of dht.
-    data: Option<&'a Path>,
+    pub(super) data: Option<&'a Path>,
     /// An option can override the `dir` of a redis.conf, so these are the files of the data directory, and then those of `dir`.
     found: Vec<RedisFile>,
 }
 
 /// The result of loading Redis's files.
-pub(crate) struct Converted {
+pub(super) struct Converted {
     /// If the server has no data directory, it must recover from this directory.
-    pub(crate) temporary: Option<TempDir>,
+    pub(super) temporary: Option<TempDir>,
 }
 
 impl<'a> RedisFiles<'a> {
-    pub(crate) fn new(redis: Option<&'a str>, toml: Option<&'a str>, data: Option<&'a Path>) -> Self {
-        let settings = FileSettings { redis, toml };
+    pub(super) fn new(settings: FileSettings<'a>, data: Option<&'a Path>) -> Self {
         let directories = data.into_iter().chain(settings.directory());
         let found = directories.flat_map(|directory| RedisFile::find(directory, settings)).collect();
         Self { settings, data, found }
@@ -49,7 +49,7 @@ impl<'a> RedisFiles<'a> {
     ///
     /// # Errors
     /// Status 5 if the files cannot be loaded completely, or if Redis has written to the data directory since the first start.
-    pub(crate) fn load(&self, node: NodeId, config: &FullConfig) -> Result<Option<Converted>, ExitError> {
+    pub(super) fn load(&self, node: NodeId, config: &FullConfig) -> Result<Option<Converted>, ExitError> {
         if self.found.is_empty() {
             // A server in Redis's place records that it has found nothing, so that it notices files that appear later.
             if let (Some(data), Some(_)) = (self.data, self.settings.redis) {
@@ -75,6 +75,7 @@ impl<'a> RedisFiles<'a> {
                 Ok(None)
             }
             None => {
+                self.warn_of_newer_log();
                 let temporary = TempDir::with_prefix("dht-").map_err(|error| {
                     ExitError::unreadable(format!(
                         "cannot create a temporary directory for loading {} (set TMPDIR): {error}",
@@ -89,14 +90,14 @@ impl<'a> RedisFiles<'a> {
 
     /// If `error` means that the node has found its cluster, removes the converted copy of Redis's files, which no client has used, and
     /// executes the program again to join. Returns any other error.
-    pub(crate) fn join_instead(&self, error: ExitError) -> ExitError {
+    pub(super) fn join_instead(&self, error: ExitError) -> ExitError {
         let Some(data) = self.data.filter(|_| error.sentence.ends_with(Replication::CLUSTER_EXISTS)) else {
             return error;
         };
         let mut words = std::env::args_os();
         let mut again = Command::new("/proc/self/exe");
         again.arg0(words.next().unwrap_or_default()).args(words).env(JOINS_VARIABLE, "1");
-        let removed = eras(data).try_for_each(|era| std::fs::remove_dir_all(era.path()));
+        let removed = OwnLog(data).eras().iter().try_for_each(std::fs::remove_dir_all);
         let cause = removed.err().unwrap_or_else(|| again.exec());
         ExitError::unreadable(format!("cannot start again without the data of Redis: {cause}"))
     }
@@ -130,7 +131,7 @@ impl<'a> RedisFiles<'a> {
         fingerprints
             .record(data)
             .map_err(|error| ExitError::unreadable(format!("cannot write to {}: {error}", data.display())))?;
-        logs::say(Level::Info, &format!("loaded {count} keys from {shown}, which is left unchanged"));
+        logs::say(Level::Info, &format!("loaded {count} keys from {shown}"));
         Ok(true)
     }
 
@@ -139,14 +140,13 @@ impl<'a> RedisFiles<'a> {
     fn check_unchanged(&self, data: &Path, config: &FullConfig) -> Result<(), ExitError> {
         let fingerprints = self.fingerprints(data);
         // Local files cannot replace the data of a cluster or of a primary.
-        let depends_on_other_nodes = config.replication.is_some()
-            || !config.base.nodes.is_empty()
-            || config.settings.replica_of.primary.is_some();
+        let depends_on_other_nodes =
+            config.is_cluster_member() || config.settings.replica_of.primary.is_some();
         match fingerprints.compare(data) {
             Comparison::Unchanged => {}
             // A full disk must not prevent a restart. The next start tries again.
             Comparison::NoRecord => drop(fingerprints.record(data)),
-            Comparison::Changed(path) if depends_on_other_nodes || has_written_after(data, path) => {
+            Comparison::Changed(path) if depends_on_other_nodes || OwnLog(data).was_written_after(path) => {
                 logs::say(Level::Warn, &format!("{} was written after dht's first start", path.display()));
             }
             Comparison::Changed(path) => {
@@ -163,13 +163,40 @@ impl<'a> RedisFiles<'a> {
 
     /// Whether dht has loaded these files of Redis before, and has stored its own data beside them.
     fn has_newer_data(&self, directory: &Path) -> bool {
+        let is_dump = |file: &RedisFile| file.is_snapshot() && Header::of(file).origin != Origin::Other;
         matches!(self.fingerprints(directory).compare(directory), Comparison::Unchanged)
-            && eras(directory).next().is_some()
+            && !OwnLog(directory).eras().is_empty()
+            && !self.found.iter().any(is_dump)
     }
 
     /// Only the files of one directory count, because Redis may go on running in another.
     fn fingerprints(&self, directory: &Path) -> Fingerprints {
         Fingerprints::of(&RedisFile::find(directory, self.settings))
+    }
+
+    fn warn_of_newer_log(&self) {
+        if let Some(directory) = self.settings.directory()
+            && Record::read(directory).is_some_and(|record| record.may_lack_writes(OwnLog(directory)))
+        {
+            logs::say(
+                Level::Warn,
+                "the log in era-* may be newer than the dump, but is read only with persistence on",
+            );
+        }
+    }
+
+    /// Dumps are written to the data directory, and restored from there, even if Redis's `dir` is another one.
+    pub(super) fn warn_of_other_directory(&self) {
+        if let Some((data, other)) = self.data.zip(self.settings.directory())
+            && data.canonicalize().ok() != other.canonicalize().ok()
+            && let Some(file) = RedisFile::find(other, self.settings).first()
+        {
+            let (file, data) = (file.path().display(), data.display());
+            logs::say(
+                Level::Warn,
+                &format!("{file} is NOT loaded or updated, because the data directory is {data}"),
+            );
+        }
     }
 
     fn warn(&self, reason: &str) {
@@ -180,22 +207,6 @@ impl<'a> RedisFiles<'a> {
         );
         logs::say(Level::Warn, &warning);
     }
-}
-
-/// Returns the directories in which dht keeps its own data.
-fn eras(data: &Path) -> impl Iterator<Item = DirEntry> {
-    let entries = data.read_dir().into_iter().flatten().flatten();
-    entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"era-"))
-}
-
-/// Whether dht was still in use after `file` appeared, as with a file for `dht import`. Unlike the modification time, the change time of
-/// `file` is also recent if it is a restored backup.
-fn has_written_after(data: &Path, file: &Path) -> bool {
-    let Ok(file) = file.metadata() else { return false };
-    let entries = eras(data).flat_map(|era| era.path().read_dir()).flatten().flatten();
-    entries
-        .flat_map(|entry| entry.metadata())
-        .any(|own| (own.mtime(), own.mtime_nsec()) > (file.ctime(), file.ctime_nsec()))
 }
 
 /// Whether the node has no `--join`, or one that may name the node itself. Such a node must load the files, or its new cluster would be

@@ -1,9 +1,12 @@
-//! Detects that Redis has written to the data directory since dht's first start, for example after a rollback.
+//! Detects that Redis has written to the data directory since dht's first start, for example after a rollback. This serves the
+//! directories without a [record of dumps](super::record), and earlier releases.
 //!
 //! Copying a volume changes times and inodes, so a fingerprint depends only on a file's contents. It covers the length and both ends, which
 //! keeps restarts fast. That is enough, because a snapshot begins with its time and ends with its checksum, and an append-only file grows.
 
-use super::redis_files::RedisFile;
+use super::durable;
+use super::header::{Header, Origin};
+use crate::exchange::import::redis_files::RedisFile;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
@@ -15,10 +18,7 @@ const RECORD: &str = "redis-fingerprints";
 /// The number of bytes that are read at each end of a file.
 const END_BYTES: u64 = 64 * 1024;
 
-/// The first two fields of a snapshot are within this many bytes.
-const HEADER_BYTES: usize = 64;
-
-/// The paths and the fingerprints of Redis's files. Files that are empty or unreadable are left out.
+/// The paths and the fingerprints of Redis's files. Files that are empty, unreadable or written by dht are left out.
 pub(super) struct Fingerprints(Vec<(PathBuf, String)>);
 
 /// The result of comparing Redis's files with the record.
@@ -32,6 +32,7 @@ pub(super) enum Comparison<'a> {
 impl Fingerprints {
     pub(super) fn of(files: &[RedisFile]) -> Self {
         let parts = files.iter().flat_map(RedisFile::parts).flatten();
+        let parts = parts.filter(|path| Header::read(path).origin == Origin::Other);
         Self(parts.filter_map(|path| fingerprint(&path).map(|text| (path, text))).collect())
     }
 
@@ -44,15 +45,13 @@ impl Fingerprints {
     /// Replaces the record atomically and durably.
     pub(super) fn record(&self, data: &Path) -> io::Result<()> {
         reactor::create_private_folder(data)?;
-        let mut file = tempfile::NamedTempFile::with_prefix_in(RECORD, data)?;
-        self.0.iter().try_for_each(|(_, text)| writeln!(file, "{text}"))?;
-        file.as_file().sync_all()?;
-        file.persist(data.join(RECORD))?;
-        File::open(data)?.sync_all()
+        durable::replace(data, RECORD, |file| {
+            self.0.iter().try_for_each(|(_, text)| writeln!(file, "{text}"))
+        })
     }
 }
 
-fn fingerprint(path: &Path) -> Option<String> {
+pub(super) fn fingerprint(path: &Path) -> Option<String> {
     let length = path.metadata().ok().filter(|file| file.is_file() && file.len() > 0)?.len();
     let file = File::open(path).ok()?;
     let count = length.min(END_BYTES);
@@ -60,19 +59,9 @@ fn fingerprint(path: &Path) -> Option<String> {
     let (head, tail) = ends.split_at_mut(count as usize);
     file.read_exact_at(head, 0).ok()?;
     file.read_exact_at(tail, length - count).ok()?;
-    if is_backup_of_dht(head) {
-        return None;
-    }
     // This is FNV-1a. Redis's CRC would not do, because it is zero for every whole snapshot.
     let hash = ends.iter().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
     });
     Some(format!("{length} {hash:016x}"))
-}
-
-/// A backup job that runs `redis-cli --rdb dump.rdb` in the data directory must not prevent the next start. Unlike Redis and Valkey, dht
-/// writes no field `redis-bits` before `ctime`.
-fn is_backup_of_dht(head: &[u8]) -> bool {
-    let header = String::from_utf8_lossy(&head[..head.len().min(HEADER_BYTES)]);
-    header.starts_with("REDIS") && header.contains("ctime") && !header.contains("redis-bits")
 }

@@ -1,0 +1,94 @@
+//! Publishes a dump as the base of Redis's append-only files, because Redis ignores `dump.rdb` with `appendonly yes`.
+//!
+//! The base is a file of its own. A hard link would change when an operator copies a backup over `dump.rdb`.
+
+use super::aside::Aside;
+use super::durable;
+use super::header::{Header, Origin};
+use crate::exchange::import::redis_files::{FileSettings, RedisFile};
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+#[derive(Debug)]
+pub(super) struct AppendOnlyFiles {
+    pub(super) directory: PathBuf,
+    /// The value of `appendfilename`, with which the names of all files begin.
+    pub(super) name: String,
+    /// The file of Redis 6 or earlier.
+    single: PathBuf,
+}
+
+impl AppendOnlyFiles {
+    pub(super) fn new(volume: &Path, settings: FileSettings<'_>) -> Self {
+        let name = settings.log_name().to_owned();
+        Self { directory: volume.join(settings.log_directory_name()), single: volume.join(&name), name }
+    }
+
+    fn manifest_name(&self) -> String {
+        format!("{}.manifest", self.name)
+    }
+
+    pub(super) fn manifest(&self) -> RedisFile {
+        RedisFile::Manifest(self.directory.join(self.manifest_name()))
+    }
+
+    /// Returns the base if dht has written it, and nothing has been appended since.
+    pub(super) fn own_base(&self) -> Option<PathBuf> {
+        let manifest = self.manifest();
+        (Header::of(&manifest).origin == Origin::Dump).then(|| manifest.parts().ok()?.into_iter().next())?
+    }
+
+    pub(super) fn are_from_redis(&self) -> bool {
+        self.own_base().is_none() && (self.manifest().path().exists() || self.single.exists())
+    }
+
+    /// Makes the durable file `dump` the base, in one atomic step. Once the files are dht's, their names stay the same, so that a
+    /// concurrent copy of the directory is always complete.
+    pub(super) fn publish(&self, dump: &Path, aside: &Aside) -> io::Result<()> {
+        match self.own_base() {
+            Some(base) => fs::rename(dump, base)?,
+            None => self.take_over(dump, aside)?,
+        }
+        durable::sync(&self.directory)
+    }
+
+    fn take_over(&self, dump: &Path, aside: &Aside) -> io::Result<()> {
+        let manifest = self.manifest();
+        let old_parts = manifest.parts().unwrap_or_default();
+        let sequence = self.last_sequence()? + 1;
+        let [base, increment] =
+            ["base.rdb", "incr.aof"].map(|kind| format!("{}.{sequence}.{kind}", self.name));
+        if manifest.path().exists() {
+            aside.keep(manifest.path())?;
+        }
+        File::create(self.directory.join(&increment))?.sync_all()?;
+        fs::rename(dump, self.directory.join(&base))?;
+        durable::sync(&self.directory)?;
+        durable::replace(&self.directory, &self.manifest_name(), |file| {
+            writeln!(file, "file {} seq {sequence} type b", quoted(&base))?;
+            writeln!(file, "file {} seq {sequence} type i", quoted(&increment))
+        })?;
+        // Nothing refers to these files now. Any that cannot be moved, such as those on another mount, may as well stay.
+        old_parts
+            .iter()
+            .chain([&self.single])
+            .filter(|path| path.exists())
+            .for_each(|path| drop(aside.take(path)));
+        Ok(())
+    }
+
+    /// Returns the highest number in the name of any part. Redis would append to a leftover file whose number it reaches.
+    fn last_sequence(&self) -> io::Result<u64> {
+        let numbers = self.directory.read_dir()?.flatten().filter_map(|entry| {
+            entry.file_name().to_str()?.strip_prefix(&self.name)?.split('.').nth(1)?.parse::<u32>().ok()
+        });
+        Ok(numbers.max().map_or(0, u64::from))
+    }
+}
+
+/// Quotes a name if necessary, as Redis does.
+fn quoted(name: &str) -> String {
+    let escaped = name.as_bytes().escape_ascii().to_string();
+    if escaped == name && !name.contains(' ') { escaped } else { format!("\"{escaped}\"") }
+}

@@ -1,0 +1,24 @@
+//! Changes of small files and of directories that survive a power cut.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+/// Replaces a file of `directory` atomically with the contents that `write` produces.
+pub(super) fn replace(
+    directory: &Path,
+    name: &str,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
+    let temporary = directory.join(format!("temp-{name}"));
+    let mut file = File::create(&temporary)?;
+    write(&mut file)
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::rename(&temporary, directory.join(name)))
+        .inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    sync(directory)
+}
+
+pub(super) fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}

@@ -1,0 +1,66 @@
+//! Looks at dht's own files, in the directories `era-…`, while no server runs.
+
+use dht::dumps::MarkReader;
+use machine::{NodeId, Recovered};
+use reactor::ExitError;
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+/// The log in this data directory.
+#[derive(Clone, Copy)]
+pub(super) struct OwnLog<'a>(pub(super) &'a Path);
+
+impl OwnLog<'_> {
+    /// Returns the directories, oldest first.
+    pub(super) fn eras(self) -> Vec<PathBuf> {
+        let mut eras = sorted_entries(self.0);
+        eras.retain(|path| path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"era-")));
+        eras
+    }
+
+    fn files(self) -> impl Iterator<Item = PathBuf> {
+        self.eras().into_iter().flat_map(|era| sorted_entries(&era))
+    }
+
+    /// Whether a server has run with the directory.
+    pub(super) fn is_used(self) -> bool {
+        reactor::FirstSnapshot::is_used(self.0).unwrap_or(true)
+    }
+
+    /// Whether dht was still writing after `file` appeared, as with a file for `dht import`. Unlike the modification time, the change time
+    /// of `file` is also recent if it is a restored backup. Watermarks do not count, because every exit writes them.
+    pub(super) fn was_written_after(self, file: &Path) -> bool {
+        let Ok(file) = file.metadata() else { return false };
+        let mut own = self.files().filter(|path| !is_watermark(path)).flat_map(fs::metadata);
+        own.any(|own| (own.mtime(), own.mtime_nsec()) > (file.ctime(), file.ctime_nsec()))
+    }
+
+    /// Returns a checksum of the watermarks. It changes when any release that has watermarks writes to the log.
+    pub(super) fn digest(self) -> u64 {
+        let watermarks = self.files().filter(|path| is_watermark(path));
+        watermarks.flat_map(fs::read).fold(0, |sum, bytes| dht::rdb::crc64(sum, &bytes))
+    }
+
+    /// Passes each snapshot part and record to `take`. Returns where the readable data end, and the error that follows them.
+    pub(super) fn read(self, node: NodeId, mut take: impl FnMut(&[u8])) -> (MarkReader, Option<ExitError>) {
+        let mut end = MarkReader::default();
+        let outcome = reactor::inspect_logs(self.0, node, "dht", dht::LOG_VERSION, &mut |_, stored| {
+            let (Recovered::Record(bytes) | Recovered::SnapshotPart(bytes)) = stored;
+            end.read(stored);
+            take(bytes);
+        });
+        (end, outcome.err())
+    }
+}
+
+fn is_watermark(path: &Path) -> bool {
+    path.extension().is_some_and(|kind| kind == "watermark")
+}
+
+fn sorted_entries(directory: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> =
+        directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
+}

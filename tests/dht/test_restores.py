@@ -1,0 +1,198 @@
+"""Which data dht starts with after a restore, after Redis has run in its directory, and in a copy of a live directory."""
+
+import itertools
+import os
+import shutil
+import subprocess
+
+import pytest
+from support.programs import DHT
+from support.redis_server import installed
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from dht.cluster.replicas import ask
+from dht.server import Server
+from dht.volumes import Volume, next_second
+
+APPENDONLY = ["--appendonly", "yes"]
+
+
+def value(volume):
+    return volume.start(DHT).ask("GET", "key")
+
+
+def with_backup(path, *settings):
+    """Returns a running server whose key is `new`, and an earlier dump in which it is `old`."""
+    volume = Volume(path, *settings).start()
+    backup = volume.write("SET", "key", "old").save().dump.read_bytes()
+    return volume.write("SET", "key", "saved").save().write("SET", "key", "new"), backup
+
+
+def killed_at_rename(number):
+    calls = "rename,renameat,renameat2"
+    return [
+        "strace",
+        "-Df",
+        "-o",
+        "/dev/null",
+        "-e",
+        f"trace={calls}",
+        "-e",
+        f"inject={calls}:signal=KILL:when={number}",
+    ]
+
+
+@pytest.mark.parametrize("ending", ["stop", "kill", "nosave", "no intervals"])
+def test_a_restored_dump_is_loaded_once_and_the_log_is_set_aside(tmp_path, ending):
+    volume, backup = with_backup(tmp_path)
+    if ending == "stop":
+        volume.stop()
+    volume.dump.write_bytes(backup)
+    if ending == "nosave":
+        volume.shut_down("NOSAVE")
+    elif ending == "no intervals":
+        volume.write("CONFIG", "SET", "save", "").stop()
+    assert value(volume.kill()) == b"old"
+    assert value(volume.write("SET", "key", "later").kill()) == b"later"
+    assert value(Volume(tmp_path / "set-aside-1")) == b"new"
+
+
+def test_a_damaged_backup_changes_nothing(tmp_path):
+    volume, backup = with_backup(tmp_path)
+    volume.stop()
+    for damaged in (b"", backup[:-9], backup.replace(b"old", b"odd")):
+        volume.dump.write_bytes(damaged)
+        assert "Nothing was restored" in volume.refusal()
+    volume.dump.unlink()
+    assert value(volume) == b"new"
+
+
+def test_append_only_files_take_precedence_over_a_restored_dump(tmp_path):
+    volume, backup = with_backup(tmp_path, *APPENDONLY)
+    volume.stop().dump.write_bytes(backup)
+    assert value(volume) == b"new" and "NOT loaded" in volume.log()
+    volume.stop().dump.write_bytes(backup)
+    shutil.rmtree(tmp_path / "appendonlydir")
+    assert value(volume) == b"old"
+
+
+@pytest.mark.parametrize("settings", [[], APPENDONLY])
+@pytest.mark.parametrize("is_saved", [True, False])
+def test_the_operator_chooses_only_if_both_servers_have_their_own_writes(tmp_path, settings, is_saved):
+    volume, _ = with_backup(tmp_path, *settings)
+    if is_saved:
+        volume.save()
+    volume.kill().start(installed()).write("SET", "key", "redis").stop()
+    if not is_saved:
+        for _ in range(2):
+            assert "each have writes that the other lacks" in volume.refusal()
+        for era in tmp_path.glob("era-*"):
+            shutil.rmtree(era)
+    assert value(volume) == b"redis"
+
+
+def test_an_earlier_dump_of_redis_is_restored_after_a_kill(tmp_path):
+    volume = Volume(tmp_path).start(installed()).write("SET", "key", "redis").stop()
+    next_second()
+    volume.start(DHT).save().write("SET", "key", "dht").kill()
+    shutil.copy(tmp_path / "set-aside-1/dump.rdb", tmp_path)
+    assert value(volume) == b"redis"
+
+
+def test_a_download_into_the_directory_is_no_restore(tmp_path):
+    volume = Volume(tmp_path).start()
+    subprocess.run(["redis-cli", "-p", str(volume.resp[1]), "--rdb", volume.dump], check=True, timeout=WAIT_SECONDS_MAX)
+    next_second()
+    assert value(volume.write("SET", "key", "new").kill()) == b"new"
+
+
+def test_a_download_that_is_moved_into_place_is_restored(tmp_path):
+    volume = Volume(tmp_path).start().write("SET", "key", "old")
+    command = ["redis-cli", "-p", str(volume.resp[1]), "--rdb", tmp_path / "backup"]
+    subprocess.run(command, check=True, timeout=WAIT_SECONDS_MAX)
+    volume.write("FLUSHALL").kill()
+    (tmp_path / "backup").rename(volume.dump)
+    assert value(volume) == b"old"
+
+
+def test_the_operator_chooses_if_redis_has_continued_outdated_append_only_files(tmp_path):
+    appending = Volume(tmp_path, *APPENDONLY).start().stop()
+    Volume(tmp_path).start().write("SET", "key", "dht").stop()
+    assert "each have writes" in appending.start(installed()).write("SET", "other", "redis").stop().refusal()
+
+
+def test_a_kill_at_any_step_of_a_restore_leaves_a_directory_that_restores(tmp_path):
+    volume, backup = with_backup(tmp_path / "data")
+    volume.stop().dump.write_bytes(backup)
+    for step in itertools.count(1):
+        volume.path = shutil.copytree(tmp_path / "data", tmp_path / str(step))
+        has_started = volume.try_start(under=killed_at_rename(step))
+        assert value(volume.kill()) == b"old"
+        volume.kill()
+        if has_started:
+            break
+    assert step > 5
+
+
+@pytest.mark.parametrize(
+    "name", ["appendonlydir/temp-dht-appendonly.aof", "appendonlydir/temp-appendonly.aof.manifest", "temp-dht-dump.rdb"]
+)
+@pytest.mark.parametrize("is_from_redis", [True, False])
+def test_a_kill_while_a_dump_is_put_in_place_is_no_restore(tmp_path, name, is_from_redis):
+    volume = Volume(tmp_path, *APPENDONLY)
+    if is_from_redis:
+        volume.start(installed()).write("SET", "key", "redis").stop()
+    volume.start(DHT, [*killed_at_rename(1), "-P", tmp_path / name]).write("SET", "key", "dht")
+    with pytest.raises(ConnectionError):
+        volume.save()
+    assert value(volume.kill()) == b"dht" and "replaces the data" not in volume.log()
+    assert volume.stop().start(installed()).ask("GET", "key") == b"dht"
+
+
+@pytest.mark.parametrize("settings", [[], APPENDONLY])
+def test_a_copy_of_a_live_directory_starts_and_the_same_damage_in_place_is_refused(tmp_path, settings):
+    volume, _ = with_backup(tmp_path / "data", *settings)
+    copy = Volume(volume.copy_while_writing(tmp_path / "copy"), *settings)
+    volume.kill()
+    for log in copy.path.glob("era-*/*.log"):
+        shutil.copy(log, volume.path / log.relative_to(copy.path))
+    assert "dht salvage" in volume.refusal()
+    assert value(copy) == b"new" and "is a copy" in copy.log()
+    assert value(copy.write("SET", "key", "later").kill()) == b"later" and "is a copy" not in copy.log()
+
+
+def test_a_copy_whose_log_ends_before_the_last_save_needs_an_intact_dump(tmp_path):
+    volume, _ = with_backup(tmp_path / "data")
+    copy = Volume(volume.copy_while_writing(tmp_path / "copy"))
+    [log] = [log for log in copy.path.glob("era-*/*.log") if b"saved" in log.read_bytes()]
+    os.truncate(log, log.read_bytes().index(b"saved"))
+    copy.dump.unlink()
+    assert "truncated" in copy.refusal()
+    shutil.copy(volume.dump, copy.dump)
+    assert value(copy) == b"saved"
+
+
+def test_a_copy_without_settings_of_redis_needs_an_intact_snapshot(tmp_path):
+    volume = Volume(tmp_path / "data")
+    with Server("--data", volume.path, "--log-segment", "256kb", "--cluster-enabled", "no") as server:
+        volume.resp = server.resp
+        copy = volume.fill(300, 1000).save().copy_while_writing(tmp_path / "copy")
+    assert not volume.dump.exists()
+    damaged = Volume(shutil.copytree(copy, tmp_path / "damaged"))
+    os.truncate(next(damaged.path.glob("era-*/core-0.snapshot")), 200_000)
+    assert "core-0.snapshot" in damaged.refusal()
+    with Server("--data", copy, "--cluster-enabled", "no") as server:
+        assert ask(server.resp, "DBSIZE") == 300 and "is a copy" in server.log()
+
+
+def test_a_cluster_member_writes_dumps_but_neither_restores_nor_starts_from_a_short_copy(tmp_path):
+    ports = [f"--{name}-port=0" for name in ("link", "frame", "metrics")]
+    volume, backup = with_backup(tmp_path / "data", "--key-file", tmp_path / "key", *ports)
+    copy = volume.copy_while_writing(tmp_path / "copy")
+    assert b"new" in volume.stop().dump.read_bytes()
+    volume.dump.write_bytes(backup)
+    assert "never restores" in volume.start().log()
+    until(lambda: volume.ask("GET", "key") == b"new", "the data of the log")
+    volume.stop().path = copy
+    assert "dht salvage" in volume.refusal()
