@@ -85,6 +85,11 @@ def test_the_append_only_files_are_current_and_the_originals_are_kept(tmp_path, 
     assert Volume(tmp_path / "set-aside-1", *settings).start(installed()).ask("GET", "key") == b"redis"
 
 
+def test_turning_appendonly_on_creates_its_files(tmp_path):
+    Volume(tmp_path).start().write("CONFIG", "SET", "appendonly", "yes").write("SET", "key", "dht").stop()
+    assert Volume(tmp_path, "--appendonly", "yes").start(installed()).ask("GET", "key") == b"dht"
+
+
 def test_data_that_need_a_newer_version_are_kept_with_a_warning(tmp_path, redis_7_4):
     volume = (
         Volume(tmp_path).start().write("HSET", "key", "field", 1).write("HEXPIRE", "key", 999, "FIELDS", 1, "field")

@@ -1,5 +1,6 @@
 """Runs dht, Redis or Valkey on a directory with one command line, as a container does whose image is changed."""
 
+import contextlib
 import shutil
 import time
 
@@ -29,7 +30,8 @@ class Volume:
     def try_start(self, program=None, under=()):
         """Returns whether the server serves. Without `program`, the previous one starts."""
         self.program = program or self.program
-        own = self.own_options if self.program == DHT else ()
+        # With `everysec`, Redis delays its writes during a sync, so a kill could lose some.
+        own = self.own_options if self.program == DHT else ("--appendfsync", "always")
         command = [*under, self.program, "--bind", self.resp[0], "--port", self.resp[1], *self.settings, *own]
         self.process = Process(command, cwd=self.path)
         until(lambda: self.process.poll() is not None or self.ask("PING") == b"PONG", "the end of the start-up")
@@ -97,7 +99,7 @@ class Volume:
 
     def copy_while_writing(self, to):
         """Copies the directory as rsync does under load: the key `late` is written between the logs and their watermarks."""
-        shutil.copytree(self.path, to)
+        shutil.copytree(self.path, to, copy_function=copy_unless_vanished)
         for watermark in sorted(self.path.glob("era-*/core-0.watermark"))[-1:] * (self.program == DHT):
             copy = to / watermark.relative_to(self.path)
             # The watermark trails the log, so its first change may still lack the write.
@@ -107,6 +109,11 @@ class Volume:
                 until(lambda path=watermark, before=before: path.read_bytes() != before, "a new watermark")
             shutil.copy(watermark, copy)
         return to
+
+
+def copy_unless_vanished(source, to):
+    with contextlib.suppress(FileNotFoundError):
+        shutil.copy2(source, to)
 
 
 def next_second():

@@ -100,6 +100,8 @@ pub(crate) enum DumpRequest {
     Command(ReplyTo, SnapshotRequest),
     /// A client has sent BGREWRITEAOF.
     Rewrite,
+    /// A client has sent `CONFIG SET appendonly yes`.
+    AppendOnly,
     /// A client has sent SHUTDOWN NOSAVE.
     NoSave,
     /// The sender has made this many changes since the last dump began.
@@ -110,7 +112,9 @@ pub(crate) enum DumpRequest {
 /// A message to any core about dumps.
 #[derive(Clone, Debug)]
 pub(crate) enum DumpEvent {
-    Began,
+    Began {
+        is_append_only: bool,
+    },
     Ended {
         has_failed: bool,
         took_ms: u64,

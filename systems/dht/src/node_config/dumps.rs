@@ -44,6 +44,8 @@ pub struct DumpPlan {
     pub mark: Option<LogMark>,
     /// The process exits after this dump.
     pub is_last: bool,
+    /// The dump replaces the append-only files.
+    pub is_append_only: bool,
     /// Only the append-only files are replaced, as after SHUTDOWN NOSAVE.
     pub keeps_rdb_file: bool,
     /// The node follows a Redis server, which may be running in the same directory.

@@ -6,6 +6,7 @@ use super::submission::submit_shard_change;
 use super::{DhtCore, following, settings};
 use crate::clients::pipe::Origin;
 use crate::clients::session::Session;
+use crate::execution::outbox::DumpRequest;
 use crate::message::DhtContext;
 use crate::stats::replication;
 use dht_data::acl::user::{DEFAULT, PasswordHash, hexadecimal};
@@ -39,6 +40,12 @@ impl DhtCore {
         self.set_parameters(session, &words, cx)?;
         if let Some((dumps, intervals)) = self.dumps.as_mut().zip(intervals) {
             dumps.set_intervals(intervals, &mut self.engine);
+        }
+        let appends = |[name, value]: &[&[u8]; 2]| {
+            name.eq_ignore_ascii_case(b"appendonly") && value.eq_ignore_ascii_case(b"yes")
+        };
+        if words.as_chunks().0.iter().any(appends) {
+            self.engine.outbox.request_dump(DumpRequest::AppendOnly);
         }
         Ok(())
     }

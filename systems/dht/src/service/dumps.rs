@@ -102,7 +102,8 @@ impl Dumps {
         cx: &mut impl DhtContext,
     ) {
         match event {
-            DumpEvent::Began => {
+            DumpEvent::Began { is_append_only } => {
+                self.settings.is_append_only = is_append_only;
                 self.status.on_began(cx.now());
                 self.changes_at_start = engine.data.changes();
             }

@@ -71,7 +71,7 @@ pub(super) fn repair_if_short(
     };
     // Without dumps, SAVE writes a snapshot. That snapshot has been read whole if the damage is in another file of the newest era.
     let saved = Record::read(log.0).and_then(|record| record.mark()).unwrap_or(LogMark::FIRST_SNAPSHOT);
-    let is_after_snapshot = !damage.contains(".snapshot: ")
+    let is_after_snapshot = !damage.contains("core-0.snapshot")
         && log.eras().last().is_some_and(|era| damage.contains(&*era.to_string_lossy()));
     if is_after_snapshot && !end.has_other_records && end.mark >= saved && end.mark != LogMark::default() {
         report("the last SAVE and the readable log after it");

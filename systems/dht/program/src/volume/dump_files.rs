@@ -37,7 +37,7 @@ pub(super) struct DumpFiles {
     directory: PathBuf,
     /// `dbfilename ""` leaves only the append-only files.
     rdb_name: String,
-    append_only: Option<AppendOnlyFiles>,
+    append_only: AppendOnlyFiles,
     aside: Aside,
     /// A server without a log has no record, because it loads the dump at every start.
     record: Option<Mutex<Record>>,
@@ -64,13 +64,13 @@ impl DumpFiles {
         let is_append_only = settings.is_append_only();
         let files = Arc::new(Self {
             rdb_name: settings.snapshot_name().to_owned(),
-            append_only: is_append_only.then(|| AppendOnlyFiles::new(&directory, settings)),
+            append_only: AppendOnlyFiles::new(&directory, settings),
             aside: Aside::next(&directory),
             record: record.map(Mutex::new),
             has_last_dump: AtomicBool::new(false),
             directory,
         });
-        files.record_start(config);
+        files.record_start(is_append_only, config);
         if is_outdated && files.rdb_path().exists() && !config.is_cluster_member() {
             let notice = "starting from the log, which may be newer than the dump: to start from the dump instead, move era-* away";
             logs::say(Level::Info, notice);
@@ -95,13 +95,13 @@ impl DumpFiles {
     }
 
     /// Errors are ignored, because a full disk must not prevent a start. The next dump writes the record or fails.
-    fn record_start(&self, config: &FullConfig) {
+    fn record_start(&self, is_append_only: bool, config: &FullConfig) {
         if self.record.is_some() {
-            self.temporary_paths().into_iter().flatten().for_each(|path| drop(fs::remove_file(path)));
+            self.temporary_paths().into_iter().for_each(|path| drop(fs::remove_file(path)));
         }
         drop(self.change_record(|record| {
             record.log_at_exit = None;
-            record.was_append_only = self.append_only.is_some();
+            record.was_append_only = is_append_only;
             record.was_cluster_member = config.is_cluster_member();
         }));
     }
@@ -140,11 +140,9 @@ impl DumpFiles {
     }
 
     /// Returns the temporary paths of the RDB file and of the base.
-    fn temporary_paths(&self) -> [Option<PathBuf>; 2] {
-        [
-            (!self.rdb_name.is_empty()).then(|| Temporary::path_for(&self.directory, &self.rdb_name)),
-            self.append_only.as_ref().map(|files| Temporary::path_for(&files.directory, &files.name)),
-        ]
+    fn temporary_paths(&self) -> [PathBuf; 2] {
+        let AppendOnlyFiles { directory, name, .. } = &self.append_only;
+        [Temporary::path_for(&self.directory, &self.rdb_name), Temporary::path_for(directory, name)]
     }
 
     /// Fails unless `bytes` are free besides the reserve for the log.
@@ -221,20 +219,18 @@ impl Dump {
     fn create(&mut self) -> io::Result<()> {
         let [rdb, base] = self.files.temporary_paths();
         let create = |path| Temporary::create(path, &self.files.rdb_path());
-        self.rdb = rdb.filter(|_| !self.plan.keeps_rdb_file).map(create).transpose()?;
-        match self.files.append_only.as_ref().zip(base) {
-            // The primary may have the same redis.conf, and still be appending to these files.
-            Some((files, _)) if self.plan.follows_primary && files.are_from_redis() => {}
-            Some((files, base)) => {
-                fs::create_dir_all(&files.directory)?;
-                self.base = Some(create(base)?);
-            }
-            None if self.rdb.is_none() => return Err(io::Error::other("dbfilename is empty")),
-            None => {}
+        if !self.plan.keeps_rdb_file && !self.files.rdb_name.is_empty() {
+            self.rdb = Some(create(rdb)?);
+        }
+        let append_only = &self.files.append_only;
+        // A primary may have the same redis.conf, and still be appending to these files.
+        if self.plan.is_append_only && !(self.plan.follows_primary && append_only.are_from_redis()) {
+            fs::create_dir_all(&append_only.directory)?;
+            self.base = Some(create(base)?);
         }
         let old_rdb =
             self.rdb.as_ref().map(|_| self.files.rdb_path()).filter(|path| self.files.is_own_dump(path));
-        let old_base = self.files.append_only.as_ref().and_then(AppendOnlyFiles::own_base);
+        let old_base = self.base.as_ref().and_then(|_| append_only.own_base());
         self.replaced_bytes =
             old_rdb.into_iter().chain(old_base).flat_map(fs::metadata).map(|file| file.len()).sum();
         Ok(())
@@ -242,7 +238,10 @@ impl Dump {
 
     fn publish(&mut self) -> io::Result<()> {
         let Self { files, plan, rdb, base, .. } = self;
-        let Some(written) = rdb.as_ref().or(base.as_ref()) else { return Ok(()) };
+        let written = rdb
+            .as_ref()
+            .or(base.as_ref())
+            .ok_or_else(|| io::Error::other("the settings leave no file to replace"))?;
         let fingerprint =
             fingerprint(&written.path).ok_or_else(|| io::Error::other("the new file is unreadable"))?;
         let record_fingerprint = |record: &mut Record, is_in_place: bool| {
@@ -254,12 +253,12 @@ impl Dump {
         files.change_record(|record| {
             // The fingerprints of failed attempts must not accumulate.
             record.confirm(&RedisFile::Snapshot(files.rdb_path()));
-            files.append_only.iter().for_each(|files| _ = record.confirm(&files.manifest()));
+            record.confirm(&files.append_only.manifest());
             record_fingerprint(record, false);
         })?;
         let had_aside = files.aside.path.exists();
-        if let Some((append_only, base)) = files.append_only.as_ref().zip(base.as_ref()) {
-            append_only.publish(&base.path, &files.aside)?;
+        if let Some(base) = base.as_ref() {
+            files.append_only.publish(&base.path, &files.aside)?;
         }
         if let Some(rdb) = rdb.as_ref() {
             let path = files.rdb_path();
@@ -278,9 +277,7 @@ impl Dump {
                 ),
             );
         }
-        files
-            .has_last_dump
-            .store(plan.is_last && base.is_some() == files.append_only.is_some(), Ordering::Release);
+        files.has_last_dump.store(plan.is_last && base.is_some() == plan.is_append_only, Ordering::Release);
         // From now on, the previous dump counts as a restore. If this record is lost, the next start corrects it.
         drop(files.change_record(|record| {
             record_fingerprint(record, true);

@@ -110,7 +110,11 @@ impl Scheduler {
                 self.on_command(Waiter { core, reply_to, request }, engine)
             }
             DumpRequest::Rewrite if self.settings.is_append_only => _ = self.next.get_or_insert_default(),
-            DumpRequest::Rewrite => {}
+            DumpRequest::AppendOnly if !self.settings.is_append_only => {
+                self.settings.is_append_only = true;
+                self.next.get_or_insert_default();
+            }
+            DumpRequest::Rewrite | DumpRequest::AppendOnly => {}
             DumpRequest::NoSave => self.saves_at_stop = Some(false),
             DumpRequest::Unsaved(changes) => self.unsaved[core.index()] = changes,
             DumpRequest::SetIntervals(intervals) => {
@@ -157,7 +161,9 @@ impl Scheduler {
 
     fn begin(&mut self, plan: DumpPlan, engine: &mut Engine, cx: &mut impl DhtContext) {
         self.last_number += 1;
-        engine.outbox.announce_dump(&DumpEvent::Began);
+        let is_append_only = self.settings.is_append_only;
+        let plan = DumpPlan { is_append_only, ..plan };
+        engine.outbox.announce_dump(&DumpEvent::Began { is_append_only });
         let id = ExportId::of_dump(cx.core(), self.last_number);
         let writer = Writer::begin(id, self.settings.directory.clone(), plan, engine, cx);
         let waiters = self.next.take().unwrap_or_default();
