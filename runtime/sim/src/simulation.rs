@@ -142,7 +142,8 @@ struct Node<S: Service> {
     /// The logs that were written with earlier numbers of cores, oldest first.
     earlier_logs: Vec<Log>,
     /// An extra delay for every commit of a log to the disk.
-    disk_delay: Duration,
+    /// The shortest and the longest delay.
+    disk_delay: (Duration, Duration),
     is_disk_hung: bool,
     files: FileSystem,
     udp: UdpSockets,

@@ -37,10 +37,7 @@ impl<S: Service> Simulation<S> {
         request: FileRequest,
     ) {
         let mut duration = Duration::from_nanos(self.rngs.disk.between(DURATION.0, DURATION.1));
-        duration += self.node(node).disk_delay;
-        if self.inject_fault(self.setup.faults.slow_disk, "fault: slow disk") {
-            duration += self.random_duration(self.setup.faults.slow_disk_max);
-        }
+        duration += self.draw_disk_delay(node);
         self.schedule_on(node, self.time + duration, NodeEvent::File(core, ticket, Box::new(request)));
     }
 

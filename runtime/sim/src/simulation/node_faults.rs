@@ -102,7 +102,7 @@ impl<S: Service> Simulation<S> {
         self.faults_stopped = true;
         for node in (0..self.setup.nodes).map(NodeId) {
             self.node_mut(node).disk_full = false;
-            self.node_mut(node).disk_delay = Duration::ZERO;
+            self.node_mut(node).disk_delay = (Duration::ZERO, Duration::ZERO);
             self.node_mut(node).is_disk_hung = false;
             for other in (node.0 + 1..self.setup.nodes).map(NodeId) {
                 self.heal_link(node, other);

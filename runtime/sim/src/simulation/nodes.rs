@@ -41,7 +41,7 @@ impl<S: Service> Simulation<S> {
             children: BTreeMap::new(),
             kept: Vec::new(),
             earlier_logs: Vec::new(),
-            disk_delay: Duration::ZERO,
+            disk_delay: (Duration::ZERO, Duration::ZERO),
             is_disk_hung: false,
             files: FileSystem::default(),
             udp: UdpSockets::default(),

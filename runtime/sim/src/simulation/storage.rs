@@ -8,6 +8,7 @@ use super::events::NodeEvent;
 use crate::context::CoreReport;
 use crate::disk::Log;
 use crate::file_system::FileSystem;
+use core::ops::RangeInclusive;
 use core::time::Duration;
 use machine::{Blob, BlobKey, CoreId, NodeId, Service, StorageEvent};
 use std::collections::BTreeMap;
@@ -46,13 +47,22 @@ impl<S: Service> Simulation<S> {
             return;
         }
         let mut duration = Duration::from_nanos(self.rngs.disk.between(COMMIT.0, COMMIT.1));
-        duration += self.node(node).disk_delay;
-        if self.inject_fault(self.setup.faults.slow_disk, "fault: slow disk") {
-            duration += self.random_duration(self.setup.faults.slow_disk_max);
-        }
+        duration += self.draw_disk_delay(node);
         let lying = self.inject(self.setup.lies.unsynced, "lie: unsynced");
         self.core_mut(node, core).context.log.begin(lying);
         self.schedule_on(node, self.time + duration, NodeEvent::Commit(core));
+    }
+
+    /// Returns the time by which a slow disk delays its next operation.
+    pub(super) fn draw_disk_delay(&mut self, node: NodeId) -> Duration {
+        let (mut delay, longest) = self.node(node).disk_delay;
+        if delay < longest {
+            delay += self.random_duration(longest - delay);
+        }
+        if self.inject_fault(self.setup.faults.slow_disk, "fault: slow disk") {
+            delay += self.random_duration(self.setup.faults.slow_disk_max);
+        }
+        delay
     }
 
     pub(super) fn is_full(&mut self, node: NodeId) -> bool {
@@ -130,8 +140,17 @@ impl<S: Service> Simulation<S> {
 
     /// Adds `delay` to every commit of the node's logs that begins from now on. A delay of zero restores the normal speed.
     pub fn set_disk_delay(&mut self, node: NodeId, delay: Duration) {
-        self.note(None, "disk delay", u64::from(node.0), machine::time::nanos(delay));
-        self.node_mut(node).disk_delay = delay;
+        self.set_disk_delay_range(node, delay..=delay);
+    }
+
+    /// Like [`set_disk_delay`](Self::set_disk_delay), but draws each delay at random from `delays`, as on a throttled volume.
+    ///
+    /// # Panics
+    /// If the range is empty.
+    pub fn set_disk_delay_range(&mut self, node: NodeId, delays: RangeInclusive<Duration>) {
+        assert!(!delays.is_empty(), "the range of delays is empty");
+        self.note(None, "disk delay", u64::from(node.0), machine::time::nanos(*delays.end()));
+        self.node_mut(node).disk_delay = delays.into_inner();
     }
 
     /// Sets whether the node's disk hangs, like a detached volume. A hung disk completes no commit and reports no error, even after the
