@@ -3,20 +3,24 @@
 //! [`step`] enforces the central ordering rule: a node sends a vote or an acknowledgement only after it has made the
 //! vote or the entries durable.
 
+mod backoff;
 mod hung_disk;
 mod leases;
 mod membership;
 pub(crate) mod reads;
 pub(crate) mod roster;
+mod slow_disk;
 mod snapshots;
 pub(crate) mod step;
 pub(crate) mod streamed_snapshots;
 mod timing;
 
 use crate::config::{Config, TICKS_PER_HEARTBEAT};
+use crate::group::backoff::Backoff;
 use crate::group::hung_disk::DiskProgress;
 use crate::group::membership::Membership;
 use crate::group::reads::Reads;
+use crate::group::timing::Time;
 use crate::members::{Change, MemberChange, MemberId, Members, node_id, raft_id};
 use crate::message::{ArchivedMessage, Body, Message, ParseError, Route};
 use crate::parts::Parts;
@@ -136,6 +140,7 @@ pub struct Group {
     pub(crate) stage: Stage,
     pub(crate) effects: VecDeque<Effect>,
     pub(crate) time: Time,
+    pub(crate) backoff: Backoff,
     pub(crate) reads: Reads,
     /// With [leases](Group::enable_leases), the time until which this node grants no vote.
     pub(crate) votes_withheld_until: Option<Instant>,
@@ -152,16 +157,6 @@ pub struct Group {
 pub(crate) enum Stage {
     Replay(Box<Store>),
     Running(Box<RawNode<Store>>),
-}
-
-/// The state of the group's logical clock.
-pub(crate) struct Time {
-    pub(crate) ticked: Instant,
-    pub(crate) now: Instant,
-    /// The number of election timeouts so far. Together with the term, it seeds the next random timeout.
-    pub(crate) timeouts: u64,
-    /// The factor by which heartbeat intervals and election timeouts are stretched.
-    pub(crate) slowdown: u32,
 }
 
 impl Group {
@@ -188,6 +183,7 @@ impl Group {
             stage: Stage::Replay(Box::new(Store::new(numbers(voters), numbers(learners)))),
             effects: VecDeque::new(),
             time: Time { ticked: Instant::ZERO, now: Instant::ZERO, timeouts: 0, slowdown: 1 },
+            backoff: Backoff::default(),
             reads: Reads::new(first_context),
             votes_withheld_until: None,
             parts: Parts::default(),
@@ -249,6 +245,7 @@ impl Group {
             self.effects.push_back(Effect::Restore { index: applied, bytes: bytes.into() });
         }
         self.reported.applied = applied;
+        self.backoff = Backoff::new(store.hard.term);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&self.raft_config(applied), store, &logger)
             .expect("the Raft library rejected the settings");
@@ -263,9 +260,8 @@ impl Group {
             election_tick: election,
             heartbeat_tick: TICKS_PER_HEARTBEAT as usize,
             min_election_tick: election,
-            // `reseed_election_timeout` picks the election timeout, and the library requires it to be below this bound. A node with
-            // `Config::is_reluctant` has the longest timeout, a little over 6 times `election`.
-            max_election_tick: 8 * election,
+            // `reseed_election_timeout` picks the election timeout, and the library requires it to be below this bound.
+            max_election_tick: usize::MAX,
             applied,
             max_size_per_msg: self.config.message_max as u64,
             max_inflight_msgs: self.config.pipeline_max,
@@ -375,6 +371,9 @@ impl Group {
         }
         if !self.admits_with_disk(&message) || !self.admits_under_lease(&message) {
             return Ok(());
+        }
+        if matches!(message.body, Body::Vote { is_pre: false, .. }) && message.term == self.term() {
+            self.backoff.on_vote(self.time.now);
         }
         match message.body {
             Body::Hello(hello) => self.on_hello(from, member, hello),

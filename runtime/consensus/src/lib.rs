@@ -50,7 +50,8 @@
 //! A service whose state does not fit into one buffer starts its group from a [`Replay`], and streams its snapshots itself
 //! (see [`SnapshotPosition`]). [`Group::enable_leases`] lets the leader serve reads without contacting the other nodes.
 //!
-//! A node whose [disk hangs](Group::is_disk_hung) counts as failed, and gives up its leadership.
+//! A node whose [disk hangs](Group::is_disk_hung) counts as failed, and gives up its leadership. With slow disks, elections back off until
+//! they succeed, and a leader whose disk is much slower than those of its followers hands over.
 //!
 //! This crate does not use sockets, clocks or files, and does not interpret the entries.
 //!
@@ -59,7 +60,7 @@
 //! | topic | module |
 //! |---|---|
 //! | leases and streamed snapshots | `group::leases`, `group::streamed_snapshots` |
-//! | a node whose disk hangs | `group::hung_disk` |
+//! | a node whose disk hangs or is slow | `group::hung_disk`, `group::slow_disk`, `group::backoff` |
 //! | a cluster's identity, and replacing a lost disk | `group::membership` |
 
 #![forbid(unsafe_code)]

@@ -4,6 +4,7 @@
 //! the disk, so Raft alone would keep such a leader for ever, although that leader can apply no entry. The group therefore measures how long
 //! its log has made no progress. A slow disk completes a write now and then, and each completion restarts the measurement.
 
+use crate::group::slow_disk::DiskSpeed;
 use crate::group::{Group, Role};
 use crate::message::{Body, Message};
 use crate::record::Record;
@@ -24,19 +25,26 @@ pub(crate) struct DiskProgress {
     waited: Duration,
     /// The term and the index of the empty entry that this node has proposed as the leader, after it found that its disk hangs.
     test_entry: Option<(u64, u64)>,
+    pub(super) speed: DiskSpeed,
 }
 
 impl DiskProgress {
-    pub(crate) fn on_appended(&mut self, position: LogPosition) {
+    /// `entry` is the index of the record's last entry, if this node has appended it as the leader.
+    pub(crate) fn on_appended(&mut self, position: LogPosition, entry: Option<u64>) {
+        self.speed.on_appended(position, entry);
         self.logged = position;
     }
 
     pub(crate) fn on_durable(&mut self, position: LogPosition) {
-        *self = Self { logged: self.logged, durable: position, ..Self::default() };
+        self.speed.on_durable(position);
+        self.durable = position;
+        self.waited = Duration::ZERO;
+        self.test_entry = None;
     }
 
     /// `elapsed` must exclude the time for which the process was paused, because a completion may then be waiting unread.
     pub(crate) fn advance(&mut self, elapsed: Duration) {
+        self.speed.advance(elapsed);
         if self.is_waiting() {
             self.waited += elapsed;
         }
@@ -59,9 +67,14 @@ impl Group {
     /// Logs a small record unless one is pending, so that [`is_disk_hung`](Self::is_disk_hung) is accurate in an idle group too. `log` is
     /// the same callback as for [`effects`](Self::effects), and the same rules apply while the disk is full.
     pub fn probe_disk(&mut self, log: &mut dyn FnMut(&[u8]) -> LogPosition) {
-        if !self.disk.is_waiting() {
+        if self.disk.is_waiting() {
+            return;
+        }
+        // Only an entry shows whether the followers are faster. The next call of `effects` logs it.
+        let wants_entry = self.role() == Role::Leader && self.slow_disk_latency().is_some();
+        if !wants_entry || self.raft().propose(Vec::new(), Vec::new()).is_err() {
             let record = Record::Step { hard: Some(self.raft().store().hard), entries: Vec::new() };
-            self.disk.on_appended(log(&record.write()));
+            self.disk.on_appended(log(&record.write()), None);
         }
     }
 

@@ -16,6 +16,7 @@ use raft::{Ready, SnapshotStatus, StateRole};
 pub(crate) struct Unsynced {
     position: LogPosition,
     number: u64,
+    logged_at: Instant,
     deferred: Vec<eraftpb::Message>,
     /// The index of the snapshot that this step restored, if any.
     restored: Option<u64>,
@@ -44,7 +45,8 @@ impl Group {
         self.time.ticked += core::time::Duration::from_nanos(due * tick);
         let ticks = self.ticks_to_run(due);
         self.disk.advance(core::time::Duration::from_nanos(ticks * tick));
-        if self.is_restoring() {
+        // A node does not give up on an election before it has even sent its vote, or its requests for votes.
+        if self.is_restoring() || (self.backoff.is_electing() && !self.unsynced_steps.is_empty()) {
             return;
         }
         for _ in 0..ticks {
@@ -57,8 +59,8 @@ impl Group {
     }
 
     /// Sets an election timeout that is derived from the seed. The library draws its own timeout from the operating
-    /// system's randomness, which would make runs irreproducible. The new timeout depends only on the seed, the term
-    /// and the number of timeouts so far, so extra calls are harmless.
+    /// system's randomness, which would make runs irreproducible. The new timeout depends only on the seed, the term,
+    /// the number of timeouts so far and the backoff, so extra calls are harmless.
     pub(crate) fn reseed_election_timeout(&mut self) {
         let min_ticks = u64::from(self.config.election_ticks());
         let term = self.raft().raft.term;
@@ -73,12 +75,19 @@ impl Group {
         // requests could arrive too early and be ignored.
         let ticks = min_ticks + u64::from(TICKS_PER_HEARTBEAT) / 2 + draw;
         let ticks = if self.config.is_reluctant { 3 * ticks } else { ticks };
-        self.raft().raft.set_randomized_election_timeout(ticks as usize);
+        let ticks = ticks as usize + self.backoff_ticks();
+        self.raft().raft.set_randomized_election_timeout(ticks);
     }
 
     /// Completes the steps whose records are durable up to `upto`, and sends the messages that waited for them.
     pub(crate) fn complete_durable_steps(&mut self, upto: LogPosition) {
-        while let Some(step) = self.unsynced_steps.pop_front_if(|step| step.position <= upto) {
+        while let Some(mut step) = self.unsynced_steps.pop_front_if(|step| step.position <= upto) {
+            self.backoff.on_vote(self.time.now);
+            if self.time.now.since(step.logged_at) >= self.config.election {
+                // The pre-votes of several nodes have piled up. Released together, they would split the vote, or depose the node that this
+                // step elects. A node that still lacks a leader repeats its pre-vote.
+                step.deferred.retain(|message| !is_pre_vote(message));
+            }
             self.persisted(step.number, step.restored);
             self.send_messages(step.deferred);
         }
@@ -105,6 +114,7 @@ impl Group {
         self.expire_snapshot_transfers();
         self.transfer_leadership_if_reluctant();
         self.step_down_if_disk_hangs();
+        self.compare_disk_with_followers();
         while self.raft().has_ready() {
             let ready = self.raft().ready();
             self.handle_ready(ready, log);
@@ -133,19 +143,15 @@ impl Group {
         }
         self.report_role();
         let restored = (!ready.snapshot().is_empty()).then(|| ready.snapshot().get_metadata().index);
+        let own_entry =
+            ready.entries().last().filter(|_| self.role() == Role::Leader).map(|entry| entry.index);
         let position = self.write_records(&mut ready, log);
         assert!(position.is_some() || !ready.must_sync(), "state that must be durable was not logged");
         let (commit, last) = (self.committed(), self.raft().store().last());
         assert!(commit <= last, "the commit index {commit} is beyond the last logged entry {last}");
         let committed = ready.take_committed_entries();
         let (mut deferred, number) = (ready.take_persisted_messages(), ready.number());
-        if self.votes_withheld_until.is_some() {
-            // Send heartbeat responses without waiting for the disk. They acknowledge no entries, and holding them back
-            // would let a slow disk delay the renewal of the leader's lease.
-            let is_heartbeat =
-                |message: &mut eraftpb::Message| message.get_msg_type() == MessageType::MsgHeartbeatResponse;
-            self.send_messages(deferred.extract_if(.., is_heartbeat).collect());
-        }
+        self.send_messages(deferred.extract_if(.., |message| is_independent_of_disk(message)).collect());
         self.raft().advance_append_async(ready);
         self.apply(committed);
         if self.is_disk_hung() {
@@ -154,8 +160,9 @@ impl Group {
         }
         match (position, self.unsynced_steps.back_mut()) {
             (Some(position), _) => {
-                self.disk.on_appended(position);
-                self.unsynced_steps.push_back(Unsynced { position, number, deferred, restored });
+                self.disk.on_appended(position, own_entry);
+                let logged_at = self.time.now;
+                self.unsynced_steps.push_back(Unsynced { position, number, logged_at, deferred, restored });
             }
             (None, Some(last)) => {
                 last.number = number;
@@ -357,6 +364,16 @@ impl Group {
             self.raft().mut_store().offer = None;
         }
     }
+}
+
+/// Whether a message promises nothing about the disk, and so need not wait for it. If heartbeat responses waited, a leader would take
+/// followers with slow disks for failed, and could not renew its lease.
+fn is_independent_of_disk(message: &eraftpb::Message) -> bool {
+    matches!(message.get_msg_type(), MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex)
+}
+
+fn is_pre_vote(message: &eraftpb::Message) -> bool {
+    matches!(message.get_msg_type(), MessageType::MsgRequestPreVote | MessageType::MsgRequestPreVoteResponse)
 }
 
 impl From<&HardState> for Hard {

@@ -4,6 +4,16 @@ use crate::group::Group;
 use machine::{Instant, NodeId};
 use raft::{SnapshotStatus, StateRole};
 
+/// The state of the group's logical clock.
+pub(crate) struct Time {
+    pub(crate) ticked: Instant,
+    pub(crate) now: Instant,
+    /// The number of election timeouts so far. Together with the term, it seeds the next random timeout.
+    pub(crate) timeouts: u64,
+    /// The factor by which heartbeat intervals and election timeouts are stretched.
+    pub(crate) slowdown: u32,
+}
+
 impl Group {
     /// Stretches heartbeat intervals and election timeouts by the factor `times`, so that an idle group causes fewer wakeups.
     ///
@@ -18,6 +28,17 @@ impl Group {
 
     pub(crate) fn tick(&self) -> core::time::Duration {
         self.config.tick() * self.time.slowdown
+    }
+
+    /// Updates the backoff, and returns the ticks by which it lengthens the election timeout. A pre-vote needs no disk, so it is repeated
+    /// at the normal rate.
+    pub(crate) fn backoff_ticks(&mut self) -> usize {
+        self.backoff.update(self.time.now, self.term(), self.leader().is_some(), self.config.election);
+        let raft = &self.raft().raft;
+        if raft.vote == raft::INVALID_ID || raft.state == StateRole::PreCandidate {
+            return 0;
+        }
+        (self.backoff.delay().as_nanos() / self.tick().as_nanos().max(1)) as usize
     }
 
     /// Reports that the link to `node` is down and that messages in flight are lost.

@@ -60,6 +60,8 @@ pub(crate) struct ReplicatedList {
     pub(crate) leads: bool,
     pub(crate) members: Members,
     is_draining: bool,
+    /// The leader that this node has followed in each term.
+    leaders: BTreeMap<u64, NodeId>,
 }
 
 const WAKE: TimerId = TimerId(1);
@@ -90,6 +92,7 @@ impl Service for ReplicatedList {
             led: 0,
             leads: false,
             is_draining: false,
+            leaders: BTreeMap::new(),
         }
     }
 
@@ -293,7 +296,12 @@ impl ReplicatedList {
                 self.restore(&bytes);
                 self.restored += 1;
             }
-            Effect::Role { role, .. } => self.leads &= role == consensus::Role::Leader,
+            Effect::Role { role, leader, term } => {
+                self.leads &= role == consensus::Role::Leader;
+                if let Some(leader) = leader {
+                    assert_eq!(*self.leaders.entry(term).or_insert(leader), leader, "two leaders in a term");
+                }
+            }
             Effect::Leads { .. } => (self.led, self.leads) = (self.led + 1, true),
             Effect::Members(members) => self.members = members,
             Effect::SnapshotWanted => self.group.offer_snapshot(cx.now(), self.bytes()),

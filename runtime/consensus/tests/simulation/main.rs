@@ -1,6 +1,7 @@
 //! Runs a replicated list under all simulated faults and checks its clients' results. Also checks that deliberate bugs
 //! are detected. `RINGWISE_SEEDS=10000` runs more seeds.
 
+mod disks;
 mod list;
 mod workload;
 
@@ -151,37 +152,6 @@ fn reluctant_node_transfers_leadership_once_another_node_can_lead() {
         }
         world.restart(NodeId(0));
         world.run_until(|world| world.shard(NodeId(0), CORE).leads);
-    });
-}
-
-/// Starts three nodes and applies `fault` to the leader's disk. Returns the leaders before and after eight seconds of load.
-fn leaders_around(seed: u64, fault: impl Fn(&mut Simulation<ReplicatedList>, NodeId)) -> [Option<NodeId>; 2] {
-    let mut world = Simulation::<ReplicatedList>::new(seed, Setup::new(settings(3, Bug::None)).nodes(3));
-    let leader =
-        |world: &Simulation<ReplicatedList>| (0..3).map(NodeId).find(|node| world.shard(*node, CORE).leads);
-    let mut workload = Workload::new(&mut world, 3);
-    workload.run_for(&mut world, Duration::from_secs(3));
-    let before = leader(&world).expect("there is a leader");
-    fault(&mut world, before);
-    workload.run_for(&mut world, Duration::from_secs(8));
-    let after = leader(&world);
-    world.stop_faults();
-    workload.run_for(&mut world, Duration::from_secs(8));
-    workload.verify(&mut world);
-    [Some(before), after]
-}
-
-#[test]
-fn leader_steps_down_if_its_disk_hangs_but_not_if_it_is_slow() {
-    for_seeds(2, |seed| {
-        let [before, after] = leaders_around(seed, |world, leader| world.set_disk_hung(leader, true));
-        assert!(
-            after.is_some() && after != before,
-            "the disk of {before:?} hangs, and the leader is {after:?}"
-        );
-        let [before, after] =
-            leaders_around(seed, |world, leader| world.set_disk_delay(leader, Duration::from_secs(3)));
-        assert_eq!(after, before, "the leader's disk is only slow");
     });
 }
 

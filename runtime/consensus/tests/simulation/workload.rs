@@ -7,8 +7,6 @@ use core::time::Duration;
 use machine::{CoreId, Instant, NodeId};
 use sim::{Client, Simulation};
 
-/// How long a client waits for an answer before it retries on another node.
-const TIMEOUT: Duration = Duration::from_millis(1500);
 /// The number of attempts before a client gives up. An abandoned operation may or may not have taken effect.
 const TRIES: u32 = 6;
 
@@ -43,12 +41,20 @@ pub(crate) struct Workload {
     /// The longest list that any node has had.
     longest_list: Vec<u64>,
     pub(crate) answered: u64,
+    /// How long a client waits for an answer before it retries on another node.
+    pub(crate) timeout: Duration,
 }
 
 impl Workload {
     pub(crate) fn new(world: &mut Simulation<ReplicatedList>, clients: usize) -> Self {
-        let mut workload =
-            Self { clients: Vec::new(), history: Vec::new(), next: 1, longest_list: Vec::new(), answered: 0 };
+        let mut workload = Self {
+            clients: Vec::new(),
+            history: Vec::new(),
+            next: 1,
+            longest_list: Vec::new(),
+            answered: 0,
+            timeout: Duration::from_millis(1500),
+        };
         for _ in 0..clients {
             let operation = workload.new_operation(world);
             let nodes = u64::from(world.nodes());
@@ -75,6 +81,11 @@ impl Workload {
                 self.poll_client(world, index);
             }
         }
+    }
+
+    /// Whether an append that began after `start` has been acknowledged.
+    pub(crate) fn has_appended_since(&self, start: Instant) -> bool {
+        self.history.iter().any(|it| it.kind == Request::Append && it.began > start && it.answered.is_some())
     }
 
     /// Checks that every node's list is consistent with the longest list seen so far.
@@ -125,7 +136,7 @@ impl Workload {
                 _ => panic!("unexpected response: {line}"),
             }
         }
-        if world.is_closed(client) || now.since(since) > TIMEOUT {
+        if world.is_closed(client) || now.since(since) > self.timeout {
             self.clients[index].next_node = NodeId(world.workload().below(u64::from(nodes)) as u16);
             self.disconnect(world, index);
         }

@@ -1,4 +1,4 @@
-//! Damaged files and small disks, on one node and on three.
+//! Damaged files, and small or slow disks, on one node and on three.
 
 use crate::cluster::{Cluster, Submission, member};
 use crate::faulty_node::{Defect, FaultyConfig};
@@ -154,4 +154,21 @@ fn missing_snapshot_request_is_detected() {
     let cluster = &mut with_little_space(0, 1);
     cluster.simulation.never_request_snapshots();
     churn(cluster);
+}
+
+#[test]
+fn leader_with_a_slow_disk_hands_over_and_its_vote_still_elects_a_leader() {
+    for_seeds(SEEDS, |seed| {
+        let cluster = &mut form(seed, 3, |_| {});
+        submit(1, cluster);
+        let slow = cluster.leader().unwrap();
+        cluster.simulation.set_disk_delay_range(NodeId(slow), SECOND / 2..=SECOND);
+        submit(8, cluster);
+        cluster.run_for(SECOND).unwrap();
+        let successor = cluster.leader().unwrap();
+        assert_ne!(successor, slow);
+        cluster.simulation.kill(NodeId(successor));
+        submit(2, cluster);
+        cluster.settle().unwrap();
+    });
 }

@@ -80,6 +80,20 @@ fn batch_that_a_dying_leader_has_received_takes_effect_once() {
 }
 
 #[test]
+fn leader_with_a_slow_disk_hands_over_and_its_vote_still_elects_a_leader() {
+    simulate(app(), |sim| {
+        let [slow, follower, _] = settle(sim);
+        sim.set_disk_delay(slow, Duration::from_millis(700));
+        (0..10).for_each(|_| assert_eq!(ask(sim, follower, increment()).0, 200));
+        let [successor, ..] = settle(sim);
+        assert_ne!(successor, slow);
+        sim.kill(successor);
+        let [leader, ..] = settle(sim);
+        assert_eq!(ask(sim, leader, increment()), (200, "11".into()));
+    });
+}
+
+#[test]
 fn concurrent_writers_on_all_nodes_do_not_conflict() {
     simulate(app(), |sim| {
         settle(sim);
