@@ -265,7 +265,10 @@ pub trait Context {
     }
 
     /// Resolves a host name. The service chooses `ticket` to identify the request. `on_resolved` receives that ticket,
-    /// together with either all addresses or an error. Results are not cached.
+    /// together with either all addresses or an error. Each call makes a new lookup.
+    ///
+    /// The reactor, unlike the simulator, remembers the addresses. A later dial to `host` on any core uses them if its own lookup fails or
+    /// takes more than 200 ms.
     fn resolve(&mut self, ticket: Ticket, host: &str) {}
 
     /// Starts listening at an address. `on_listen` reports the result. Several cores of a node may listen at the same

@@ -13,6 +13,7 @@ pub(crate) mod detached;
 mod dial;
 mod handshake_queue;
 mod input_buffer;
+mod known_hosts;
 mod output_buffer;
 mod peer_user;
 mod receive;

@@ -5,6 +5,7 @@
 //! of the first attempt that succeeds, and the others are cancelled.
 
 use super::connection::{Attempt, Connection, Delivery, Kind, Owner, State};
+use super::known_hosts;
 use super::socket::{disconnect_reason, new_client_socket};
 use super::socket_file;
 use super::tls_layer::Handshake;
@@ -21,7 +22,7 @@ use machine::{Address, ConnId, Dial, DisconnectReason, Instant, Opened, Ticket, 
 use socket2::SockAddr;
 use std::fs::File;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
 fn attempt_tag(attempt: Key) -> Tag {
@@ -91,23 +92,43 @@ impl<M> CoreContext<M> {
                 Err(error) if error.raw_os_error().is_some() => self.attempt_failed(id, &error),
                 Err(_) => self.disconnect(id, DisconnectReason::Unreachable),
             },
-            Address::Name(host, port) => {
-                if self.start_lookup(Requester::Dial(id, dial.from, dial.by), host, port).is_err() {
-                    self.disconnect(id, DisconnectReason::Exhausted);
-                }
-            }
+            Address::Name(host, port) => self.resolve_for_dial(id, host, port, dial.from, dial.by),
         }
         id
     }
 
-    /// Resolves a host name, and dials its addresses.
+    /// Resolves the host name of another node, and dials its addresses.
     pub(crate) fn dial_name(&mut self, owner: Owner, host: Box<str>, port: u16, by: Instant) -> ConnId {
         let id = self.insert(Connection::new(None, Kind::Socket, owner, State::Connecting));
         self.runtime_timers.set(RuntimeTimer::Connection(id), by);
-        if self.start_lookup(Requester::Dial(id, None, by), host, port).is_err() {
+        known_hosts::remember(&host);
+        self.resolve_for_dial(id, host, port, None, by);
+        id
+    }
+
+    /// Starts the lookup for a dial. If earlier addresses are known, the connection's timer dials them unless the lookup ends first.
+    fn resolve_for_dial(
+        &mut self,
+        id: ConnId,
+        host: Box<str>,
+        port: u16,
+        from: Option<SocketAddr>,
+        by: Instant,
+    ) {
+        if let Some((addresses, at)) = known_hosts::fallback(&host, port, self.now.at)
+            && let Some(conn) = self.connections.usable(id)
+        {
+            conn.race = Some(Box::new(AddressRace::new(&addresses, from, by)));
+            if at <= self.now.at {
+                // The resolver hangs, so a further lookup would only block a further thread.
+                return self.advance_race(id);
+            }
+            self.runtime_timers
+                .set(RuntimeTimer::Connection(id), at.min(self.now.at + by.since(self.now.at) / 2));
+        }
+        if self.start_lookup(Requester::Dial(id, from, by), host, port).is_err() {
             self.disconnect(id, DisconnectReason::Exhausted);
         }
-        id
     }
 
     /// Dials addresses that are already known.
@@ -119,6 +140,7 @@ impl<M> CoreContext<M> {
     }
 
     pub(crate) fn resolve_for_service(&mut self, ticket: Ticket, host: &str) {
+        known_hosts::remember(host);
         let requester = Requester::Service(ticket);
         if let Err(error) = self.start_lookup(requester, host.into(), 0) {
             self.resolved(requester, Err(error));
@@ -134,7 +156,7 @@ impl<M> CoreContext<M> {
             if matches!(requester, Requester::Dial(_, _, deadline) if deadline <= clock::instant()) {
                 return;
             }
-            let found = (&*host, port).to_socket_addrs().map(Iterator::collect);
+            let found = known_hosts::look_up(&host, port);
             cores.command(core, CoreCommand::Resolved(requester, found));
         })
     }
@@ -143,7 +165,13 @@ impl<M> CoreContext<M> {
         match requester {
             Requester::Dial(id, from, deadline) => {
                 let Some(conn) = self.connections.usable(id) else { return };
-                conn.race = Some(Box::new(AddressRace::new(&found.unwrap_or_default(), from, deadline)));
+                if !matches!(conn.state, State::Connecting) || !conn.attempts.is_empty() {
+                    // The dial has gone ahead with the name's last addresses.
+                    return;
+                }
+                if found.is_ok() || conn.race.is_none() {
+                    conn.race = Some(Box::new(AddressRace::new(&found.unwrap_or_default(), from, deadline)));
+                }
                 self.advance_race(id);
             }
             Requester::Service(ticket) => {
