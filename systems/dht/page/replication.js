@@ -8,6 +8,8 @@
  * @property {boolean} reachable
  * @property {boolean} disk_full
  * @property {boolean} disk_hung
+ * @property {number | null} slow_disk_ms
+ * @property {number | null} clock_error_seconds
  * @property {boolean} syncing
  * @property {boolean} diverged
  * @property {number[]} unlinked
@@ -47,6 +49,8 @@ export function replicationPanel(kit) {
     if (member.disk_hung) return "disk hangs";
     if (member.snapshot_bytes !== null) return `receiving a snapshot: ${kit.bytes(member.snapshot_bytes)}`;
     if (member.syncing) return "syncing";
+    if (member.slow_disk_ms) return `disk slow: ${kit.whole(member.slow_disk_ms)} ms`;
+    if (member.clock_error_seconds) return `clock off by ${kit.whole(Math.abs(member.clock_error_seconds))} s`;
     return member.unlinked.length > 0 ? `no link to node ${member.unlinked.join(", ")}` : "ok";
   };
   const members = kit.table(

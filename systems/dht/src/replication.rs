@@ -14,9 +14,11 @@
 
 mod checkpoints;
 mod checks;
+mod clocks;
 pub(crate) mod directive;
 pub(crate) mod exit;
 mod health;
+mod host_names;
 mod install;
 mod joining;
 mod leases;

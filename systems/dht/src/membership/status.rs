@@ -21,6 +21,8 @@ impl View {
                 "reachable": member.is_reachable,
                 "disk_full": member.is_disk_full,
                 "disk_hung": member.is_disk_hung,
+                "slow_disk_ms": member.slow_disk_ms,
+                "clock_error_seconds": member.clock_error_seconds,
                 "syncing": member.is_syncing,
                 "diverged": member.has_diverged,
                 "unlinked": member.unlinked,

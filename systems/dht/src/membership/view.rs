@@ -50,6 +50,12 @@ pub struct MemberView {
     pub lacks_producers: bool,
     pub is_disk_full: bool,
     pub is_disk_hung: bool,
+    /// If the member's disk is slow, the time in which a write becomes durable.
+    #[doc(hidden)]
+    pub slow_disk_ms: Option<u64>,
+    /// If the member's wall clock is far off, the time by which it is ahead of the median of all members.
+    #[doc(hidden)]
+    pub clock_error_seconds: Option<i64>,
     /// The member lacks data, or is still catching up with the leader.
     pub is_syncing: bool,
     /// The member's log has diverged from this node's. Such a member counts as unreachable.
@@ -164,10 +170,13 @@ impl View {
         }
     }
 
-    /// Returns the view without its log indexes, which change with every write.
+    /// Returns the view without its log indexes and measurements, which change all the time.
     pub(crate) fn without_indexes(mut self) -> Self {
         self.committed = 0;
-        self.members.iter_mut().for_each(|member| (member.index, member.snapshot_bytes) = (0, None));
+        for member in &mut self.members {
+            (member.index, member.snapshot_bytes) = (0, None);
+            (member.slow_disk_ms, member.clock_error_seconds) = (None, None);
+        }
         self
     }
 }

@@ -1,7 +1,7 @@
 //! Determines whether this node is a full copy of the cluster's data, and reports that to the other members.
 //!
-//! A link to a member shows only that its process runs. Each member therefore also reports whether its disk hangs, whether it is still
-//! catching up, and to which members it has links.
+//! A link to a member shows only that its process runs. Each member therefore also reports whether its disk hangs or is slow, whether it
+//! is still catching up, and to which members it has links.
 
 use super::protocol::Health;
 use super::{Links, Raft, Reporter, Status};
@@ -44,6 +44,7 @@ impl HealthMonitor {
         let others = raft.member_list().members.iter().map(|member| member.node);
         let health = Health {
             is_disk_hung: raft.group.is_disk_hung() && !self.is_disk_full,
+            slow_disk_ms: raft.group.slow_disk_latency().map(|latency| latency.as_millis() as u64),
             is_syncing: !is_ready || self.is_catching_up(raft, links),
             links: Some(others.filter(|node| links.to(*node).is_some()).collect()),
         };

@@ -1,13 +1,14 @@
 //! The links to other nodes, and the last status that each link has delivered.
 
 use super::Status;
+use super::clocks::ClockOffset;
 use super::protocol::{self, Control};
 use crate::membership::member_list::{Endpoint, MemberList};
 use crate::message::DhtContext;
 use crate::node_config::replication::Replication;
 use dht_data::config::Config;
 use dht_data::protocol::archive;
-use machine::{Address, ConnId, Metrics};
+use machine::{Address, ConnId, Metrics, WallTime};
 use peers::Peers;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::link_tls::{LinkTls, MemberSupport};
@@ -37,6 +38,8 @@ struct Link {
     is_preferred: bool,
     /// The other node belongs to this cluster, but its log has diverged from this node's. `node` is then `None`.
     has_diverged: bool,
+    /// This is `None` if the other node runs a release that does not send its time.
+    clock: Option<ClockOffset>,
 }
 
 /// Returns a number that identifies this run of the process. The number is sent to other nodes, so it must not reveal any bytes of the
@@ -82,8 +85,11 @@ impl Links {
         self.up.insert(conn, Link::default());
     }
 
-    pub(super) fn on_status(&mut self, conn: ConnId, status: Status) {
+    pub(super) fn on_status(&mut self, conn: ConnId, status: Status, now: WallTime) {
         let Some(link) = self.up.get_mut(&conn) else { return };
+        if let Some(theirs) = status.time() {
+            link.clock.get_or_insert_default().record(theirs, now);
+        }
         let last = if status.process == self.process { &mut link.own_status } else { &mut link.status };
         *last = Some(status);
     }
@@ -147,6 +153,11 @@ impl Links {
     /// Returns the status of a member, if it is reachable.
     pub(super) fn status_of(&self, node: u16) -> Option<&Status> {
         self.status_on(self.to(node)?)
+    }
+
+    /// Returns the seconds by which a member's wall clock is ahead of this node's.
+    pub(super) fn clock_offset(&self, node: u16) -> Option<i64> {
+        self.up.get(&self.to(node)?)?.clock.map(ClockOffset::seconds)
     }
 
     pub(super) fn status_on(&self, conn: ConnId) -> Option<&Status> {

@@ -11,6 +11,7 @@ use consensus::SnapshotPosition;
 use core::ops::RangeInclusive;
 use dht_data::config::tls::TlsAddress;
 use dht_data::protocol::archive;
+use machine::WallTime;
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// The protocol versions that this release speaks.
@@ -103,6 +104,8 @@ pub(super) struct Status {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Health {
     pub(super) is_disk_hung: bool,
+    /// If the disk is slow, the time in which a write becomes durable.
+    pub(super) slow_disk_ms: Option<u64>,
     /// The node lacks data, or is still catching up with the leader.
     pub(super) is_syncing: bool,
     /// The members to which the node has a link.
@@ -111,6 +114,8 @@ pub(super) struct Health {
 
 impl Status {
     const DISK_HUNG: &str = "disk-hung";
+    const SLOW_DISK_MS: &str = "slow-disk-ms";
+    const TIME_US: &str = "time-us";
     const SYNCING: &str = "syncing";
     const LINKS: &str = "links";
     const HISTORY: &str = "history";
@@ -141,6 +146,7 @@ impl Status {
     /// Returns the entries of `options` that describe the current state of this node. The methods below read them.
     pub(super) fn state_options(
         health: &Health,
+        time: WallTime,
         history: Option<Mark>,
         has_diverged: bool,
         offer_to_form: Option<String>,
@@ -148,6 +154,8 @@ impl Status {
         let list = |nodes: &Vec<u16>| nodes.iter().map(u16::to_string).collect::<Vec<_>>().join(" ");
         let parts = [
             (Self::DISK_HUNG, health.is_disk_hung.then(String::new)),
+            (Self::SLOW_DISK_MS, health.slow_disk_ms.map(|ms| ms.to_string())),
+            (Self::TIME_US, Some(time.micros().to_string())),
             (Self::SYNCING, health.is_syncing.then(String::new)),
             (Self::LINKS, health.links.as_ref().map(list)),
             (Self::HISTORY, history.map(|mark| mark.to_string())),
@@ -160,6 +168,7 @@ impl Status {
     pub(super) fn health(&self) -> Health {
         Health {
             is_disk_hung: self.is_disk_hung(),
+            slow_disk_ms: self.slow_disk_ms(),
             is_syncing: self.option(Self::SYNCING).is_some(),
             links: self.option(Self::LINKS).map(|nodes| nodes.split(' ').flat_map(str::parse).collect()),
         }
@@ -167,6 +176,15 @@ impl Status {
 
     pub(super) fn is_disk_hung(&self) -> bool {
         self.option(Self::DISK_HUNG).is_some()
+    }
+
+    pub(super) fn slow_disk_ms(&self) -> Option<u64> {
+        self.option(Self::SLOW_DISK_MS)?.parse().ok()
+    }
+
+    /// Returns the time on the sender's wall clock when it sent this status.
+    pub(super) fn time(&self) -> Option<WallTime> {
+        self.option(Self::TIME_US)?.parse().ok().map(WallTime::from_micros)
     }
 
     /// Returns the last entry that the sender has applied.

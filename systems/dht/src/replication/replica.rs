@@ -10,6 +10,7 @@ mod snapshots;
 use super::checkpoints::SnapshotPoint;
 use super::checks::Checks;
 use super::health::HealthMonitor;
+use super::host_names::HostNames;
 use super::install::Install;
 use super::joining::Joining;
 use super::leases::Leases;
@@ -42,6 +43,7 @@ pub(crate) struct Replica {
     reporter: Reporter,
     raft: Raft,
     links: Links,
+    host_names: HostNames,
     joining: Joining,
     pub(crate) shards: Shards,
     leases: Leases,
@@ -78,6 +80,7 @@ impl Replica {
             reporter: Reporter::new(replication.inform, config.warn),
             raft: Raft::resume(stored, &replication, cx),
             links: Links::new(config, &replication),
+            host_names: HostNames::default(),
             joining: Joining::new(&replication, recovered.has_data),
             shards: Shards::new(&replication, recovered.has_data),
             leases: Leases::new(replication.election_timeout),
@@ -311,7 +314,9 @@ impl Replica {
         self.tick_membership(ticks, cx);
         self.tick_health(ticks, cx);
         self.tick_shards(cx);
+        self.host_names.tick(ticks, &self.raft, &self.links, &self.shards, cx);
         self.step_down_if_stuck(cx);
+        self.hand_over_if_disk_is_slow(cx);
         if self.transfers.tick(&self.raft, &mut self.links, cx) {
             self.snapshots.begin_if_idle(cx);
         }

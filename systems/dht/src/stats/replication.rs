@@ -171,6 +171,16 @@ pub(crate) fn write_metrics(view: &View, into: &mut Metrics) {
             member.is_disk_hung.into(),
         );
         gauge(
+            "is_disk_slow",
+            "1 if the member's disk needs 200 ms or more to make a write durable",
+            member.slow_disk_ms.is_some().into(),
+        );
+        gauge(
+            "clock_error_seconds",
+            "seconds by which the member's clock is ahead of the others, or 0 if it is off by less than 5",
+            member.clock_error_seconds.unwrap_or(0),
+        );
+        gauge(
             "has_diverged",
             "1 if the member's log has diverged from this node's",
             member.has_diverged.into(),

@@ -32,9 +32,11 @@ pub(super) struct Member {
     role: String,
     pub(super) reachable: bool,
     disk_full: bool,
-    /// Earlier releases do not report this field and the next three.
+    /// Earlier releases do not report this field and the next five.
     #[serde(default)]
     disk_hung: bool,
+    slow_disk_ms: Option<u64>,
+    clock_error_seconds: Option<i64>,
     #[serde(default)]
     syncing: bool,
     #[serde(default)]
@@ -200,6 +202,8 @@ impl Status {
                 Member { disk_full: true, .. } => "disk full",
                 Member { disk_hung: true, .. } => "disk hangs",
                 Member { index: 0, .. } | Member { syncing: true, .. } => "syncing",
+                Member { slow_disk_ms: Some(_), .. } => "disk slow",
+                Member { clock_error_seconds: Some(_), .. } => "clock off",
                 Member { .. } => "up",
             };
             let lag = if member.reachable { self.lag(member).to_string() } else { "-".to_owned() };
@@ -221,7 +225,19 @@ impl Status {
                 self.node, member.node
             )
         });
-        options.chain(links).chain(diverged).collect()
+        let disks = self.members.iter().filter_map(|Member { node, slow_disk_ms, .. }| {
+            slow_disk_ms.map(|ms| format!("the disk of node {node} is slow, and needs {ms} ms for a write"))
+        });
+        let clocks = self.members.iter().filter_map(|member| {
+            let error = member.clock_error_seconds?;
+            let direction = if error > 0 { "ahead of" } else { "behind" };
+            Some(format!(
+                "the clock of node {} is {} s {direction} the others, and keys expire by the leader's clock",
+                member.node,
+                error.unsigned_abs()
+            ))
+        });
+        options.chain(links).chain(diverged).chain(disks).chain(clocks).collect()
     }
 
     pub(super) fn json(&self) -> serde_json::Value {
@@ -261,6 +277,17 @@ mod tests {
         let leader = roles.starts_with("leader").then_some(1);
         let status = json!({"cluster": "c", "node": 1, "leader": leader, "term": 1, "committed": 5000, "members": members});
         serde_json::from_value(status).unwrap()
+    }
+
+    #[test]
+    fn slow_disks_and_wrong_clocks_are_shown() {
+        let mut status = status("leader follower follower");
+        status.members[1].slow_disk_ms = Some(700);
+        status.members[2].clock_error_seconds = Some(-60);
+        let table = status.table(None);
+        for part in ["disk slow", "node 2 is slow, and needs 700 ms", "clock off", "node 3 is 60 s behind"] {
+            assert!(table.contains(part), "{table}");
+        }
     }
 
     #[test]

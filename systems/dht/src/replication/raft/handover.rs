@@ -9,6 +9,8 @@ use machine::{Instant, NodeId};
 
 /// A handover is abandoned if the cores have not finished their commands, or the successor has not caught up, within this time.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
+/// A slow disk extends that time by this many of its writes. The cores wait for the current entry and the next, and latencies vary.
+const SETTLE_WRITES: u32 = 4;
 
 /// The handover has failed before the successor was asked to take over, so this node may continue to lead.
 pub(in crate::replication) struct Abandoned;
@@ -31,7 +33,8 @@ impl Raft {
                 Some(node) => format!("node {node} is not a reachable voter with a working disk"),
                 None => "no other voter is reachable".to_owned(),
             })?;
-            leadership.pause_cores(Handover::Settling { to, until: now + SETTLE_MAX }, directives);
+            let until = now + SETTLE_MAX + self.group.slow_disk_latency().unwrap_or_default() * SETTLE_WRITES;
+            leadership.pause_cores(Handover::Settling { to, until }, directives);
         }
         Ok(())
     }
@@ -79,6 +82,7 @@ impl Raft {
                 && is_staying(node.0)
                 && links.can_store(node.0)
         });
-        candidates.max_by_key(|(_, index)| *index).map(|(node, _)| node)
+        let is_fast = |node| links.status_of(node).is_some_and(|status| status.slow_disk_ms().is_none());
+        candidates.max_by_key(|(node, index)| (*index, is_fast(node.0))).map(|(node, _)| node)
     }
 }

@@ -111,14 +111,14 @@ impl Replica {
         let is_this_node = status.process == self.links.process;
         self.on_answer(dialled.as_ref(), is_this_node, cx);
         if is_this_node {
-            return self.links.on_status(conn, status);
+            return self.links.on_status(conn, status, cx.wall_time());
         }
         self.learn_host(status.seen_from.clone(), cx);
         self.links.outdated_by(&status).into_iter().for_each(|conn| self.close_link(conn, cx));
         let is_seed = self.shards.maps.are_seeds_members()
             && dialled.is_some_and(|address| self.joining.seeds.contains(&address));
         let has_new_member = status.member_list.last_node > self.links.last_node_seen(conn);
-        self.links.on_status(conn, status.clone());
+        self.links.on_status(conn, status.clone(), cx.wall_time());
         match self.route_status(conn, status, is_seed, cx) {
             Ok(Discovery::Nothing) => {}
             Ok(Discovery::Cluster) => {

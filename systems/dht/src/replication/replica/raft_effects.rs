@@ -162,6 +162,16 @@ impl Replica {
         self.raft.begin_handover(to, &self.links, &mut self.directives, cx.now())
     }
 
+    pub(super) fn hand_over_if_disk_is_slow(&mut self, cx: &impl DhtContext) {
+        if self.raft.may_reconfigure()
+            && let Some(NodeId(successor)) = self.raft.group.take_faster_successor()
+            && self.begin_handover(Some(successor), cx).is_ok()
+        {
+            self.reporter
+                .warn(&format!("handing over to node {successor}, because this node's disk is much slower"));
+        }
+    }
+
     pub(super) fn continue_handover(&mut self, cx: &mut impl DhtContext) {
         if self.raft.continue_handover(&self.links, &self.reporter, cx.now()).is_ok() {
             return;

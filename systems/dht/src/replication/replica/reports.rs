@@ -3,9 +3,9 @@
 use super::Replica;
 use crate::membership::view::{MemberView, Standing, View};
 use crate::message::DhtContext;
-use crate::replication::Status;
 use crate::replication::links::source_host;
 use crate::replication::protocol::Control;
+use crate::replication::{Status, clocks};
 use crate::stats::core_stats::CoreStats;
 use machine::{Address, ConnId, Metrics, NodeId};
 use wire::link_tls::LinkTls;
@@ -33,6 +33,7 @@ impl Replica {
         let theirs = self.links.status_on(conn);
         let state = Status::state_options(
             &self.health.report,
+            cx.wall_time(),
             self.raft.entries.history.end(),
             self.links.has_diverged_on(conn),
             self.joining.offer_to_form(&self.raft, &self.shards),
@@ -65,7 +66,9 @@ impl Replica {
         let voters = self.raft.group.members().voters;
         let progress = self.raft.group.progress();
         let all = &self.raft.member_list().members;
-        let members = all.iter().map(|member| {
+        let offset = |node| if node == self.raft.me() { Some(0) } else { self.links.clock_offset(node) };
+        let clock_errors = clocks::errors(all.iter().map(|member| offset(member.node)).collect());
+        let members = all.iter().zip(clock_errors).map(|(member, clock_error_seconds)| {
             let is_me = member.node == self.raft.me();
             let status = self.links.status_of(member.node);
             let known = self.views.published.member(member.node);
@@ -121,6 +124,8 @@ impl Replica {
                     status.is_some_and(|status| status.is_disk_full)
                 },
                 is_disk_hung: health.is_disk_hung,
+                slow_disk_ms: health.slow_disk_ms,
+                clock_error_seconds,
                 is_syncing: health.is_syncing,
                 has_diverged: self.links.has_diverged(member.disk),
                 unlinked: all.iter().map(|other| other.node).filter(is_unlinked).collect(),

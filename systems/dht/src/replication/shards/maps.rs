@@ -56,7 +56,7 @@ impl Maps {
         self.generation
     }
 
-    pub(super) fn newest(&self) -> Option<&Arc<ShardMap>> {
+    pub(crate) fn newest(&self) -> Option<&Arc<ShardMap>> {
         self.map.as_ref()
     }
 

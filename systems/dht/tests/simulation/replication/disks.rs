@@ -1,4 +1,4 @@
-//! Disks that hang, are wiped or are restored from old copies, and addresses that are swapped. All nodes have the same `--join`.
+//! Disks that are slow, hang, are wiped or are restored from old copies, and addresses that are swapped. All nodes have the same `--join`.
 
 use super::clients::{Clients, Mix};
 use super::cluster::{Cluster, Coverage, HOSTS, MS, for_clusters};
@@ -136,15 +136,64 @@ fn no_write_is_lost_if_a_minority_of_the_disks_hangs_or_is_wiped() {
 }
 
 #[test]
-fn a_slow_disk_causes_no_election() {
+fn a_majority_with_slow_disks_elects_a_leader_and_loses_nothing() {
+    with_common_command_line(6, |cluster| {
+        let mut clients = Clients::new(cluster, Mix::Lists);
+        clients.run_for(cluster, 200 * MS);
+        let hosts = shuffle(cluster.members(), cluster);
+        for host in &hosts[..cluster.rng.between(1, hosts.len() as u64) as usize] {
+            let longest = MS * cluster.rng.between(300, 5000) as u32;
+            let shortest = cluster.pick(&[300 * MS, longest]);
+            cluster.sim.set_disk_delay_range(*host, shortest..=longest);
+        }
+        clients.run_for(cluster, 500 * MS);
+        let (leader, followers) = cluster.roles();
+        cluster.sim.kill(leader);
+        cluster.run_until("another node leads", |cluster| cluster.leader().is_some());
+        write_within(60_000 * MS, "key", &followers, cluster);
+        cluster.members().into_iter().for_each(|host| cluster.sim.power_cut(host));
+        finish(cluster, clients);
+        assert_has("key", leader, cluster);
+    });
+}
+
+#[test]
+fn a_leader_with_a_slow_disk_hands_over_once_and_without_a_restart() {
+    for_clusters(4, delays(), |cluster| {
+        cluster.use_realistic_settings();
+        cluster.form(3);
+        let mut clients = Clients::new(cluster, Mix::Lists);
+        let (slow, _) = cluster.roles();
+        let before = cluster.view(slow);
+        let delay = cluster.pick(&[300, 700, 3000]);
+        cluster.sim.set_disk_delay(slow, delay * MS);
+        let is_idle = cluster.sim.seed() % 2 == 0;
+        cluster.run_until("another node leads", |cluster| {
+            if !is_idle {
+                clients.run_for(cluster, 100 * MS);
+            }
+            cluster.leader().is_some_and(|leader| leader != slow)
+        });
+        cluster.run_for(15_000 * MS);
+        let after = cluster.view(cluster.roles().0);
+        assert_eq!((after.term, cluster.sim.counts().of("restart requested")), (before.term + 1, 0));
+        assert!(after.members.iter().all(|it| it.slow_disk_ms.is_some() == (it.node == before.node)));
+        cluster.repair();
+        cluster.run_until("no disk is reported as slow", |cluster| {
+            cluster.view(slow).members.iter().all(|member| member.slow_disk_ms.is_none())
+        });
+        finish(cluster, clients);
+    });
+}
+
+#[test]
+fn equally_slow_disks_cause_no_election() {
     with_common_command_line(2, |cluster| {
         let (leader, _) = cluster.roles();
-        let before = cluster.view(leader);
-        cluster.sim.set_disk_delay(leader, 3000 * MS);
-        cluster.submit(leader, "SET key yes");
-        cluster.run_for(12_000 * MS);
-        assert_eq!((cluster.leader(), cluster.view(leader).term), (Some(leader), before.term));
-        assert!(cluster.view(leader).committed > before.committed);
+        let term = cluster.view(leader).term;
+        cluster.members().into_iter().for_each(|host| cluster.sim.set_disk_delay(host, 3000 * MS));
+        (0..4).for_each(|_| write_within(20_000 * MS, "key", &[leader], cluster));
+        assert_eq!((cluster.leader(), cluster.view(leader).term), (Some(leader), term));
     });
 }
 
