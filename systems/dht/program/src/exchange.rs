@@ -5,3 +5,4 @@ pub(super) mod connection;
 pub mod export;
 pub mod import;
 mod marker;
+mod window;

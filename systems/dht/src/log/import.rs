@@ -12,6 +12,7 @@ pub(crate) mod logged_commands;
 
 pub use dht_data::rdb::read::file::{RdbKey, RdbReader, RdbRecord};
 pub use dht_data::rdb::read::input::ReadError;
+pub use dht_data::rdb::read::pieces::Piece;
 pub use loaded::{Loaded, LoadedKey, LoadedLibrary, SnapshotWriter};
 pub use logged_commands::Failure;
 
@@ -28,7 +29,7 @@ use dht_data::keyspace::{Keyspace, expiry_at};
 use dht_data::protocol::buffer::Buffer;
 use dht_data::protocol::reply::{Reply, ReplyFormat};
 use dht_data::rdb::read::Payload;
-use dht_data::rdb::read::store::store;
+use dht_data::rdb::read::store::store_piece;
 use dht_data::rdb::read::value::Decoded;
 use dht_data::values::ValueRef;
 use logged_commands::Translation;
@@ -111,15 +112,44 @@ impl Loader {
 
     /// Stores a key of an RDB file.
     pub fn insert(&mut self, key: &RdbKey<'_>) {
+        self.insert_piece(key, Piece::WHOLE).expect("a whole value has been checked");
+    }
+
+    /// Stores a piece of a key of an RDB file.
+    ///
+    /// # Errors
+    /// Returns the reason if the piece conflicts with the earlier ones.
+    #[doc(hidden)]
+    pub fn insert_piece(&mut self, key: &RdbKey<'_>, piece: Piece) -> Result<(), &'static str> {
         // The loader compares expiries with the time 0 (`BEFORE_ANY_EXPIRY`), so an expiry must be at least 1 ms to keep the key from
         // expiring during the import.
         let expiry = key.expiry_ms.map(|at_ms| expiry_at(at_ms.max(1)));
         if let Decoded::Unsupported(description) = &key.value {
-            return self.set_placeholder(&key.name, description, expiry.map_or(Expiry::Never, Expiry::At));
+            self.set_placeholder(&key.name, description, expiry.map_or(Expiry::Never, Expiry::At));
+            return Ok(());
         }
         let mut keyspace = self.keyspace();
         let located = keyspace.key(&key.name);
-        store(&mut keyspace, located, &key.value, expiry);
+        store_piece(&mut keyspace, located, &key.value, expiry, piece)
+    }
+
+    /// Adds a piece of a key of an RDB file. After the last piece, it [takes](Self::take) the key, so the loader holds only one at a time.
+    ///
+    /// # Errors
+    /// Returns the error of `visit`, or that of [`insert_piece`](Self::insert_piece) as `invalid` converts it.
+    #[doc(hidden)]
+    pub fn assemble<E>(
+        &mut self,
+        key: &RdbKey<'_>,
+        piece: Piece,
+        invalid: impl FnOnce(&str) -> E,
+        visit: impl FnOnce(Loaded<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if let Some(loaded) = self.load_string(key) {
+            return visit(loaded);
+        }
+        self.insert_piece(key, piece).map_err(invalid)?;
+        if piece.is_last { self.take(&key.name, visit) } else { Ok(()) }
     }
 
     /// Returns the outcome for a key of an RDB file if it is a string, which need not be stored for that.
@@ -303,11 +333,8 @@ impl Loader {
         if let ValueRef::Hash(hash) = ValueRef::of(&entry)
             && is_due(hash.next_expiry())
         {
-            let expired: Vec<_> =
-                hash.iter().filter(|field| is_due(field.expiry)).map(|field| field.name.to_vec()).collect();
-            let removed =
-                keyspace.edit_hash(key, |hash| expired.iter().for_each(|name| _ = hash.remove(name)));
-            removed.expect("the value is a hash");
+            keyspace.now = self.now;
+            keyspace.remove_expired_fields(key, usize::MAX).expect("the value is a hash");
         }
         let result =
             visit(match keyspace.peek(key).filter(|entry| entry.expiry.is_none_or(|at| at > self.now)) {

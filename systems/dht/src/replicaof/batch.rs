@@ -23,7 +23,8 @@ use dht_data::protocol::errors::{Error, SHOWN_MAX};
 use dht_data::protocol::reply::{Reply, ReplyFormat};
 use dht_data::rdb::crc64;
 use dht_data::rdb::read::file::RdbKey;
-use dht_data::rdb::read::store::store;
+use dht_data::rdb::read::pieces::Piece;
+use dht_data::rdb::read::store::store_piece;
 use machine::WallTime;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
@@ -46,8 +47,8 @@ pub(crate) enum Work {
     /// position at which the snapshot was taken.
     Load {
         is_first: bool,
-        /// Each key with its database.
-        keys: Vec<(u8, RdbKey<'static>)>,
+        /// Each key, or piece of a large key, with its database.
+        keys: Vec<(u8, RdbKey<'static>, Piece)>,
         libraries: Vec<Vec<u8>>,
         has_module_data: bool,
         end: Option<Position>,
@@ -140,9 +141,11 @@ impl Applier<'_> {
                     self.call(&[b"FUNCTION", b"LOAD", &code])
                         .map_err(|why| format!("library {}: {why}", quoted(&code)))?;
                 }
-                for (database, RdbKey { name, value, expiry_ms }) in keys {
+                for (database, RdbKey { name, value, expiry_ms }, piece) in keys {
                     let key = self.keyspace.key(&name).in_database(database);
-                    store(&mut self.keyspace, key, &value, expiry_ms.map(|at_ms| expiry_at(at_ms.max(1))));
+                    let expiry = expiry_ms.map(|at_ms| expiry_at(at_ms.max(1)));
+                    store_piece(&mut self.keyspace, key, &value, expiry, piece)
+                        .map_err(|why| format!("the snapshot cannot be read: {why}"))?;
                 }
                 self.upstream.contents = end.map_or(Contents::Partial, Contents::Complete);
             }

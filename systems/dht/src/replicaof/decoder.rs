@@ -12,7 +12,7 @@ use wire::resp::Reader;
 
 /// A batch ends after this many bytes of input, because no core serves keys while the batch is applied.
 const BATCH_BYTES: usize = 64 * 1024;
-/// The maximum length of one key in the snapshot, or of one transaction in the stream. Each is buffered completely before it is applied.
+/// The maximum length of one element in the snapshot, or of one transaction in the stream. Each is buffered completely before it is applied.
 const UNIT_MAX: usize = u32::MAX as usize;
 /// The maximum length of a reply in the handshake.
 const LINE_MAX: usize = 4096;
@@ -227,7 +227,7 @@ impl Snapshot {
         let (mut keys, mut libraries, mut end) = (Vec::new(), Vec::new(), None);
         let mut used = 0;
         while used < BATCH_BYTES && end.is_none() {
-            let (record, length) = match self.reader.next(&body[used..]) {
+            let (record, piece, length) = match self.reader.next_piece(&body[used..]) {
                 Ok(found) => found,
                 Err(ReadError::Truncated(_)) if is_whole => {
                     return Err("the snapshot is truncated".to_owned());
@@ -251,7 +251,11 @@ impl Snapshot {
                     .map_err(|why| {
                         format!("key {} of database {}: {why}", quoted(&key.name), self.database)
                     })?;
-                    keys.push((self.database, key.into_owned()));
+                    keys.push((self.database, key.into_owned(), piece));
+                    // A piece fills a batch, however well it was compressed.
+                    if !piece.is_last {
+                        break;
+                    }
                 }
                 RdbRecord::Library(code) => libraries.push(code.into_owned()),
                 RdbRecord::ModuleData => self.has_module_data = true,
@@ -337,7 +341,7 @@ mod tests {
                     Step::NeedInput => break,
                     Step::Apply(Work::Load { keys, end, .. }) => {
                         found.extend(
-                            keys.iter().map(|(database, key)| format!("{database} {}", quoted(&key.name))),
+                            keys.iter().map(|(database, key, _)| format!("{database} {}", quoted(&key.name))),
                         );
                         found.extend(end.map(|end| format!("{} {}", end.offset, end.database)));
                     }

@@ -2,9 +2,10 @@
 //!
 //! The first byte of the input selects an RDB version, and the next seven bytes select commands. The remaining bytes are parsed both as the
 //! contents of an RDB file and, with the version and a checksum appended, as a payload for RESTORE. If RESTORE accepts the payload, the
-//! selected commands modify the value. The modified value is then dumped and restored, and must be unchanged by that round trip.
+//! selected commands modify the value. The modified value is then dumped and restored, and must be unchanged by that round trip. Reading
+//! the payload in the smallest pieces must give the same value as RESTORE.
 
-use dht::import::{Loaded, Loader, RdbReader, RdbRecord};
+use dht::import::{Loaded, Loader, RdbReader, RdbRecord, ReadError};
 use dht::rdb::crc64;
 use machine::WallTime;
 
@@ -44,10 +45,44 @@ fn take(loader: &mut Loader) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
     taken
 }
 
+/// Stores a payload as a key of a file. The reader gets no more input than it asks for. Returns whether the payload is one valid value.
+fn store_in_pieces(loader: &mut Loader, version: u16, body: &[u8], piece_bytes: usize) -> bool {
+    let mut reader = RdbReader::default();
+    reader.next(format!("REDIS{version:04}").as_bytes()).expect("the header is valid");
+    let file = [&body[..1], b"\x01k", &body[1..]].concat();
+    let mut window = 0..0_usize;
+    while let Some(bytes) = file.get(window.clone()) {
+        match reader.next_within(bytes, piece_bytes) {
+            Ok((RdbRecord::Key(key), piece, length)) if loader.insert_piece(&key, piece).is_ok() => {
+                window.start += length;
+                if piece.is_last {
+                    return window.start == file.len();
+                }
+            }
+            Err(ReadError::Truncated(missing)) => window.end = window.end.saturating_add(missing as usize),
+            _ => break,
+        }
+    }
+    false
+}
+
+fn check_pieces(loader: &mut Loader, version: u16, body: &[u8], payload: &[u8]) {
+    drop(loader.execute(&[b"RESTORE", b"k", b"0", payload]));
+    let whole = take(loader).map(|(_, words)| words);
+    for piece_bytes in [1, 40] {
+        let is_valid = store_in_pieces(loader, version, body, piece_bytes);
+        assert_eq!(take(loader).filter(|_| is_valid).map(|(_, words)| words), whole);
+    }
+}
+
 fn check_restore(loader: &mut Loader, choices: &[u8; 8], body: &[u8]) {
     let version: u16 = if choices[0] % 8 == 1 { 80 } else { 13 };
     let mut payload = [body, &version.to_le_bytes()].concat();
     payload.extend(crc64(0, &payload).to_le_bytes());
+    // Higher bytes are opcodes, which a file has before the key's name.
+    if let [0..0xf0, ..] = body {
+        check_pieces(loader, version, body, &payload);
+    }
     if loader.execute(&[b"RESTORE", b"k", b"0", &payload]).is_err() {
         return assert!(!loader.contains(b"k"), "a refused payload changes nothing");
     }

@@ -9,9 +9,11 @@ pub(crate) mod sets;
 pub(crate) mod sorted_sets;
 pub mod streams;
 pub mod users;
+mod whole_values;
+
+pub use whole_values::{write_value, write_value_in_parts};
 
 use crate::keyspace::programs::DefinitionsVersion;
-use crate::values::ValueRef;
 use crate::values::hash::Field;
 use crate::values::list::End;
 use encoding::{Reader, write};
@@ -281,25 +283,6 @@ impl<'a> Effect<'a> {
         };
         *bytes = reader.0;
         Some(effect)
-    }
-}
-
-/// Writes the effects that recreate a value and its expiry under a key that does not exist yet.
-pub fn write_value(value: ValueRef<'_>, expiry: Option<WallTime>, into: &mut Vec<u8>) {
-    match value {
-        ValueRef::String(value) => {
-            return Effect::Set { value: value.as_bytes(), expiry }.write(into);
-        }
-        ValueRef::Hash(hash) => {
-            hash.iter().for_each(|field| field.with_text(|field| Effect::SetField(field).write(into)))
-        }
-        ValueRef::List(list) => list.for_each(|element| Effect::Push(End::Back, element).write(into)),
-        ValueRef::Set(set) => sets::write_all(set, into),
-        ValueRef::SortedSet(sorted_set) => sorted_sets::write_all(sorted_set, into),
-        ValueRef::Stream(stream) => streams::write_all(stream, into),
-    }
-    if expiry.is_some() {
-        Effect::Expiry(expiry).write(into);
     }
 }
 

@@ -1,23 +1,30 @@
 //! Reads the RDB format of Redis and Valkey: snapshots, and the payloads of DUMP.
 //!
-//! Reading has two steps. A value is first decoded and checked completely, and only then [stored](store). Damaged input therefore never
-//! changes a key. No length in the input is trusted as the size of an allocation: memory grows only with the bytes that were read
-//! or decompressed.
+//! Reading has two steps. A value is first decoded and checked, and only then [stored](store). A payload is decoded completely, so a damaged
+//! one never changes a key. A large collection in a file takes both steps in pieces, so that only the stored value is in memory as a whole.
+//! No length in the input is trusted as the size of an allocation: memory grows only with the bytes that were read or decompressed.
 
+mod block;
 mod collections;
 pub mod file;
+mod groups;
 pub mod input;
 mod lzf;
 mod packed;
+#[doc(hidden)]
+pub mod pieces;
 pub mod store;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod types;
 pub mod value;
 
 use crate::rdb::format::{crc64, opcode};
 use input::{Dialect, Input, ReadError, invalid};
+use pieces::PieceLimit;
 use std::borrow::Cow;
+use types::ValueReader;
 use value::Decoded;
 
 /// A DUMP payload whose version and checksum have been verified.
@@ -44,7 +51,7 @@ impl<'a> Payload<'a> {
             input.skip_key_metadata()?;
             value_type = input.byte()?;
         }
-        let value = collections::reader(value_type, self.dialect)?(&mut input)?;
+        let (value, _) = ValueReader::new(value_type, self.dialect)?.read(&mut input, PieceLimit::NONE)?;
         if value.is_empty_collection() || !input.bytes.is_empty() {
             return invalid("the payload is not exactly one value");
         }

@@ -17,7 +17,6 @@ mod replay;
 mod report;
 mod source;
 mod target;
-mod window;
 
 use super::connection::{Access, Connection};
 use crate::shard_map::Shard;

@@ -11,8 +11,10 @@ use state::table::ENTRY_OVERHEAD;
 use state::{Entry, Slot, View};
 use std::sync::Arc;
 
-/// Once a part of a snapshot has this many bytes, it ends after the current key.
+/// Once a part of a snapshot has this many bytes, it ends after the current element.
 const PART_BYTES: usize = 64 * 1024;
+/// A part with a very long element is split into pieces of this size.
+const PIECE_MAX: usize = 512 * 1024;
 
 /// The outcome for one key.
 #[derive(Debug)]
@@ -149,14 +151,20 @@ pub struct SnapshotWriter {
 
 impl SnapshotWriter {
     /// Adds a key, whose database number must be below 16. Passes any complete parts to `write`.
-    pub fn add(&mut self, key: &LoadedKey<'_>, write: impl FnMut(&[u8])) {
-        let name = key.name();
-        Effect::Key { database: key.database as u8, slot: Slot::of(name), name }.write(&mut self.effects);
-        // The input may contain a key twice. A string replaces any earlier value by itself.
-        if !matches!(key.value, ValueRef::String(_)) {
+    pub fn add(&mut self, key: &LoadedKey<'_>, mut write: impl FnMut(&[u8])) {
+        let selection =
+            Effect::Key { database: key.database as u8, slot: Slot::of(key.name), name: key.name };
+        selection.write(&mut self.effects);
+        // Every part repeats the name, so a long name must not use up the part.
+        let part_bytes = PART_BYTES + 2 * key.name.len();
+        // The input may contain a key twice. A short string replaces any earlier value by itself.
+        if !matches!(key.value, ValueRef::String(value) if value.as_bytes().len() <= part_bytes) {
             Effect::Delete.write(&mut self.effects);
         }
-        effect::write_value(key.value, key.expiry, &mut self.effects);
+        effect::write_value_in_parts(key.value, key.expiry, part_bytes, &mut self.effects, |effects| {
+            write_part(effects, &mut self.has_begun, &mut write);
+            selection.write(effects);
+        });
         if self.effects.len() >= PART_BYTES {
             self.flush(write);
         }
@@ -168,13 +176,17 @@ impl SnapshotWriter {
     }
 
     /// Passes the remaining parts to `write`.
-    pub fn flush(&mut self, mut write: impl FnMut(&[u8])) {
-        if !core::mem::replace(&mut self.has_begun, true) {
-            write(&record::snapshot_start(1));
-        }
-        let mut record = RecordWriter::default();
-        record.add(&self.effects);
-        self.effects.clear();
-        record.finish(write);
+    pub fn flush(&mut self, write: impl FnMut(&[u8])) {
+        write_part(&mut self.effects, &mut self.has_begun, write);
     }
+}
+
+fn write_part(effects: &mut Vec<u8>, has_begun: &mut bool, mut write: impl FnMut(&[u8])) {
+    if !core::mem::replace(has_begun, true) {
+        write(&record::snapshot_start(1));
+    }
+    let mut record = RecordWriter::default();
+    record.add(effects);
+    effects.clear();
+    record.finish_in_pieces(PIECE_MAX, write);
 }

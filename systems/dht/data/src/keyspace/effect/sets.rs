@@ -46,11 +46,6 @@ pub(crate) fn recreate(value: SetRef<'_>, mut visit: impl FnMut(SetEffect<'_>)) 
     });
 }
 
-/// Writes the effects that recreate a value.
-pub(super) fn write_all(value: SetRef<'_>, into: &mut Vec<u8>) {
-    recreate(value, |effect| effect.write(into));
-}
-
 /// Writes a large set to a snapshot in steps. `copy` is the snapshot's own copy of the set. Each call appends effects until `into` has
 /// about `length_max` bytes. `cursor` is 0 in the first call. Returns whether the value is complete.
 pub(crate) fn write_some(copy: &mut Set, cursor: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {

@@ -8,7 +8,7 @@
 //! | 23, remove a range | the first rank in ascending order, the number of elements |
 
 use super::encoding::{Reader, write};
-use crate::values::sorted_set::{Element, SortedSet, SortedSetRef};
+use crate::values::sorted_set::{Element, SortedSet};
 use crate::values::{Collection, varint};
 
 // These numbers are stored on disk, so they never change.
@@ -69,11 +69,6 @@ impl<'a> SortedSetEffect<'a> {
     }
 }
 
-/// Writes the effects that recreate a value.
-pub(super) fn write_all(set: SortedSetRef<'_>, into: &mut Vec<u8>) {
-    set.iter().for_each(|element| element.with_text(|element| SortedSetEffect::Insert(element).write(into)));
-}
-
 /// Writes a large sorted set to a snapshot in steps. `copy` is the snapshot's own copy of the value. Each call appends effects until `into`
 /// has about `length_max` bytes. `cursor` is 0 in the first call. Returns whether the value is complete.
 pub(crate) fn write_some(
@@ -100,6 +95,8 @@ pub(crate) fn write_some(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::keyspace::effect::write_value;
+    use crate::values::ValueRef;
 
     fn read<'a>(bytes: &mut &'a [u8]) -> Option<SortedSetEffect<'a>> {
         let mut reader = Reader(bytes);
@@ -130,7 +127,7 @@ mod tests {
             set.insert(Element { score: f64::from(number % 70) / 4.0, member: &number.to_le_bytes() }, 1);
         }
         let (mut whole, mut in_steps) = (Vec::new(), Vec::new());
-        write_all(set.as_ref(), &mut whole);
+        write_value(ValueRef::SortedSet(set.as_ref()), None, &mut whole);
         let mut cursor = 0;
         let steps = (0..)
             .take_while(|_| !write_some(&mut set, &mut cursor, in_steps.len() + 1000, &mut in_steps))

@@ -272,11 +272,6 @@ impl<'a, T: Field<'a>> List<'a, T> {
     }
 }
 
-/// Writes the effects that recreate a value.
-pub(super) fn write_all(stream: &Stream, into: &mut Vec<u8>) {
-    write_some(&mut stream.clone(), &mut 0, usize::MAX, into);
-}
-
 /// Writes a large stream to a snapshot in steps. `copy` is the snapshot's own copy of the stream. Each call appends effects until `into`
 /// has about `length_max` bytes. Returns whether the value is complete. The written entries, groups and messages are removed from the
 /// copy, so the cursor only counts the calls.

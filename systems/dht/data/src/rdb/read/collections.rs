@@ -1,103 +1,192 @@
-//! Decodes a value of each RDB type.
+//! Decodes lists, sets, sorted sets and hashes. Each is stored as a sequence of items, and an item is one element or a block of them.
 
-use super::input::{Dialect, Input, Result, USE_EXPORT, ensure, invalid};
+use super::block::BlockReader;
+use super::input::{Input, Result, ensure, invalid};
 use super::packed::{Element, Packing};
-use super::stream::read_stream;
-use super::value::{Decoded, Strings, has_duplicates};
-use crate::rdb::format::value_type::*;
+use super::pieces::{Piece, PieceLimit};
+use super::value::{Decoded, SAME_FIELD, SAME_MEMBER, SAME_SORTED_MEMBER, Strings, has_duplicates};
 use crate::rdb::format::{PACKED_NODE, PLAIN_NODE};
 
-type ReadValue = for<'a> fn(&mut Input<'a>) -> Result<Decoded<'a>>;
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Kind {
+    List,
+    Set,
+    SortedSet,
+    Hash,
+    ExpiringHash,
+}
 
-/// Returns the function that reads values of an RDB type.
-pub(super) fn reader(value_type: u8, dialect: Dialect) -> Result<ReadValue> {
-    use Dialect::{Redis, Valkey};
-    use Packing::{Intset, Listpack, Ziplist, Zipmap};
-    Ok(match (value_type, dialect) {
-        (STRING, _) => |input| input.string().map(Decoded::String),
-        (LIST, _) => |input| read_each(input, add_string).map(Decoded::List),
-        (LIST_ZIPLIST, _) => |input| read_block(input, Ziplist).map(Decoded::List),
-        (LIST_QUICKLIST_1, _) => {
-            |input| read_each(input, |input, list| add_block(input, Ziplist, list)).map(Decoded::List)
+impl Kind {
+    /// Returns how many elements of a block describe one member or field.
+    fn width(self) -> usize {
+        match self {
+            Self::List | Self::Set => 1,
+            Self::SortedSet | Self::Hash => 2,
+            Self::ExpiringHash => 3,
         }
-        (LIST_QUICKLIST_2, _) => |input| read_each(input, add_node).map(Decoded::List),
-        (SET, _) => |input| set(read_each(input, add_string)?),
-        (SET_INTSET, _) => |input| set(read_block(input, Intset)?),
-        (SET_LISTPACK, _) => |input| set(read_block(input, Listpack)?),
-        (SORTED_SET_TEXT, _) => |input| read_sorted_set(input, read_text_score),
-        (SORTED_SET, _) => |input| read_sorted_set(input, |input| input.array().map(f64::from_le_bytes)),
-        (SORTED_SET_ZIPLIST, _) => |input| read_packed_sorted_set(input, Ziplist),
-        (SORTED_SET_LISTPACK, _) => |input| read_packed_sorted_set(input, Listpack),
-        (HASH, _) => |input| read_hash(input, |input, fields| add_field(input, fields).map(|()| None)),
-        (HASH_ZIPMAP, _) => |input| read_packed_hash(input, Zipmap, 2),
-        (HASH_ZIPLIST, _) => |input| read_packed_hash(input, Ziplist, 2),
-        (HASH_LISTPACK, _) => |input| read_packed_hash(input, Listpack, 2),
-        (VALKEY_HASH_EXPIRING, Valkey) => |input| read_hash(input, add_valkey_field),
-        (HASH_EXPIRING_RC, Redis) => |input| read_redis_hash(input, 1),
-        (HASH_LISTPACK_EXPIRING_RC, Redis) => |input| read_packed_hash(input, Listpack, 3),
-        (HASH_EXPIRING, Redis) => |input| input.time().and_then(|earliest| read_redis_hash(input, earliest)),
-        (HASH_LISTPACK_EXPIRING, Redis) => {
-            |input| input.time().and_then(|_| read_packed_hash(input, Listpack, 3))
-        }
-        (STREAM_1, _) => |input| read_stream(input, STREAM_1),
-        (STREAM_2, _) => |input| read_stream(input, STREAM_2),
-        (STREAM_3, _) => |input| read_stream(input, STREAM_3),
-        (STREAM_4, Redis) => |input| read_stream(input, STREAM_4),
-        (STREAM_5, Redis) => |input| read_stream(input, STREAM_5),
-        (ARRAY, Redis) => skip_array,
-        (MODULE, _) => skip_module_value,
-        _ => {
-            return invalid(format!("the file is damaged, or RDB type {value_type} is too new {USE_EXPORT}"));
-        }
-    })
-}
-
-/// Reads a count, and calls `add` that many times. Returns the strings that `add` has collected.
-fn read_each<'a>(
-    input: &mut Input<'a>,
-    mut add: impl FnMut(&mut Input<'a>, &mut Strings) -> Result,
-) -> Result<Strings> {
-    let mut strings = Strings::default();
-    input.each(|input| add(input, &mut strings)).map(|()| strings)
-}
-
-fn add_string(input: &mut Input<'_>, strings: &mut Strings) -> Result {
-    input.string().map(|string| strings.push(&string))
-}
-
-fn add_block(input: &mut Input<'_>, packing: Packing, strings: &mut Strings) -> Result {
-    packing.unpack(&input.string()?)?.iter().for_each(|element| element.push_to(strings));
-    Ok(())
-}
-
-fn read_block(input: &mut Input<'_>, packing: Packing) -> Result<Strings> {
-    let mut strings = Strings::default();
-    add_block(input, packing, &mut strings).map(|()| strings)
-}
-
-fn add_node(input: &mut Input<'_>, list: &mut Strings) -> Result {
-    match input.length()? {
-        PLAIN_NODE => add_string(input, list),
-        PACKED_NODE => add_block(input, Packing::Listpack, list),
-        kind => invalid(format!("a list has a node of the unknown kind {kind}")),
     }
 }
 
-fn set(members: Strings) -> Result<Decoded<'static>> {
-    ensure(!has_duplicates(members.iter()), "a set has the same member twice")?;
-    Ok(Decoded::Set(members))
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Item {
+    String,
+    Block(Packing),
+    /// A node of a list, which is a string or a listpack.
+    Node,
+    /// A member and its binary score.
+    Member,
+    MemberWithTextScore,
+    Field,
+    /// The expiry follows the field, and is -1 if the field does not expire.
+    ValkeyField,
+    /// A number precedes the field. It is 0 if the field does not expire, and otherwise `expiry - earliest + 1`.
+    RedisField,
 }
 
-fn read_sorted_set(
-    input: &mut Input<'_>,
-    read_score: fn(&mut Input<'_>) -> Result<f64>,
-) -> Result<Decoded<'static>> {
-    let mut scores = Vec::new();
-    let members = read_each(input, |input, members| {
-        add_string(input, members)?;
-        read_score(input).map(|score| scores.push(score))
-    })?;
-    sorted_set(members, scores)
+#[derive(Debug)]
+pub(super) struct CollectionReader {
+    kind: Kind,
+    item: Item,
+    /// The earliest expiry of a field, and the number of unread items. Each is `None` while it has yet to be read from the input.
+    earliest_ms: Option<i64>,
+    items_left: Option<u64>,
+    block: Option<BlockReader>,
+}
+
+impl CollectionReader {
+    /// Returns a reader for a count and that many items.
+    pub(super) fn of_items(kind: Kind, item: Item) -> Self {
+        Self { kind, item, earliest_ms: Some(1), items_left: None, block: None }
+    }
+
+    pub(super) fn of_block(kind: Kind, packing: Packing) -> Self {
+        Self { items_left: Some(1), ..Self::of_items(kind, Item::Block(packing)) }
+    }
+
+    pub(super) fn after_earliest_expiry(self) -> Self {
+        Self { earliest_ms: None, ..self }
+    }
+
+    pub(super) fn read(
+        &mut self,
+        input: &mut Input<'_>,
+        limit: PieceLimit,
+    ) -> Result<(Decoded<'static>, Piece)> {
+        let mut elements = Elements::default();
+        let piece = limit.fill(input, |input| self.step(input, &mut elements))?;
+        Ok((elements.check(self.kind)?, piece))
+    }
+
+    fn step(&mut self, input: &mut Input<'_>, elements: &mut Elements) -> Result<bool> {
+        match (self.earliest_ms, self.items_left, &mut self.block) {
+            (None, ..) => self.earliest_ms = Some(input.time()?),
+            (_, None, _) => self.items_left = Some(input.length()?),
+            (.., Some(block)) => {
+                block.step(input, self.kind.width(), |group| elements.add_packed(self.kind, group))?;
+                self.block.take_if(|block| block.is_complete());
+            }
+            (Some(earliest_ms), Some(left), None) => {
+                self.block = elements.read_item(input, self.item, earliest_ms)?;
+                self.items_left = Some(left - 1);
+            }
+        }
+        Ok(self.items_left == Some(0) && self.block.is_none())
+    }
+}
+
+/// The contents of one piece.
+#[derive(Default)]
+struct Elements {
+    strings: Strings,
+    scores: Vec<f64>,
+    expiries: Vec<Option<i64>>,
+}
+
+impl Elements {
+    /// Adds an element, or returns the reader of a block. Nothing is added if the input is truncated.
+    fn read_item(
+        &mut self,
+        input: &mut Input<'_>,
+        item: Item,
+        earliest_ms: i64,
+    ) -> Result<Option<BlockReader>> {
+        match item {
+            Item::String => self.strings.push(&input.string()?),
+            Item::Block(packing) => return BlockReader::begin(input, packing).map(Some),
+            Item::Node => match input.length()? {
+                PLAIN_NODE => self.strings.push(&input.string()?),
+                PACKED_NODE => return BlockReader::begin(input, Packing::Listpack).map(Some),
+                kind => return invalid(format!("a list has a node of the unknown kind {kind}")),
+            },
+            Item::Member => self.add_member(&input.string()?, f64::from_le_bytes(input.array()?)),
+            Item::MemberWithTextScore => self.add_member(&input.string()?, read_text_score(input)?),
+            Item::Field => self.add_field(&input.string()?, &input.string()?, None),
+            Item::ValkeyField => {
+                let (name, value, expiry) = (input.string()?, input.string()?, input.time()?);
+                self.add_field(&name, &value, (expiry != -1).then_some(expiry));
+            }
+            Item::RedisField => {
+                let distance = input.length()?.checked_sub(1);
+                let expiry = distance.map(|distance| earliest_ms.saturating_add_unsigned(distance));
+                self.add_field(&input.string()?, &input.string()?, expiry);
+            }
+        }
+        Ok(None)
+    }
+
+    fn add_member(&mut self, member: &[u8], score: f64) {
+        self.strings.push(member);
+        self.scores.push(score);
+    }
+
+    fn add_field(&mut self, name: &[u8], value: &[u8], expiry: Option<i64>) {
+        self.strings.push(name);
+        self.strings.push(value);
+        self.expiries.push(expiry);
+    }
+
+    /// Adds the elements of a block that describe one member or field.
+    fn add_packed(&mut self, kind: Kind, group: &[Element<'_>]) -> Result {
+        match (kind, group) {
+            (Kind::List | Kind::Set, _) => {}
+            (Kind::SortedSet, [_, Element::Integer(score)]) => self.scores.push(*score as f64),
+            (Kind::SortedSet, [_, Element::Bytes(text)]) => self.scores.push(parse_score(text)),
+            (Kind::SortedSet, _) => return invalid("a sorted set has a member without a score"),
+            (Kind::Hash, [_, _]) | (Kind::ExpiringHash, [_, _, Element::Integer(0)]) => {
+                self.expiries.push(None)
+            }
+            (Kind::ExpiringHash, [_, _, Element::Integer(expiry)]) => self.expiries.push(Some(*expiry)),
+            (Kind::Hash | Kind::ExpiringHash, _) => return invalid("a hash has an incomplete field"),
+        }
+        group[0].push_to(&mut self.strings);
+        if matches!(kind, Kind::Hash | Kind::ExpiringHash) {
+            group[1].push_to(&mut self.strings);
+        }
+        Ok(())
+    }
+
+    fn check(self, kind: Kind) -> Result<Decoded<'static>> {
+        let Self { strings, scores, expiries } = self;
+        Ok(match kind {
+            Kind::List => Decoded::List(strings),
+            Kind::Set => {
+                ensure(!has_duplicates(strings.iter()), SAME_MEMBER)?;
+                Decoded::Set(strings)
+            }
+            Kind::SortedSet => {
+                ensure(
+                    !scores.iter().any(|score| score.is_nan()),
+                    "a sorted set has a score that is not a number",
+                )?;
+                ensure(!has_duplicates(strings.iter()), SAME_SORTED_MEMBER)?;
+                Decoded::SortedSet(strings, scores)
+            }
+            Kind::Hash | Kind::ExpiringHash => {
+                ensure(!has_duplicates(strings.iter().step_by(2)), SAME_FIELD)?;
+                Decoded::Hash(strings, expiries)
+            }
+        })
+    }
 }
 
 /// Reads a score that is stored as one length byte followed by text. The three highest values of the length byte stand for NaN and the two
@@ -114,107 +203,4 @@ fn read_text_score(input: &mut Input<'_>) -> Result<f64> {
 /// Returns NaN if the text is not a number.
 fn parse_score(text: &[u8]) -> f64 {
     str::from_utf8(text).ok().and_then(|text| text.parse().ok()).unwrap_or(f64::NAN)
-}
-
-fn read_packed_sorted_set(input: &mut Input<'_>, packing: Packing) -> Result<Decoded<'static>> {
-    let block = input.string()?;
-    let elements = packing.unpack(&block)?;
-    let (pairs, []) = elements.as_chunks() else {
-        return invalid("a sorted set has a member without a score");
-    };
-    let mut members = Strings::default();
-    let scores = pairs.iter().map(|[member, score]| {
-        member.push_to(&mut members);
-        match *score {
-            Element::Integer(score) => score as f64,
-            Element::Bytes(text) => parse_score(text),
-        }
-    });
-    let scores = scores.collect();
-    sorted_set(members, scores)
-}
-
-fn sorted_set(members: Strings, scores: Vec<f64>) -> Result<Decoded<'static>> {
-    ensure(!scores.iter().any(|score| score.is_nan()), "a sorted set has a score that is not a number")?;
-    ensure(!has_duplicates(members.iter()), "a sorted set has the same member twice")?;
-    Ok(Decoded::SortedSet(members, scores))
-}
-
-/// Reads a hash. `add` reads one field and returns its expiry.
-fn read_hash(
-    input: &mut Input<'_>,
-    add: impl Fn(&mut Input<'_>, &mut Strings) -> Result<Option<i64>>,
-) -> Result<Decoded<'static>> {
-    let mut expiries = Vec::new();
-    let fields = read_each(input, |input, fields| add(input, fields).map(|expiry| expiries.push(expiry)))?;
-    hash(fields, expiries)
-}
-
-fn add_field(input: &mut Input<'_>, fields: &mut Strings) -> Result {
-    add_string(input, fields).and_then(|()| add_string(input, fields))
-}
-
-/// Reads a field in Valkey's format. The expiry follows the field, and is -1 if the field does not expire.
-fn add_valkey_field(input: &mut Input<'_>, fields: &mut Strings) -> Result<Option<i64>> {
-    add_field(input, fields)?;
-    input.time().map(|expiry| (expiry != -1).then_some(expiry))
-}
-
-/// Reads a hash in Redis's format, in which a number for the expiry precedes each field. The number is 0 if the field does not expire, and
-/// otherwise `expiry - earliest + 1`.
-fn read_redis_hash(input: &mut Input<'_>, earliest: i64) -> Result<Decoded<'static>> {
-    read_hash(input, |input, fields| {
-        let distance = input.length()?.checked_sub(1);
-        add_field(input, fields)?;
-        Ok(distance.map(|distance| earliest.saturating_add_unsigned(distance)))
-    })
-}
-
-/// Reads a hash from a packed block. Each field has `width` elements: its name, its value, and possibly its expiry, which is 0 for none.
-fn read_packed_hash(input: &mut Input<'_>, packing: Packing, width: usize) -> Result<Decoded<'static>> {
-    let mut fields = Strings::default();
-    let mut expiries = Vec::new();
-    for field in packing.unpack(&input.string()?)?.chunks(width) {
-        expiries.push(match (field, width) {
-            ([_, _], 2) | ([_, _, Element::Integer(0)], _) => None,
-            ([_, _, Element::Integer(expiry)], _) => Some(*expiry),
-            _ => return invalid("a hash has an incomplete field"),
-        });
-        field[..2].iter().for_each(|element| element.push_to(&mut fields));
-    }
-    hash(fields, expiries)
-}
-
-fn hash(fields: Strings, expiries: Vec<Option<i64>>) -> Result<Decoded<'static>> {
-    ensure(!has_duplicates(fields.iter().step_by(2)), "a hash has the same field twice")?;
-    Ok(Decoded::Hash(fields, expiries))
-}
-
-/// Skips a value of Redis's array type, which dht does not support. The value consists of a count, an optional insert position, and then an
-/// index, a tag and a value for each element.
-fn skip_array<'a>(input: &mut Input<'a>) -> Result<Decoded<'a>> {
-    let count = input.length()?;
-    if input.length()? != 0 {
-        input.length()?;
-    }
-    for _ in 0..count {
-        input.length()?;
-        match input.length()? {
-            0 | 3 => _ = input.string()?,
-            1 | 2 => _ = input.take(8)?,
-            tag => return invalid(format!("an array has an element with the unknown tag {tag}")),
-        }
-    }
-    Ok(Decoded::Unsupported("arrays".to_owned()))
-}
-
-/// Skips a value whose type is defined by a Redis module. The value begins with the name of the module type (nine characters of six bits
-/// each) and a ten-bit version.
-fn skip_module_value<'a>(input: &mut Input<'a>) -> Result<Decoded<'a>> {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let id = input.length()?;
-    input.skip_module_data()?;
-    let name: String =
-        (0..9).map(|index| char::from(LETTERS[(id >> (58 - 6 * index)) as usize % 64])).collect();
-    Ok(Decoded::Unsupported(format!("values of the module type {name}")))
 }

@@ -1,7 +1,8 @@
 //! Reads an RDB file, one record at a time. The caller supplies the bytes, so only the current record must be in memory.
 
-use super::collections;
 use super::input::{Dialect, Input, ReadError, Result, ensure, invalid};
+use super::pieces::{Piece, PieceLimit};
+use super::types::ValueReader;
 use super::value::Decoded;
 use crate::rdb::format::crc64;
 use crate::rdb::format::opcode::*;
@@ -9,6 +10,9 @@ use std::borrow::Cow;
 
 /// The first version whose files end with a checksum.
 const CHECKSUM_VERSION: u32 = 5;
+
+/// A piece of a collection ends after the element with which it reaches this many bytes.
+const PIECE_BYTES: usize = 256 * 1024;
 
 /// A part of an RDB file.
 #[derive(Debug)]
@@ -52,8 +56,10 @@ impl RdbKey<'_> {
 pub struct RdbReader {
     /// The version, once the header has been read.
     version: Option<u32>,
-    /// The expiry of the next key.
+    /// The expiry of the next or the unfinished key.
     expiry_ms: Option<i64>,
+    /// The name and the reader of the key whose next piece follows.
+    unfinished: Option<(Vec<u8>, ValueReader)>,
     /// The checksum of the records so far.
     checksum: u64,
     /// When a primary sends a snapshot to a replica, a stream of commands follows. This is the database in which that stream begins.
@@ -73,20 +79,71 @@ impl RdbReader {
     /// Returns `ReadError::Truncated` if `bytes` ends within the record. The call can then be repeated with more bytes. Returns
     /// `ReadError::Invalid` if the record is damaged or not understood.
     pub fn next<'a>(&mut self, bytes: &'a [u8]) -> core::result::Result<(RdbRecord<'a>, usize), ReadError> {
+        self.next_within(bytes, usize::MAX).map(|(record, _, length)| (record, length))
+    }
+
+    /// Like [`next`](Self::next), but returns a large collection as several consecutive records of the same key. An element that occurs
+    /// in two pieces is detected only when they are stored.
+    ///
+    /// # Errors
+    /// The errors of `next`.
+    #[doc(hidden)]
+    pub fn next_piece<'a>(
+        &mut self,
+        bytes: &'a [u8],
+    ) -> core::result::Result<(RdbRecord<'a>, Piece, usize), ReadError> {
+        self.next_within(bytes, PIECE_BYTES)
+    }
+
+    /// Like [`next_piece`](Self::next_piece), with another size of the pieces.
+    ///
+    /// # Errors
+    /// The errors of `next`.
+    #[doc(hidden)]
+    pub fn next_within<'a>(
+        &mut self,
+        bytes: &'a [u8],
+        piece_bytes: usize,
+    ) -> Result<(RdbRecord<'a>, Piece, usize)> {
         let mut input = Input::new(bytes);
-        let record = match self.version {
-            Some(version) => self.read_record(&mut input, version)?,
-            None => {
+        let limit = PieceLimit { bytes: piece_bytes, is_first: self.unfinished.is_none() };
+        let record = match (self.version, &mut self.unfinished) {
+            (_, Some((name, reader))) => {
+                let (value, piece) = reader.read(&mut input, limit)?;
+                let name = name.clone().into();
+                self.key_record(name, value, piece)
+            }
+            (Some(version), None) => self.read_record(&mut input, version, limit)?,
+            (None, None) => {
                 self.version = Some(read_header(&mut input)?);
                 RdbRecord::Nothing
             }
         };
         let length = bytes.len() - input.bytes.len();
         self.checksum = crc64(self.checksum, &bytes[..length]);
-        Ok((record, length))
+        Ok((record, Piece { is_first: limit.is_first, is_last: self.unfinished.is_none() }, length))
     }
 
-    fn read_record<'a>(&mut self, input: &mut Input<'a>, version: u32) -> Result<RdbRecord<'a>> {
+    fn key_record<'a>(&mut self, name: Cow<'a, [u8]>, value: Decoded<'a>, piece: Piece) -> RdbRecord<'a> {
+        let key = RdbKey { name, value, expiry_ms: self.expiry_ms };
+        if piece.is_last {
+            self.expiry_ms = None;
+            self.unfinished = None;
+        }
+        // Old servers could store an empty collection, which does not count as a key.
+        if piece == Piece::WHOLE && key.value.is_empty_collection() {
+            RdbRecord::Nothing
+        } else {
+            RdbRecord::Key(key)
+        }
+    }
+
+    fn read_record<'a>(
+        &mut self,
+        input: &mut Input<'a>,
+        version: u32,
+        limit: PieceLimit,
+    ) -> Result<RdbRecord<'a>> {
         let dialect = Dialect::of(version)?;
         match input.byte()? {
             KEY_METADATA_OR_SLOT_IMPORT if dialect == Dialect::Valkey => {
@@ -122,16 +179,13 @@ impl RdbReader {
                 return Ok(RdbRecord::End);
             }
             value_type => {
-                let read_value = collections::reader(value_type, dialect)?;
-                let key = RdbKey {
-                    name: input.string()?,
-                    value: read_value(input)?,
-                    expiry_ms: self.expiry_ms.take(),
-                };
-                // Old servers could store an empty collection, which does not count as a key.
-                if !key.value.is_empty_collection() {
-                    return Ok(RdbRecord::Key(key));
+                let mut reader = ValueReader::new(value_type, dialect)?;
+                let name = input.string()?;
+                let (value, piece) = reader.read(input, limit)?;
+                if !piece.is_last {
+                    self.unfinished = Some((name.to_vec(), reader));
                 }
+                return Ok(self.key_record(name, value, piece));
             }
         }
         Ok(RdbRecord::Nothing)

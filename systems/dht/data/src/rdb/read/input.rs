@@ -1,6 +1,7 @@
 //! The elements of the RDB format, such as lengths and strings, and the errors of reading them.
 
 use super::lzf;
+use crate::values::stream::Id;
 use std::borrow::Cow;
 
 /// The reason why input cannot be read.
@@ -55,6 +56,10 @@ pub(super) struct Input<'a> {
 /// The reason for refusing input that exceeds [`Input::expansion_max`].
 pub(crate) const TOO_LARGE: &str = "the value expands to more bytes than a request may have";
 
+/// The first byte of a compressed string.
+pub(super) const COMPRESSED: u8 = 0xc3;
+pub(super) const DAMAGED_COMPRESSION: &str = "a compressed string is damaged";
+
 impl<'a> Input<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, expansion_max: usize::MAX }
@@ -80,6 +85,11 @@ impl<'a> Input<'a> {
     #[inline]
     pub(super) fn byte(&mut self) -> Result<u8> {
         self.array().map(|[byte]| byte)
+    }
+
+    /// Reads the ID of a stream entry in its fixed size.
+    pub(super) fn raw_id(&mut self) -> Result<Id> {
+        Ok(Id { ms: u64::from_be_bytes(self.array()?), seq: u64::from_be_bytes(self.array()?) })
     }
 
     /// Reads a time in Unix milliseconds.
@@ -113,8 +123,7 @@ impl<'a> Input<'a> {
                 let packed = self.take(packed_length)?;
                 self.expand(length as usize)?;
                 let string = lzf::decompress(packed, length as usize);
-                return string
-                    .map_or_else(|| invalid("a compressed string is damaged"), |bytes| Ok(bytes.into()));
+                return string.map_or_else(|| invalid(DAMAGED_COMPRESSION), |bytes| Ok(bytes.into()));
             }
             encoding => return invalid(format!("a string has the unknown encoding {encoding}")),
         };

@@ -2,28 +2,36 @@
 
 /// Three bytes of input yield at most 264 bytes.
 const RATIO_MAX: usize = 88;
+/// The greatest length of a token, and the greatest distance at which a token can refer to earlier output.
+pub(super) const TOKEN_MAX: usize = 33;
+pub(super) const DISTANCE_MAX: usize = 8192;
 
 /// Decompresses all of `input`. Returns `None` unless that yields exactly `length` bytes.
 pub(super) fn decompress(mut input: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut output = Vec::with_capacity((length <= input.len() * RATIO_MAX).then_some(length)?);
-    let next = |input: &mut &[u8]| input.split_off_first().map(|byte| usize::from(*byte));
-    while let Some(control) = next(&mut input) {
-        if control < 32 {
-            output.extend_from_slice(input.split_off(..=control)?);
-        } else {
-            let count = (control >> 5) + 2 + if control >> 5 == 7 { next(&mut input)? } else { 0 };
-            let start = output.len().checked_sub(((control & 31) << 8) + next(&mut input)? + 1)?;
-            // A copy that overlaps its own output repeats the bytes from `start` on.
-            let end = output.len() + count;
-            while output.len() < end {
-                output.extend_from_within(start..output.len().min(start + end - output.len()));
-            }
-        }
-        if output.len() > length {
-            return None;
-        }
+    while !input.is_empty() && output.len() <= length {
+        expand_token(&mut input, &mut output)?;
     }
     (output.len() == length).then_some(output)
+}
+
+/// Consumes a token, which is a run of literal bytes or a reference to earlier output. Returns `None` if the token is damaged.
+#[inline]
+pub(super) fn expand_token(input: &mut &[u8], output: &mut Vec<u8>) -> Option<()> {
+    let next = |input: &mut &[u8]| input.split_off_first().map(|byte| usize::from(*byte));
+    let control = next(input)?;
+    if control < 32 {
+        output.extend_from_slice(input.split_off(..=control)?);
+    } else {
+        let count = (control >> 5) + 2 + if control >> 5 == 7 { next(input)? } else { 0 };
+        let start = output.len().checked_sub(((control & 31) << 8) + next(input)? + 1)?;
+        // A copy that overlaps its own output repeats the bytes from `start` on.
+        let end = output.len() + count;
+        while output.len() < end {
+            output.extend_from_within(start..output.len().min(start + end - output.len()));
+        }
+    }
+    Some(())
 }
 
 #[cfg(test)]

@@ -36,31 +36,77 @@ pub(super) enum Packing {
 impl Packing {
     /// Returns the elements of a block. In a hash, fields and values alternate.
     pub(super) fn unpack(self, block: &[u8]) -> Result<Vec<Element<'_>>> {
-        self.elements(Bytes(block))
-            .map_or_else(|| invalid(format!("a block of type {self:?} is damaged")), Ok)
+        let mut rest = block;
+        let mut unpacker = self.begin(&mut rest, block.len() as u64)?;
+        let elements = core::iter::from_fn(|| unpacker.element(&mut rest)).collect();
+        unpacker.end(rest).map(|()| elements)
     }
 
-    fn elements(self, mut bytes: Bytes<'_>) -> Option<Vec<Element<'_>>> {
-        // The header contains the block's size, the offset of the last element (only in a ziplist), and a saturating count of the elements.
-        let size = bytes.0.len();
-        let count = match self {
-            Self::Intset => return bytes.intset(),
+    /// Consumes the header of a block of `size` bytes.
+    pub(super) fn begin(self, rest: &mut &[u8], size: u64) -> Result<Unpacker> {
+        let mut bytes = Bytes(rest);
+        let unpacker = self.header(&mut bytes, size as usize);
+        *rest = bytes.0;
+        unpacker.map_or_else(|| self.damaged(), Ok)
+    }
+
+    fn header(self, bytes: &mut Bytes<'_>, size: usize) -> Option<Unpacker> {
+        let mut integer_width = 0;
+        let announced = match self {
+            Self::Intset => {
+                integer_width = bytes.unsigned(4).filter(|width| matches!(width, 2 | 4 | 8))?;
+                Some(bytes.unsigned(4)?)
+            }
             Self::Zipmap => Some(bytes.unsigned(1)?).filter(|pairs| *pairs < 254).map(|pairs| 2 * pairs),
+            // The header contains the block's size, the offset of the last element (only in a ziplist), and a saturating count.
             Self::Listpack | Self::Ziplist => {
                 (bytes.unsigned(4)? == size).then_some(())?;
                 bytes.take(if matches!(self, Self::Ziplist) { 4 } else { 0 })?;
                 Some(bytes.unsigned(2)?).filter(|count| *count < 0xffff)
             }
         };
-        let mut elements = Vec::new();
-        while *bytes.0.first()? != END {
-            match self {
-                Self::Listpack => elements.push(bytes.listpack_element()?),
-                Self::Ziplist => elements.push(bytes.ziplist_element()?),
-                _ => elements.extend(bytes.zipmap_pair()?),
-            }
+        Some(Unpacker { packing: self, integer_width, announced, count: 0 })
+    }
+
+    fn damaged<T>(self) -> Result<T> {
+        invalid(format!("a block of type {self:?} is damaged"))
+    }
+}
+
+/// The state of reading the elements of a block.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Unpacker {
+    packing: Packing,
+    /// The size of an intset's numbers, in bytes.
+    integer_width: usize,
+    /// The number of elements according to the header, and the number that has been read.
+    announced: Option<usize>,
+    count: usize,
+}
+
+impl Unpacker {
+    /// Consumes an element. Returns `None`, and consumes nothing, unless `rest` begins with a complete and valid element.
+    pub(super) fn element<'a>(&mut self, rest: &mut &'a [u8]) -> Option<Element<'a>> {
+        let mut bytes = Bytes(rest);
+        let element = match self.packing {
+            Packing::Intset => bytes.integer(self.integer_width),
+            Packing::Listpack => bytes.listpack_element(),
+            Packing::Ziplist => bytes.ziplist_element(),
+            Packing::Zipmap => bytes.zipmap_element(self.count % 2 == 1),
+        }?;
+        *rest = bytes.0;
+        self.count += 1;
+        Some(element)
+    }
+
+    /// Checks the bytes that follow the last element.
+    pub(super) fn end(self, rest: &[u8]) -> Result {
+        let has_ended = if matches!(self.packing, Packing::Intset) { rest.is_empty() } else { rest == [END] };
+        if has_ended && self.announced.is_none_or(|count| count == self.count) {
+            Ok(())
+        } else {
+            self.packing.damaged()
         }
-        (bytes.0.len() == 1 && count.is_none_or(|count| count == elements.len())).then_some(elements)
     }
 }
 
@@ -90,13 +136,6 @@ impl<'a> Bytes<'a> {
 
     fn string(&mut self, length: usize) -> Option<Element<'a>> {
         Some(Element::Bytes(self.take(length)?))
-    }
-
-    /// Reads an intset, which consists of the width of its numbers, their count, and the numbers themselves.
-    fn intset(&mut self) -> Option<Vec<Element<'a>>> {
-        let width = self.unsigned(4).filter(|width| matches!(width, 2 | 4 | 8))?;
-        let count = self.unsigned(4).filter(|count| count * width == self.0.len())?;
-        (0..count).map(|_| self.integer(width)).collect()
     }
 
     fn short_or_long_length(&mut self) -> Option<usize> {
@@ -161,14 +200,12 @@ impl<'a> Bytes<'a> {
         self.string(length)
     }
 
-    fn zipmap_pair(&mut self) -> Option<[Element<'a>; 2]> {
+    fn zipmap_element(&mut self, is_value: bool) -> Option<Element<'a>> {
         let length = self.short_or_long_length()?;
-        let field = self.string(length)?;
-        let length = self.short_or_long_length()?;
-        let unused = self.unsigned(1)?;
-        let value = self.string(length)?;
+        let unused = if is_value { self.unsigned(1)? } else { 0 };
+        let element = self.string(length)?;
         self.take(unused)?;
-        Some([field, value])
+        Some(element)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Stores a decoded value through the ordinary methods of `Keyspace`, so that the change is logged and the value's memory is counted.
 
-use super::value::{Decoded, DecodedStream};
+use super::pieces::Piece;
+use super::value::{Decoded, DecodedStream, SAME_FIELD, SAME_MEMBER, SAME_SORTED_MEMBER};
 use crate::config::message_window::MessageWindow;
 use crate::keyspace::streams::StreamEditor;
 use crate::keyspace::{Key, Keyspace};
@@ -15,49 +16,76 @@ use state::{Expiry, Value};
 /// value.
 const FIELD_EXPIRY_MAX_MS: i64 = (1 << 46) - 1;
 
+const CHANGED: &str = "the key has changed between two pieces of its value";
+
 /// Replaces the value and the expiry of a key. Fields that have expired are left out. If the value has an unsupported type, the key is
 /// removed and nothing is stored.
 pub fn store(keyspace: &mut Keyspace<'_>, key: Key<'_>, value: &Decoded<'_>, expiry: Option<WallTime>) {
-    keyspace.remove(key);
+    store_piece(keyspace, key, value, expiry, Piece::WHOLE).expect("a whole value has been checked");
+}
+
+/// Like [`store`], but a piece after the first is added to the value.
+///
+/// # Errors
+/// Returns the reason if the piece conflicts with the earlier ones. The key then has only a part of its value.
+#[doc(hidden)]
+pub fn store_piece(
+    keyspace: &mut Keyspace<'_>,
+    key: Key<'_>,
+    value: &Decoded<'_>,
+    expiry: Option<WallTime>,
+    piece: Piece,
+) -> Result<(), &'static str> {
+    if piece.is_first {
+        keyspace.remove(key);
+    }
     let now = keyspace.now;
     if expiry.is_some_and(|expiry| expiry <= now) {
-        return;
+        return Ok(());
     }
+    let require = |holds: bool, reason| if holds { Ok(()) } else { Err(reason) };
     let stored = match value {
         Decoded::String(bytes) => {
-            return keyspace.set_string(key, Value::Bytes(bytes), expiry.map_or(Expiry::Never, Expiry::At));
+            keyspace.set_string(key, Value::Bytes(bytes), expiry.map_or(Expiry::Never, Expiry::At));
+            return Ok(());
         }
-        Decoded::List(elements) => {
-            keyspace.edit_list(key, |list| elements.iter().for_each(|element| list.push(End::Back, element)))
-        }
-        Decoded::Set(members) => keyspace.edit_set(key, |set| _ = set.insert_all(members.iter())),
+        Decoded::List(elements) => keyspace.edit_list(key, |list| {
+            elements.iter().for_each(|element| list.push(End::Back, element));
+            Ok(())
+        }),
+        Decoded::Set(members) => keyspace
+            .edit_set(key, |set| require(set.insert_all(members.iter()) == members.len(), SAME_MEMBER)),
         Decoded::SortedSet(members, scores) => keyspace.edit_sorted_set(key, |set| {
-            let elements = members.iter().zip(scores).map(|(member, &score)| Element { score, member });
-            if !set.try_fill(elements.clone()) {
-                elements.for_each(|element| _ = set.insert(element));
-            }
+            let mut elements = members.iter().zip(scores).map(|(member, &score)| Element { score, member });
+            let are_new =
+                set.try_fill(elements.clone()) || elements.all(|element| set.insert(element).is_none());
+            require(are_new, SAME_SORTED_MEMBER)
         }),
         Decoded::Hash(fields, expiries) => keyspace.edit_hash(key, |hash| {
             for (index, expiry) in expiries.iter().enumerate() {
                 let expiry = expiry.map(|at_ms| at_ms.clamp(1, FIELD_EXPIRY_MAX_MS) as u64);
                 if expiry.is_none_or(|at_ms| at_ms > now.millis()) {
-                    hash.set(Field::new(fields.get(2 * index), fields.get(2 * index + 1), expiry));
+                    let field = Field::new(fields.get(2 * index), fields.get(2 * index + 1), expiry);
+                    require(hash.set(field), SAME_FIELD)?;
                 }
             }
+            Ok(())
         }),
         Decoded::Stream(decoded) => {
             let now_ms = keyspace.clock_ms;
             keyspace.edit_stream(key, |stream| {
-                fill_stream(stream, decoded).expect("the stream was checked");
+                fill_stream(stream, decoded).ok_or(CHANGED)?;
                 fill_producers(stream, decoded, now_ms);
+                Ok(())
             })
         }
-        Decoded::Unsupported(_) => return,
+        Decoded::Unsupported(_) => return Ok(()),
     };
-    stored.expect("a missing key has no wrong type");
+    stored.unwrap_or(Err(CHANGED))?;
     if expiry.is_some() {
         keyspace.set_expiry(key, expiry);
     }
+    Ok(())
 }
 
 fn fill_stream(stream: &mut StreamEditor<'_, '_>, decoded: &DecodedStream) -> Option<()> {
@@ -68,7 +96,9 @@ fn fill_stream(stream: &mut StreamEditor<'_, '_>, decoded: &DecodedStream) -> Op
         words.extend(fields.flat_map(|(name, value)| [decoded.names.get(name), decoded.values.get(value)]));
         stream.add(entry.id, &words)?;
     }
-    stream.set_counters(decoded.counters)?;
+    if let Some(counters) = decoded.counters {
+        stream.set_counters(counters)?;
+    }
     for group in &decoded.groups {
         stream.set_group(&group.name, group.position);
         for consumer in &group.consumers {

@@ -3,71 +3,160 @@
 //! RDB has several type codes for streams, each of which extends the previous one. So a test such as `value_type >= STREAM_2` decides
 //! whether a field is present.
 
+use super::groups::GroupReader;
 use super::input::{Input, Result, ensure, invalid};
 use super::packed::{Element, Packing};
-use super::value::{Consumer, Decoded, DecodedStream, Group, StreamEntry, Strings, has_duplicates};
+use super::pieces::{Piece, PieceLimit};
+use super::value::{Decoded, DecodedStream, StreamEntry, Strings};
 use crate::config::message_window::MessageWindow;
-use crate::rdb::format::value_type::{STREAM_2, STREAM_3, STREAM_4, STREAM_5};
+use crate::rdb::format::value_type::{STREAM_2, STREAM_4};
 use crate::rdb::format::{ENTRY_DELETED, ENTRY_SAME_FIELDS};
-use crate::values::stream::{Activity, Counters, Delivery, Id, Position, Totals};
+use crate::values::stream::{Counters, Id, Position, Totals};
 use core::ops::Range;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 /// A stream is stored in blocks called nodes, and the entries of a node can share one list of field names. A node is refused if these
 /// names, counted once for each entry, exceed this many times the node's size. Redis puts at most 100 entries in a node by default, so
 /// ordinary nodes stay below the limit. Without a limit, a short payload could describe terabytes.
 const REPETITION_MAX: usize = 256;
 
-pub(super) fn read_stream(input: &mut Input<'_>, value_type: u8) -> Result<Decoded<'static>> {
-    let mut stream = Box::<DecodedStream>::default();
-    input.each(|input| {
+#[derive(Debug, Default)]
+pub(super) struct StreamReader {
+    value_type: u8,
+    stage: Stage,
+    /// The number of entries so far, and the IDs of the first and the latest.
+    length: u64,
+    first_id: Option<Id>,
+    latest_id: Id,
+    counters: Counters,
+    group_names: BTreeSet<Vec<u8>>,
+    /// The group that is being read.
+    group: Option<GroupReader>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Stage {
+    #[default]
+    Start,
+    Nodes {
+        left: u64,
+    },
+    Groups {
+        left: u64,
+    },
+}
+
+impl StreamReader {
+    pub(super) fn new(value_type: u8) -> Self {
+        Self { value_type, ..Self::default() }
+    }
+
+    pub(super) fn read(
+        &mut self,
+        input: &mut Input<'_>,
+        limit: PieceLimit,
+    ) -> Result<(Decoded<'static>, Piece)> {
+        let mut stream = Box::<DecodedStream>::default();
+        stream.groups.extend(self.group.as_ref().map(GroupReader::begin_piece));
+        let piece = limit.fill(input, |input| self.step(input, &mut stream))?;
+        Ok((Decoded::Stream(stream), piece))
+    }
+
+    fn step(&mut self, input: &mut Input<'_>, stream: &mut DecodedStream) -> Result<bool> {
+        if let Some(reader) = &mut self.group {
+            if reader.step(input, stream.groups.last_mut().expect("a piece has the current group"))? {
+                self.group = None;
+            }
+            return Ok(false);
+        }
+        self.stage = match self.stage {
+            Stage::Start => Stage::Nodes { left: input.length()? },
+            Stage::Nodes { left: 0 } => {
+                let counters = self.read_counters(input)?;
+                let left = input.length()?;
+                self.counters = counters;
+                stream.counters = Some(counters);
+                Stage::Groups { left }
+            }
+            Stage::Nodes { left } => {
+                self.read_node(input, stream)?;
+                Stage::Nodes { left: left - 1 }
+            }
+            Stage::Groups { left: 0 } => {
+                if self.value_type >= STREAM_4 {
+                    read_producers(input, stream)?;
+                }
+                return Ok(true);
+            }
+            Stage::Groups { left } => {
+                let reader = self.begin_group(input)?;
+                stream.groups.push(reader.begin_piece());
+                self.group = Some(reader);
+                Stage::Groups { left: left - 1 }
+            }
+        };
+        Ok(false)
+    }
+
+    fn read_node(&mut self, input: &mut Input<'_>, stream: &mut DecodedStream) -> Result {
         let base = input.string()?;
         ensure(base.len() == size_of::<Id>(), "a node of a stream has no ID")?;
-        let base = read_raw_id(&mut Input::new(&base))?;
+        let base = Input::new(&base).raw_id()?;
         let block = input.string()?;
         let elements = Packing::Listpack.unpack(&block)?;
-        let repeated = Node(&elements).read(base, block.len(), &mut stream);
-        repeated.map_or_else(|| invalid("a node of a stream is damaged"), |bytes| input.expand(bytes))
-    })?;
-    let length = input.length()?;
-    let mut counters = Counters { last_id: read_id(input)?, max_deleted_id: Id::MIN, entries_added: length };
-    if value_type >= STREAM_2 {
-        // The stored first ID is skipped, because it can be derived from the entries.
-        read_id(input)?;
-        counters.max_deleted_id = read_id(input)?;
-        counters.entries_added = input.length()?;
+        let entries_before = stream.entries.len();
+        let repeated = Node(&elements).read(base, block.len(), stream);
+        repeated.map_or_else(|| invalid("a node of a stream is damaged"), |bytes| input.expand(bytes))?;
+        for entry in &stream.entries[entries_before..] {
+            ensure(self.latest_id < entry.id, "the IDs of a stream do not ascend")?;
+            self.first_id.get_or_insert(entry.id);
+            self.latest_id = entry.id;
+            self.length += 1;
+        }
+        Ok(())
     }
-    let ids = || stream.entries.iter().map(|entry| entry.id);
-    ensure(length == ids().len() as u64, "the length of a stream does not match its entries")?;
-    ensure(
-        [Id::MIN].into_iter().chain(ids()).is_sorted_by(|a, b| a < b),
-        "the IDs of a stream do not ascend",
-    )?;
-    ensure(
-        ids().next_back().is_none_or(|id| id <= counters.last_id),
-        "a stream has an entry after its last ID",
-    )?;
-    // XSETID can leave these counters inconsistent, and that must not make a whole file unreadable.
-    counters.max_deleted_id = counters.max_deleted_id.min(counters.last_id);
-    counters.entries_added = counters.entries_added.max(length);
-    stream.counters = counters;
-    input.each(|input| read_group(input, value_type, &stream).map(|group| stream.groups.push(group)))?;
-    ensure(
-        !has_duplicates(stream.groups.iter().map(|group| &*group.name)),
-        "a stream has the same group twice",
-    )?;
-    if value_type >= STREAM_4 {
-        read_producers(input, &mut stream)?;
+
+    fn read_counters(&self, input: &mut Input<'_>) -> Result<Counters> {
+        let length = input.length()?;
+        let mut counters =
+            Counters { last_id: read_id(input)?, max_deleted_id: Id::MIN, entries_added: length };
+        if self.value_type >= STREAM_2 {
+            // The stored first ID is skipped, because it can be derived from the entries.
+            read_id(input)?;
+            // XSETID can leave these counters inconsistent, and that must not make a whole file unreadable.
+            counters.max_deleted_id = read_id(input)?.min(counters.last_id);
+            counters.entries_added = input.length()?.max(length);
+        }
+        ensure(length == self.length, "the length of a stream does not match its entries")?;
+        ensure(self.latest_id <= counters.last_id, "a stream has an entry after its last ID")?;
+        Ok(counters)
     }
-    Ok(Decoded::Stream(stream))
+
+    fn begin_group(&mut self, input: &mut Input<'_>) -> Result<GroupReader> {
+        let name = input.string()?.into_owned();
+        let last_id = read_id(input)?;
+        let entries_read = match self.value_type {
+            STREAM_2.. => Some(input.length()?).filter(|count| i64::try_from(*count).is_ok()),
+            _ => self.estimate_entries_read(last_id),
+        };
+        let pending_count = input.length()?;
+        ensure(self.group_names.insert(name.clone()), "a stream has the same group twice")?;
+        Ok(GroupReader::new(self.value_type, name, Position { last_id, entries_read }, pending_count))
+    }
+
+    /// Estimates how many entries a group has read. Redis 6 did not store this count. The count can be derived only if the group is at
+    /// the start or the end of the stream.
+    fn estimate_entries_read(&self, last_delivered: Id) -> Option<u64> {
+        match self.first_id {
+            None => Some(0),
+            Some(_) if last_delivered == self.counters.last_id => Some(self.counters.entries_added),
+            Some(first) => (last_delivered <= first).then_some((last_delivered == first).into()),
+        }
+    }
 }
 
 fn read_id(input: &mut Input<'_>) -> Result<Id> {
     Ok(Id { ms: input.length()?, seq: input.length()? })
-}
-
-fn read_raw_id(input: &mut Input<'_>) -> Result<Id> {
-    Ok(Id { ms: u64::from_be_bytes(input.array()?), seq: u64::from_be_bytes(input.array()?) })
 }
 
 /// The unread elements of a node. Each method returns `None` if the node is damaged.
@@ -130,72 +219,13 @@ impl Node<'_, '_> {
     }
 }
 
-/// Reads a consumer group. The input first lists the group's pending entries. It then lists the consumers, each with the IDs that it owns.
-fn read_group(input: &mut Input<'_>, value_type: u8, stream: &DecodedStream) -> Result<Group> {
-    let name = input.string()?.into_owned();
-    let last_delivered = read_id(input)?;
-    let entries_read = match value_type {
-        STREAM_2.. => Some(input.length()?).filter(|count| i64::try_from(*count).is_ok()),
-        _ => estimate_entries_read(stream, last_delivered),
-    };
-    let mut unowned = BTreeMap::new();
-    input.each(|input| {
-        let id = read_raw_id(input)?;
-        let pending = Delivery { id, time_ms: input.time()?.max(0) as u64, count: input.length()? };
-        ensure(unowned.insert(id, pending).is_none(), "a group has the same pending entry twice")
-    })?;
-    let mut read_owned = |input: &mut Input<'_>, consumer: &mut Consumer| {
-        input.each(|input| match unowned.remove(&read_raw_id(input)?) {
-            Some(pending) => {
-                consumer.pending.push(pending);
-                Ok(())
-            }
-            None => invalid("a consumer has an entry that is not pending, or that another consumer has"),
-        })
-    };
-    let mut consumers = Vec::new();
-    input.each(|input| {
-        let name = input.string()?.into_owned();
-        let seen_ms = input.time()?.max(0) as u64;
-        let active_ms = if value_type >= STREAM_3 { input.time()?.try_into().ok() } else { Some(seen_ms) };
-        let mut consumer = Consumer { name, activity: Activity { seen_ms, active_ms }, pending: Vec::new() };
-        read_owned(input, &mut consumer).map(|()| consumers.push(consumer))
-    })?;
-    ensure(
-        !has_duplicates(consumers.iter().map(|consumer| &*consumer.name)),
-        "a group has the same consumer twice",
-    )?;
-    if value_type >= STREAM_5 {
-        // Entries that were released with XNACK have no owner. Redis shows them under the empty name, so they are assigned to a consumer
-        // with that name.
-        let mut released = Consumer::default();
-        read_owned(input, &mut released)?;
-        match consumers.iter_mut().find(|consumer| consumer.name.is_empty()) {
-            Some(consumer) => consumer.pending.append(&mut released.pending),
-            None if released.pending.is_empty() => {}
-            None => consumers.push(released),
-        }
-    }
-    ensure(unowned.is_empty(), "a group has a pending entry without a consumer")?;
-    Ok(Group { name, position: Position { last_id: last_delivered, entries_read }, consumers })
-}
-
-/// Estimates how many entries a group has read. Redis 6 did not store this count. The count can be derived only if the group is at the
-/// start or the end of the stream.
-fn estimate_entries_read(stream: &DecodedStream, last_delivered: Id) -> Option<u64> {
-    match stream.entries.first().map(|first| first.id) {
-        None => Some(0),
-        Some(_) if last_delivered == stream.counters.last_id => Some(stream.counters.entries_added),
-        Some(first) => (last_delivered <= first).then_some((last_delivered == first).into()),
-    }
-}
-
 /// Reads the state of idempotent producers: the window, each producer with its recent messages, and the totals.
 fn read_producers(input: &mut Input<'_>, stream: &mut DecodedStream) -> Result {
     let Some(window) = MessageWindow::new(input.length()?, input.length()?) else {
         return invalid("a stream's limits for idempotent producers are out of range");
     };
-    stream.window = window;
+    let mut messages = Strings::default();
+    let mut message_ids = Vec::new();
     input.each(|input| {
         let producer = input.string()?;
         input.each(|input| {
@@ -203,11 +233,14 @@ fn read_producers(input: &mut Input<'_>, stream: &mut DecodedStream) -> Result {
             ensure(!producer.is_empty() && !name.is_empty(), "a producer or its message has no name")?;
             // The log repeats the producer's name for each message.
             input.expand(producer.len())?;
-            stream.messages.push(&producer);
-            stream.messages.push(&name);
-            read_id(input).map(|id| stream.message_ids.push(id))
+            messages.push(&producer);
+            messages.push(&name);
+            read_id(input).map(|id| message_ids.push(id))
         })
     })?;
     stream.totals = Totals { added: input.length()?, duplicates: input.length()? };
+    stream.window = window;
+    stream.messages = messages;
+    stream.message_ids = message_ids;
     Ok(())
 }

@@ -1,10 +1,14 @@
-//! A value that has been decoded and checked, and is ready to be stored.
+//! A value, or a piece of one, that has been decoded and checked, and is ready to be stored.
 
 use crate::config::message_window::MessageWindow;
 use crate::values::stream::{Activity, Counters, Delivery, Id, Position, Totals};
 use core::ops::Range;
 use std::borrow::Cow;
 use twox_hash::XxHash3_64;
+
+pub(super) const SAME_MEMBER: &str = "a set has the same member twice";
+pub(super) const SAME_SORTED_MEMBER: &str = "a sorted set has the same member twice";
+pub(super) const SAME_FIELD: &str = "a hash has the same field twice";
 
 #[derive(Debug)]
 pub enum Decoded<'a> {
@@ -93,7 +97,9 @@ pub struct DecodedStream {
     /// The names of fields. Entries with the same fields may share one range of names.
     pub(super) names: Strings,
     pub(super) values: Strings,
-    pub(super) counters: Counters,
+    /// Only the piece in which the entries end has the counters.
+    pub(super) counters: Option<Counters>,
+    /// A group or a consumer can continue in the next piece.
     pub(super) groups: Vec<Group>,
     pub(super) window: MessageWindow,
     /// Alternating names of producers and of their messages.
@@ -118,7 +124,7 @@ pub(super) struct Group {
     pub(super) consumers: Vec<Consumer>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Consumer {
     pub(super) name: Vec<u8>,
     pub(super) activity: Activity,

@@ -12,7 +12,7 @@ use std::sync::mpsc::{self, SyncSender};
 use std::thread;
 
 /// The most parts of the snapshot that wait to be written.
-const QUEUED_PARTS_MAX: usize = 64;
+const QUEUED_PARTS_MAX: usize = 8;
 
 /// Writes the snapshot, and returns the number of its keys. `begin` begins the snapshot again.
 pub(crate) fn convert(

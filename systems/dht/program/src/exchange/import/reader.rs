@@ -8,9 +8,9 @@
 
 use super::command::{self, invalid};
 use super::input::InputFile;
-use super::window::Window;
 use crate::exchange::marker::Marker;
-use dht::import::{RdbKey, RdbReader, RdbRecord, ReadError};
+use crate::exchange::window::Window;
+use dht::import::{Piece, RdbKey, RdbReader, RdbRecord, ReadError};
 use dht::rdb::crc64;
 use reactor::ExitError;
 
@@ -20,7 +20,7 @@ const DELIMITER_LENGTH: u64 = 40;
 pub(super) enum Record<'a> {
     /// The following records belong to this database.
     Select(u64),
-    Key(RdbKey<'a>),
+    Key(RdbKey<'a>, Piece),
     /// A command, and the position of its first byte.
     Command {
         words: Vec<&'a [u8]>,
@@ -50,7 +50,7 @@ pub(super) struct Stop {
 }
 
 enum State {
-    Snapshot(RdbReader),
+    Snapshot(Box<RdbReader>),
     /// Directly after a snapshot, where the end delimiter of a `redis-cli --rdb -` transfer may follow.
     Delimiter,
     Commands,
@@ -70,17 +70,14 @@ pub(super) fn read(
     mut visit: impl FnMut(Record<'_>) -> Result<(), ExitError>,
 ) -> Result<(), Stop> {
     let stop = |error| Stop { error, complete_length: None };
-    let mut window = Window::new(&input.file, input.length);
+    let mut window = Window::new(&input.file, 0..input.length);
     let extend = |window: &mut Window<'_>, missing| {
         let unreadable = |error| stop(ExitError::unreadable(format!("cannot read {}: {error}", input.name)));
         window.extend(missing).map_err(unreadable)
     };
     extend(&mut window, 0)?;
-    let mut state = if RdbReader::has_magic(window.unread()) {
-        State::Snapshot(RdbReader::default())
-    } else {
-        State::Commands
-    };
+    let mut state =
+        if RdbReader::has_magic(window.unread()) { State::Snapshot(Box::default()) } else { State::Commands };
     visit(Record::Select(0)).map_err(stop)?;
     // A truncated export that has been shortened to its complete prefix needs no end marker.
     while window.remaining() > 0 || !(input.is_cut || matches!(state, State::Commands | State::Delimiter)) {
@@ -105,7 +102,8 @@ impl State {
         let bytes = window.unread();
         match self {
             Self::Snapshot(reader) => {
-                reader.next(bytes).map(|(record, length)| (self.on_rdb_record(record), length))
+                let (record, piece, length) = reader.next_piece(bytes)?;
+                Ok((self.on_rdb_record(record, piece), length))
             }
             Self::Delimiter
                 if window.remaining() == DELIMITER_LENGTH && (bytes.len() as u64) < DELIMITER_LENGTH =>
@@ -130,10 +128,10 @@ impl State {
         }
     }
 
-    fn on_rdb_record<'a>(&mut self, record: RdbRecord<'a>) -> Option<Record<'a>> {
+    fn on_rdb_record<'a>(&mut self, record: RdbRecord<'a>, piece: Piece) -> Option<Record<'a>> {
         Some(match record {
             RdbRecord::Select(database) => Record::Select(database),
-            RdbRecord::Key(key) => Record::Key(key),
+            RdbRecord::Key(key) => Record::Key(key, piece),
             RdbRecord::Library(code) => Record::Library(code.into_owned()),
             RdbRecord::ModuleData => Record::Note(
                 "data that modules store beside the keys, such as search indexes, is not imported".to_owned(),

@@ -30,7 +30,9 @@ impl Replay {
             Record::Select(database) => {
                 self.loader.select(database).map_err(|failure| unsupported("SELECT", &failure))?
             }
-            Record::Key(key) => self.loader.insert(&key),
+            Record::Key(key, piece) => {
+                self.loader.insert_piece(&key, piece).map_err(|reason| inconsistent(name, reason))?
+            }
             Record::Library(code) => load_library(&mut self.loader, &code, report),
             Record::Note(_) => {}
             Record::Command { words, position, role } => {
@@ -96,6 +98,11 @@ pub(super) fn load_library(loader: &mut Loader, code: &[u8], report: &mut Report
         let name = code.split(u8::is_ascii_whitespace).find_map(|word| word.strip_prefix(b"name="));
         report.leave_out(name.unwrap_or_default(), &format!("function libraries ({reason})"));
     }
+}
+
+/// Returns the error for a value in the file `name` whose pieces conflict.
+pub(super) fn inconsistent(name: &str, reason: &str) -> ExitError {
+    ExitError::unreadable(format!("{name} cannot be read: {reason}"))
 }
 
 /// Returns the error for a command that ends the import. `place` contains the command's name and its position in the input.

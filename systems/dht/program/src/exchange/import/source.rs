@@ -2,7 +2,7 @@
 
 use super::input::InputFile;
 use super::reader::{self, Record, Role, Stop};
-use super::replay::{Replay, load_library, unsupported};
+use super::replay::{Replay, inconsistent, load_library, unsupported};
 use super::report::Report;
 use crate::exchange::connection::now;
 use dht::import::{Loaded, LoadedLibrary, Loader};
@@ -56,7 +56,7 @@ impl Source {
             }
             return Ok(Self::Replayed(Box::new(replay.finish())));
         }
-        if contents.has_export {
+        if contents.has_divided_keys {
             stream(&files, false, |_| Ok(()))?;
         }
         let mut loader = Loader::new(now());
@@ -96,7 +96,8 @@ fn with_original_name<'a>(mut record: Record<'a>, renamed: &'a RenamedCommands) 
 #[derive(Default)]
 struct Contents {
     has_logged_commands: bool,
-    has_export: bool,
+    /// Whether a key consists of several commands or pieces. Only storing them shows whether they fit together.
+    has_divided_keys: bool,
     /// The code of each function library.
     libraries: Vec<Vec<u8>>,
 }
@@ -116,10 +117,11 @@ impl Contents {
                         ));
                     }
                 }
-                Record::Command { .. } => self.has_export = true,
+                Record::Command { .. } => self.has_divided_keys = true,
                 Record::Library(code) => self.libraries.push(code),
                 Record::Note(note) => report.note(note),
-                Record::Select(_) | Record::Key(_) => {}
+                Record::Key(_, piece) => self.has_divided_keys |= !piece.is_last,
+                Record::Select(_) => {}
             }
             Ok(())
         })
@@ -144,13 +146,9 @@ fn stream(
                 Record::Select(database) => {
                     loader.select(database).map_err(|failure| unsupported("SELECT", &failure))
                 }
-                Record::Key(key) => match loader.load_string(&key) {
-                    Some(loaded) => visit(loaded),
-                    None => {
-                        loader.insert(&key);
-                        loader.take(&key.name, &mut visit)
-                    }
-                },
+                Record::Key(key, piece) => {
+                    loader.assemble(&key, piece, |reason| inconsistent(&file.name, reason), &mut visit)
+                }
                 _ if has_only_keys => {
                     Err(ExitError::unreadable("the input has more than the keys of a snapshot"))
                 }

@@ -105,8 +105,12 @@ impl Target {
     /// Sends a stream with groups or producers as one RESTORE, if the server supports that command and the payload is not too long.
     /// Returns whether the stream was sent this way.
     fn restore(&mut self, key: &LoadedKey<'_>) -> Result<bool, ExitError> {
-        let payload = key.payload();
-        if payload.len() as u64 <= self.length_max && self.can_restore != Some(false) {
+        // A stream that is far too large is not serialized, because that would double the memory of the import.
+        if self.can_restore != Some(false)
+            && key.bytes() as u64 / 2 <= self.length_max
+            && let payload = key.payload()
+            && payload.len() as u64 <= self.length_max
+        {
             let expiry = key.expiry().map_or(0, |expiry| expiry.millis()).to_string();
             let words = [b"RESTORE", key.name(), expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
             if self.can_restore.is_some() {

@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
 /// The least number of bytes that are read at once.
@@ -12,8 +13,8 @@ const READ_MIN: u64 = 1024 * 1024;
 
 pub(super) struct Window<'f> {
     file: &'f File,
-    /// The length of the file. Bytes that are appended beyond this length are ignored.
-    length: u64,
+    /// The offset at which reading ends. Later bytes are ignored.
+    end: u64,
     buffer: Vec<u8>,
     /// `start` is the index of the first unread byte in the buffer, and `position` is the offset of that byte in the file.
     start: usize,
@@ -21,17 +22,17 @@ pub(super) struct Window<'f> {
 }
 
 impl<'f> Window<'f> {
-    pub(super) fn new(file: &'f File, length: u64) -> Self {
-        Self { file, length, buffer: Vec::new(), start: 0, position: 0 }
+    pub(super) fn new(file: &'f File, bytes: Range<u64>) -> Self {
+        Self { file, end: bytes.end, buffer: Vec::new(), start: 0, position: bytes.start }
     }
 
     pub(super) fn position(&self) -> u64 {
         self.position
     }
 
-    /// Returns the number of bytes between the current position and the end of the file.
+    /// Returns the number of bytes between the current position and the end.
     pub(super) fn remaining(&self) -> u64 {
-        self.length - self.position
+        self.end - self.position
     }
 
     /// Returns the bytes that have been buffered but not consumed yet.
