@@ -152,10 +152,11 @@ def test_a_snapshot(program, options):
 
 
 @pytest.mark.parametrize("program, apart_ms_max", [(None, 0), (REDIS_6, APART_MS_MAX)], ids=VERSIONS)
-def test_export_from_a_running_server(program, apart_ms_max):
-    with Redis(program) as source, Server() as server:
+@pytest.mark.parametrize("options", [[], ["--scan"]], ids=["snapshot", "scan"])
+def test_export_from_a_running_server(program, apart_ms_max, options):
+    with Redis(program, repl_diskless_sync_delay=0) as source, Server() as server:
         fill(source)
-        status, requests, stderr = dht("export", place(source))
+        status, requests, stderr = dht("export", *options, place(source))
         assert status == 0, (program, stderr)
         status, _, stderr = dht("import", "-", "--to", place(server), text=requests)
         assert status == 0, (program, stderr)
@@ -196,7 +197,7 @@ def test_append_only_file():
 def test_each_value_is_exported_with_its_own_expiry(program):
     with Redis(program) as old, Wire(old.resp) as writer, repeating(lambda: replace(writer)):
         for _ in range(EXPORTS):
-            status, requests, stderr = dht("export", place(old))
+            status, requests, stderr = dht("export", "--scan", place(old))
             assert status == 0, stderr
             # Each value must be followed by PXAT if and only if it was written with an expiry.
             wrong = re.findall(rb"permanent\r\n\$4\r\nPXAT|(?:mortal|brief)\r\n(?!\$4\r\nPXAT)", requests)
@@ -216,6 +217,6 @@ def test_a_queue_in_use_is_exported_as_it_was_at_one_moment(kind):
         writer.rpush("queue", *range(QUEUE_LENGTH))
         with repeating(lambda: writer.lmove("queue", "queue")):
             for _ in range(10):
-                status, requests, stderr = dht("export", place(source))
+                status, requests, stderr = dht("export", "--scan", place(source))
                 numbers = [int(number) for number in re.findall(rb"\n(\d+)\r", requests)]
                 assert status == 0 and sorted(numbers) == list(range(QUEUE_LENGTH)), stderr

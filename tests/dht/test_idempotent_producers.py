@@ -59,7 +59,9 @@ def test_messages_survive_a_crash_and_an_export(last_command, server, tmp_path):
 def test_an_export_of_a_running_server_keeps_the_limits(server):
     with Server("--stream-idmp-duration", 5000, "--stream-idmp-maxsize", 7) as source:
         send(source)
-        run("import", "-", "--to", endpoint(server), stdin=run("export", endpoint(source)))
+        export = run("export", endpoint(source))
+    assert b"XIDMPRECORD" not in export, "Redis 7 and Valkey lack this command"
+    run("import", "-", "--to", endpoint(server), stdin=export)
     assert state(server)[:2] == [5000, 7]
 
 

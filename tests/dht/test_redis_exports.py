@@ -129,7 +129,7 @@ def read_stream(wire, key):
 def describe_group(group):
     """Returns the properties of a consumer group that must survive an export.
 
-    Delivery times are included only for the first 100 pending entries. For later entries, an export of a running server
+    Delivery times are included only for the first 100 pending entries. For later entries, an export that scans
     computes the delivery time from the idle time, so the result is not exact.
     """
     pending = [row if index < 100 else [*row[:2], row[3]] for index, row in enumerate(group[b"pending"])]
@@ -227,6 +227,7 @@ def test_exports_of_a_server_and_of_its_directory_have_all_keys(has_field_expiri
     program = request.getfixturevalue("redis_7_4") if has_field_expiries else installed()
     with Server("--data", tmp_path) as source:
         expected = fill(source, has_field_expiries)
+        check_commands(export(source, "--scan"), Server(), expected)
         exports = [(export(source), export(source, "--rdb"))]
     exports.append((export(str(tmp_path)), export(str(tmp_path), "--rdb")))
     for commands, file in exports:
@@ -247,6 +248,7 @@ def test_redis_and_valkey_are_exported(reference):
     ) as source:
         expected = fill(source, reference.version >= (7, 4))
         check_commands(export(source), Server(), expected)
+        check_commands(export(source, "--scan"), Server(), expected)
         check_file(export(source, "--rdb"), reference.program, expected)
 
 

@@ -262,7 +262,7 @@ def test_an_export_fails_if_an_expiry_needs_the_clock_and_time_is_denied():
         status, _, messages = dht("export", place(server))
         assert status != 0 and "TIME failed: NOPERM" in messages, messages
         ask_all(wire, [["ACL", "SETUSER", "default", "+time"]])
-        status, export, messages = dht("export", place(server))
+        status, export, messages = dht("export", "--scan", place(server))
         assert status == 0 and b"expiring" in export, messages
 
 

@@ -1,13 +1,16 @@
 //! `dht export` writes all keys as the commands that set them, or as an RDB file. An export of a data directory has the keys that
-//! the server would recover at start-up. An export of a running server is a point-in-time snapshot only if it is written with
-//! `--rdb`.
+//! the server would recover at start-up. An export of a running server converts a snapshot of each shard, and scans the keys if it cannot
+//! get one.
 
+mod download_error;
 mod key_commands;
 mod key_reader;
+mod leader;
 mod output;
 mod rdb;
 mod server;
 mod shards;
+mod snapshot;
 mod source;
 mod stream_reader;
 
@@ -16,9 +19,9 @@ use crate::data_directory;
 use clap::Args;
 use cli::security::tls_options::DialOptions;
 use dht::export::{Restored, write_request};
-use output::{Output, unwritable};
+use output::{LeftOut, Output, unwritable};
 use reactor::ExitError;
-use server::LeftOut;
+use snapshot::Snapshot;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
@@ -36,6 +39,9 @@ pub struct Options {
     /// Write an RDB file, which Redis loads at start-up. From a running server it is a point-in-time snapshot of each shard
     #[arg(long)]
     rdb: bool,
+    /// Read a running server key by key, not as of one instant. This needs no temporary file, and does not make Redis fork
+    #[arg(long, conflicts_with = "rdb")]
+    scan: bool,
     /// ID of the node that wrote the data directory
     #[arg(long, default_value_t = 0)]
     id: u16,
@@ -59,7 +65,7 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
         _ => Origin::Directory(Box::new(read_directories(options)?)),
     };
     let writer = BufWriter::with_capacity(1 << 20, io::stdout().lock());
-    if options.rdb { write_rdb(origin, writer) } else { write_commands(origin, Output::new(writer)) }
+    if options.rdb { write_rdb(origin, writer) } else { write_commands(origin, options, Output::new(writer)) }
 }
 
 enum Origin<'a> {
@@ -87,10 +93,23 @@ fn write_rdb(origin: Origin<'_>, mut writer: impl Write) -> Result<(), ExitError
     Ok(())
 }
 
-fn write_commands(origin: Origin<'_>, mut output: Output<impl Write>) -> Result<(), ExitError> {
+fn write_commands(
+    origin: Origin<'_>,
+    options: &Options,
+    mut output: Output<impl Write>,
+) -> Result<(), ExitError> {
     let left_out = match origin {
         Origin::Directory(restored) => write_restored(&restored, &mut output).map(|()| LeftOut::default())?,
-        Origin::Server(server, _) => server::export(*server, &mut output)?,
+        Origin::Server(server, _) if options.scan => server::export(*server, &mut output)?,
+        Origin::Server(server, access) => match Snapshot::download(*server, &access) {
+            Ok(snapshot) => snapshot.write(&mut output)?,
+            Err(reason) => {
+                eprintln!(
+                    "warning: the keys are scanned, so the export is not a point-in-time snapshot: {reason}"
+                );
+                server::export(Connection::open(&options.from[0], &access)?, &mut output)?
+            }
+        },
     };
     let keys = output.finish(left_out.other_types + left_out.unreadable)?;
     let counts = [(left_out.other_types, "have another type"), (left_out.unreadable, "could not be read")];

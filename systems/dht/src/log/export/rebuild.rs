@@ -36,10 +36,7 @@ pub(crate) fn rebuild(
             add_elements(b"SADD", key, set.iter().map(|element| [element.into()]), visit)
         }
         (ValueRef::SortedSet(set), _) => {
-            // The debug format is the shortest that keeps the exact value, and uses an exponent for extreme numbers.
-            let pairs = set
-                .iter()
-                .map(|element| [format!("{:?}", element.score).into_bytes().into(), element.member.into()]);
+            let pairs = set.iter().map(|element| [score_text(element.score).into(), element.member.into()]);
             add_elements(b"ZADD", key, pairs, visit)
         }
         (ValueRef::Hash(hash), _) => {
@@ -56,6 +53,11 @@ pub(crate) fn rebuild(
         (ValueRef::Stream(stream), _) => add_stream(key, stream, visit),
     };
     is_written && expiry.is_none_or(|at| visit(&[b"PEXPIREAT", key, at.as_bytes()]))
+}
+
+fn score_text(score: f64) -> Vec<u8> {
+    // The debug format is the shortest that keeps the exact value, and uses an exponent for extreme numbers.
+    format!("{score:?}").trim_end_matches(".0").into()
 }
 
 fn add_elements<'a, const N: usize>(

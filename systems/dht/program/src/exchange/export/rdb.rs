@@ -1,6 +1,6 @@
 //! Requests an RDB file from a running server with SYNC, as `redis-cli --rdb` does, and copies it to the output.
 
-use super::output::unwritable;
+use super::download_error::DownloadError;
 use crate::exchange::connection::Connection;
 use dht::export::write_request;
 use dht::rdb::crc64;
@@ -20,7 +20,7 @@ enum Framing {
 }
 
 /// Writes the server's file to `output`, and returns its length. The final checksum is written only if it is correct.
-pub(super) fn copy(server: &mut Connection, output: &mut impl Write) -> Result<u64, ExitError> {
+pub(super) fn copy(server: &mut Connection, output: &mut impl Write) -> Result<u64, DownloadError> {
     request_file(server)?;
     let mut received = Vec::new();
     let framing = read_framing(server, &mut received)?;
@@ -36,7 +36,7 @@ pub(super) fn copy(server: &mut Connection, output: &mut impl Write) -> Result<u
             Framing::EndMark(mark) => received.ends_with(mark),
         };
         let part = &received[..received.len().saturating_sub(held_back)];
-        output.write_all(part).map_err(unwritable)?;
+        output.write_all(part)?;
         checksum = crc64(checksum, part);
         written += part.len() as u64;
         received.drain(..part.len());
@@ -48,16 +48,14 @@ pub(super) fn copy(server: &mut Connection, output: &mut impl Write) -> Result<u
     // A server with `rdbchecksum no` sends zero as the checksum.
     let is_correct = |sent: &&[u8; CHECKSUM_BYTES]| [0, checksum].contains(&u64::from_le_bytes(**sent));
     let Some(sent) = received.first_chunk().filter(is_correct) else {
-        return Err(ExitError::unreadable(
-            "the server's file has a wrong checksum, so the export is incomplete".to_owned(),
-        ));
+        return Err(DownloadError::WrongChecksum);
     };
-    output.write_all(sent).map_err(unwritable)?;
+    output.write_all(sent)?;
     Ok(written + CHECKSUM_BYTES as u64)
 }
 
 /// Returns the header of the server's file, such as `REDIS0010`, and closes the connection without reading the rest of the file.
-pub(super) fn header(mut server: Connection) -> Result<Vec<u8>, ExitError> {
+pub(super) fn header(mut server: Connection) -> Result<Vec<u8>, DownloadError> {
     request_file(&mut server)?;
     let mut received = Vec::new();
     read_framing(&mut server, &mut received)?;
@@ -80,7 +78,7 @@ fn request_file(server: &mut Connection) -> Result<(), ExitError> {
 }
 
 /// Reads the line that precedes the file, and leaves the later bytes in `received`.
-fn read_framing(server: &mut Connection, received: &mut Vec<u8>) -> Result<Framing, ExitError> {
+fn read_framing(server: &mut Connection, received: &mut Vec<u8>) -> Result<Framing, DownloadError> {
     let line: Vec<u8> = loop {
         // Redis sends line feeds while it prepares the file.
         received.drain(..received.iter().take_while(|byte| **byte == b'\n').count());
@@ -100,8 +98,6 @@ fn read_framing(server: &mut Connection, received: &mut Vec<u8>) -> Result<Frami
     };
     framing.ok_or_else(|| {
         let reply = line.strip_prefix(b"-").unwrap_or(line).escape_ascii();
-        ExitError::unreadable(format!(
-            "the server does not send an RDB file; export it without --rdb. Its reply to SYNC: {reply}"
-        ))
+        DownloadError::Refused(reply.to_string())
     })
 }

@@ -1,8 +1,8 @@
-//! Exports a running server. The keys of one SCAN are read concurrently: each round trip advances each key by one step.
+//! Scans a running server. The keys of one SCAN are read concurrently: each round trip advances each key by one step.
 //! Large collections are then read one after another, so only one of them is in memory.
 
 use super::key_reader::{KeyReader, Progress};
-use super::output::Output;
+use super::output::{LeftOut, Output};
 use super::source::{Replied, Source, array, describe, scan_page};
 use crate::exchange::connection::{Access, Connection, error_text};
 use dht::export::Reply;
@@ -16,13 +16,6 @@ const KEYS: &[u8] = b"512";
 const AHEAD_BYTES: usize = 64 * 1024;
 /// After one of these errors, a server may have data that it cannot return at the moment.
 const TEMPORARY_ERRORS: [&str; 5] = ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "TRYAGAIN"];
-
-/// Counts the keys that the export does not contain.
-#[derive(Default)]
-pub(super) struct LeftOut {
-    pub(super) other_types: u64,
-    pub(super) unreadable: u64,
-}
 
 /// Connects to a server, and warns if it holds only part of the keys.
 pub(super) fn connect(address: &str, access: &Access<'_>) -> Result<Connection, ExitError> {
@@ -111,22 +104,12 @@ impl<W: Write> Export<'_, W> {
                     Progress::Large => large.push(reader),
                     Progress::Done(commands) => self.output.key(self.database, &commands)?,
                     Progress::Gone => {}
-                    Progress::OtherType(reason) => {
-                        leave_out(&mut self.left_out.other_types, &reader, &reason)
-                    }
-                    Progress::Failed(reason) => leave_out(&mut self.left_out.unreadable, &reader, &reason),
+                    Progress::OtherType(reason) => self.left_out.add_other_type(reader.key(), &reason),
+                    Progress::Failed(reason) => self.left_out.add_unreadable(reader.key(), &reason),
                 }
             }
         }
         Ok(large)
-    }
-}
-
-/// Increments `count` for a key that is left out of the export. Only the first key for each counter is reported on standard error.
-fn leave_out(count: &mut u64, reader: &KeyReader, reason: &str) {
-    *count += 1;
-    if *count == 1 {
-        eprintln!("left out {}: {reason}", reader.key().escape_ascii());
     }
 }
 

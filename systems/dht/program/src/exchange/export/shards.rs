@@ -1,15 +1,14 @@
-//! Exports a cluster of several shards as one RDB file, by merging the snapshots of all shards.
+//! Downloads the snapshots of all shards of a cluster, and merges them into one RDB file.
 //!
-//! The snapshots are taken one after another, so a moving slot could be in two of them or in none. The export therefore fails if any shard
-//! knows of an operation that moves slots (`dht cluster rebalance` or `drain`) at any time during the export.
+//! The snapshots are taken one after another, so a moving slot could be in two of them or in none. The download therefore fails if any shard
+//! knows of an operation that moves slots (`dht cluster rebalance` or `drain`) at any time during it.
 
-use super::output::unwritable;
+use super::download_error::DownloadError;
 use super::rdb;
 use crate::exchange::connection::{Access, Connection};
 use crate::shard_map::{Shard, ShardMap};
 use dht::import::{RdbReader, RdbRecord, ReadError};
 use dht::rdb::crc64;
-use reactor::ExitError;
 use std::io::{self, Write};
 
 /// An RDB file ends with this opcode and a checksum of eight bytes.
@@ -17,25 +16,34 @@ const END: u8 = 0xff;
 const TRAILER_BYTES: usize = 9;
 
 /// Writes the file, and returns its length. After an error, the file lacks its end opcode and checksum, so that no server loads it.
-pub(super) fn copy(map: &ShardMap, access: &Access<'_>, output: impl Write) -> Result<u64, ExitError> {
-    let owners = || map.shards.iter().filter(|shard| shard.slots > 0);
+pub(super) fn copy(map: &ShardMap, access: &Access<'_>, output: impl Write) -> Result<u64, DownloadError> {
     // The RDB version in a shard's header depends on the shard's data. The merged file needs the highest of these versions.
     let mut header = Vec::new();
-    for shard in owners() {
+    for shard in owners(map) {
         header = header.max(rdb::header(connect(shard, map, access)?)?);
     }
-    let mut file = Joiner::new(output, header).map_err(unwritable)?;
-    for shard in owners() {
-        rdb::copy(&mut connect(shard, map, access)?, &mut file)?;
-        file.end_shard();
-    }
-    owners().try_for_each(|shard| connect(shard, map, access).map(drop))?;
-    file.finish().map_err(unwritable)
+    let mut file = Joiner::new(output, header)?;
+    each_leader(map, access, |mut leader| rdb::copy(&mut leader, &mut file).map(|_| file.end_shard()))?;
+    Ok(file.finish()?)
+}
+
+/// Passes the leader of each shard with slots to `download`, and then checks that no slot has moved meanwhile.
+pub(super) fn each_leader(
+    map: &ShardMap,
+    access: &Access<'_>,
+    mut download: impl FnMut(Connection) -> Result<(), DownloadError>,
+) -> Result<(), DownloadError> {
+    owners(map).try_for_each(|shard| download(connect(shard, map, access)?))?;
+    owners(map).try_for_each(|shard| connect(shard, map, access).map(drop))
+}
+
+fn owners(map: &ShardMap) -> impl Iterator<Item = &Shard> {
+    map.shards.iter().filter(|shard| shard.slots > 0)
 }
 
 /// Connects to the leader of a shard, and checks that no slot has moved since `map` was read. Asking the leader is enough,
 /// because it learns of a rebalance or a drain before it gives up a slot.
-fn connect(shard: &Shard, map: &ShardMap, access: &Access<'_>) -> Result<Connection, ExitError> {
+fn connect(shard: &Shard, map: &ShardMap, access: &Access<'_>) -> Result<Connection, DownloadError> {
     let mut problem = "it has no reachable leader".to_owned();
     for member in shard.candidates() {
         let mut server = match Connection::open(member.address_for(access.is_tls()), access) {
@@ -56,17 +64,12 @@ fn connect(shard: &Shard, map: &ShardMap, access: &Access<'_>) -> Result<Connect
         if map.operation.is_some()
             || newest.map(|known| known.id) > map.last_operation.as_ref().map(|last| last.id)
         {
-            return Err(ExitError::unreadable(
-                "slots are moving between shards, so the export is incomplete: repeat it afterwards, or export without --rdb".to_owned(),
-            ));
+            return Err(DownloadError::SlotsMove);
         }
         server.call(&[b"REPLCONF", b"capa", b"one-shard"], |_| ())?;
         return Ok(server);
     }
-    Err(ExitError::unreadable(format!(
-        "shard {} cannot be read, so the export is incomplete: {problem}",
-        shard.name
-    )))
+    Err(DownloadError::Shard { name: shard.name.clone(), problem })
 }
 
 /// Receives the files of all shards, and writes the function libraries of the first file and the keys of all files.
