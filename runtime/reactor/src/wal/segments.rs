@@ -58,7 +58,9 @@ impl Segments {
     pub(super) fn release(&mut self, upto: u64, directory: &LogDirectory) {
         while let Some(first) = self.earlier.front() {
             let end = self.earlier.get(1).map_or(self.current.base, |next| next.base);
-            if end > upto {
+            // Until its replacement is durable, an abandoned segment has the only copy of some records after `end`.
+            let is_being_replaced = first.is_given_up && self.earlier.len() == 1 && self.current.length == 0;
+            if end > upto || is_being_replaced {
                 return;
             }
             let is_wanted = self.spares.len() < SPARES_MAX && !first.is_given_up;

@@ -148,3 +148,15 @@ fn acknowledged_records_survive_corrupting_write_failures() {
     }
     assert!(failures > 100, "only {failures} failures were injected");
 }
+
+#[test]
+fn snapshot_keeps_an_abandoned_segment_until_its_replacement_is_durable() {
+    let (directory, mut log) = new_log();
+    let point = store(&mut log, 0..3);
+    store(&mut log, 3..6);
+    append(&mut log, 6..7);
+    fail_next(&mut log, libc::EIO);
+    log.commit_snapshot(point);
+    while step_of(&mut log, DiskQueue::Background).1.is_none() {}
+    assert_eq!(directory.reopen(log), records(3..6));
+}
