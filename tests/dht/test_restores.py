@@ -162,6 +162,27 @@ def test_a_copy_of_a_live_directory_starts_and_the_same_damage_in_place_is_refus
     assert value(copy.write("SET", "key", "later").kill()) == b"later" and "is a copy" not in copy.log()
 
 
+def test_a_backup_that_still_has_the_log_from_before_a_restore_has_the_latest_data(tmp_path):
+    volume, backup = with_backup(tmp_path / "data")
+    copy = Volume(volume.write("SET", "undone", 1).save().copy_while_writing(tmp_path / "copy"))
+    volume.stop().dump.write_bytes(backup)
+    expected = volume.start().write("SET", "later", 1).save().contents()
+    shutil.copytree(volume.kill().path, copy.path, dirs_exist_ok=True)
+    assert copy.start().contents() == expected
+
+
+@pytest.mark.parametrize("ending", [Volume.stop, Volume.kill])
+@pytest.mark.parametrize("later_options", [[], ["--cores", "0"]])
+def test_a_backup_that_is_copied_over_a_later_log_is_not_mixed_with_it(tmp_path, ending, later_options):
+    volume = Volume(tmp_path / "data").start().write("SET", "key", "old").save()
+    until(lambda: "none" not in next(volume.path.glob("era-*/core-0.watermark")).read_text(), "a watermark")
+    backup = shutil.copytree(ending(volume).path, tmp_path / "backup")
+    later = Volume(volume.path, *later_options).start().write("SET", "key", "new").write("BGREWRITEAOF")
+    until(lambda: later.info("aof_rewrite_in_progress") == "0", "the snapshot")
+    shutil.copytree(backup, later.stop().path, dirs_exist_ok=True)
+    assert value(volume) == b"old"
+
+
 def test_a_copy_whose_log_ends_before_the_last_save_needs_an_intact_dump(tmp_path):
     volume, _ = with_backup(tmp_path / "data")
     copy = Volume(volume.copy_while_writing(tmp_path / "copy"))

@@ -11,6 +11,7 @@ mod durable;
 mod fingerprints;
 mod first_start;
 mod header;
+mod origin;
 mod own_log;
 mod record;
 mod replacement;
@@ -22,6 +23,7 @@ use dht::dumps::LogMark;
 use dump_files::DumpFiles;
 use first_start::RedisFiles;
 use machine::NodeId;
+use origin::Marker;
 use own_log::OwnLog;
 use reactor::ExitError;
 use record::Record;
@@ -87,22 +89,15 @@ impl<'a> Volume<'a> {
         let has_recovered = self.has_recovered.clone();
         move || {
             has_recovered.store(true, Ordering::Relaxed);
-            data.as_deref().into_iter().for_each(copies::mark_original);
+            data.iter().for_each(|data| Marker::write(OwnLog(data), false));
         }
     }
 
     /// Records how the server has ended. A node that has found its cluster starts again instead.
     pub(crate) fn close(self, outcome: Result<(), ExitError>) -> Result<(), ExitError> {
-        if self.has_recovered.load(Ordering::Relaxed) {
-            match (self.files.data, &self.dumps) {
-                (Some(data), Some(dumps)) => {
-                    dumps.record_exit();
-                    // A backup of this run may be copied over the files in place, and must then count as a copy too.
-                    copies::mark_original(data);
-                }
-                (Some(data), None) => copies::mark_stopped(data),
-                (None, _) => {}
-            }
+        if let Some(data) = self.files.data.filter(|_| self.has_recovered.load(Ordering::Relaxed)) {
+            self.dumps.iter().for_each(|dumps| dumps.record_exit());
+            Marker::write(OwnLog(data), true);
         }
         outcome.map_err(|error| self.files.join_instead(error))
     }
@@ -110,16 +105,20 @@ impl<'a> Volume<'a> {
 
 /// Replaces the log of a used directory if that is called for. Returns the directory's record of Redis's files.
 fn review(replacement: Replacement<'_>) -> Result<Option<Record>, ExitError> {
-    let Replacement { log, settings, .. } = replacement;
+    let Replacement { log, settings, config, .. } = replacement;
     let _lock = reactor::lock_directory(log.0)?;
     replacement.finish()?;
     if !log.is_used() {
         return Ok(None);
     }
     let mut record = settings.directory().and_then(|_| Record::read(log.0));
+    let is_member =
+        config.is_cluster_member() || record.as_ref().is_some_and(|record| record.was_cluster_member);
+    let copy = Marker::of_copy(log).filter(|_| !is_member);
+    copy.iter().try_for_each(|marker| copies::separate_leftovers(marker, log))?;
     if let Some(record) = &mut record {
         restore::load_if_restored(record, replacement)?;
     }
-    copies::repair_if_short(record.as_mut(), replacement)?;
+    copy.iter().try_for_each(|marker| copies::repair_if_short(marker, record.as_mut(), replacement))?;
     Ok(record)
 }

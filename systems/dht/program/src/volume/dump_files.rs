@@ -54,7 +54,7 @@ impl DumpFiles {
     ) -> Arc<Self> {
         if record.is_some() {
             // The recovery reports any error.
-            drop(reactor::create_private_folder(directory));
+            drop(durable::create_if_missing(directory));
         }
         let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
         let log = OwnLog(&directory);
@@ -73,7 +73,7 @@ impl DumpFiles {
         files.record_start(is_append_only, config);
         if is_outdated && files.rdb_path().exists() && !config.is_cluster_member() {
             let notice = "starting from the log, which may be newer than the dump: to start from the dump instead, move era-* away";
-            logs::say(Level::Info, notice);
+            logs::say(Level::Warn, notice);
         }
         let saved_at = Header::read(&files.rdb_path())
             .second

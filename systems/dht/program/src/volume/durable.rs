@@ -22,3 +22,8 @@ pub(super) fn replace(
 pub(super) fn sync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
+
+/// Creates a private directory. An existing one keeps its permissions, because a backup job may run as another user.
+pub(super) fn create_if_missing(directory: &Path) -> io::Result<()> {
+    if directory.is_dir() { Ok(()) } else { reactor::create_private_folder(directory) }
+}

@@ -44,7 +44,7 @@ impl Fingerprints {
 
     /// Replaces the record atomically and durably.
     pub(super) fn record(&self, data: &Path) -> io::Result<()> {
-        reactor::create_private_folder(data)?;
+        durable::create_if_missing(data)?;
         durable::replace(data, RECORD, |file| {
             self.0.iter().try_for_each(|(_, text)| writeln!(file, "{text}"))
         })

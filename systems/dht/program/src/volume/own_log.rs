@@ -12,6 +12,9 @@ use std::path::{Path, PathBuf};
 pub(super) struct OwnLog<'a>(pub(super) &'a Path);
 
 impl OwnLog<'_> {
+    /// The only snapshot of an era that has data.
+    pub(super) const SNAPSHOT: &'static str = "core-0.snapshot";
+
     /// Returns the directories, oldest first.
     pub(super) fn eras(self) -> Vec<PathBuf> {
         let mut eras = sorted_entries(self.0);
@@ -19,7 +22,7 @@ impl OwnLog<'_> {
         eras
     }
 
-    fn files(self) -> impl Iterator<Item = PathBuf> {
+    pub(super) fn files(self) -> impl Iterator<Item = PathBuf> {
         self.eras().into_iter().flat_map(|era| sorted_entries(&era))
     }
 
@@ -38,8 +41,27 @@ impl OwnLog<'_> {
 
     /// Returns a checksum of the watermarks. It changes when any release that has watermarks writes to the log.
     pub(super) fn digest(self) -> u64 {
-        let watermarks = self.files().filter(|path| is_watermark(path));
-        watermarks.flat_map(fs::read).fold(0, |sum, bytes| dht::rdb::crc64(sum, &bytes))
+        self.files()
+            .filter_map(|path| Self::watermark(&path))
+            .fold(0, |sum, text| dht::rdb::crc64(sum, text.as_bytes()))
+    }
+
+    /// Returns the text of a file if it is a watermark.
+    pub(super) fn watermark(path: &Path) -> Option<String> {
+        is_watermark(path).then(|| fs::read_to_string(path).ok())?
+    }
+
+    /// Whether an era has a snapshot although the fourth field of its watermark denies that.
+    pub(super) fn has_snapshot_after_watermark(self) -> bool {
+        let snapshots = self.files().filter(|path| path.ends_with(Self::SNAPSHOT));
+        let mut watermarks = snapshots.filter_map(|path| Self::watermark(&path.with_extension("watermark")));
+        watermarks.any(|text| text.split(' ').nth(3) == Some("0"))
+    }
+
+    /// Returns the name for an era of one core that follows all others.
+    pub(super) fn next_era_name(self) -> String {
+        let number = |era: &PathBuf| era.file_name()?.to_str()?.split('-').nth(1)?.parse::<u32>().ok();
+        format!("era-{:04}-of-1", self.eras().iter().filter_map(number).fold(1, u32::max).saturating_add(1))
     }
 
     /// Passes each snapshot part and record to `take`. Returns where the readable data end, and the error that follows them.

@@ -57,7 +57,7 @@ impl Replacement<'_> {
                     written = snapshot.write(part);
                 }
             });
-            written.and_then(|()| snapshot.commit_for_good())
+            written.and_then(|()| snapshot.commit())
         })
     }
 
@@ -73,8 +73,12 @@ impl Replacement<'_> {
         let unfinished = self.log.0.join(UNFINISHED);
         let snapshot = self.begin()?.ok_or_else(|| self.failure(&io::ErrorKind::DirectoryNotEmpty.into()))?;
         let result = write(snapshot).inspect_err(|_| drop(fs::remove_dir_all(&unfinished)))?;
+        // The numbers go on, because a backup that rsync updates without `--delete` still has the old eras.
+        let era = unfinished.join(self.log.next_era_name());
         record
             .map_or(Ok(()), |record| record.write(&unfinished))
+            .and_then(|()| OwnLog(&unfinished).eras().iter().try_for_each(|first| fs::rename(first, &era)))
+            .and_then(|()| durable::sync(&unfinished))
             .and_then(|()| fs::rename(&unfinished, self.log.0.join(COMMITTED)))
             .map_err(|error| self.failure(&error))?;
         self.finish().map(|()| result)

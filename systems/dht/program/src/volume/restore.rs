@@ -29,7 +29,10 @@ pub(super) fn load_if_restored(record: &mut Record, replacement: Replacement<'_>
         } else if loads_snapshot {
             warn(file, "`appendonly` is off");
         } else {
-            warn(file, "`appendonly yes` makes Redis ignore it too");
+            warn(
+                file,
+                "`appendonly yes` makes Redis ignore it too: to load it, move era-* and any append-only files away",
+            );
         }
     }
     Ok(())

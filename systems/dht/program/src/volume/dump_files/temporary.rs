@@ -24,12 +24,10 @@ impl Temporary {
 
     /// Creates the file with the permissions of `model`, if that exists.
     pub(super) fn create(path: PathBuf, model: &Path) -> io::Result<Self> {
-        let file = File::options()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(&path)
-            .map_err(|error| io::Error::other(format!("the file cannot be created: {error}")))?;
+        let file =
+            File::options().create(true).truncate(false).write(true).open(&path).map_err(|error| {
+                io::Error::other(format!("{} cannot be created: {error}", path.display()))
+            })?;
         // Servers without persistence do not lock their directory, and may share it.
         if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) || !is_at(&file, &path) {
             return Err(io::Error::other("another server is writing a dump with the same name"));
