@@ -196,6 +196,16 @@ def test_the_working_directory_replaces_a_missing_temporary_directory(server, tm
     check_export(server.resp, "TMPDIR", env=variables, cwd="/proc")
 
 
+def test_an_export_writes_nothing_to_the_disk_of_its_source(tmp_path):
+    with Redis(dir=tmp_path, repl_diskless_sync="no") as redis:
+        fill(redis.resp)
+        check_export(redis.resp, "repl-diskless-sync")
+    assert not list(tmp_path.iterdir())
+    with Server("--data", tmp_path, "--log-segment", "256kb") as server:
+        fill(server.resp)
+        check_export(server.resp, "TMPDIR", env=os.environ | {"TMPDIR": str(tmp_path / "missing")}, cwd=tmp_path)
+
+
 def test_a_key_of_another_type_is_reported(redis_8_8):
     with Redis(redis_8_8, repl_diskless_sync_delay=0) as redis:
         fill(redis.resp)

@@ -485,7 +485,8 @@ impl Clients {
         }
         let now = cx.now();
         let idle = self.sessions.conns(|session| {
-            let is_idle = !session.awaits_replies() && session.waiting.is_empty();
+            let is_idle =
+                !session.awaits_replies() && session.waiting.is_empty() && !self.is_held_up(session);
             is_idle
                 && !session.peer.is_node()
                 && !session.is_subscribed()

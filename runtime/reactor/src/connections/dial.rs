@@ -126,7 +126,9 @@ impl<M> CoreContext<M> {
             self.runtime_timers
                 .set(RuntimeTimer::Connection(id), at.min(self.now.at + by.since(self.now.at) / 2));
         }
-        if self.start_lookup(Requester::Dial(id, from, by), host, port).is_err() {
+        if self.start_lookup(Requester::Dial(id, from, by), host, port).is_err()
+            && self.connections.usable(id).is_some_and(|conn| conn.race.is_none())
+        {
             self.disconnect(id, DisconnectReason::Exhausted);
         }
     }

@@ -14,6 +14,10 @@ use std::time::Duration;
 
 /// How long a dial waits for the resolver before it uses the last addresses. A resolver gives up only after many seconds.
 const PATIENCE: Duration = Duration::from_millis(200);
+/// A name that the resolver has denied for this long loses its addresses, because another server may take them over.
+const ABSENCE_MAX: Duration = Duration::from_secs(60);
+/// The text of glibc for `EAI_NONAME`. The standard library exposes no code for it.
+const NO_SUCH_NAME: &str = "Name or service not known";
 /// Beyond this number, each new name replaces another one.
 const HOSTS_MAX: usize = 4096;
 
@@ -22,6 +26,22 @@ struct Host {
     addresses: Vec<SocketAddr>,
     /// The start of the first lookup since the resolver last returned.
     unanswered_since: Option<Instant>,
+    /// The first denial of the name since it was last resolved.
+    absent_since: Option<Instant>,
+}
+
+impl Host {
+    fn on_answer(&mut self, found: &io::Result<Vec<SocketAddr>>, now: Instant) {
+        self.unanswered_since = None;
+        if let Ok(addresses) = found {
+            self.addresses.clone_from(addresses);
+            self.absent_since = None;
+        } else if found.as_ref().is_err_and(|error| error.to_string().ends_with(NO_SUCH_NAME))
+            && now.since(*self.absent_since.get_or_insert(now)) >= ABSENCE_MAX
+        {
+            self.addresses.clear();
+        }
+    }
 }
 
 fn hosts() -> MutexGuard<'static, BTreeMap<Box<str>, Host>> {
@@ -56,10 +76,25 @@ pub(super) fn look_up(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     }
     let found = (name, port).to_socket_addrs().map(Vec::from_iter);
     if let Some(host) = hosts().get_mut(name) {
-        host.unanswered_since = None;
-        if let Ok(addresses) = &found {
-            host.addresses.clone_from(addresses);
-        }
+        host.on_answer(&found, clock::instant());
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_outlast_a_failing_resolver_but_not_their_name() {
+        for (error, expected) in [("Temporary failure in name resolution", [1, 1]), (NO_SUCH_NAME, [1, 0])] {
+            let mut host = Host::default();
+            host.on_answer(&Ok(vec![([127, 0, 0, 1], 1).into()]), Instant::ZERO);
+            let counts = [1, 2].map(|periods| {
+                host.on_answer(&Err(io::Error::other(error)), Instant::ZERO + ABSENCE_MAX * periods);
+                host.addresses.len()
+            });
+            assert_eq!(counts, expected, "{error}");
+        }
+    }
 }

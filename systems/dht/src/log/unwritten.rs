@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 #[derive(Debug, Default)]
 pub(super) struct Unwritten {
-    /// The core and the number of each batch that has arrived since the last `write`.
+    /// For each core, the number of its last batch that has arrived since the last `write`.
     arrived: Vec<(CoreId, u64)>,
     /// The earlier batches, each with a position after its effects.
     waiting: VecDeque<(LogPosition, CoreId, u64)>,
@@ -14,6 +14,7 @@ pub(super) struct Unwritten {
 
 impl Unwritten {
     pub(super) fn add(&mut self, core: CoreId, batch: u64) {
+        self.arrived.retain(|(other, _)| *other != core);
         self.arrived.push((core, batch));
     }
 

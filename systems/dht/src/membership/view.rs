@@ -126,6 +126,12 @@ impl View {
         self.voters().filter(|voter| voter.is_reachable).count()
     }
 
+    /// Whether so many disks are full that no majority can store a write.
+    pub(crate) fn lacks_disk_space(&self) -> bool {
+        let full = self.voters().filter(|voter| voter.is_disk_full).count();
+        full > 0 && self.voters().count() - full < self.majority()
+    }
+
     pub(crate) fn majority(&self) -> usize {
         self.voters().count() / 2 + 1
     }

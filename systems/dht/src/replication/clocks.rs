@@ -28,8 +28,10 @@ pub(super) fn errors(offsets: Vec<Option<i64>>) -> impl Iterator<Item = Option<i
     let mut known: Vec<i64> = offsets.iter().copied().flatten().collect();
     known.sort_unstable();
     offsets.into_iter().map(move |offset| {
-        // If there are two medians, this node's own clock decides.
-        let error = offset? - 0.clamp(known[(known.len() - 1) / 2], known[known.len() / 2]);
+        let offset = offset?;
+        // If two medians disagree, either side may be wrong, so both are reported.
+        let medians = [known[(known.len() - 1) / 2], known[known.len() / 2]];
+        let error = medians.into_iter().map(|median| offset - median).max_by_key(|error| error.abs())?;
         (error.abs() >= ERROR_SECONDS_MIN).then_some(error)
     })
 }

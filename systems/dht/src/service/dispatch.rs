@@ -188,7 +188,9 @@ impl DhtCore {
         }
         self.engine.following.check_replica_allows(command)?;
         // As in Redis, PING fails together with the writes, because health checks rely on it.
-        if let Some(error) = self.engine.log.disk_error().filter(|_| command.name == "ping") {
+        if command.name == "ping"
+            && let Some(error) = super::health::disk_error(&self.engine)
+        {
             return Err(error.into());
         }
         if !command.has(ALLOW_BUSY) {

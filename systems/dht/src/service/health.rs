@@ -5,12 +5,18 @@ use crate::execution::engine::Engine;
 use crate::stats::metrics_server::Probe;
 use dht_data::protocol::errors::StorageError;
 
+/// Returns the error that writes get, if its cause is a disk. A follower passes on the error of its leader.
+pub(super) fn disk_error(engine: &Engine) -> Option<StorageError> {
+    let lacks_space = engine.role.optional_view().is_some_and(|view| view.lacks_disk_space());
+    engine.log.disk_error().or(lacks_space.then_some(StorageError::DiskFull))
+}
+
 /// Returns the reason for which `/healthz`, `/healthz/leader` or `/readyz` fails.
 pub(super) fn problem(probe: Probe, shutdown: Shutdown, engine: &Engine) -> Option<String> {
     if !shutdown.is_running() {
         return Some("draining".to_owned());
     }
-    match engine.log.disk_error() {
+    match disk_error(engine) {
         Some(StorageError::DiskFailed) => return Some("the disk has failed: restart the server".to_owned()),
         // A restart would make no room, so the other probes pass.
         Some(_) if probe == Probe::IsReady => {

@@ -8,11 +8,12 @@ use super::output::{LeftOut, Output};
 use super::{leader, rdb, shards, source};
 use crate::exchange::connection::{Access, Connection};
 use crate::exchange::window::Window;
+use dht::export::Reply;
 use dht::import::{Loaded, Loader, Piece, RdbReader, RdbRecord, ReadError};
 use machine::WallTime;
 use reactor::ExitError;
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, Write};
 use std::ops::Range;
 
 pub(super) struct Snapshot {
@@ -34,8 +35,14 @@ struct Section {
 impl Snapshot {
     pub(super) fn download(mut server: Connection, access: &Access<'_>) -> Result<Self, DownloadError> {
         let now_ms = server.call(&[b"TIME"], source::time)?.map_err(DownloadError::other)?;
-        // A minimal container has no directory for temporary files.
-        let mut file = tempfile::tempfile().or_else(|error| tempfile::tempfile_in(".").map_err(|_| error))?;
+        // A failed save would stop the writes of that Redis, and a successful one would leave a dump for a cache to load.
+        let is_no = |reply: &Reply<'_>| matches!(reply, Reply::Array(words) if words.iter().any(|word| matches!(word, Reply::Bulk(b"no"))));
+        if server.call(&[b"CONFIG", b"GET", b"repl-diskless-sync"], is_no)? {
+            return Err(DownloadError::other(
+                "the server would overwrite its dump.rdb, because repl-diskless-sync is off",
+            ));
+        }
+        let mut file = temporary_file()?;
         let mut lengths = Vec::new();
         let mut copy = |mut node| rdb::copy(&mut node, &mut file).map(|length| lengths.push(length));
         match server.shard_map()? {
@@ -96,6 +103,14 @@ impl Snapshot {
         }
         Ok(left_out)
     }
+}
+
+/// A minimal container has no directory for temporary files. The working directory then serves, unless a server's log needs its space.
+fn temporary_file() -> io::Result<File> {
+    tempfile::tempfile().or_else(|error| match reactor::FirstSnapshot::is_used(".".as_ref()) {
+        Ok(false) => tempfile::tempfile_in(".").map_err(|_| error),
+        Ok(true) | Err(_) => Err(error),
+    })
 }
 
 fn write_key(
