@@ -24,12 +24,14 @@ from common.serving import serving
 
 FULL, READER = "full-token", "read-token"
 FAILURES_MAX = 5
+# Only the last of these wrong tokens reaches the limit, because a repeated token counts once.
+GUESSES = ["stale-token"] * FAILURES_MAX + [f"wrong-token-{number}" for number in range(1, FAILURES_MAX)]
 
 
 @contextmanager
 def token_files():
     with tempfile.TemporaryDirectory() as folder:
-        for name, token in [("full", FULL), ("readers", READER), ("stale", "stale-token")]:
+        for name, token in [("full", FULL), ("readers", READER), *zip(GUESSES, GUESSES)]:
             Path(folder, name).touch(0o600)
             Path(folder, name).write_text(token)
         yield folder
@@ -63,13 +65,13 @@ def check(at, reads, forbidden):
         statuses = [ask(at, request, token).status for token in [None, READER]]
         assert statuses == [401, 403], (request, statuses)
     other = "127.0.0.9"
-    for _ in range(FAILURES_MAX):
-        assert ask(at, "GET /", "wrong", other).status == 401
+    for guess in GUESSES:
+        assert ask(at, "GET /", guess, other).status == 401
     refused = ask(at, "GET /", FULL, other)
     assert (refused.status, refused.getheader("Retry-After")) == (429, "60")
     assert ask(at, "GET /healthz", source=other).status in (200, 503)
     lines = ask(at, "GET /metrics", READER).text.splitlines()
-    for name, count in [("web_logins_failed_total", FAILURES_MAX), ("web_logins_locked_out_total", 1)]:
+    for name, count in [("web_logins_failed_total", len(GUESSES)), ("web_logins_locked_out_total", 1)]:
         assert sum(int(line.split()[-1]) for line in lines if line.startswith(name)) == count, name
 
 
@@ -128,24 +130,24 @@ def test_faas_hides_environment_output_and_error_messages():
 
 def test_faas_workers():
     with running("faas serve --store memory --mode pull") as keys, token_files() as folder:
-        for file in ["readers", *["stale"] * FAILURES_MAX, "full"]:
+        for file in ["readers", *GUESSES, "full"]:
             worker = Process([FAAS, "worker", "--auth-file", file, "1", f"tcp://{keys['dispatch']}"], cwd=folder)
             until(lambda worker=worker: "refuses this worker" in worker.logged(), "a refusal")
             stop(worker)
-        assert "too many wrong tokens" in worker.logged()
+            assert ("too many wrong tokens" in worker.logged()) == (file == "full")
 
 
 def test_scheduler():
     with running("scheduler up --workers 1") as keys:
         check(address(keys["client"]), ["/api/v1/jobs"], ["POST /api/v1/jobs", "POST /send_payload"])
         check(addresses(keys["nodes"])[0], ["/api/v1/nodes"], ["POST /api/v1/jobs", "GET /stop"])
-        # If a local script sends a stale token, the nodes lock out 127.0.0.1. The process that serves the web page also
+        # If a local script sends wrong tokens, the nodes lock out 127.0.0.1. The process that serves the web page also
         # connects to the nodes from that address, but must keep working for clients at other addresses. That process
         # keeps its own count of failed logins.
         page = address(keys["client"])
         for at in [*addresses(keys["nodes"]), address(keys["log"]), page]:
-            statuses = [ask(at, "GET /api/v1/jobs", "stale").status for _ in range(FAILURES_MAX + 1)]
-            assert statuses == [401] * FAILURES_MAX + [429], (at, statuses)
+            statuses = [ask(at, "GET /api/v1/jobs", token).status for token in [*GUESSES, FULL]]
+            assert statuses == [401] * len(GUESSES) + [429], (at, statuses)
         assert ask(page, "GET /api/v1/jobs", FULL, "127.0.0.8").status == 200
 
 

@@ -79,13 +79,26 @@ def test_the_other_ports_obey_the_rules():
         assert b"user=app" in admin("CLIENT LIST") and admin("CLIENT KILL USER app") == 1
 
 
+def test_a_repeated_wrong_password_counts_once_on_all_ports():
+    with Server("--max-failed-logins", "3", "--spread", "always") as server:
+        ask(server.resp, "ACL", "SETUSER", "ann", "on", ">apples")
+        for core in server.cores * 3:
+            assert ask(core, "AUTH", "ann", "old").startswith(b"WRONGPASS")
+            assert ask(core, "HELLO", 3, "AUTH", "ann", "older").startswith(b"WRONGPASS")
+            assert b"too many" not in FramedClient(server.frame).ask(b"auth ann:old")
+            assert ask(core, "AUTH", "ann", "apples") == b"OK"
+        FramedClient(server.frame).ask(b"auth ann:guess")
+        for core in server.cores:
+            assert b"too many failed logins" in ask(core, "AUTH", "ann", "apples")
+
+
 def test_failed_logins_lock_out_only_one_user_on_all_ports():
     with Server("--max-failed-logins", "3", "--metrics-port", "0") as server, Client(server.resp) as admin:
         admin("ACL SETUSER ann on >apples +ping")
         admin("ACL SETUSER bob on >berries")
         ann = Client(server.resp, "ann apples")
-        for core in (server.cores * 3)[:3]:
-            assert ask(core, "AUTH", "ann", "wrong").startswith(b"WRONGPASS")
+        for number, core in enumerate((server.cores * 3)[:3]):
+            assert ask(core, "AUTH", "ann", f"wrong {number}").startswith(b"WRONGPASS")
         for core in server.cores:
             assert b"too many failed logins" in ask(core, "HELLO", 3, "AUTH", "ann", "apples")
         assert b"too many failed logins" in FramedClient(server.frame).ask(b"auth ann:apples")

@@ -7,6 +7,7 @@
 use crate::failed_logins::{FailedLogins, login_network};
 use crate::tokens::Tokens;
 use machine::{Instant, Metrics};
+use sha2::{Digest as _, Sha256};
 use std::net::IpAddr;
 use wire::advice::option_or_api;
 
@@ -95,8 +96,8 @@ impl Logins {
             Login::ReadOnly
         } else {
             self.failed += 1;
-            if let Some(client) = client {
-                self.by_client.record(client, now);
+            if let Some((client, field)) = client.zip(field) {
+                self.by_client.record_guess(client, Sha256::digest(field).into(), now);
             }
             Login::Anonymous
         }
@@ -130,8 +131,9 @@ mod tests {
         };
         let start = Instant::ZERO;
         assert_eq!(check("wrong", "2001:db8::1", start), Login::Anonymous);
-        assert_eq!(check("right", "2001:db8::1", start), Login::Full);
         assert_eq!(check("wrong", "2001:db8::2", start), Login::Anonymous);
+        assert_eq!(check("right", "2001:db8::1", start), Login::Full);
+        assert_eq!(check("other", "2001:db8::2", start), Login::Anonymous);
         for network in 0..2 * SOURCES_MAX {
             check("wrong", &format!("2001:db8:1:{network:x}::1"), start);
         }

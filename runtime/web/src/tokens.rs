@@ -45,7 +45,7 @@ impl Tokens {
         Self { readers, ..self }
     }
 
-    /// Sets how many wrong tokens one client address may send to one core within a minute. At the limit, that core
+    /// Sets how many distinct wrong tokens one client address may send to one core within a minute. At the limit, that core
     /// refuses all tokens from the address until the minute has passed. The default, 0, means no limit.
     #[must_use]
     pub fn with_failed_logins_max(self, failed_logins_max: u32) -> Self {

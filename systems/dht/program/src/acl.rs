@@ -33,7 +33,7 @@ pub(super) struct AclOptions {
     #[arg(long, env = "RINGWISE_ACLLOG_MAX_LEN", default_value_t = Settings::default().acl_log_max, value_name = "COUNT",
           value_parser = value_parser!(u32).range(..=i64::from(Settings::ACL_LOG_MAX)))]
     acllog_max_len: u32,
-    /// Maximum failed logins per minute for each combination of user and address. At the limit, that address cannot log in
+    /// Maximum distinct wrong passwords per minute for each combination of user and address. At the limit, that address cannot log in
     /// as that user for the rest of the minute. The limit also applies to wrong tokens on the status page; 0 for no limit
     #[arg(long, env = "RINGWISE_MAX_FAILED_LOGINS", default_value_t = Settings::default().failed_logins_max, value_name = "COUNT")]
     max_failed_logins: u32,

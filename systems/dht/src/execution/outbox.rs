@@ -16,6 +16,7 @@ use crate::shard_map::topology::Topology;
 use crate::stats::Stats;
 use dht_data::acl::denial::Denial;
 use dht_data::acl::log::AclLogEntry;
+use dht_data::acl::user::PasswordHash;
 use dht_data::commands::server_command::SnapshotRequest;
 use dht_data::keyspace::common::{Common, Source};
 use dht_data::keyspace::directory::TopicChange;
@@ -159,7 +160,7 @@ pub(crate) enum ReplicaOfEvent {
 /// A message between cores about denied access.
 #[derive(Debug)]
 pub(crate) enum AclEvent {
-    FailedLogin(LoginSource),
+    FailedLogin(LoginSource, PasswordHash),
     /// A script has called a forbidden command. The script's client is connected to the receiving core.
     DeniedInScript(ConnId, Denial),
     /// A new entry, sent to the core that keeps the ACL LOG.
@@ -263,7 +264,7 @@ impl Shipment {
                 Self::Acl(event) => match &**event {
                     AclEvent::Log(entry) => entry.bytes(),
                     AclEvent::DeniedInScript(_, denial) => denial.object.len(),
-                    AclEvent::FailedLogin(_) => 0,
+                    AclEvent::FailedLogin(..) => 0,
                 },
                 Self::Topic(change) => change.name.len(),
                 Self::WaitEnded(waiter) => waiter.request.len(),

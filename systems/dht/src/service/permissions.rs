@@ -81,9 +81,9 @@ impl Permissions<'_> {
             session.is_closing |= was_anonymous && session.has_forbidden_subscription();
             return Ok(());
         }
-        self.state.failed_logins.record(source, cx.now());
+        self.state.failed_logins.record_guess(source, password.0, cx.now());
         for core in self.node.shard.other_cores() {
-            self.outbox.send_acl_event(core, AclEvent::FailedLogin(source));
+            self.outbox.send_acl_event(core, AclEvent::FailedLogin(source, password));
         }
         self.deny(session, Denial::new(Reason::Auth, command.as_bytes(), name), cx);
         Err(WRONGPASS.into())
@@ -137,7 +137,9 @@ impl Permissions<'_> {
 
     pub(super) fn on_event(&mut self, event: AclEvent, cx: &impl DhtContext) {
         match event {
-            AclEvent::FailedLogin(source) => self.state.failed_logins.record(source, cx.now()),
+            AclEvent::FailedLogin(source, password) => {
+                self.state.failed_logins.record_guess(source, password.0, cx.now())
+            }
             AclEvent::Log(entry) => self.state.log.add(entry, self.node.settings.acl_log_max as usize),
             AclEvent::DeniedInScript(conn, denial) => {
                 let client =
