@@ -1,6 +1,7 @@
 """Tests dht as a replica of the installed redis-server: roles, resyncs, errors, crashes, and a three-node cluster."""
 
 import contextlib
+import re
 import socket
 import time
 import urllib.request
@@ -8,8 +9,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import requests
 from support.certificates import Authority
 from support.ports import claim
+from support.processes import Process
 from support.programs import DHT
 from support.redis_server import Redis
 from support.resp import Wire, decoded
@@ -167,6 +170,61 @@ def test_wrong_primary_or_password_destroys_nothing() -> None:
             assert promote(dht.resp) == b"OK" and ask(dht.resp, "GETSET", "own", 1) == b"1"
         ask(dht.resp, "CONFIG", "SET", "masterauth", "secret")
         follow(dht.resp, redis.resp)
+
+
+def status_of(server: Server, path: str) -> int:
+    return requests.get(f"http://{server.keys['metrics']}{path}", timeout=WAIT_SECONDS_MAX).status_code
+
+
+@pytest.mark.parametrize(("password", "masterauth"), [("", ""), ("a", "a"), ("a", "b"), ("a", ""), ("", "a")])
+def test_setting_that_names_a_dht_ends_the_server(password: str, masterauth: str) -> None:
+    with Server(*(["--requirepass", password] if password else [])) as other:
+        replica = Process([DHT, "serve", "--port", 0, "--replicaof", *other.resp, "--masterauth", masterauth])
+        assert replica.wait(WAIT_SECONDS_MAX) == 2 and "--join" in replica.logged()
+
+
+@pytest.mark.parametrize("spread", ["auto", "always"])
+def test_dht_that_starts_later_is_refused_and_the_data_stay_usable(tmp_path: Path, spread: str) -> None:
+    options = ["--data", tmp_path, "--log-segment", "64kb", "--spread", spread]
+    with Server(*options) as dht:
+        ask(dht.resp, "SET", "own", 1)
+    port = claim()
+    replica = Server(*options, "--replicaof", "127.0.0.1", port).start()
+    await_error(replica.resp, "refuses")
+    assert status_of(replica, "/readyz") == 503
+    with Server("--frame-port=0", "--metrics-port=0", "--core-port=0", port=port):
+        assert replica.process.wait(WAIT_SECONDS_MAX) == 2 and "--join" in replica.log()
+    with Server(*options) as dht:
+        assert ask(dht.resp, "INCR", "own") == 2
+
+
+def await_refusal(address: Address, *request: object) -> None:
+    until(lambda: re.search("MASTERDOWN .*--join", str(ask(address, *request))), f"the refusal of {request}")
+
+
+@pytest.mark.parametrize("spread", ["auto", "always"])
+def test_command_that_names_a_dht_fails_reads_and_health_checks(node: Durable, spread: str) -> None:
+    with Server() as other, primary() as redis:
+        assert ask(node.restart("--spread", spread), "REPLICAOF", *other.resp) == b"OK"
+        for _ in range(2):
+            for core in node.cores:
+                await_refusal(core, "PING")
+            for request in ["GET a", "GET b", "DBSIZE", "SET a 1", "EVAL return(1) 0"]:
+                await_refusal(node.resp, *request.split())
+            assert status_of(node, "/healthz") == status_of(node, "/readyz") == 503
+            node.restart("--spread", spread)
+        await_refusal(node.resp, "PING")
+        follow(node.resp, redis.resp)
+        assert ask(node.resp, "PING") == b"PONG" and status_of(node, "/readyz") == 200
+
+
+def test_cluster_that_names_a_dht_refuses_reads_until_its_promotion() -> None:
+    with Server() as other, Cluster(DHT, *STABLE_ELECTIONS) as cluster:
+        cluster.add(1, None, "--replicaof", *other.resp)
+        await_refusal(cluster.addresses[1], "GET", "k")
+        cluster.add(2, 1)
+        await_refusal(cluster.addresses[2], "GET", "k")
+        assert promote(cluster.addresses[2]) == ask(cluster.addresses[2], "SET", "k", "v") == b"OK"
 
 
 def test_change_that_cannot_be_applied_stops_replication() -> None:

@@ -95,6 +95,8 @@ pub use node_config::Host;
 pub use node_config::container_memory::{SMALL_MEMORY_MAX, cores_that_fit};
 pub use node_config::replication::Replication;
 #[doc(hidden)]
+pub use replicaof::PRIMARY_IS_DHT;
+#[doc(hidden)]
 pub use replication::exit::TO_JOIN_AGAIN;
 pub use service::{Dht, DhtWithSettings};
 

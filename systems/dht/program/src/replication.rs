@@ -190,10 +190,11 @@ fn read_key(option: &str, path: &Path) -> Result<Key, ExitError> {
     Ok(key)
 }
 
-/// Changes the exit status to 2 if the error means that the node cannot be a cluster member with its current data directory. A restart
-/// would not help, and status 2 stops systemd from restarting the node.
+/// Changes the exit status to 2 if the error means that the node cannot be a cluster member with its current data directory, or cannot
+/// follow its primary. A restart would not help, and status 2 stops systemd from restarting the node.
 pub(super) fn exit_error(error: ExitError) -> ExitError {
-    if error.sentence.ends_with(dht::TO_JOIN_AGAIN) { ExitError::misuse(error.sentence) } else { error }
+    let is_misuse = [dht::TO_JOIN_AGAIN, dht::PRIMARY_IS_DHT].iter().any(|end| error.sentence.ends_with(end));
+    if is_misuse { ExitError::misuse(error.sentence) } else { error }
 }
 
 fn is_on_this_machine(address: &Address) -> bool {

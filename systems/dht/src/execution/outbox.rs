@@ -155,6 +155,8 @@ pub(crate) enum ReplicaOfEvent {
     /// Core 0 has handled the configuration's `replicaof` setting: it has either stored that primary with the data or decided to ignore the
     /// setting.
     Started,
+    /// Core 0 has found that the primary is a dht, or that this no longer holds.
+    PrimaryIsDht(bool),
 }
 
 /// A message between cores about denied access.

@@ -2,7 +2,7 @@
 //! timeouts and its back-pressure.
 
 use super::batch::Work;
-use super::decoder::{Decoder, Fault, Step};
+use super::decoder::{Decoder, Fault, PROBE, Step};
 use crate::message::DhtContext;
 use crate::stats::replicaof::{LinkCounters, LinkState, ReplicaOfStatus};
 use crate::timer::Timer;
@@ -36,6 +36,7 @@ pub(crate) struct Node<'a> {
     pub(crate) settings: &'a ReplicaOf,
     pub(crate) journal: &'a Journal,
     pub(crate) tls_port: Option<u16>,
+    pub(crate) is_replicated: bool,
     pub(crate) has_other_shards: bool,
 }
 
@@ -70,10 +71,18 @@ struct Applied {
 }
 
 impl Link {
-    pub(super) fn dial(primary: &Primary, node: &Node<'_>, cx: &mut impl DhtContext) -> Self {
+    pub(super) fn dial(
+        primary: &Primary,
+        has_probe: bool,
+        node: &Node<'_>,
+        cx: &mut impl DhtContext,
+    ) -> Self {
         let ReplicaOf { user, password, uses_tls, .. } = node.settings;
         let tls = uses_tls.then(|| Tls { server_name: primary.host.as_str().into() });
         let conn = cx.dial(Dial { to: primary.address(), from: None, tls, by: cx.now() + DIAL_TIMEOUT });
+        if has_probe {
+            send(conn, &[PROBE], cx);
+        }
         match (user.as_bytes(), &password[..]) {
             (_, []) => send(conn, &[b"PING"], cx),
             ([], password) => send(conn, &[b"AUTH", password], cx),
@@ -91,7 +100,7 @@ impl Link {
         cx.set_timer(Timer::PrimaryLink.id(), HEARTBEAT_INTERVAL);
         Self {
             conn,
-            decoder: Decoder::new(options.len(), node.upstream.position().cloned()),
+            decoder: Decoder::new(has_probe, options.len(), node.upstream.position().cloned()),
             state: LinkState::Handshake,
             ended: None,
             drain_deadline: None,

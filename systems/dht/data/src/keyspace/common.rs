@@ -43,7 +43,12 @@ impl Common {
     /// every batch.
     pub fn differs_for_clients(&self, other: &Self) -> bool {
         let role = |Self { upstream, .. }: &Self| {
-            (upstream.primary.clone(), upstream.is_set_by_command, upstream.is_loading())
+            (
+                upstream.primary.clone(),
+                upstream.is_set_by_command,
+                upstream.is_loading(),
+                upstream.awaits_copy(),
+            )
         };
         !Arc::ptr_eq(&self.users, &other.users)
             || self.has_shared_users != other.has_shared_users

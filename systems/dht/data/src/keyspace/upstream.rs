@@ -53,6 +53,10 @@ impl Upstream {
         self.contents == Contents::Partial
     }
 
+    pub fn awaits_copy(&self) -> bool {
+        self.primary.is_some() && matches!(self.contents, Contents::Own | Contents::Partial)
+    }
+
     /// Records that a write which the primary sent could not be applied.
     pub fn mark_outdated(&mut self) {
         if self.position().is_some() {

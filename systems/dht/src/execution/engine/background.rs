@@ -110,10 +110,13 @@ impl Engine {
             settings: &self.settings.current().settings.replica_of,
             journal: &self.data.journal,
             tls_port,
+            is_replicated: self.role.is_replicated(),
             has_other_shards: self.role.topology().is_some_and(|topology| topology.has_several_shards()),
         };
         let raft = self.role.replicated_mut();
-        if let Some(batch) = self.following.advance(&node, log_batch, self.log.state, raft, is_running, cx) {
+        let batch = self.following.advance(&node, log_batch, self.log.state, raft, is_running, cx);
+        self.following.announce_primary(&mut self.outbox);
+        if let Some(batch) = batch {
             self.collect_stores(Purpose::PrimaryBatch(batch));
         }
         // If the log refuses writes, the waiting answers become errors. A replicated node closes the connection instead, because the change
