@@ -154,17 +154,28 @@ pub fn random<const N: usize>() -> io::Result<[u8; N]> {
 
 /// Runs a program: parses the command line, calls `act`, and exits with its status.
 pub fn run<T: Parser>(name: &'static str, act: impl FnOnce(T) -> Result<(), ExitError>) -> ! {
-    run_edited(name, |_, _| {}, act)
+    run_servers(name, |_| false, act)
 }
 
-/// Like [`run`], but lets `edit` change the command line before it is parsed.
+/// Like [`run`], but SIGHUP does not end the commands for which `is_server` returns true, even during their start-up.
+pub fn run_servers<T: Parser>(
+    name: &'static str,
+    is_server: fn(&T) -> bool,
+    act: impl FnOnce(T) -> Result<(), ExitError>,
+) -> ! {
+    run_edited(name, |_, _| {}, is_server, act)
+}
+
+/// Like [`run_servers`], but lets `edit` change the command line before it is parsed.
 pub fn run_edited<T: Parser>(
     name: &'static str,
     edit: fn(&Command, &mut Vec<OsString>),
+    is_server: fn(&T) -> bool,
     act: impl FnOnce(T) -> Result<(), ExitError>,
 ) -> ! {
     fatal::install(name);
     reactor::fork_if_init().unwrap_or_else(|why| fatal::exit(why));
+    let was_hangup_blocked = reactor::set_hangup_blocked(true);
     wire::advice::name_options();
     reactor::keep_work_priority();
     let command = command::<T>();
@@ -174,7 +185,10 @@ pub fn run_edited<T: Parser>(
     drop(command);
     let result = match answer {
         Some(written) => written.map_err(|error| ExitError::misuse(format!("manual: {error}"))),
-        None => parse_or_exit::<T>(&words).and_then(|args| act(args).map_err(with_line::<T>)),
+        None => parse_or_exit::<T>(&words).and_then(|args| {
+            reactor::set_hangup_blocked(was_hangup_blocked || is_server(&args));
+            act(args).map_err(with_line::<T>)
+        }),
     };
     match result {
         Ok(()) => std::process::exit(0),

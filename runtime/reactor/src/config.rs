@@ -2,7 +2,7 @@
 
 use crate::cluster::ClusterConfig;
 use crate::hot_upgrade::UpgradeHandover;
-use crate::lifecycle::fatal::ExitError;
+use crate::lifecycle::fatal::{self, ExitError};
 use crate::limits::Limits;
 use crate::listeners::ListenAddresses;
 use crate::metrics::collector::MetricsCollector;
@@ -48,7 +48,7 @@ pub struct RuntimeConfig<C> {
     /// lost, so enable this only for services that implement `on_upgrade`.
     pub hot_upgrade: bool,
     /// Reloads the configuration on SIGHUP or at a service's request. If this is `None` and the program has no TLS
-    /// certificates to reload, SIGHUP terminates the program.
+    /// certificates to reload, SIGHUP has no effect.
     pub reload: Option<ReloadFn<C>>,
     /// The cluster configuration, or `None` if the service runs on a single node.
     pub cluster: Option<ClusterConfig>,
@@ -125,7 +125,7 @@ impl<C> RuntimeConfig<C> {
             must_complete: false,
             spin: Duration::ZERO,
             stall_threshold: STALL_THRESHOLD,
-            warn: |sentence| eprintln!("{sentence}"),
+            warn: fatal::print_line,
             on_ready: Box::new(|| {}),
             metrics: MetricsCollector::default(),
             metrics_hook: None,

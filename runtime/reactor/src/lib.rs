@@ -75,6 +75,8 @@ pub use files::create_private_folder;
 pub use hot_upgrade::{PROTOCOL, UpgradeHandover};
 pub use lifecycle::fatal::{self, ExitError};
 #[doc(hidden)]
+pub use lifecycle::hangup::{end_on_hangup, set_hangup_blocked};
+#[doc(hidden)]
 pub use lifecycle::init::{fork_if_init, was_started_as_init};
 #[doc(hidden)]
 pub use lifecycle::postponement::postpone_exit;

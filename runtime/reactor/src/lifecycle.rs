@@ -4,6 +4,7 @@
 pub(crate) mod commands;
 mod core_commands;
 pub mod fatal;
+pub(crate) mod hangup;
 pub(crate) mod init;
 pub(crate) mod main_thread;
 pub(crate) mod postponement;

@@ -18,10 +18,10 @@ use crate::hot_upgrade::UpgradeHandover;
 use crate::io_uring::ReceiveBuffers;
 use crate::lifecycle::CoreLifecycle;
 use crate::lifecycle::commands::{CoreReport, EndReport};
-use crate::lifecycle::fatal::{ExitError, STATUS_BUG};
+use crate::lifecycle::fatal::{self, ExitError, STATUS_BUG};
 use crate::lifecycle::main_thread::{MainThread, Outcome};
 use crate::lifecycle::restart::Restarter;
-use crate::lifecycle::signals;
+use crate::lifecycle::{hangup, signals};
 use crate::limits::Limits;
 use crate::listeners::descriptor_reserve::DescriptorReserve;
 use crate::listeners::{ListenAddresses, Listeners};
@@ -155,7 +155,7 @@ where
 }
 
 /// `during_recovery` runs on the main thread once the core threads have started. Its second argument is a function that
-/// returns true when a signal or a report is waiting for the main thread. `during_recovery` must then return.
+/// returns true when a termination signal or a report is waiting for the main thread. `during_recovery` must then return.
 ///
 /// `finish` runs on each core, and converts its service into the result.
 fn run_cores<S, T: Send + 'static>(
@@ -170,6 +170,9 @@ where
 {
     let (cpus, is_pinned) = config.chosen_cores()?;
     let can_reload = config.reload.is_some() || config.listen.has_certificate_files();
+    if !can_reload {
+        hangup::discard();
+    }
     let signals = signals::block(can_reload, config.hot_upgrade)?;
     let restarter = Restarter::new();
     descriptor_table::reserve();
@@ -236,7 +239,8 @@ where
     }
     drop(reports);
     let threads = core_threads.start(work);
-    let early_connections = during_recovery(&recovery, &|| !signals.is_empty() || !reported.is_empty());
+    let early_connections =
+        during_recovery(&recovery, &|| signals::shutdown_requested() || !reported.is_empty());
     let main_thread = MainThread {
         config: &mut config,
         cores: &cores,
@@ -347,16 +351,16 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         };
         let (log, found) = generations.open_log(shard, name, version, &options, &mut on_recovered)?;
         if found.is_torn {
-            eprintln!(
+            fatal::print_line(&format!(
                 "{name}: core {} kept {} snapshot parts and {} records, and discarded an unfinished \
                  write after them that was never synced",
                 shard.core.0, found.parts, found.records
-            );
+            ));
         }
         if shard.core.0 == 0 && !log.is_direct() {
-            eprintln!(
+            fatal::print_line(&format!(
                 "{name}: the data directory does not support direct I/O, so writes go through the page cache"
-            );
+            ));
         }
         cx.storage.open(log);
     }

@@ -2,6 +2,7 @@
 //! the program installs its own logger.
 
 use log::{LevelFilter, Log, Metadata, Record};
+use reactor::fatal;
 
 struct StderrLogger;
 
@@ -15,7 +16,7 @@ impl Log for StderrLogger {
         let core = thread.name().and_then(|name| name.rsplit_once('-')).map(|(_, core)| core);
         let label = core.filter(|core| core.parse::<u16>().is_ok()).map(|core| format!(" core {core}"));
         let level = record.level().as_str().to_ascii_lowercase();
-        eprintln!("{level}{}: {}", label.unwrap_or_default(), record.args());
+        fatal::print_line(&format!("{level}{}: {}", label.unwrap_or_default(), record.args()));
     }
 
     fn flush(&self) {}

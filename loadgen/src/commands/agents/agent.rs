@@ -9,8 +9,8 @@ use super::run_process::{RunProcess, end_with_agent, wait_for_end};
 use crate::commands::local_run::{lock, run_locally};
 use crate::options::{AgentArgs, parse_run};
 use crate::plan::{CoreRange, RunPlan};
-use reactor::ExitError;
-use std::io;
+use reactor::{ExitError, fatal};
+use std::io::{self, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -20,6 +20,7 @@ use wire::cluster_auth::{End, Key};
 
 /// Serves runs until the agent receives SIGTERM or SIGINT. A run that is in progress at that moment ends early and sends its result.
 pub(crate) fn serve(args: &AgentArgs) -> Result<u8, ExitError> {
+    reactor::set_hangup_blocked(true);
     let key = args.key_file.as_deref().map(read_key).transpose()?;
     if key.is_none() && !args.credentials.is_empty() {
         return Err(ExitError::misuse(
@@ -44,7 +45,7 @@ pub(crate) fn serve(args: &AgentArgs) -> Result<u8, ExitError> {
     let current = Arc::new(Mutex::new(CurrentRun::default()));
     let accepted = current.clone();
     reactor::wait_for_shutdown(move || {
-        println!("READY loadgen agent={address} pid={}", std::process::id());
+        let _ = writeln!(io::stdout(), "READY loadgen agent={address} pid={}", std::process::id());
         std::thread::spawn(move || accept_runs(&listener, &program, &accepted));
     })?;
     stop(&current);
@@ -61,7 +62,7 @@ struct CurrentRun {
 fn accept_runs(listener: &TcpListener, program: &Path, current: &Mutex<CurrentRun>) {
     for stream in listener.incoming().filter_map(Result::ok) {
         if let Err(error) = run_process(program, stream, current) {
-            eprintln!("cannot serve a run: {error}");
+            fatal::print_line(&format!("cannot serve a run: {error}"));
         }
     }
 }
@@ -90,7 +91,7 @@ fn stop(current: &Mutex<CurrentRun>) {
     if let Some(mut process) = current.process.take()
         && let Err(error) = process.stop()
     {
-        eprintln!("cannot stop the current run: {error}");
+        fatal::print_line(&format!("cannot stop the current run: {error}"));
     }
 }
 

@@ -98,7 +98,7 @@ pub fn install(name: &'static str) {
         if machine::is_catching_panics() {
             return log_caught(panic);
         }
-        eprintln!("{}", report(panic));
+        print_line(&report(panic));
         // SAFETY: `_exit` has no preconditions. `process::exit` would run exit handlers, which might wait for the
         // panicking thread or for a lock that it holds.
         unsafe { libc::_exit(i32::from(STATUS_BUG)) }
@@ -107,8 +107,14 @@ pub fn install(name: &'static str) {
 
 /// Writes the error to standard error as `NAME: message`, and exits with the error's status.
 pub fn exit(error: ExitError) -> ! {
-    eprintln!("{}: {}", name(), error.sentence);
+    print_line(&format!("{}: {}", name(), error.sentence));
     std::process::exit(i32::from(error.status))
+}
+
+/// Writes a line to standard error. Unlike `eprintln!`, it does not panic if the terminal or the reader of a pipe is gone.
+#[doc(hidden)]
+pub fn print_line(line: &str) {
+    let _ = std::io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
 fn name() -> String {

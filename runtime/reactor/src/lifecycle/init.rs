@@ -102,7 +102,7 @@ impl Duplicates {
     }
 }
 
-fn signal_set(signals: &[i32]) -> libc::sigset_t {
+pub(super) fn signal_set(signals: &[i32]) -> libc::sigset_t {
     // SAFETY: an all-zero set is valid and empty, and `sigaddset` writes only to it.
     unsafe {
         let mut set = std::mem::zeroed();

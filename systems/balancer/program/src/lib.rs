@@ -66,7 +66,8 @@ const OWN_PATHS: &str = "the balancer handles /rep, /add and /rm itself; to forw
 
 /// Runs the program and exits.
 pub fn main() -> ! {
-    cli::options::run("balancer", |cli: Cli| match cli.what {
+    let is_server = |cli: &Cli| matches!(cli.what, Action::Serve(_) | Action::Replica(_));
+    cli::options::run_servers("balancer", is_server, |cli: Cli| match cli.what {
         Action::Serve(args) => serve(args.with_sections()?),
         Action::App(command) => commands::run(*command),
         Action::Replica(args) => be_replica(&args),

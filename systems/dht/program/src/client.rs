@@ -111,7 +111,13 @@ pub(super) fn start_prompt(
             Ok(mut servers) => {
                 servers.credentials = credentials;
                 servers.tls = tls;
-                Prompt::new(servers, VALUE_SIZE, shows_prompt).run(stdin().lock(), stdout());
+                let had_terminal = stdin().is_terminal();
+                let mut prompt = Prompt::new(servers, VALUE_SIZE, shows_prompt);
+                prompt.run(stdin().lock(), stdout());
+                // Unlike `exit` or Ctrl-D, a lost terminal does not stop the server.
+                if had_terminal && (prompt.has_input_failed || !stdin().is_terminal()) {
+                    return logs::say(Level::Warn, "the prompt has lost its terminal; still serving");
+                }
             }
             Err(why) => logs::say(Level::Error, &why.sentence),
         }

@@ -228,7 +228,8 @@ fn spread(text: &str) -> Result<Spread, &'static str> {
 /// Runs the program and exits.
 pub fn main() -> ! {
     redis_server::answer_version();
-    options::run("dht", |cli: Cli| match cli.what {
+    let is_server = |cli: &Cli| matches!(cli.what, Action::Serve(_));
+    options::run_servers("dht", is_server, |cli: Cli| match cli.what {
         Action::Serve(args) => {
             args.daemon.run(args.replication.is_enabled(), || serve(&args)).map_err(data_directory::advise)
         }

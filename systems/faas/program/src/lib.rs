@@ -49,7 +49,9 @@ enum Action {
 
 /// Runs the program and exits.
 pub fn main() -> ! {
-    options::run("faas", |cli: Cli| match cli.what {
+    let is_server =
+        |cli: &Cli| matches!(cli.what, Action::Serve(_) | Action::Dispatcher(_) | Action::Worker(_));
+    options::run_servers("faas", is_server, |cli: Cli| match cli.what {
         Action::Serve(args) => serve::serve(&args),
         Action::Dispatcher(args) => serve::dispatch(&args),
         Action::Worker(args) => worker::work(&args),

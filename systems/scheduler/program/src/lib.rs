@@ -198,7 +198,18 @@ fn edit_arguments(program: &clap::Command, words: &mut Vec<OsString>) {
 /// Runs the program and exits.
 pub fn main() -> ! {
     cron::run_if_helper();
-    options::run_edited("scheduler", edit_arguments, |cli: Cli| match cli.what {
+    let is_server = |cli: &Cli| {
+        matches!(
+            cli.what,
+            Action::Serve(_)
+                | Action::Up(_)
+                | Action::Node(_)
+                | Action::Log(_)
+                | Action::Client(_)
+                | Action::Sense { .. }
+        )
+    };
+    options::run_edited("scheduler", edit_arguments, is_server, |cli: Cli| match cli.what {
         Action::Install(args) => install::install(&args),
         Action::Uninstall(consent) => install::uninstall(&consent),
         Action::Status(args) => commands::status(&args),

@@ -144,7 +144,8 @@ struct Compare {
 
 /// Runs the program and exits.
 pub fn main() -> ! {
-    options::run("waves", |cli: Cli| match cli.what {
+    let is_server = |cli: &Cli| matches!(cli.what, Action::Up(_) | Action::Unit(_));
+    options::run_servers("waves", is_server, |cli: Cli| match cli.what {
         Action::Up(args) => up(&args),
         Action::Unit(args) => unit(&args),
         Action::Generate(graph) => {

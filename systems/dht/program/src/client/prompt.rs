@@ -5,7 +5,7 @@ use super::benchmark;
 use super::command::{self, Command, HELP};
 use super::servers::Servers;
 use dht::Limits;
-use reactor::ExitError;
+use reactor::{ExitError, fatal};
 use std::io::{self, BufRead, Read as _, Write};
 
 /// Printed before each interactive input line.
@@ -23,11 +23,12 @@ pub(super) struct Prompt {
     unreached: u64,
     /// Lines that were not valid commands.
     misused: u64,
+    pub(super) has_input_failed: bool,
 }
 
 impl Prompt {
     pub(super) fn new(servers: Servers, value_size: usize, shows_prompt: bool) -> Self {
-        Self { servers, value_size, shows_prompt, unreached: 0, misused: 0 }
+        Self { servers, value_size, shows_prompt, unreached: 0, misused: 0, has_input_failed: false }
     }
 
     /// Runs commands until `exit`, the end of the input, or a failure to write the output.
@@ -42,7 +43,10 @@ impl Prompt {
             match input.by_ref().take(line_max).read_until(b'\n', &mut line) {
                 Ok(0) => break,
                 Ok(_) => {}
-                Err(error) => return eprintln!("dht client: the input cannot be read: {error}"),
+                Err(error) => {
+                    self.has_input_failed = true;
+                    return fatal::print_line(&format!("dht client: the input cannot be read: {error}"));
+                }
             }
             let is_whole = line.ends_with(b"\n") || (line.len() as u64) < line_max;
             let proceed = if is_whole {
@@ -102,12 +106,12 @@ impl Prompt {
 
     fn unreached(&mut self, message: &str) {
         self.unreached += 1;
-        eprintln!("dht client: {message}");
+        fatal::print_line(&format!("dht client: {message}"));
     }
 
     fn misuse(&mut self, message: &str) {
         self.misused += 1;
-        eprintln!("dht client: {message}");
+        fatal::print_line(&format!("dht client: {message}"));
     }
 }
 
@@ -137,6 +141,7 @@ mod tests {
             shows_prompt: false,
             unreached,
             misused,
+            has_input_failed: false,
         };
         assert!(prompt(0, 0).exit_status().is_ok());
         assert_eq!(prompt(0, 2).exit_status().unwrap_err().status, 2);
