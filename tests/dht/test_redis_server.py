@@ -10,8 +10,8 @@ import pytest
 from support.certificates import Authority
 from support.installs import conda_program
 from support.ports import free_ports
-from support.processes import Process, stop
-from support.programs import DHT
+from support.processes import Process, first_line, ready, stop
+from support.programs import DHT, ROOT
 from support.reference_servers import PACKAGES, version_of
 from support.resp import Wire, decoded
 from support.timeouts import WAIT_SECONDS_MAX
@@ -124,6 +124,33 @@ def test_an_option_of_redis_keeps_the_meaning_of_a_toml_file(tmp_path):
     (tmp_path / "dht.toml").write_text('port = 0\ndata = "kept"\nlog-segment = "64kb"\n')
     with Server("--config", "dht.toml", "--appendonly", "yes", port=None, cwd=tmp_path) as server:
         assert server.cores and list(tmp_path.glob("kept/era-*"))
+
+
+def test_the_ready_line_of_redis_follows_the_loading_of_the_data(link):
+    (port,) = free_ports(1)
+    for count in (1, 2):
+        server = Process([link, "--port", port], env=os.environ | ENVIRONMENT, stdout=subprocess.PIPE, text=True)
+        ready(server, "dht")
+        assert first_line(server) == "* Ready to accept connections tcp"
+        with Wire(("127.0.0.1", port)) as wire:
+            assert decoded(wire.ask("INCR", "starts")) == count
+        stop(server)
+        assert server.logged().count("* Ready to accept connections") == 1
+
+
+@pytest.mark.parametrize(
+    "name", ["REDIS_PASSWORD", "VALKEY_PASSWORD", "REDIS_PASSWORD_FILE", "REDIS_ARGS", "REDIS_EXTRA_FLAGS"]
+)
+def test_the_entry_point_logs_the_name_of_a_variable_that_it_applies(tmp_path, name):
+    (tmp_path / "secret").write_text("secret")
+    (tmp_path / "redis-server").write_text('#!/bin/sh\necho "$@"')
+    (tmp_path / "redis-server").chmod(0o755)
+    variables = {"PATH": tmp_path, "SKIP_DROP_PRIVS": "1", name: "secret"}
+    for words, applies in [([], True), (["--appendonly", "yes"], False)]:
+        command = ["/bin/bash", ROOT / "scripts/container/redis/docker-entrypoint.sh", *words]
+        done = subprocess.run(command, cwd=tmp_path, env=variables, check=True, capture_output=True, text=True)
+        assert ("secret" in done.stdout) == (f"{name} applies" in done.stderr) == applies
+        assert "secret" not in done.stderr
 
 
 def test_a_link_accepts_subcommands(link):

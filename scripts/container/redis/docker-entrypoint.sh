@@ -15,6 +15,17 @@ refuse() {
     exit 2
 }
 
+# Logs the effect $1 of the first of the other arguments that names a variable with a value. The value may be a secret.
+report() {
+    local name
+    for name in "${@:2}"; do
+        if [[ -n ${!name-} ]]; then
+            echo "$name applies, although Redis's image ignores it: $1" >&2
+            return
+        fi
+    done
+}
+
 # The images of Bitnami and Redis Stack take their settings from variables and fixed paths, unless the service has its own command.
 flags=${VALKEY_EXTRA_FLAGS-}
 if (($# == 1)); then
@@ -35,6 +46,10 @@ if (($# == 1)); then
         : "${password:?$password_file is empty}"
     fi
     [[ -z $password ]] || set -- "$@" --requirepass "$password"
+    report "clients and health checks must send this password" {REDIS,VALKEY}_PASSWORD_FILE {REDIS,VALKEY}_PASSWORD
+    for name in REDIS_ARGS REDIS_EXTRA_FLAGS; do
+        report "its words are options of the server" $name
+    done
     flags+=" ${REDIS_ARGS-} ${REDIS_EXTRA_FLAGS-}"
 fi
 read -r -d '' -a extra <<<"$flags" || true

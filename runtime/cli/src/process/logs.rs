@@ -85,6 +85,11 @@ pub fn announce(message: &str) {
 /// the same file (such as a terminal), the message is not logged, because it would appear twice.
 pub fn ready(message: &str) {
     announce(message);
+    log_printed(message);
+}
+
+/// Logs a message that has been printed to standard output, unless it would appear twice.
+pub fn log_printed(message: &str) {
     if settings().1 == Format::Json || !is_same_file(io::stdout().as_fd(), io::stderr().as_fd()) {
         say(Level::Info, message);
     }

@@ -371,10 +371,15 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let prompt_at = listeners.frame.filter(|_| args.cluster.prompt);
     let credentials = args.limits.auth_file.as_deref().map(auth::first_credentials).transpose()?;
     let on_recovered = volume.on_recovered();
+    let as_redis_server = args.ports.as_redis_server;
+    let has_tcp = args.ports.has_tcp();
     plan.on_ready = Box::new(move || {
         on_recovered();
         picked.iter().for_each(PickedPorts::save);
         logs::ready(&ready);
+        if as_redis_server {
+            redis_server::announce_ready(has_tcp);
+        }
         if let Some(frame) = prompt_at {
             client::start_prompt(frame, this, credentials, prompt_tls);
         }

@@ -19,6 +19,13 @@ pub(super) fn answer_version() {
     }
 }
 
+/// Prints the line with which Redis reports that it has loaded its data. Testcontainers and many scripts wait for it.
+pub(super) fn announce_ready(has_tcp: bool) {
+    let line = format!("* Ready to accept connections {}", if has_tcp { "tcp" } else { "unix" });
+    logs::print(&format!("{line}\n"));
+    logs::log_printed(&line);
+}
+
 /// Applies `protected-mode` to a server without a password. Redis then serves only local clients, even if it binds all interfaces.
 pub(super) fn protect(common: &mut ServerOptions) {
     let warning = if common.insecure_open && !common.listen.is_loopback() {
