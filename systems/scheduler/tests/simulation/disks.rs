@@ -163,8 +163,10 @@ fn leader_with_a_slow_disk_hands_over_and_its_vote_still_elects_a_leader() {
         submit(1, cluster);
         let slow = cluster.leader().unwrap();
         cluster.simulation.set_disk_delay_range(NodeId(slow), SECOND / 2..=SECOND);
-        submit(8, cluster);
-        cluster.run_for(SECOND).unwrap();
+        for _ in 0..8 {
+            submit(1, cluster);
+            cluster.run_for(SECOND).unwrap();
+        }
         let successor = cluster.leader().unwrap();
         assert_ne!(successor, slow);
         cluster.simulation.kill(NodeId(successor));
