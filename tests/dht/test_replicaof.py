@@ -218,6 +218,16 @@ def test_command_that_names_a_dht_fails_reads_and_health_checks(node: Durable, s
         assert ask(node.resp, "PING") == b"PONG" and status_of(node, "/readyz") == 200
 
 
+def test_copy_can_be_promoted_after_a_dht_has_taken_the_address_of_its_primary() -> None:
+    with primary() as redis, Server("--replicaof", *redis.resp) as replica:
+        ask(redis.resp, "SET", "key", "copied")
+        until(lambda: ask(replica.resp, "GET", "key") == b"copied", "the copy")
+        redis.process.kill_tree()
+        with Server("--frame-port=0", "--metrics-port=0", "--core-port=0", port=redis.resp[1]):
+            await_refusal(replica.resp, "PING")
+            assert promote(replica.resp) == b"OK" and ask(replica.resp, "GET", "key") == b"copied"
+
+
 def test_cluster_that_names_a_dht_refuses_reads_until_its_promotion() -> None:
     with Server() as other, Cluster(DHT, *STABLE_ELECTIONS) as cluster:
         cluster.add(1, None, "--replicaof", *other.resp)

@@ -297,15 +297,20 @@ impl Receiver {
     /// Exits only if a change of the configuration is the remedy. A stored primary would also end every later start.
     fn refuse_dht(&mut self, node: &Node<'_>, cx: &mut impl DhtContext) {
         let upstream = node.upstream;
-        if node.is_replicated || upstream.is_set_by_command || upstream.primary != node.settings.primary {
+        // A copy may be the last one, so the operator must be able to promote it.
+        let has_copy = upstream.contents != Contents::Own;
+        if has_copy
+            || node.is_replicated
+            || upstream.is_set_by_command
+            || upstream.primary != node.settings.primary
+        {
             self.refusal = Refusal::Dht;
             return self.retry(PRIMARY_IS_DHT.to_owned(), node, cx);
         }
         self.refusal = Refusal::Fatal;
         self.disconnect(cx);
         // A server that has copied nothing must not remain a replica once the setting is removed.
-        let has_copy = upstream.contents != Contents::Own;
-        self.next = Some(Work::Store(if has_copy { upstream.clone() } else { Upstream::default() }));
+        self.next = Some(Work::Store(Upstream::default()));
     }
 
     fn stop(&mut self, why: String, node: &Node<'_>, cx: &mut impl DhtContext) {

@@ -8,9 +8,10 @@ import json
 import shutil
 
 import pytest
+from support.processes import scope
 from support.waiting import until
 
-from dht.disks import command, loop_disk
+from dht.disks import command, loop_disk, memory_disk
 
 NO_TOLERANCE = "cannot survive a failure now"
 
@@ -34,6 +35,31 @@ def frozen_node_a(nodes, leader):
 
 def await_status(nodes, name, text):
     until(lambda: text in nodes.administer(name, "status"), f"the status to show {text!r}")
+
+
+@pytest.mark.root
+def test_ping_fails_on_every_node_while_full_disks_stop_the_writes(nodes):
+    def pings():
+        with contextlib.ExitStack() as stack:
+            return {stack.enter_context(nodes.connect(name)).ask("PING").split()[0] for name in "abc"}
+
+    def is_refused():
+        with contextlib.suppress(OSError), (disk / "ballast").open("ab") as ballast:
+            ballast.write(bytes(16 << 20))
+        with contextlib.suppress(OSError), nodes.connect("a") as wire:
+            # A write that has met the full disks gets no reply until they have room.
+            wire.socket.settimeout(0.3)
+            wire.ask("SET", "filler", bytes(500_000))
+        return pings() == {b"-MISCONF"}
+
+    with memory_disk("16m") as disk, scope():
+        for name in "bc":
+            (disk / name).mkdir()
+            nodes.data(name).symlink_to(disk / name)
+        nodes.form_with_data()
+        until(is_refused, "PING to fail")
+        (disk / "ballast").unlink()
+        until(lambda: pings() == {b"+PONG"}, "PING to pass")
 
 
 @pytest.mark.root

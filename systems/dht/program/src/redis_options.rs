@@ -1,6 +1,5 @@
 //! Options of `dht serve` that are named after Redis settings, and hidden options that only a redis.conf sets.
 
-use crate::exchange::import::redis_files::FileSettings;
 use clap::{Args, value_parser};
 use cli::options::values::bytes;
 use dht::{KeyspaceEvents, Limits, MessageWindow, RenamedCommands, Settings};
@@ -66,17 +65,13 @@ pub(super) struct RedisOptions {
     pub(super) redis_files: Option<String>,
     /// The same settings from a TOML file
     #[arg(long, hide = true, value_name = "LINES")]
-    toml_redis_files: Option<String>,
+    pub(super) toml_redis_files: Option<String>,
     /// The `rename-command` lines of a redis.conf, each as an array of two names
     #[arg(long, hide = true, value_name = "JSON")]
     renamed_commands: Option<String>,
 }
 
 impl RedisOptions {
-    pub(super) fn file_settings(&self) -> FileSettings<'_> {
-        FileSettings { redis: self.redis_files.as_deref(), toml: self.toml_redis_files.as_deref() }
-    }
-
     /// # Errors
     /// Status 2 if a command cannot be renamed.
     pub(super) fn renamed_commands(&self) -> Result<RenamedCommands, ExitError> {

@@ -165,6 +165,10 @@ impl Decoder {
             (_, [""]) => return Ok(Step::Continue),
             (Phase::Probe { .. }, ["-ERR", "wrong", "number", ..])
             | (Phase::SyncReply, ["-ERR", "a", "Redis", "replica", ..]) => return Err(Fault::Dht),
+            // Redis closes the connection after these errors, so the login would not get them again.
+            (Phase::Probe { .. }, ["-DENIED", ..] | ["-ERR", "max", ..]) => {
+                return Err(unexpected(line.as_bytes()));
+            }
             (&Phase::Probe { options }, _) => Phase::Login { options },
             (&Phase::Login { options }, ["+OK" | "+PONG"] | ["-NOPERM", ..]) => {
                 Phase::Options { left: options }

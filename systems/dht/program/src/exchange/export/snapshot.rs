@@ -36,7 +36,7 @@ impl Snapshot {
     pub(super) fn download(mut server: Connection, access: &Access<'_>) -> Result<Self, DownloadError> {
         let now_ms = server.call(&[b"TIME"], source::time)?.map_err(DownloadError::other)?;
         // A failed save would stop the writes of that Redis, and a successful one would leave a dump for a cache to load.
-        let is_no = |reply: &Reply<'_>| matches!(reply, Reply::Array(words) if words.iter().any(|word| matches!(word, Reply::Bulk(b"no"))));
+        let is_no = |reply: Reply<'_>| matches!(reply, Reply::Array(words) if words.iter().any(|word| matches!(word, Reply::Bulk(b"no"))));
         if server.call(&[b"CONFIG", b"GET", b"repl-diskless-sync"], is_no)? {
             return Err(DownloadError::other(
                 "the server would overwrite its dump.rdb, because repl-diskless-sync is off",
