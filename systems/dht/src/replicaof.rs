@@ -47,7 +47,7 @@ pub(crate) const FROM_SENTINEL: Error = Error::new(
 pub const PRIMARY_IS_DHT: &str = "replicaof names this or another dht, but can only follow Redis or Valkey: to replicate a dht, \
     give all nodes the same --key-file, and use --join instead of replicaof";
 
-/// What the failed handshakes have revealed about the primary.
+/// The reason for which handshakes with the primary have failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Refusal {
     #[default]

@@ -144,10 +144,11 @@ fn violations(metadata: &Metadata) -> Vec<String> {
             }
             if on == "tokio"
                 && name != FEATURES
-                && (!matches!(name, "balancer" | "loadgen" | "ringwise") || !dependency.features.is_empty())
+                && (!matches!(name, "balancer" | "loadgen" | "ringwise" | "released-programs")
+                    || !dependency.features.is_empty())
             {
                 problems.push(format!(
-                    "{name}: only the library, the balancer and loadgen may depend on tokio, and without features"
+                    "{name}: only the library, its released programs, the balancer and loadgen may depend on tokio, and without features"
                 ));
             }
             if !ours.contains(&on) {

@@ -63,7 +63,7 @@ enum Phase {
     Options { left: usize },
     SyncReply,
     SnapshotHeader,
-    Snapshot(Snapshot),
+    Snapshot(Box<Snapshot>),
     Commands(Box<Commands>),
 }
 
@@ -192,10 +192,10 @@ impl Decoder {
                 return Ok(Step::Apply(work));
             }
             (Phase::SnapshotHeader, [header]) if header.starts_with('$') => {
-                Phase::Snapshot(match header.strip_prefix("$EOF:").filter(is_id) {
+                Phase::Snapshot(Box::new(match header.strip_prefix("$EOF:").filter(is_id) {
                     Some(mark) => Snapshot { mark: mark.into(), ..Snapshot::default() },
                     None => Snapshot { length: Some(number(&header[1..])?), ..Snapshot::default() },
-                })
+                }))
             }
             _ => return Err(unexpected(line.as_bytes())),
         };
