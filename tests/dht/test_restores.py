@@ -53,7 +53,7 @@ def test_a_restored_dump_is_loaded_once_and_the_log_is_set_aside(tmp_path, endin
         volume.shut_down("NOSAVE")
     elif ending == "no intervals":
         volume.write("CONFIG", "SET", "save", "").stop()
-    assert value(volume.kill()) == b"old"
+    assert value(volume.kill()) == b"old" and volume.info("rdb_changes_since_last_save") == "0"
     assert value(volume.write("SET", "key", "later").kill()) == b"later"
     assert value(Volume(tmp_path / "set-aside-1")) == b"new"
 

@@ -100,7 +100,7 @@ impl DumpFiles {
             self.temporary_paths().into_iter().for_each(|path| drop(fs::remove_file(path)));
         }
         drop(self.change_record(|record| {
-            record.log_at_exit = None;
+            record.saved_log = None;
             record.was_append_only = is_append_only;
             record.was_cluster_member = config.is_cluster_member();
         }));
@@ -109,7 +109,7 @@ impl DumpFiles {
     /// If this record is lost, the next start compares the log with the mark of the last dump instead.
     pub(super) fn record_exit(&self) {
         if self.has_last_dump.load(Ordering::Acquire) {
-            drop(self.change_record(|record| record.log_at_exit = Some(OwnLog(&self.directory).digest())));
+            drop(self.change_record(|record| record.saved_log = Some(OwnLog(&self.directory).digest())));
         } else {
             let directory = self.directory.display();
             logs::say(

@@ -25,8 +25,8 @@ pub(super) struct Record {
     pub(super) is_append_only_outdated: bool,
     /// The [`LogMark`] whose state the files have, if it is known.
     mark: Option<[u64; 2]>,
-    /// If the server has exited after a last dump, the [digest](OwnLog::digest) of its log.
-    pub(super) log_at_exit: Option<u64>,
+    /// The [digest](OwnLog::digest) of a log that has only the data of the files, as after a last dump or a restore.
+    pub(super) saved_log: Option<u64>,
     /// The Unix time at which the record was written. A Redis that has run afterwards writes later files.
     pub(super) second: u64,
     /// The settings of the last run.
@@ -69,7 +69,7 @@ impl Record {
 
     /// Returns false if the last dump is known to have all writes of the log.
     pub(super) fn may_lack_writes(&self, log: OwnLog<'_>) -> bool {
-        log.is_used() && self.log_at_exit != Some(log.digest())
+        log.is_used() && self.saved_log != Some(log.digest())
     }
 
     pub(super) fn mark(&self) -> Option<LogMark> {

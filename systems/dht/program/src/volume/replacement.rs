@@ -42,6 +42,7 @@ impl Replacement<'_> {
         let count = self.replace(Some(&mut record), |snapshot| {
             convert(file, self.settings, snapshot, || self.begin(), self.config)
         })?;
+        record.saved_log = Some(self.log.digest());
         drop(fingerprints.record(self.log.0));
         logs::say(Level::Info, &format!("loaded {count} keys from {}", file.path().display()));
         Ok(record)
