@@ -85,7 +85,7 @@ STARTED = [
     Serving("scheduler", "up --port 0", ["nodes", "client"], "scheduler_client_requests"),
     Serving("waves", "up --port 0", ["http"], "waves_units"),
 ]
-REPLICATED = Serving("dht", "serve --port 0 --data data --key-file key", ["metrics"], "ringwise_dht_member_is_voter")
+REPLICATED = Serving("dht", "serve --port 0 --data data --key-file key", ["metrics"], "ringwise_dht_shard_slots")
 
 
 def options() -> str:
