@@ -89,7 +89,7 @@ struct CoreStart<S: Service> {
 ///
 /// # Errors
 /// Returns the reason why the program could not start or continue, with an exit status. A service's panic is also
-/// returned as an error, unless [`fatal::install`](crate::fatal::install) has been called. In that case a panic exits
+/// returned as an error, unless [`fatal::install`] has been called. In that case a panic exits
 /// the process.
 pub fn run<S>(config: impl Into<RuntimeConfig<S::Config>>) -> Result<Vec<S>, ExitError>
 where
