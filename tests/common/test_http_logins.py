@@ -134,7 +134,9 @@ def test_faas_workers():
             worker = Process([FAAS, "worker", "--auth-file", file, "1", f"tcp://{keys['dispatch']}"], cwd=folder)
             until(lambda worker=worker: "refuses this worker" in worker.logged(), "a refusal")
             stop(worker)
-            assert ("too many wrong tokens" in worker.logged()) == (file == "full")
+            # The last guess reaches the limit, so its worker is locked out if it tries again before it stops.
+            if file != GUESSES[-1]:
+                assert ("too many wrong tokens" in worker.logged()) == (file == "full")
 
 
 def test_scheduler():

@@ -258,7 +258,7 @@ def test_a_snapshot_that_cannot_be_written_is_an_error(durability, home):
         client.set("key", "value")
         (home / "data").rename(home / "moved")
         for _ in range(2):
-            with pytest.raises(redis.ResponseError, match="cannot be created"):
+            with pytest.raises(redis.ResponseError, match="the dump failed"):
                 client.save()
         info = client.info("persistence")
         assert (info["rdb_last_bgsave_status"], info["rdb_saves"]) == ("err", 0)

@@ -116,7 +116,8 @@ def test_the_service_of_the_manual_keeps_its_data(container):
     container.docker("start", "redis")
     container.await_health()
     assert container.increment() == 4
-    assert {path: path.read_bytes() for path in files} == files
+    aside = container.volume / "set-aside-1"
+    assert {path: (aside / path.relative_to(container.volume)).read_bytes() for path in files} == files
 
 
 def test_without_a_command_only_the_redis_port_is_open(container):

@@ -49,7 +49,8 @@ pub(crate) struct Run {
     pub(crate) simulation: Simulation<Dht>,
     workload: Workload,
     disturbances: Disturbances,
-    durability: Durability,
+    /// Whether replies wait for the log. A write whose waiting reply becomes an error has been executed.
+    holds_replies: bool,
     disk: Disk,
     /// The length of the history when the server first replied with MISCONF, which means that it cannot write its log. If a
     /// request that is sent after that point also gets MISCONF, the server must not have executed it.
@@ -79,14 +80,15 @@ struct Client {
 
 impl Run {
     pub(crate) fn new(seed: u64, setup: Setup<FullConfig>, disturbances: Disturbances) -> Self {
-        let durability = setup.config.base.durability;
+        let holds_replies =
+            setup.config.base.durability == Durability::Sync || setup.config.settings.writes_before_reply;
         let simulation = Simulation::new(seed, setup);
         let now_ms = crate::wall_ms(&simulation);
         Self {
             simulation,
             workload: Workload::shared(Seed::new(seed).stream("requests"), 2 + seed % 3, now_ms),
             disturbances,
-            durability,
+            holds_replies,
             disk: Disk::NeverFull,
             first_failure: None,
             model: Model::new(now_ms),
@@ -284,11 +286,7 @@ impl Run {
                     && matches!(&reply, Reply::Error(text) if text.contains("MISCONF"));
                 let ending = if has_failed {
                     let is_early = *operation < *self.first_failure.get_or_insert(self.history.len());
-                    if is_early && self.durability == Durability::Sync {
-                        Ending::InDoubt
-                    } else {
-                        Ending::Refused
-                    }
+                    if is_early && self.holds_replies { Ending::InDoubt } else { Ending::Refused }
                 } else if reply == Reply::Nil
                     && matches!(request, Request::Command(command) if command.0[0].starts_with(b"BL"))
                 {

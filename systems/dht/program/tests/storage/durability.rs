@@ -1,7 +1,7 @@
 //! Kills a real `dht` process under load, and restarts it with the same or a different number of cores. Acknowledged writes
 //! must survive, and commands that span cores must be atomic.
 
-use crate::kept::{Connection, PROGRAM, REPLIES_MIN, command, load, scratch, start, times, verify};
+use crate::kept::{Connection, PROGRAM, REPLIES_MIN, command, eras, load, scratch, start, times, verify};
 use cli_testing::{Program, free_port, run};
 use machine::Seed;
 use std::fs;
@@ -42,7 +42,7 @@ fn acknowledged_writes_survive_a_kill_and_a_change_of_cores() {
                 // If the number of cores has changed, the files from before the restart are in a subdirectory of their own. The
                 // server removes that subdirectory in the background, after it has replied to SAVE.
                 let began = Instant::now();
-                while fs::read_dir(scratch.path()).expect("the path exists").count() > 1 {
+                while eras(scratch.path()).len() > 1 {
                     assert!(began.elapsed() < TIMEOUT, "the snapshot should have removed the old generation");
                     std::thread::sleep(Duration::from_millis(20));
                 }
@@ -151,12 +151,7 @@ fn damaged_data_exits_with_status_5_and_a_message() {
     drop(server);
     let data = scratch.path().to_str().expect("the path is UTF-8");
     assert!(check_output(data).contains("core 0: "), "{}", check_output(data));
-    let era = fs::read_dir(scratch.path())
-        .expect("the path exists")
-        .next()
-        .expect("an era")
-        .expect("the path is readable")
-        .path();
+    let era = eras(scratch.path())[0].path();
     for entry in fs::read_dir(era).expect("the path exists") {
         let path = entry.expect("the path is readable").path();
         let mut bytes = fs::read(&path).expect("the path is readable");

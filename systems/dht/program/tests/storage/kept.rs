@@ -266,3 +266,9 @@ pub(crate) fn load_until(
 pub(crate) fn times(variable: &str, default: usize) -> usize {
     std::env::var(variable).map_or(default, |text| text.parse().expect("a number of times"))
 }
+
+/// Returns the directories of the log's generations.
+pub(crate) fn eras(data: &Path) -> Vec<fs::DirEntry> {
+    let entries = fs::read_dir(data).expect("the path exists").flatten();
+    entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("era-")).collect()
+}

@@ -3,7 +3,7 @@
 //! real program on that directory, and checks every write that was acknowledged before the cut. `RINGWISE_CUTS` sets the number
 //! of cuts.
 
-use crate::kept::{Connection, WriterHistory, load_until, scratch, start, times, verify};
+use crate::kept::{Connection, WriterHistory, eras, load_until, scratch, start, times, verify};
 use cli_testing::Program;
 use machine::{Rng, Seed};
 use reactor::log::calls::{self, Call};
@@ -45,8 +45,7 @@ fn record(scratch: &Path, durability: &str) -> Recording {
     assert!(finished_snapshots(&server) > 0, "no snapshot was made");
     drop(server);
     let journal = fs::read(&journal).expect("the file was written");
-    let era =
-        fs::read_dir(&data).expect("the path exists").next().expect("an era").expect("the path is readable");
+    let era = eras(&data).remove(0);
     Recording { journal, era: era.file_name().into_string().expect("a name"), histories }
 }
 
