@@ -37,6 +37,8 @@ pub mod closing;
 pub mod context;
 mod core_call;
 mod disk_use;
+#[doc(hidden)]
+pub mod errno;
 pub mod event;
 #[doc(hidden)]
 pub mod file_io;
