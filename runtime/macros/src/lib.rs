@@ -1,7 +1,30 @@
-//! The attribute `#[ringwise::message]`.
+//! The attributes `#[ringwise::main]`, `#[ringwise::test]` and `#[ringwise::message]`.
 #![forbid(unsafe_code)]
 
+mod entry;
+
 use proc_macro::TokenStream;
+
+/// Runs an `async fn main` with `block_on`. If the runtime cannot start, the program prints the reason and exits.
+///
+/// The runtime has a core for each CPU. `#[ringwise::main(cores = 1)]` sets another number.
+#[proc_macro_attribute]
+pub fn main(options: TokenStream, item: TokenStream) -> TokenStream {
+    entry::main(options, item).unwrap_or_else(entry::compile_error)
+}
+
+/// Runs an `async fn` as a test, with its own runtime. The test may return a `Result`.
+///
+/// | option | effect |
+/// |---|---|
+/// | `cores = 4` | The number of cores. The default is 1 |
+/// | `seeds = 100` | Runs the test in the simulator, once for each seed. A failure prints the command that repeats it |
+/// | `faults = Faults::rough()` | The faults that the simulator injects. By default there are none |
+/// | `timeout = Duration::from_secs(60)` | The limit on virtual time. The default is 30 days |
+#[proc_macro_attribute]
+pub fn test(options: TokenStream, item: TokenStream) -> TokenStream {
+    entry::test(options, item).unwrap_or_else(entry::compile_error)
+}
 
 /// Marks a struct or an enum as a message between the cores of a service. If the message contains other types that you
 /// have defined, mark those types with the attribute too.

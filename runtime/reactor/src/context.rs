@@ -15,7 +15,7 @@ use crate::metrics::{Collections, Counters};
 use crate::stall_detector::StallDetector;
 use crate::stall_heartbeats::StallHeartbeats;
 use crate::supervisor::children::Children;
-use crate::timers::RuntimeTimers;
+use crate::timers::{RuntimeTimers, clock};
 use crate::udp::UdpSockets;
 use crate::wal::storage::Storage;
 use machine::buffer_budget::{Budget, Buffers as _};
@@ -145,7 +145,9 @@ impl<M: Message> Context for CoreContext<M> {
     type Message = M;
 
     fn end_event_part(&mut self, name: &dyn std::fmt::Display) {
-        self.stall_detector.end_part(name);
+        if self.stall_detector.end_part(name).since(self.now.at) >= clock::STALENESS_MAX {
+            self.now = clock::now();
+        }
     }
 
     fn clocks(&self) -> Now {

@@ -1,6 +1,7 @@
 //! Core threads: choosing their CPUs, starting them, passing messages between them, and sleeping and waking.
 
 pub(crate) mod barrier;
+pub(crate) mod caller;
 pub(crate) mod ceiling;
 pub mod cgroup;
 pub(crate) mod channels;

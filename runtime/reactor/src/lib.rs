@@ -41,6 +41,7 @@ mod file_io;
 mod files;
 mod hot_upgrade;
 mod io_uring;
+mod lend;
 mod lifecycle;
 mod limits;
 mod listeners;
@@ -73,6 +74,8 @@ pub use cores::pinning::{allowed_cores, core_count, default_cores, has_cpu_quota
 pub use driver::driver_name;
 pub use files::create_private_folder;
 pub use hot_upgrade::{PROTOCOL, UpgradeHandover};
+#[doc(hidden)]
+pub use lend::{Lent, lend};
 pub use lifecycle::fatal::{self, ExitError};
 #[doc(hidden)]
 pub use lifecycle::hangup::{end_on_hangup, set_hangup_blocked};
@@ -86,11 +89,13 @@ pub use listeners::{AddressLimit, ListenAddresses, PortPolicy, TlsMode};
 pub use metrics::collector::MetricsCollector;
 #[doc(hidden)]
 pub use released::*;
-pub use run::{run, run_local, run_with_setup, run_with_stand_in};
+pub use run::{run, run_here, run_local, run_with_setup, run_with_stand_in};
 pub use stand_in::StandIn;
 pub use supervisor::ProcessSupervisor;
 #[doc(hidden)]
 pub use supervisor::accounts::{Account, with_privilege_in_supervisor};
+#[doc(hidden)]
+pub use timers::clock;
 pub use wal::WalOptions;
 #[doc(hidden)]
 pub use wal::file_names::damage_of;

@@ -6,6 +6,7 @@ use crate::cluster::{ClusterConfig, Links};
 use crate::config::RuntimeConfig;
 use crate::connections::{Connections, Handshakes, descriptor_table};
 use crate::context::CoreContext;
+use crate::cores::caller::{Caller, with_caller};
 use crate::cores::channels::{CoreChannels, CoreHandles, Inbox};
 use crate::cores::contention::Contention;
 use crate::cores::executor::{CoreThreads, Executor};
@@ -46,7 +47,6 @@ use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 type Setup<S> = Arc<dyn Fn(&mut S) + Send + Sync>;
@@ -113,7 +113,7 @@ where
     S: Service + Send,
     S::Config: Clone + Send,
 {
-    run_cores::<S, S>(config, Arc::new(setup), identity, |_, _| Vec::new())
+    run_cores::<S, S>(config, None, Arc::new(setup), identity, |_, _| Vec::new())
 }
 
 /// Like [`run()`], but drops each service on its own core, so that the service need not be `Send`.
@@ -126,7 +126,25 @@ where
     S: Service,
     S::Config: Clone + Send,
 {
-    run_cores::<S, ()>(config, Arc::new(|_| {}), drop, |_, _| Vec::new()).map(drop)
+    run_cores::<S, ()>(config, None, Arc::new(|_| {}), drop, |_, _| Vec::new()).map(drop)
+}
+
+/// Like [`run_local`], but core 0 runs on the calling thread, and the signals keep their actions.
+///
+/// # Errors
+/// The errors of [`run()`].
+#[doc(hidden)]
+pub fn run_here<S>(config: RuntimeConfig<S::Config>) -> Result<(), ExitError>
+where
+    S: Service,
+    S::Config: Clone + Send,
+{
+    // Growing the table is slow once the process has a second thread.
+    descriptor_table::reserve();
+    with_caller(|caller| {
+        run_cores::<S, ()>(config, Some(caller), Arc::new(|_| {}), drop, |_, _| Vec::new()).map(drop)
+    })
+    .map_err(|error| ExitError::machine(format!("cannot start a thread: {error}")))?
 }
 
 /// Like [`run()`], but while the cores recover their data, `stand_in` answers the clients that connect to `addresses`.
@@ -149,7 +167,7 @@ where
         return run(config);
     }
     let listeners = config.listen.listen_early(addresses, config.limits.keepalive)?;
-    run_cores::<S, S>(config, Arc::new(|_: &mut S| {}), identity, move |recovery, is_interrupted| {
+    run_cores::<S, S>(config, None, Arc::new(|_: &mut S| {}), identity, move |recovery, is_interrupted| {
         stand_in::serve(&mut stand_in, &listeners, recovery, is_interrupted)
     })
 }
@@ -160,6 +178,7 @@ where
 /// `finish` runs on each core, and converts its service into the result.
 fn run_cores<S, T: Send + 'static>(
     mut config: RuntimeConfig<S::Config>,
+    caller: Option<&Caller>,
     setup: Setup<S>,
     finish: fn(S) -> T,
     during_recovery: impl FnOnce(&Recovery, &dyn Fn() -> bool) -> Vec<EarlyConnection>,
@@ -170,14 +189,16 @@ where
 {
     let (cpus, is_pinned) = config.chosen_cores()?;
     let can_reload = config.reload.is_some() || config.listen.has_certificate_files();
-    if !can_reload {
+    if !can_reload && caller.is_none() {
         hangup::discard();
     }
-    let signals = signals::block(can_reload, config.hot_upgrade)?;
+    let (_silent, no_signals) = flume::unbounded();
+    let signals = if caller.is_some() { no_signals } else { signals::block(can_reload, config.hot_upgrade)? };
     let restarter = Restarter::new();
     descriptor_table::reserve();
     // Setting up the cores can fail, so do it before anything that has effects outside this process.
-    let set_up = |driver| match CoreThreads::new(config.name, &cpus, is_pinned, config.limits, driver) {
+    let set_up = |driver| match CoreThreads::new(config.name, &cpus, is_pinned, config.limits, driver, caller)
+    {
         (threads, None) => Ok(threads),
         (threads, refusal) => {
             let made = threads.len();
@@ -258,7 +279,7 @@ where
     // while such a socket is open, so `supervisor.wait()` below would otherwise never return.
     drop(config);
     // Join all threads before returning an error, because the caller may go on to call `run` again.
-    let ended: Vec<_> = threads.into_iter().map(JoinHandle::join).collect();
+    let ended: Vec<_> = threads.into_iter().map(|join| join()).collect();
     // If a core panicked, report the panic instead of the errors that it caused on other cores.
     let services: Result<Vec<_>, ExitError> = ended.into_iter().map(service_of).collect();
     let outcome = services.and_then(|services| Ok((services, outcome?)));

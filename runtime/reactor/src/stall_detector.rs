@@ -175,12 +175,13 @@ impl StallDetector {
     }
 
     /// Records the end of a named part of an event.
-    pub(crate) fn end_part(&mut self, name: &dyn Display) {
+    pub(crate) fn end_part(&mut self, name: &dyn Display) -> Instant {
         let now = self.clock.now();
         if now.since(self.at.max(self.part_at)) > self.threshold / 2 {
             self.slow_part = Some((now, name.to_string()));
         }
         self.part_at = now;
+        now
     }
 
     /// Records the end of a step that did some work.

@@ -131,7 +131,7 @@ impl ProcessSupervisor {
         let defaults = spawn::ChildDefaults::of_this_process(isolation).map_err(cannot)?;
         // The first reading sets the clock's origin. Read it before the fork, so that the supervisor has the same origin when it enforces
         // the deadlines of `Context::lease_children`.
-        crate::timers::clock::instant();
+        let _ = crate::timers::clock::origin();
         // SAFETY: the child runs `process::run` and never returns to the caller. The caller guarantees that there is no
         // other thread, so the child cannot inherit a held lock.
         match unsafe { libc::fork() } {

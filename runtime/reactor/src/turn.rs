@@ -18,7 +18,7 @@ use crate::timers::{RuntimeTimer, clock};
 use flume::{Receiver, Sender};
 use machine::buffer_budget::Buffers as _;
 use machine::forward::ForwardedCall;
-use machine::{Archived, Event, Peer, Service};
+use machine::{Archived, Event, Instant, Peer, Service};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -47,6 +47,8 @@ pub(crate) struct Core<S: Service> {
     pub(crate) configs: Receiver<S::Config>,
     pub(crate) reports: Sender<CoreReport>,
     pub(crate) coalescing: Coalescing,
+    /// The start of the current turn. `cx.now` may advance within a turn.
+    pub(crate) turn_began: Instant,
     /// The buffer for reading the wake-up eventfd.
     wake_count: Box<u64>,
 }
@@ -71,6 +73,7 @@ impl<S: Service> Core<S> {
             configs,
             reports,
             coalescing: Coalescing::default(),
+            turn_began: Instant::ZERO,
             wake_count: Box::new(0),
         }
     }
@@ -105,6 +108,7 @@ impl<S: Service> Core<S> {
         // overtake a message that was sent earlier.
         self.take_completions();
         self.cx.now = clock::now();
+        self.turn_began = self.cx.now.at;
         self.cx.stall_detector.begin_turn(self.cx.now.at);
         // A lazy parcel does not wake this core, so the parcel may have been waiting since long before a timer became
         // due or a command arrived. With causal delivery, messages must therefore be handled before timers and

@@ -1,15 +1,58 @@
 //! Unpins helper threads from the CPU of the core that spawned them.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The ids of the threads that stand in for the main thread, which may be a pinned core meanwhile.
+static UNPINNED: Mutex<Vec<libc::pid_t>> = Mutex::new(Vec::new());
+
+/// While this guard exists, its thread has the affinity that helper threads should get.
+pub(crate) struct UnpinnedThread(libc::pid_t);
+
+impl UnpinnedThread {
+    pub(crate) fn register() -> Self {
+        // SAFETY: `gettid` has no preconditions.
+        let thread = unsafe { libc::gettid() };
+        unpinned().push(thread);
+        Self(thread)
+    }
+}
+
+impl Drop for UnpinnedThread {
+    fn drop(&mut self) {
+        unpinned().retain(|thread| *thread != self.0);
+    }
+}
+
 /// Resets this thread's CPU affinity to that of the main thread. A thread that a core spawns inherits the core's
 /// affinity, and would otherwise compete with the core for its CPU. If the reset fails, the thread keeps running on
 /// that CPU.
 pub(crate) fn unpin_this_thread() {
-    let size = size_of::<libc::cpu_set_t>();
-    // SAFETY: an all-zero `cpu_set_t` is a valid empty set, and both calls are given its size.
+    let main = unpinned().first().copied().unwrap_or_else(|| std::process::id().cast_signed());
+    affinity(main).iter().for_each(set_affinity);
+}
+
+/// Calls `work`, and then restores this thread's affinity.
+pub(crate) fn keeping_affinity<T>(work: impl FnOnce() -> T) -> T {
+    let before = affinity(0);
+    let result = work();
+    before.iter().for_each(set_affinity);
+    result
+}
+
+fn unpinned() -> MutexGuard<'static, Vec<libc::pid_t>> {
+    UNPINNED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the CPUs of a thread. The id 0 means this thread.
+fn affinity(thread: libc::pid_t) -> Option<libc::cpu_set_t> {
+    // SAFETY: an all-zero `cpu_set_t` is a valid empty set, and the call is given its size.
     unsafe {
         let mut allowed: libc::cpu_set_t = std::mem::zeroed();
-        if libc::sched_getaffinity(libc::getpid(), size, &raw mut allowed) == 0 {
-            libc::sched_setaffinity(0, size, &raw const allowed);
-        }
+        (libc::sched_getaffinity(thread, size_of_val(&allowed), &raw mut allowed) == 0).then_some(allowed)
     }
+}
+
+fn set_affinity(allowed: &libc::cpu_set_t) {
+    // SAFETY: the call is given the size of the set, and only reads it.
+    unsafe { libc::sched_setaffinity(0, size_of_val(allowed), allowed) };
 }

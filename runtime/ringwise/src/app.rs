@@ -14,12 +14,14 @@
 //! }
 //! ```
 
+mod budget;
 mod builder;
 mod calls;
 mod connecting;
 mod cookie;
 mod data;
 mod data_options;
+mod entered;
 mod error;
 mod file_system;
 mod files;
@@ -30,20 +32,25 @@ mod health;
 mod hooks;
 mod join;
 mod live;
+mod main_future;
 mod net;
 mod next;
 mod oneshot;
 mod origin;
 mod parked;
+mod pool;
 mod request;
 mod response;
 mod route_path;
+mod run_queue;
 mod service;
 mod sharding;
 mod signal;
+mod sleep;
 mod storage;
 mod task_options;
 mod tasks;
+mod timers;
 mod udp;
 mod wait_list;
 
@@ -57,6 +64,7 @@ pub use fs::File;
 pub use group::Group;
 pub use handle::Core;
 pub use join::JoinHandle;
+pub(crate) use join::unless;
 pub use live::{BodyWriter, Events, Message, Socket};
 #[doc(inline)]
 pub use machine::file_io::OpenMode;
@@ -66,6 +74,7 @@ pub use request::{FormPart, Request};
 pub use response::Response;
 pub use service::AppService;
 pub use sharding::Reply;
+pub(crate) use sleep::Timer;
 pub use storage::Mode;
 #[cfg(feature = "raft")]
 pub use storage::{ArchivedNodeMessage, NodeMessage};

@@ -46,13 +46,24 @@ pub mod app;
 mod durable_map;
 mod error;
 pub mod guide;
+#[cfg(feature = "http")]
+mod join_handle;
 mod logger;
+#[cfg(feature = "http")]
+#[doc(hidden)]
+pub mod macro_support;
 mod metrics_server;
 #[cfg(feature = "raft")]
 pub mod raft;
 mod runtime;
 #[cfg(feature = "http")]
+pub mod signal;
+#[cfg(feature = "http")]
 mod sim_http;
+#[cfg(feature = "http")]
+pub mod task;
+#[cfg(feature = "http")]
+pub mod time;
 pub mod types;
 
 pub use durable_map::{DurableMap, StoreError};
@@ -72,12 +83,21 @@ pub use machine::{BlockingWork, Caller, CoreCall, CoreCallEvent, FromArchived, W
 pub use reactor::{ClusterConfig, ClusterKey, ExitError, Limits, RuntimeConfig, UpgradeHandover, WalOptions};
 #[doc(inline)]
 pub use ringwise_macros::message;
+#[cfg(feature = "http")]
+#[doc(inline)]
+pub use ringwise_macros::{main, test};
 pub use rkyv;
+#[cfg(feature = "http")]
+pub use runtime::block_on::block_on;
 pub use runtime::{Runtime, run};
 #[doc(inline)]
 pub use sim;
 #[cfg(feature = "http")]
 pub use sim_http::{MockHttp, MockRequest, MockResponse, PendingHttp, SimHttp};
+#[cfg(feature = "http")]
+pub use task::{spawn, spawn_blocking};
+#[cfg(feature = "http")]
+pub use time::{interval, sleep, timeout};
 #[cfg(feature = "tls")]
 #[doc(inline)]
 pub use tls::{

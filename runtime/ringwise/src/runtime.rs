@@ -1,5 +1,8 @@
 //! Configures and runs a service.
 
+#[cfg(feature = "http")]
+pub(crate) mod block_on;
+
 use crate::{error::Result, logger, metrics_server};
 use machine::{NodeId, Service};
 use reactor::{
@@ -166,12 +169,12 @@ impl<C: Clone + Send> Runtime<C> {
     /// Returns the fatal error that prevented the service from starting or continuing.
     pub fn try_run<S: Service<Config = C> + Send>(self) -> std::result::Result<Vec<S>, ExitError> {
         let name = self.name.unwrap_or(name::<S>());
+        logger::install();
         reactor::run::<S>(self.prepare(name)?).map_err(|error| explain_foreign_data(error, name))
     }
 
     /// Sets up everything that must exist before the cores start. `name` identifies the service in its files and links.
     fn prepare(mut self, name: &'static str) -> std::result::Result<RuntimeConfig<C>, ExitError> {
-        logger::install();
         if let Some(directory) = self.settings.data.as_ref().filter(|directory| !directory.exists()) {
             log::info!("{} does not exist, so {name} starts without data", directory.display());
         }
@@ -244,8 +247,7 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
     ///
     /// # Errors
     /// Never returns an error, because a fatal error exits the process. The `Result` lets `main` end with this call.
-    pub fn serve(mut self) -> Result {
-        self.settings.config.run_on_real_cores(self.settings.data.is_some());
+    pub fn serve(self) -> Result {
         #[cfg(feature = "raft")]
         if self.settings.config.is_replicated() {
             return self.serve_as::<crate::app::ReplicatedService<S>>(REPLICATED_APP);
@@ -308,15 +310,23 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
     fn serve_as<T: Service<Config = crate::app::App<S>>>(self, kind: &'static str) -> Result {
         let name = self.name.unwrap_or(kind);
         fatal::install(name);
-        if self.settings.config.is_replicated()
-            && (self.settings.cluster.is_none() || self.settings.data.is_none())
-        {
-            fatal::exit(ExitError::misuse("a replicated app needs `Runtime::replicate` and `Runtime::data`"));
-        }
-        match self.prepare(name).and_then(reactor::run_local::<T>) {
+        logger::install();
+        match self.prepare_app(name).and_then(reactor::run_local::<T>) {
             Ok(()) => Ok(()),
             Err(why) => fatal::exit(explain_foreign_data(why, name)),
         }
+    }
+
+    fn prepare_app(
+        mut self,
+        name: &'static str,
+    ) -> std::result::Result<RuntimeConfig<crate::app::App<S>>, ExitError> {
+        let RuntimeConfig { config: app, cluster, data, .. } = &mut self.settings;
+        if app.is_replicated() && (cluster.is_none() || data.is_none()) {
+            return Err(ExitError::misuse("a replicated app needs `Runtime::replicate` and `Runtime::data`"));
+        }
+        app.run_on_real_cores(data.is_some());
+        self.prepare(name)
     }
 }
 

@@ -6,6 +6,7 @@
 //! unused buffers immediately. Only one process per user sets up cores at a time, and it retries for a while if the
 //! limit is reached.
 
+use super::caller::{Caller, Join};
 use super::pinning::pin_this_thread;
 use crate::driver::{Driver, Ring};
 use crate::epoll::Epoll;
@@ -20,7 +21,6 @@ use std::os::unix::net::{SocketAddr, UnixListener};
 use std::pin::pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// The number of submission entries in each of an executor's three rings. They fill one page, which is the minimum allocation.
@@ -189,7 +189,7 @@ impl SetupLock {
 
 /// Threads that each have an [`Executor`] and are waiting to be started.
 pub(crate) struct CoreThreads<Work, Outcome> {
-    waiting: Vec<(flume::Sender<Work>, JoinHandle<Option<Outcome>>)>,
+    waiting: Vec<(flume::Sender<Work>, Join<Option<Outcome>>)>,
 }
 
 impl<Work, Outcome> CoreThreads<Work, Outcome>
@@ -198,19 +198,21 @@ where
     Outcome: Send + 'static,
 {
     /// Spawns a thread for each of `cores`, named `NAME-0`, `NAME-1` and so on. Stops at the first failure and returns
-    /// its reason along with the threads created so far.
+    /// its reason along with the threads created so far. With a `caller`, core 0 uses that thread.
     pub(crate) fn new(
         name: &str,
         cores: &[usize],
         pinned: bool,
         limits: Limits,
         driver: Driver,
+        mut caller: Option<&Caller>,
     ) -> (Self, Option<Refusal>) {
         let mut threads = Self { waiting: Vec::new() };
         let _lock = SetupLock::wait();
         for (index, core) in cores.iter().enumerate() {
             let core = pinned.then_some(*core);
-            if let Err(refusal) = threads.add(format!("{name}-{index}"), core, limits, driver) {
+            if let Err(refusal) = threads.add(format!("{name}-{index}"), core, limits, driver, caller.take())
+            {
                 return (threads, Some(refusal));
             }
         }
@@ -223,6 +225,7 @@ where
         core: Option<usize>,
         limits: Limits,
         driver: Driver,
+        caller: Option<&Caller>,
     ) -> Result<(), Refusal> {
         let (start, started) = flume::bounded::<Work>(1);
         let (outcome, set_up) = flume::bounded(1);
@@ -232,10 +235,15 @@ where
             let (executor, work) = (executor.ok()?, started.recv().ok()?);
             Some(work(executor))
         };
-        let thread = std::thread::Builder::new().name(name).spawn(thread_main)?;
+        let join = if let Some(caller) = caller {
+            caller.run(thread_main)
+        } else {
+            let thread = std::thread::Builder::new().name(name).spawn(thread_main)?;
+            Box::new(|| thread.join())
+        };
         let gone = |_| Some(Refusal::Other("a core's thread exited during setup".to_owned()));
         set_up.recv().unwrap_or_else(gone).map_or(Ok(()), Err)?;
-        self.waiting.push((start, thread));
+        self.waiting.push((start, join));
         Ok(())
     }
 
@@ -244,13 +252,13 @@ where
     }
 
     /// Sends each thread its work, in order.
-    pub(crate) fn start(mut self, work: impl IntoIterator<Item = Work>) -> Vec<JoinHandle<Option<Outcome>>> {
+    pub(crate) fn start(mut self, work: impl IntoIterator<Item = Work>) -> Vec<Join<Option<Outcome>>> {
         let threads = std::mem::take(&mut self.waiting).into_iter().zip(work);
         threads
-            .map(|((start, thread), work)| {
+            .map(|((start, join), work)| {
                 // The thread is blocked on this channel, so the send succeeds.
                 let _ = start.send(work);
-                thread
+                join
             })
             .collect()
     }
@@ -259,9 +267,9 @@ where
 impl<Work, Outcome> Drop for CoreThreads<Work, Outcome> {
     /// Stops and joins the threads that were never started.
     fn drop(&mut self) {
-        for (start, thread) in self.waiting.drain(..) {
+        for (start, join) in self.waiting.drain(..) {
             drop(start);
-            let _ = thread.join();
+            let _ = join();
         }
     }
 }

@@ -38,7 +38,7 @@ pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration, mut cont
     let mut sleeps = 0;
     while !core.cx.lifecycle.is_stopping() {
         let busy = core.turn();
-        let began = core.cx.now.at;
+        let began = core.turn_began;
         if let Some(since) = core.cx.counters.idle_since {
             core.cx.counters.idle_nanos += began.nanos_since(since);
             if since.since(busy_at) < spin && core.cx.counters.sleeps == sleeps {

@@ -26,7 +26,7 @@ impl CoreSetup {
         let limits = Limits { buffer_bytes: 64, ..Limits::default() };
         let cores = vec![0; wanted.min(TRIED_MAX)];
         let (threads, refusal) =
-            CoreThreads::<fn(Executor), ()>::new("doctor", &cores, false, limits, Driver::Uring);
+            CoreThreads::<fn(Executor), ()>::new("doctor", &cores, false, limits, Driver::Uring, None);
         Self { wanted, made: threads.len(), refusal }
     }
 

@@ -118,7 +118,10 @@ impl<S: Service> Core<S> {
             CoreCommand::Abandon => cx.lifecycle.exit = Exit::Abandoning,
             CoreCommand::BlobStore(event) => cx.pending.push_back(PendingEvent::BlobStore(event)),
             CoreCommand::Resolved(requester, found) => cx.resolved(requester, found),
-            CoreCommand::FireTimer(timer) => self.cx.service_timers.set(timer, Some(self.cx.now.at)),
+            CoreCommand::FireTimer(timer) => {
+                cx.service_timers.set(timer, None);
+                deliver(service, cx, Event::Timer, |service, cx| service.on_timer(timer, cx));
+            }
             CoreCommand::WorkDone(ticket, result) => cx.work_done(ticket, result),
             CoreCommand::File(ticket, outcome) => cx.file_call_returned(ticket, outcome),
             CoreCommand::Accepted(at, fd) => cx.accepted_elsewhere(&at, fd),

@@ -16,12 +16,12 @@ const PARCEL_BYTES: usize = 256;
 /// The number of messages to one core that may be unanswered. It bounds the memory of the replies, whose sizes the sender cannot know.
 const MESSAGES_IN_FLIGHT_MAX: usize = 64;
 
-enum Envelope<S> {
-    Job(Key, Job<S>),
+enum Envelope {
+    Job(Key, Job),
     Result(Key, Outcome),
 }
 
-impl<S> Envelope<S> {
+impl Envelope {
     fn bytes(&self) -> usize {
         let message = match self {
             Self::Job(_, Job::Message(request, _)) => Some(request),
@@ -33,9 +33,9 @@ impl<S> Envelope<S> {
 }
 
 /// The messages from this core to one other core.
-struct Window<S> {
+struct Window {
     in_flight: usize,
-    waiting: VecDeque<(Job<S>, Sender<Outcome>)>,
+    waiting: VecDeque<(Job, Sender<Outcome>)>,
 }
 
 struct Pending {
@@ -44,8 +44,8 @@ struct Pending {
     is_message: bool,
 }
 
-pub(super) struct Calls<S, T> {
-    core: Core<S>,
+pub(super) struct Calls<T> {
+    core: Core,
     /// This core's entries. In a cluster, only core 0 has any.
     pub(super) storage: Option<T>,
     has_disk: bool,
@@ -54,11 +54,11 @@ pub(super) struct Calls<S, T> {
     /// The number of pending jobs that are watches. A shutdown does not wait for them.
     watches: usize,
     /// Indexed by core.
-    windows: Vec<Window<S>>,
+    windows: Vec<Window>,
 }
 
-impl<S: 'static, T: Storage> Calls<S, T> {
-    pub(super) fn new(core: Core<S>, storage: Option<T>, has_disk: bool) -> Self {
+impl<T: Storage> Calls<T> {
+    pub(super) fn new(core: Core, storage: Option<T>, has_disk: bool) -> Self {
         let windows =
             core.shard().all_cores().map(|_| Window { in_flight: 0, waiting: VecDeque::new() }).collect();
         Self { core, storage, has_disk, pending: Slab::new(), watches: 0, windows }
@@ -68,13 +68,7 @@ impl<S: 'static, T: Storage> Calls<S, T> {
         self.pending.len() == self.watches
     }
 
-    pub(super) fn start(
-        &mut self,
-        owner: CoreId,
-        job: Job<S>,
-        result: Sender<Outcome>,
-        cx: &mut impl Context,
-    ) {
+    pub(super) fn start(&mut self, owner: CoreId, job: Job, result: Sender<Outcome>, cx: &mut impl Context) {
         let is_message = matches!(job, Job::Message(..));
         let window = &mut self.windows[owner.index()];
         if is_message && window.in_flight == MESSAGES_IN_FLIGHT_MAX {
@@ -100,7 +94,7 @@ impl<S: 'static, T: Storage> Calls<S, T> {
         true
     }
 
-    fn send(&mut self, to: CoreId, envelope: Envelope<S>, cx: &mut impl Context) {
+    fn send(&mut self, to: CoreId, envelope: Envelope, cx: &mut impl Context) {
         if to == cx.core() {
             self.receive(to, envelope, cx);
         } else {
@@ -109,7 +103,7 @@ impl<S: 'static, T: Storage> Calls<S, T> {
         }
     }
 
-    fn receive(&mut self, from: CoreId, envelope: Envelope<S>, cx: &mut impl Context) {
+    fn receive(&mut self, from: CoreId, envelope: Envelope, cx: &mut impl Context) {
         match envelope {
             Envelope::Job(call, job) => {
                 if let Some(outcome) = self.execute(Caller { core: from, call }, job, cx) {
@@ -139,13 +133,13 @@ impl<S: 'static, T: Storage> Calls<S, T> {
     }
 
     /// Returns the job's result, or `None` if the storage will release it later.
-    fn execute(&mut self, caller: Caller, job: Job<S>, cx: &mut impl Context) -> Option<Outcome> {
+    fn execute(&mut self, caller: Caller, job: Job, cx: &mut impl Context) -> Option<Outcome> {
         match (job, self.storage.as_mut().filter(|_| self.has_disk)) {
             (Job::State(access), _) => {
-                return Some(catch_panic(|| self.core.state(access)).map_err(HttpError::from));
+                return Some(catch_panic(|| access(&self.core)).map_err(HttpError::from));
             }
             (Job::Message(request, answer), _) => {
-                let reply = catch_panic(|| self.core.state(|state| answer(state, &request)));
+                let reply = catch_panic(|| answer(&self.core, &request));
                 return Some(reply.map(|reply| Box::new(reply) as _).map_err(HttpError::from));
             }
             (Job::Data(access), Some(storage)) => {

@@ -65,6 +65,11 @@ impl<S: 'static> Core<S> {
     }
 
     fn plain_dial(&self, address: &str) -> io::Result<Dial> {
-        Ok(Dial { to: remote_address(address)?, from: None, tls: None, by: self.now() + CONNECT_TIMEOUT })
+        Ok(Dial {
+            to: remote_address(address)?,
+            from: None,
+            tls: None,
+            by: self.read_clock() + CONNECT_TIMEOUT,
+        })
     }
 }

@@ -3,29 +3,34 @@
 //! All I/O goes through the service's `Context`. That context is borrowed for only one event, so a future cannot keep it. The handle
 //! therefore queues operations, and the service starts them as soon as the future has been polled.
 
+use super::entered::Entered;
 use super::error::HttpError;
 use super::fs::FileQueue;
 use super::net::{Requests, TcpStream};
 use super::oneshot::{self, Sender};
+use super::pool::{Closure, ResultSender};
 use super::signal::Signal;
 use super::storage::{Access, AnyValue, Outcome};
 use super::tasks::BoxFuture;
+use super::timers::Timers;
 use super::udp::UdpQueue;
 use machine::message::Batch;
 use machine::{Context, CoreId, Instant, NodeId, Now, Rng, ShardInfo, WallTime, WorkError};
+use reactor::clock;
 use state::ring::Ring;
+use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+use std::marker::PhantomData;
 use std::rc::Rc;
-use std::time::Duration;
 use std::{fmt, io};
 use web::client::{ClientError, ClientRequest, ClientResponse};
 
 /// Work for the core that owns the data.
-pub(super) enum Job<S> {
-    State(Box<dyn FnOnce(&mut S) -> AnyValue + Send>),
+pub(super) enum Job {
+    State(Box<dyn FnOnce(&Core) -> AnyValue + Send>),
     /// A serialized request, and the closure that returns the serialized reply.
-    Message(Batch, Box<dyn FnOnce(&mut S, &Batch) -> Batch + Send>),
+    Message(Batch, Box<dyn FnOnce(&Core, &Batch) -> Batch + Send>),
     Data(Access),
     /// Lets the core's handlers use the tables.
     Open,
@@ -45,50 +50,74 @@ pub(super) struct DataInfo {
     pub(super) is_restored: bool,
 }
 
-pub(super) enum Operation<S> {
-    Call(CoreId, Job<S>, Sender<Outcome>),
-    Block(Box<dyn FnOnce() -> AnyValue + Send>, Sender<Result<AnyValue, WorkError>>),
+pub(super) enum Operation {
+    Call(CoreId, Job, Sender<Outcome>),
+    Block(Closure, ResultSender),
+    /// Like `Block`, but waits if the pool is busy.
+    QueueBlocking(Closure),
     Fetch(Box<ClientRequest>, Sender<Result<ClientResponse, ClientError>>),
     Spawn(BoxFuture<Result<(), HttpError>>),
-    SpawnLocal(BoxFuture<Result<(), HttpError>>),
-    Move(TcpStream, CoreId, Continuation<S>),
+    SpawnLocal(BoxFuture<()>),
+    /// Drops the local tasks as soon as no other task can need them.
+    EndLocalTasks,
+    Move(TcpStream, CoreId, Continuation),
     /// Shuts down all cores.
     ShutDown,
 }
 
 /// Creates the task that serves a stream after its move.
-pub(super) type Continuation<S> = Box<dyn FnOnce(TcpStream, Core<S>) -> BoxFuture<io::Result<()>> + Send>;
+pub(super) type Continuation = Box<dyn FnOnce(TcpStream, Core) -> BoxFuture<io::Result<()>> + Send>;
 
-/// The deadline of a sleeping task, and a serial number that distinguishes equal deadlines.
-type SleepKey = (Instant, u64);
+thread_local! {
+    static CURRENT: RefCell<Option<Core>> = const { RefCell::new(None) };
+}
 
 /// A handler's access to its core: the core's state `S`, the other cores, the thread pool, other servers and the time.
 ///
 /// Clones are cheap, and refer to the same core. Calls, blocking work and HTTP requests start even if their futures are not awaited yet, so
 /// a handler can start several and then await them one after another. Dropping such a future does not cancel the operation. The `async`
 /// methods start only when they are awaited.
-pub struct Core<S = ()>(Rc<Shared<S>>);
+pub struct Core<S = ()>(Rc<Shared>, PhantomData<Rc<RefCell<S>>>);
 
-struct Shared<S> {
+struct Shared {
     shard: ShardInfo,
-    state: RefCell<S>,
-    now: Cell<Now>,
+    state: RefCell<Box<dyn Any>>,
+    /// The time of the current poll. A real core reads its clocks only on demand.
+    now: Cell<Option<Now>>,
     rng: RefCell<Rng>,
     is_simulated: bool,
-    operations: RefCell<VecDeque<Operation<S>>>,
-    sleepers: RefCell<BTreeMap<SleepKey, Sender<()>>>,
+    operations: RefCell<VecDeque<Operation>>,
+    timers: Timers,
     sockets: Requests,
     files: FileQueue,
     udp: UdpQueue,
     shutdown: Signal,
+    shutdown_deadline: Cell<Instant>,
     ring: OnceCell<Ring>,
     last_serial: Cell<u64>,
     data: DataInfo,
     /// The accesses that wait until the data has been restored and migrated. `None` means that the tables are open.
-    held: RefCell<Option<Vec<Operation<S>>>>,
+    held: RefCell<Option<Vec<Operation>>>,
     /// On core 0 of the leader, the term of its leadership.
     led_term: Cell<Option<u64>>,
     leadership_waiters: RefCell<Vec<Sender<()>>>,
+}
+
+impl Core {
+    /// Returns the core of the calling task. This handle has all methods of a handler's core, but no access to the app's state.
+    ///
+    /// # Panics
+    /// Panics if the calling thread is not a core.
+    #[must_use]
+    #[track_caller]
+    pub fn current() -> Self {
+        Self::try_current().expect("this thread is not a core of Ringwise: make the call in a task of `#[ringwise::main]`, `block_on` or an `App`")
+    }
+
+    #[inline]
+    pub(crate) fn try_current() -> Option<Self> {
+        CURRENT.try_with(|current| current.borrow().clone()).ok()?
+    }
 }
 
 impl<S: 'static> Core<S> {
@@ -107,13 +136,13 @@ impl<S: 'static> Core<S> {
     /// Returns the monotonic time, which is virtual in a simulation. The time does not advance between two `await`s of a handler.
     #[must_use]
     pub fn now(&self) -> Instant {
-        self.0.now.get().at
+        self.poll_time().at
     }
 
     /// Like [`now`](Self::now), for the wall-clock time.
     #[must_use]
     pub fn wall_time(&self) -> WallTime {
-        self.0.now.get().wall
+        self.poll_time().wall
     }
 
     /// Returns 64 pseudo-random bits, which a simulation derives from its seed. They are predictable from earlier
@@ -144,7 +173,11 @@ impl<S: 'static> Core<S> {
     /// # Panics
     /// Panics if the closure calls `state` again.
     pub fn state<R>(&self, access: impl FnOnce(&mut S) -> R) -> R {
-        access(&mut self.0.state.try_borrow_mut().expect("`Core::state` was called within its own closure"))
+        let mut state =
+            self.0.state.try_borrow_mut().expect("`Core::state` was called within its own closure");
+        // The handle from `current` has the state `()` in every app.
+        let state: &mut dyn Any = if state.is::<S>() { &mut **state } else { &mut () };
+        access(state.downcast_mut().expect("a handle has the state of its app, or none"))
     }
 
     /// Runs a closure on the state of any core, and returns its result. Calls with the same source core and the same destination core run
@@ -157,7 +190,7 @@ impl<S: 'static> Core<S> {
         F: FnOnce(&mut S) -> R + Send + 'static,
         R: Send + 'static,
     {
-        let result = self.submit(core, Job::State(Box::new(|state| Box::new(access(state)))));
+        let result = self.submit(core, Job::State(Box::new(|owner| Box::new(owner.cast().state(access)))));
         async move { result.await.unwrap_or_else(|error| panic!("a call to core {} failed: {error}", core.0)) }
     }
 
@@ -198,22 +231,6 @@ impl<S: 'static> Core<S> {
         response
     }
 
-    /// Waits for at least this long. Dropping the future releases its timer.
-    pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + use<S> {
-        self.sleep_until(self.now() + duration)
-    }
-
-    /// Like [`sleep`](Self::sleep), until a [time](Self::now). A loop that adds a period to its last deadline does not drift.
-    pub fn sleep_until(&self, deadline: Instant) -> impl Future<Output = ()> + use<S> {
-        let (sender, elapsed) = oneshot::channel();
-        let timer = Sleep { core: self.clone(), key: (deadline, self.next_serial()) };
-        self.0.sleepers.borrow_mut().insert(timer.key, sender);
-        async move {
-            elapsed.await;
-            drop(timer);
-        }
-    }
-
     /// Runs a task on this core. The task keeps running after the handler has responded. If it returns an error, the error is logged.
     ///
     /// After SIGTERM, the task is allowed to run until the [shutdown timeout](crate::Runtime::shutdown_timeout). Tasks are not persisted,
@@ -222,11 +239,51 @@ impl<S: 'static> Core<S> {
         self.queue(Operation::Spawn(Box::pin(task)));
     }
 
+    /// Starts a local task. Its panic is only logged.
+    pub(crate) fn start_task(&self, task: impl Future<Output = ()> + 'static) {
+        self.queue(Operation::SpawnLocal(Box::pin(task)));
+    }
+
+    pub(crate) fn queue_blocking(&self, work: impl FnOnce() + Send + 'static) {
+        self.queue(Operation::QueueBlocking(Box::new(|| {
+            work();
+            Box::new(())
+        })));
+    }
+
+    /// Calls a closure on any core, without waiting for it.
+    pub(crate) fn run_on(&self, core: CoreId, job: impl FnOnce(&Core) + Send + 'static) {
+        drop(self.submit::<()>(
+            core,
+            Job::State(Box::new(|there| {
+                job(there);
+                Box::new(())
+            })),
+        ));
+    }
+
+    /// Waits for the start of the shutdown, and returns its deadline.
+    pub(crate) async fn shutdown_began(&self) -> Instant {
+        self.0.shutdown.wait().await;
+        self.0.shutdown_deadline.get()
+    }
+
+    /// Returns the time from which a new timer counts. Unlike [`now`](Self::now), it includes the work of the current poll.
+    pub(super) fn read_clock(&self) -> Instant {
+        if self.0.is_simulated { self.now() } else { clock::instant() }
+    }
+
+    fn poll_time(&self) -> Now {
+        let now = self.0.now.get().unwrap_or_else(clock::now);
+        self.0.now.set(Some(now));
+        now
+    }
+
     /// Runs a job whose result is an `R`.
     pub(super) fn submit<R: 'static>(
         &self,
         core: CoreId,
-        job: Job<S>,
+        job: Job,
     ) -> impl Future<Output = Result<R, HttpError>> + use<S, R> {
         self.assert_exists(core);
         let (sender, result) = oneshot::channel();
@@ -295,36 +352,51 @@ impl<S: 'static> Core<S> {
         &self.0.shutdown
     }
 
-    pub(super) fn queue(&self, operation: Operation<S>) {
+    pub(super) fn queue(&self, operation: Operation) {
         self.0.operations.borrow_mut().push_back(operation);
     }
 }
 
 /// The methods that `AppService` calls. Handlers do not use them.
 impl<S> Core<S> {
-    pub(super) fn new(state: S, is_simulated: bool, data: DataInfo, cx: &impl Context) -> Self {
-        Self(Rc::new(Shared {
+    pub(super) fn new(state: S, is_simulated: bool, data: DataInfo, cx: &impl Context) -> Self
+    where
+        S: 'static,
+    {
+        let shared = Shared {
             shard: cx.shard(),
-            state: RefCell::new(state),
-            now: Cell::new(cx.clocks()),
+            state: RefCell::new(Box::new(state)),
+            now: Cell::new(Some(cx.clocks())),
             rng: RefCell::new(cx.seed().stream("handlers")),
             is_simulated,
             operations: RefCell::default(),
-            sleepers: RefCell::default(),
+            timers: Timers::new(cx.now()),
             sockets: Requests::default(),
             files: FileQueue::default(),
             udp: UdpQueue::default(),
             shutdown: Signal::default(),
+            shutdown_deadline: Cell::default(),
             ring: OnceCell::new(),
             last_serial: Cell::new(0),
             data,
             held: RefCell::new(Some(Vec::new())),
             led_term: Cell::new(None),
             leadership_waiters: RefCell::default(),
-        }))
+        };
+        Self(Rc::new(shared), PhantomData)
     }
 
-    pub(super) fn is_simulated(&self) -> bool {
+    /// Returns a handle of the same core. `T` must be the app's state or `()`.
+    pub(super) fn cast<T>(&self) -> Core<T> {
+        Core(self.0.clone(), PhantomData)
+    }
+
+    /// Makes this core the [current](Core::current) one.
+    pub(super) fn enter(&self) -> Entered<Core> {
+        Entered::new(&CURRENT, self.cast())
+    }
+
+    pub(crate) fn is_simulated(&self) -> bool {
         self.0.is_simulated
     }
 
@@ -353,44 +425,32 @@ impl<S> Core<S> {
     }
 
     pub(super) fn set_time(&self, now: Now) {
-        self.0.now.set(now);
+        self.0.now.set(self.0.is_simulated.then_some(now));
     }
 
-    pub(super) fn next_operation(&self) -> Option<Operation<S>> {
+    pub(super) fn next_operation(&self) -> Option<Operation> {
         self.0.operations.borrow_mut().pop_front()
     }
 
-    pub(super) fn earliest_deadline(&self) -> Option<Instant> {
-        self.0.sleepers.borrow().first_key_value().map(|((deadline, _), _)| *deadline)
+    pub(super) fn timers(&self) -> &Timers {
+        &self.0.timers
     }
 
-    pub(super) fn next_due_sleeper(&self, now: Instant) -> Option<Sender<()>> {
-        let mut sleepers = self.0.sleepers.borrow_mut();
-        sleepers.first_entry().filter(|first| first.key().0 <= now).map(|first| first.remove())
+    pub(super) fn begin_shutdown(&self, deadline: Instant) {
+        self.0.shutdown_deadline.set(deadline);
+        self.0.shutdown.raise();
     }
 }
 
 impl<S> Clone for Core<S> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        self.cast()
     }
 }
 
 impl<S> fmt::Debug for Core<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Core").field(&self.0.shard.core.0).finish()
-    }
-}
-
-/// A guard that cancels its timer on drop.
-struct Sleep<S> {
-    core: Core<S>,
-    key: SleepKey,
-}
-
-impl<S> Drop for Sleep<S> {
-    fn drop(&mut self) {
-        self.core.0.sleepers.borrow_mut().remove(&self.key);
     }
 }
 

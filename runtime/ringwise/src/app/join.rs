@@ -1,9 +1,7 @@
 //! Tasks whose results can be awaited, and futures that end early.
 
-use super::handle::{Core, Operation};
-use super::oneshot::{self, Receiver, Sender};
-use machine::catch_panic;
-use std::cell::Cell;
+use super::handle::Core;
+use crate::join_handle;
 use std::fmt;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
@@ -13,17 +11,12 @@ use std::time::Duration;
 
 /// The result of a task from [`Core::spawn_local`]. It is an error if the task has panicked or was aborted. Dropping the handle leaves
 /// the task running.
-pub struct JoinHandle<T> {
-    result: Receiver<io::Result<T>>,
-    abort: Cell<Option<Sender<()>>>,
-}
+pub struct JoinHandle<T>(join_handle::JoinHandle<T>);
 
 impl<T> JoinHandle<T> {
     /// Cancels the task at its current `await`, unless it has already ended.
     pub fn abort(&self) {
-        if let Some(abort) = self.abort.take() {
-            abort.send(());
-        }
+        self.0.abort();
     }
 }
 
@@ -31,13 +24,18 @@ impl<T> Future for JoinHandle<T> {
     type Output = io::Result<T>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.result).poll(cx)
+        Pin::new(&mut self.0).poll(cx).map_err(|error| {
+            io::Error::new(
+                if error.is_cancelled() { ErrorKind::Interrupted } else { ErrorKind::Other },
+                error,
+            )
+        })
     }
 }
 
 impl<T> fmt::Debug for JoinHandle<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("JoinHandle").finish_non_exhaustive()
+        self.0.fmt(f)
     }
 }
 
@@ -45,21 +43,9 @@ impl<S: 'static> Core<S> {
     /// Runs a task on this core, and returns a handle for its result. Unlike a task from [`spawn`](Self::spawn), it does not delay a
     /// shutdown, so it suits a task that never ends, such as the connection of a database client.
     pub fn spawn_local<T: 'static>(&self, task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
-        let (sender, result) = oneshot::channel();
-        let (abort, mut aborted) = oneshot::channel();
-        let mut task = Box::pin(task);
-        self.queue(Operation::SpawnLocal(Box::pin(async move {
-            let outcome = poll_fn(|cx| {
-                if Pin::new(&mut aborted).poll(cx).is_ready() {
-                    return Poll::Ready(Err(io::Error::new(ErrorKind::Interrupted, "the task was aborted")));
-                }
-                let polled = catch_panic(|| task.as_mut().poll(cx));
-                polled.map_err(|panic| io::Error::other(format!("the task panicked: {panic}")))?.map(Ok)
-            });
-            sender.send(outcome.await);
-            Ok(())
-        })));
-        JoinHandle { result, abort: Cell::new(Some(abort)) }
+        let (completion, handle) = join_handle::channel();
+        self.start_task(completion.run(Box::pin(task)));
+        JoinHandle(handle)
     }
 
     /// Awaits a future for at most this long.
@@ -71,10 +57,8 @@ impl<S: 'static> Core<S> {
         duration: Duration,
         future: F,
     ) -> impl Future<Output = io::Result<F::Output>> + use<S, F> {
-        let deadline = self.now() + duration;
-        let core = self.clone();
+        let elapsed = self.sleep(duration);
         async move {
-            let elapsed = async { core.sleep_until(deadline).await };
             unless(pin!(elapsed), pin!(future.into_future())).await.ok_or_else(|| ErrorKind::TimedOut.into())
         }
     }
@@ -86,15 +70,10 @@ impl<S: 'static> Core<S> {
     pub async fn until_shutdown<F: IntoFuture>(&self, future: F) -> Option<F::Output> {
         unless(pin!(self.shutdown_signal().wait()), pin!(future.into_future())).await
     }
-
-    /// Lets the other tasks and the sockets of this core run. Call it every millisecond or so in a long computation.
-    pub async fn yield_now(&self) {
-        self.sleep(Duration::from_micros(1)).await;
-    }
 }
 
 /// Returns the output of `future`, or `None` if `interruption` completes while `future` waits.
-fn unless<F: Future>(
+pub(crate) fn unless<F: Future>(
     mut interruption: Pin<&mut impl Future<Output = ()>>,
     mut future: Pin<&mut F>,
 ) -> impl Future<Output = Option<F::Output>> {

@@ -2,8 +2,10 @@
 
 mod events;
 
+use super::budget::Budget;
 use super::builder::{App, Protocol, Starter};
 use super::calls::Calls;
+use super::entered::Entered;
 use super::error::HttpError;
 use super::fs::StartedRequests;
 use super::handle::{Continuation, Core, Operation};
@@ -12,13 +14,15 @@ use super::live::{Live, Reply};
 use super::net::{Moving, Sockets, TcpStream};
 use super::oneshot::Sender;
 use super::origin::{Origin, stream_outcome, without_response};
+use super::pool::Pool;
 use super::request::Request;
 use super::response::Response;
-use super::storage::{AnyValue, Mode};
-use super::tasks::{BoxFuture, Tasks, Woken};
+use super::run_queue::{RunQueue, Woken};
+use super::storage::Mode;
+use super::tasks::{BoxFuture, Tasks};
 use super::udp::UdpSockets;
 use machine::id::Key;
-use machine::{Address, BlockingWork, ConnId, Context, Instant, ListenerId, TimerId, WorkError};
+use machine::{Address, ConnId, Context, Instant, ListenerId, TimerId};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -26,14 +30,11 @@ use web::HttpServer;
 use web::client::{ClientError, ClientResponse, HttpClient};
 use wire::http::Framing;
 
-/// The maximum number of task polls and operations in one turn of the event loop. Any remaining work continues after
-/// the core has served its sockets.
-const STEPS_MAX: usize = 4096;
 /// A core answers new requests with status 503 while it has at least `connections_max * TASKS_PER_CONNECTION_MAX` unfinished handlers and
 /// spawned tasks.
 const TASKS_PER_CONNECTION_MAX: usize = 4;
 const BACKGROUND_RESTART_DELAY: Duration = Duration::from_secs(1);
-/// When a turn reaches [`STEPS_MAX`], a timer continues the remaining work after this delay. The delay must not be zero, because the timer
+/// When a turn has used its [`Budget`], a timer continues the remaining work after this delay. The delay must not be zero, because the timer
 /// would then fire in the same turn.
 const CONTINUE_DELAY: Duration = Duration::from_micros(1);
 
@@ -59,13 +60,23 @@ pub struct AppService<S: 'static = (), M: Mode = ()> {
     server: HttpServer<usize>,
     live: Live,
     client: HttpClient<Sender<Result<ClientResponse, ClientError>>>,
-    work: BlockingWork<Sender<Result<AnyValue, WorkError>>, AnyValue>,
-    calls: Calls<S, M::Storage>,
+    work: Pool,
+    calls: Calls<M::Storage>,
     /// The time for which [`WAKE_TIMER`] is set.
     wake_at: Option<Instant>,
-    steps_left: usize,
+    /// Whether [`WAKE_TIMER`] has fired in this turn.
+    is_wake_due: bool,
+    /// The time of this turn's first event.
+    turn_began: Option<Instant>,
+    budget: Budget,
     is_draining: bool,
+    must_end_local_tasks: bool,
+    /// A real core is entered for its whole life. This field is the last, because the destructors of the others may use the core.
+    entered: Option<Scope>,
 }
+
+/// Makes a core the target of this thread's free functions, such as `spawn`.
+type Scope = (Entered<Core>, Entered<Rc<RunQueue>>);
 
 impl<S: 'static, M: Mode> AppService<S, M> {
     /// Runs a closure on this core's state, so that a test can inspect it.
@@ -108,13 +119,13 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         }
     }
 
-    fn serve_moved(&mut self, conn: Option<ConnId>, moving: Moving<Continuation<S>>, cx: &impl Context) {
+    fn serve_moved(&mut self, conn: Option<ConnId>, moving: Moving<Continuation>, cx: &impl Context) {
         let (stream, serve) = self.sockets.receive(conn, moving, cx);
         self.continue_stream(stream, serve);
     }
 
-    fn continue_stream(&mut self, stream: TcpStream, serve: Continuation<S>) {
-        let task = serve(stream, self.core.clone());
+    fn continue_stream(&mut self, stream: TcpStream, serve: Continuation) {
+        let task = serve(stream, self.core.cast());
         self.spawn(Origin::Stream, Box::pin(async { stream_outcome(task.await) }));
     }
 
@@ -122,28 +133,40 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         let core = self.core.clone();
         let start = self.app.background[index].1();
         let task = async move {
-            core.sleep(delay).await;
+            if !delay.is_zero() {
+                core.sleep(delay).await;
+            }
             start(core).await
         };
         self.spawn(Origin::Background(index), without_response(task));
     }
 
+    /// Enters a simulated core. Call it before any code of the app runs.
+    #[inline]
+    fn enter(&self) -> Option<Scope> {
+        self.entered.is_none().then(|| (self.core.enter(), self.tasks.queue.enter()))
+    }
+
     /// Continues all work that an event has made possible.
     fn advance(&mut self, cx: &mut impl Context) {
+        let _scope = self.enter();
+        let began = cx.now();
+        self.turn_began.get_or_insert(began);
         self.core.set_time(cx.clocks());
+        self.budget.begin_event();
         while let Some((request, status)) = self.server.next_own_answer(Request::new) {
             if !self.is_busy() {
                 self.spawn(Origin::Hook, self.hooks.report(request, status));
             }
         }
-        while self.steps_left > 0 && self.step(cx) {
-            self.steps_left -= 1;
+        while self.budget.has_steps() && self.step(cx) {
+            self.budget.count_step(cx.now() - began);
         }
         self.sockets.execute_requests(cx);
         self.files.start_waiting(self.core.file_queue(), cx);
         self.udp.start_waiting(self.core.udp_queue(), cx);
-        let has_more = self.steps_left == 0;
-        let wake_at = if has_more { Some(cx.now() + CONTINUE_DELAY) } else { self.core.earliest_deadline() };
+        let has_more = !self.budget.has_polls();
+        let wake_at = if has_more { Some(cx.now() + CONTINUE_DELAY) } else { self.core.timers().earliest() };
         if wake_at != self.wake_at {
             self.wake_at = wake_at;
             cx.set_timer_at(WAKE_TIMER, wake_at);
@@ -160,12 +183,13 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             self.start_operation(operation, cx);
         } else if let Some((sender, response)) = self.client.finished() {
             sender.send(response);
-        } else if let Some(sleeper) = self.core.next_due_sleeper(cx.now()) {
-            sleeper.send(());
+        } else if self.must_end_local_tasks && self.unfinished == 0 {
+            self.must_end_local_tasks = false;
+            self.tasks.cancel_if(|origin| matches!(origin, Origin::Local));
         } else if let Some(ended) = self.server.ended() {
             self.live.on_ended(ended, self.is_draining);
         } else if !self.calls.release_durable(cx) {
-            match self.tasks.next_woken() {
+            match self.budget.has_polls().then(|| self.tasks.queue.pop()).flatten() {
                 Some(Woken::Task(task)) => self.poll(task, cx),
                 Some(Woken::Connection(conn)) => self.live.transfer(conn, &mut self.server, cx),
                 None => return false,
@@ -175,9 +199,11 @@ impl<S: 'static, M: Mode> AppService<S, M> {
     }
 
     fn poll(&mut self, task: Key, cx: &mut impl Context) {
+        self.budget.count_poll();
         let routes = &self.app.settings.routes;
         let ended = self.tasks.poll(task, |origin| {
             cx.end_event_part(&origin.name(routes));
+            self.core.set_time(cx.clocks());
             // A task that reacts to the shutdown gets time to clean up.
             if self.core.shutdown_signal().take_was_noticed() && matches!(origin, Origin::Local) {
                 *origin = Origin::Spawned;
@@ -191,15 +217,23 @@ impl<S: 'static, M: Mode> AppService<S, M> {
     }
 
     #[inline(never)]
-    fn start_operation(&mut self, operation: Operation<S>, cx: &mut impl Context) {
+    fn start_operation(&mut self, operation: Operation, cx: &mut impl Context) {
         match operation {
             Operation::Call(owner, job, result) => self.calls.start(owner, job, result, cx),
-            Operation::Block(work, result) => self.work.run(result, work, cx),
+            Operation::Block(work, result) => self.work.run(work, result, cx),
+            Operation::QueueBlocking(work) => self.work.queue(work, cx),
             Operation::Fetch(request, response) => {
                 self.client.send(*request, response, cx);
             }
             Operation::Spawn(task) => self.spawn(Origin::Spawned, without_response(task)),
-            Operation::SpawnLocal(task) => self.spawn(Origin::Local, without_response(task)),
+            Operation::SpawnLocal(task) => self.spawn(
+                Origin::Local,
+                without_response(async {
+                    task.await;
+                    Ok(())
+                }),
+            ),
+            Operation::EndLocalTasks => self.must_end_local_tasks = true,
             Operation::Move(stream, to, serve) if to == cx.core() => {
                 self.continue_stream(stream, serve);
             }
@@ -249,5 +283,14 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         self.sockets.close_all(cx);
         cx.close_all();
         cx.shutdown_complete();
+    }
+}
+
+impl<S: 'static, M: Mode> Drop for AppService<S, M> {
+    /// Drops the tasks while their destructors can still use the core. Operations may refer to the core, and would otherwise leak it.
+    fn drop(&mut self) {
+        let _scope = self.enter();
+        self.tasks.cancel_if(|_| true);
+        while self.core.next_operation().is_some() {}
     }
 }

@@ -52,7 +52,7 @@ impl<S: 'static> Core<S> {
     ) -> Reply<R> {
         let job = Job::Message(
             serialize(request),
-            Box::new(|state, request| answer(state, access::<Q>(request)).0),
+            Box::new(|owner, request| owner.cast().state(|state| answer(state, access::<Q>(request)).0)),
         );
         let reply = self.submit(core, job).await;
         Reply(
@@ -76,7 +76,7 @@ impl<S: 'static> Core<S> {
         self.queue(Operation::Move(
             stream,
             core,
-            Box::new(|stream, core| Box::pin(async { serve(stream, core).await })),
+            Box::new(|stream, core| Box::pin(async move { serve(stream, core.cast()).await })),
         ));
     }
 }

@@ -4,6 +4,10 @@
 mod app;
 mod durable_map;
 #[cfg(feature = "http")]
+mod entry;
+#[cfg(feature = "http")]
 mod http_client;
 mod mistakes;
+#[cfg(feature = "http")]
+mod probes;
 mod replies;

@@ -1,6 +1,7 @@
 //! Passes each event to the component that handles it, such as the HTTP server or the streams.
 
-use super::{AppService, SHUTDOWN_TIMER, STEPS_MAX, THREAD_TIMER, WAKE_TIMER};
+use super::{AppService, SHUTDOWN_TIMER, THREAD_TIMER, WAKE_TIMER};
+use crate::app::budget::Budget;
 use crate::app::builder::{App, Listener, Placement};
 use crate::app::calls::Calls;
 use crate::app::fs::StartedRequests;
@@ -9,14 +10,15 @@ use crate::app::hooks::Hooks;
 use crate::app::live::Live;
 use crate::app::net::{MovedStreamEnded, Sockets, listening_address};
 use crate::app::origin::Origin;
+use crate::app::pool::Pool;
 use crate::app::storage::{Mode, Storage};
 use crate::app::tasks::Tasks;
 use crate::app::udp::UdpSockets;
 use machine::file_io::FileReply;
 use machine::udp::{UdpEvent, UdpId};
 use machine::{
-    Archived, BlockingWork, ConnId, Context, CoreId, DisconnectReason, Input, Instant, LinkEvent, ListenerId,
-    Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
+    Archived, ConnId, Context, CoreId, DisconnectReason, Input, Instant, LinkEvent, ListenerId, Listening,
+    Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
 use std::collections::BTreeMap;
 use std::io;
@@ -43,7 +45,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         }
         app.link_nodes(cx);
         let core = Core::new((app.new_state)(), app.settings.is_simulated, app.data_info(), cx);
-        Self {
+        let mut service = Self {
             app: app.clone().with_preparation(&core),
             hooks: Hooks::new(app, &core),
             stream_handlers: app.stream_handlers.iter().map(|factory| factory()).collect(),
@@ -56,13 +58,19 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             server: app.settings.new_server().with_own_answers(!app.hooks.is_empty()),
             live: Live::default(),
             client: HttpClient::new(app.settings.client.clone()),
-            work: BlockingWork::new(),
-            calls: Calls::new(core.clone(), app.new_storage::<M>(cx), app.settings.has_disk),
+            work: Pool::default(),
+            calls: Calls::new(core.cast(), app.new_storage::<M>(cx), app.settings.has_disk),
             core,
             wake_at: None,
-            steps_left: STEPS_MAX,
+            is_wake_due: false,
+            turn_began: None,
+            budget: Budget::FULL,
             is_draining: false,
-        }
+            must_end_local_tasks: false,
+            entered: None,
+        };
+        service.entered = service.enter().filter(|_| !app.settings.is_simulated);
+        service
     }
 
     fn on_recover(&mut self, stored: Recovered<'_>) {
@@ -152,6 +160,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     }
 
     fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = M>) {
+        let _scope = self.enter();
         match parcel.open().map_err(Parcel::open) {
             Ok(moving) => self.serve_moved(None, moving, cx),
             Err(Ok(MovedStreamEnded)) => self.sockets.moved_streams -= 1,
@@ -167,7 +176,11 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
 
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = M>) {
         match timer {
-            WAKE_TIMER => self.wake_at = None,
+            WAKE_TIMER => {
+                self.is_wake_due = true;
+                self.turn_began.get_or_insert(cx.now());
+                return;
+            }
             THREAD_TIMER => {}
             SHUTDOWN_TIMER => {
                 log::warn!(
@@ -186,7 +199,13 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     }
 
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = M>) {
-        self.steps_left = STEPS_MAX;
+        let has_expired = self.turn_began.is_some_and(|began| self.core.timers().expire(began));
+        if std::mem::take(&mut self.is_wake_due) {
+            self.wake_at = None;
+            self.advance(cx);
+        } else if has_expired {
+            self.advance(cx);
+        }
         if M::IS_REPLICATED
             && let Some(storage) = &mut self.calls.storage
         {
@@ -194,6 +213,8 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             self.core.set_led_term(storage.led_term());
             self.advance(cx);
         }
+        self.turn_began = None;
+        self.budget = Budget::FULL;
     }
 
     fn on_message(&mut self, from: Peer, message: &Archived<M>, cx: &mut impl Context<Message = M>) {
@@ -214,8 +235,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     }
 
     fn on_work_done(&mut self, _: Ticket, result: Parcel, cx: &mut impl Context<Message = M>) {
-        let (sender, result) = self.work.on_work_done(result);
-        sender.send(result);
+        self.work.on_work_done(result, cx);
         self.advance(cx);
     }
 
@@ -240,11 +260,12 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     }
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = M>) {
+        let _scope = self.enter();
         self.is_draining = true;
         cx.set_timer_at(SHUTDOWN_TIMER, by);
         self.tasks.cancel_if(|origin| matches!(origin, Origin::Background(_)));
         self.core.refuse_held();
-        self.core.shutdown_signal().raise();
+        self.core.begin_shutdown(by);
         self.server.drain(cx);
         self.advance(cx);
     }

@@ -1,0 +1,140 @@
+//! Turns an `async fn` into a function that starts a runtime or a simulation.
+//!
+//! The original function becomes an inner function of the new one, so the compiler checks its body as the user wrote it.
+
+use proc_macro::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
+
+const SUPPORT: &str = "::ringwise::macro_support";
+
+/// A message for the user, and the code that it refers to.
+type Mistake = (Span, String);
+
+/// The parts of `HEAD async fn NAME() OUTPUT { BODY }`.
+struct Function {
+    head: TokenStream,
+    name: Ident,
+    output: TokenStream,
+    /// The function without its attributes and visibility.
+    inner: TokenStream,
+}
+
+/// The arguments of an attribute, which have the form `name = value`.
+struct Options(Vec<(Ident, TokenStream)>);
+
+pub(crate) fn main(options: TokenStream, item: TokenStream) -> Result<TokenStream, Mistake> {
+    let options = Options::parse(options)?;
+    options.allow(&["cores"], "the only option is `cores`")?;
+    Ok(on_real_cores("main", &options, Function::parse(item)?))
+}
+
+pub(crate) fn test(options: TokenStream, item: TokenStream) -> Result<TokenStream, Mistake> {
+    let options = Options::parse(options)?;
+    let function = Function::parse(item)?;
+    options.allow(
+        &["cores", "seeds", "faults", "timeout"],
+        "the options are `cores`, `seeds`, `faults` and `timeout`",
+    )?;
+    let function = if let Some(seeds) = options.get("seeds") {
+        simulated(seeds, &options, function)
+    } else {
+        options.allow(&["cores"], "it needs `seeds`, which selects the simulator")?;
+        on_real_cores("test", &options, function)
+    };
+    Ok(TokenStream::from_iter([code("#[::core::prelude::v1::test]"), function]))
+}
+
+pub(crate) fn compile_error((span, message): Mistake) -> TokenStream {
+    let mut tokens = Vec::from_iter(code(&format!("::core::compile_error! {{ {message:?} }}")));
+    tokens.iter_mut().for_each(|token| token.set_span(span));
+    tokens.into_iter().collect()
+}
+
+fn on_real_cores(runner: &str, options: &Options, function: Function) -> TokenStream {
+    let mut arguments = match options.get("cores") {
+        Some(cores) => call("::core::option::Option::Some", cores),
+        None => code("::core::option::Option::None"),
+    };
+    arguments.extend(code(&format!(", {}()", function.name)));
+    function.wrap(call(&format!("{SUPPORT}::{runner}"), arguments))
+}
+
+/// Each option calls the method of `sim::Runs` that has its name.
+fn simulated(seeds: TokenStream, options: &Options, function: Function) -> TokenStream {
+    let mut arguments = call("::ringwise::sim::seeds", seeds);
+    arguments.extend(code(&format!(".timeout({SUPPORT}::SIMULATION_TIMEOUT)")));
+    for (name, value) in options.0.iter().filter(|(name, _)| name.to_string() != "seeds") {
+        arguments.extend(call(&format!(".{name}"), value.clone()));
+    }
+    arguments.extend(code(&format!(", {}", function.name)));
+    Function { output: TokenStream::new(), ..function }.wrap(call(&format!("{SUPPORT}::simulate"), arguments))
+}
+
+impl Function {
+    fn parse(item: TokenStream) -> Result<Self, Mistake> {
+        let tokens = Vec::from_iter(item);
+        let start = tokens
+            .iter()
+            .position(|token| matches!(token, TokenTree::Ident(word) if word.to_string() == "async"));
+        let (head, inner) = tokens.split_at(start.unwrap_or(tokens.len()));
+        match inner {
+            [_, _, TokenTree::Ident(name), TokenTree::Group(parameters), output @ .., _]
+                if parameters.stream().is_empty() =>
+            {
+                Ok(Self {
+                    head: stream(head),
+                    name: name.clone(),
+                    output: stream(output),
+                    inner: stream(inner),
+                })
+            }
+            _ => Err((
+                Span::call_site(),
+                "expected an `async fn` without parameters; elsewhere, call `ringwise::block_on`".into(),
+            )),
+        }
+    }
+
+    fn wrap(self, last: TokenStream) -> TokenStream {
+        let name = TokenTree::from(self.name).into();
+        let body =
+            TokenTree::from(Group::new(Delimiter::Brace, TokenStream::from_iter([self.inner, last]))).into();
+        TokenStream::from_iter([self.head, code("fn"), name, code("()"), self.output, body])
+    }
+}
+
+impl Options {
+    fn parse(options: TokenStream) -> Result<Self, Mistake> {
+        let tokens = Vec::from_iter(options);
+        let options = tokens.split(|token| matches!(token, TokenTree::Punct(comma) if *comma == ','));
+        let parsed = options.filter(|option| !option.is_empty()).map(|option| match option {
+            [TokenTree::Ident(name), TokenTree::Punct(equals), value @ ..] if *equals == '=' => {
+                Ok((name.clone(), stream(value)))
+            }
+            _ => Err((option[0].span(), "expected an option such as `cores = 2`".into())),
+        });
+        parsed.collect::<Result<_, _>>().map(Self)
+    }
+
+    fn allow(&self, names: &[&str], advice: &str) -> Result<(), Mistake> {
+        match self.0.iter().find(|(name, _)| !names.contains(&&*name.to_string())) {
+            Some((name, _)) => Err((name.span(), format!("unexpected option `{name}`: {advice}"))),
+            None => Ok(()),
+        }
+    }
+
+    fn get(&self, wanted: &str) -> Option<TokenStream> {
+        self.0.iter().find(|(name, _)| name.to_string() == wanted).map(|(_, value)| value.clone())
+    }
+}
+
+fn call(function: &str, arguments: TokenStream) -> TokenStream {
+    code(function).into_iter().chain([Group::new(Delimiter::Parenthesis, arguments).into()]).collect()
+}
+
+fn code(text: &str) -> TokenStream {
+    text.parse().expect("the text consists of valid tokens")
+}
+
+fn stream(tokens: &[TokenTree]) -> TokenStream {
+    tokens.iter().cloned().collect()
+}

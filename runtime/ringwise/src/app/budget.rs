@@ -1,0 +1,48 @@
+//! Limits the work of tasks in one turn of the event loop, so that tasks that are always ready cannot starve sockets and timers.
+
+use std::time::Duration;
+
+/// The maximum number of polls and operations in a turn.
+const STEPS_MAX: u32 = 4096;
+/// The maximum number of polls in a turn, apart from one for each event. tokio looks at its sockets equally often.
+const POLLS_MAX: u32 = 61;
+/// No task is polled once the polls of one event have taken this long.
+const EVENT_TIME_MAX: Duration = Duration::from_millis(1);
+
+pub(super) struct Budget {
+    steps: u32,
+    polls: u32,
+}
+
+impl Budget {
+    pub(super) const FULL: Self = Self { steps: STEPS_MAX, polls: POLLS_MAX };
+
+    /// Grants the poll of the task that an event wakes, so that one turn can serve many connections.
+    #[inline]
+    pub(super) fn begin_event(&mut self) {
+        self.polls += u32::from((1..POLLS_MAX).contains(&self.polls));
+    }
+
+    #[inline]
+    pub(super) fn count_poll(&mut self) {
+        self.polls -= 1;
+    }
+
+    #[inline]
+    pub(super) fn count_step(&mut self, event_time: Duration) {
+        self.steps -= 1;
+        if event_time >= EVENT_TIME_MAX {
+            self.polls = 0;
+        }
+    }
+
+    #[inline]
+    pub(super) fn has_steps(&self) -> bool {
+        self.steps > 0
+    }
+
+    #[inline]
+    pub(super) fn has_polls(&self) -> bool {
+        self.has_steps() && self.polls > 0
+    }
+}

@@ -1,0 +1,99 @@
+//! The queue of a core's woken tasks. A wake-up on the same core takes no lock. Other threads and cores use the queue's inbox.
+
+use super::entered::Entered;
+use machine::ConnId;
+use machine::id::Key;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Waker;
+
+thread_local! {
+    static RUNNING: RefCell<Option<Rc<RunQueue>>> = const { RefCell::new(None) };
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Woken {
+    Task(Key),
+    /// A task has queued output for this connection, or has made room for its input.
+    Connection(ConnId),
+}
+
+pub(super) struct RunQueue {
+    woken: RefCell<VecDeque<Woken>>,
+    pub(super) inbox: Arc<Inbox>,
+}
+
+/// The part of a queue that wakers refer to.
+pub(super) struct Inbox {
+    woken: Mutex<Vec<Woken>>,
+    /// Whether `woken` has entries. It is written under the lock, and lets the core skip the lock.
+    has_woken: AtomicBool,
+    /// Wakes the core itself, which may be asleep.
+    core: Waker,
+}
+
+impl RunQueue {
+    pub(super) fn new(core: Waker) -> Rc<Self> {
+        let inbox = Inbox { woken: Mutex::default(), has_woken: AtomicBool::new(false), core };
+        Rc::new(Self { woken: RefCell::default(), inbox: Arc::new(inbox) })
+    }
+
+    /// Lets this thread's wake-ups bypass the inbox. They do not wake the core, so it must check the queue before it sleeps.
+    pub(super) fn enter(self: &Rc<Self>) -> Entered<Rc<Self>> {
+        Entered::new(&RUNNING, self.clone())
+    }
+
+    #[inline]
+    pub(super) fn push(&self, entry: Woken) {
+        self.empty_inbox();
+        self.woken.borrow_mut().push_back(entry);
+    }
+
+    #[inline]
+    pub(super) fn pop(&self) -> Option<Woken> {
+        self.empty_inbox();
+        self.woken.borrow_mut().pop_front()
+    }
+
+    #[inline]
+    fn empty_inbox(&self) {
+        if self.inbox.has_woken.load(Ordering::Acquire) {
+            let mut arrived = self.inbox.lock();
+            self.woken.borrow_mut().extend(arrived.drain(..));
+            self.inbox.has_woken.store(false, Ordering::Release);
+        }
+    }
+}
+
+impl Inbox {
+    /// Queues an entry from any thread.
+    #[inline]
+    pub(super) fn wake(self: &Arc<Self>, entry: Woken) {
+        let is_queued = RUNNING.try_with(|running| {
+            let running = running.borrow();
+            let own = running.as_ref().filter(|queue| Arc::ptr_eq(&queue.inbox, self));
+            own.map(|queue| queue.push(entry)).is_some()
+        });
+        if is_queued != Ok(true) {
+            self.send(entry);
+        }
+    }
+
+    /// Only the first entry wakes the core, so a burst costs at most one system call.
+    fn send(&self, entry: Woken) {
+        let mut woken = self.lock();
+        woken.push(entry);
+        let is_first = !self.has_woken.swap(true, Ordering::Release);
+        drop(woken);
+        if is_first {
+            self.core.wake_by_ref();
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Woken>> {
+        self.woken.lock().expect("nothing panics while the inbox is locked")
+    }
+}

@@ -1,0 +1,55 @@
+//! The functions that `#[ringwise::main]` and `#[ringwise::test]` call. They are not part of the API.
+
+use crate::app::{App, AppService, Core};
+use crate::join_handle;
+use crate::runtime::Runtime;
+use reactor::fatal;
+use sim::{Runs, Simulation};
+use std::panic::resume_unwind;
+use std::process::{ExitCode, Termination};
+use std::sync::mpsc;
+use std::time::Duration;
+
+/// The default limit on the virtual time of a simulated test.
+pub const SIMULATION_TIMEOUT: Duration = Duration::from_hours(30 * 24);
+
+/// Runs `main`, and exits if the runtime fails.
+pub fn main<F: Future>(cores: Option<u16>, main: F) -> F::Output {
+    runtime(cores).block_on(main).unwrap_or_else(|error| fatal::exit(error))
+}
+
+/// Runs a test on real cores.
+#[track_caller]
+pub fn test<F: Future>(cores: Option<u16>, test: F) -> F::Output {
+    runtime(cores.or(Some(1))).block_on(test).expect("the runtime has failed")
+}
+
+/// Runs a test once for each seed.
+pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn() -> F) {
+    let (sender, started) = mpsc::channel();
+    let app = App::new().background(async move |core: Core| {
+        let (completion, handle) = join_handle::channel();
+        core.start_task(completion.run(Box::pin(async move { test().await.report() })));
+        Ok(sender.send(handle)?)
+    });
+    runs.run(app, |sim: &mut Simulation<AppService>| {
+        let handle = started.try_iter().last().expect("a node starts its background tasks at once");
+        let timeout = sim.patience();
+        assert!(
+            sim.run_within(timeout, |_| handle.is_finished()),
+            "the test did not end within {timeout:?} of virtual time. It is stuck, or it waits for a real thread"
+        );
+        match handle.take_result().expect("the test has ended") {
+            Ok(status) => assert!(status == ExitCode::SUCCESS, "the test returned an error"),
+            Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+            Err(_) => panic!("the test was cancelled, because its node was killed"),
+        }
+    });
+}
+
+/// The cores are not pinned, so there may be more of them than CPUs.
+fn runtime(cores: Option<u16>) -> Runtime<App> {
+    assert!(cores != Some(0), "a runtime needs at least one core");
+    let cpus = reactor::allowed_cores().into_iter().cycle().take(cores.map_or(0, usize::from));
+    Runtime::new(App::new()).cores(cpus).with(|settings| settings.pinned = false)
+}

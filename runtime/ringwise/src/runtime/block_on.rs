@@ -1,0 +1,60 @@
+//! Runs a future from synchronous code.
+
+use super::{APP, Runtime, explain_foreign_data};
+use crate::app::{App, AppService, Core};
+use crate::join_handle;
+use machine::Service;
+use reactor::{ExitError, fatal};
+use std::panic::resume_unwind;
+
+/// Starts a core for each CPU, runs a future on the calling thread, and returns its output. See the [guide](crate::guide::tasks).
+///
+/// The calling thread is core 0, so the future may borrow variables, and need not be `Send`. When it ends, the other tasks are dropped.
+/// The call then waits for unsent output and blocking closures, for at most 10 s. It sets no panic hook, logger or signal handler.
+///
+/// ```
+/// let words = ["one", "two"];
+/// let count = ringwise::block_on(async { words.len() + ringwise::spawn(async { 1 }).await.unwrap() });
+/// assert_eq!(count, Ok(3));
+/// ```
+///
+/// # Errors
+/// Fails if the runtime cannot start or continue, or if the caller is a task.
+///
+/// # Panics
+/// Passes on a panic of the future.
+pub fn block_on<F: IntoFuture>(future: F) -> Result<F::Output, ExitError> {
+    Runtime::new(App::new()).block_on(future)
+}
+
+impl<S: 'static> Runtime<App<S>> {
+    /// Like [`block_on()`], with this runtime's settings. The app serves its clients until the future ends, and then shuts down gracefully.
+    pub fn block_on<F: IntoFuture>(mut self, future: F) -> Result<F::Output, ExitError> {
+        if Core::try_current().is_some() {
+            return Err(ExitError::misuse("a task cannot call `block_on`: await the future instead"));
+        }
+        self.settings.pinned &= !self.settings.cores.is_empty();
+        let (completion, handle) = join_handle::channel();
+        let ended = reactor::lend(completion.run(Box::pin(future.into_future())), |main| {
+            self.settings.config = self.settings.config.with_main_future(main);
+            #[cfg(feature = "raft")]
+            if self.settings.config.is_replicated() {
+                return self.run_here::<crate::app::ReplicatedService<S>>(super::REPLICATED_APP);
+            }
+            self.run_here::<AppService<S>>(APP)
+        });
+        match handle.take_result() {
+            Some(Ok(output)) => ended.map(|()| output),
+            Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
+            Some(Err(_)) | None => ended.and(Err(ExitError {
+                status: fatal::STATUS_UNFINISHED,
+                sentence: "a shutdown has cancelled the main task".into(),
+            })),
+        }
+    }
+
+    fn run_here<T: Service<Config = App<S>>>(self, kind: &'static str) -> Result<(), ExitError> {
+        let name = self.name.unwrap_or(kind);
+        reactor::run_here::<T>(self.prepare_app(name)?).map_err(|error| explain_foreign_data(error, name))
+    }
+}

@@ -1,0 +1,116 @@
+//! Sleeps, timeouts and intervals.
+
+use super::rt::spawn;
+use super::rt::time::{
+    Duration, Instant, MissedTickBehavior, interval, interval_at, sleep, sleep_until, timeout, timeout_at,
+};
+use std::future::{pending, poll_fn};
+use std::pin::pin;
+use std::task::Poll;
+use std::{io, thread};
+use tokio::sync::oneshot;
+
+const PERIOD: Duration = Duration::from_millis(10);
+const HOUR: Duration = Duration::from_hours(1);
+
+async fn a_sleep_after_synchronous_work_is_not_shortened() {
+    thread::sleep(PERIOD);
+    let start = Instant::now();
+    sleep(PERIOD).await;
+    assert!(start.elapsed() >= PERIOD);
+}
+
+async fn a_timeout_after_synchronous_work_is_not_shortened() {
+    thread::sleep(PERIOD);
+    let start = Instant::now();
+    let error = timeout(PERIOD, pending::<()>()).await.unwrap_err();
+    assert!(start.elapsed() >= PERIOD);
+    assert_eq!(io::Error::from(error).kind(), io::ErrorKind::TimedOut);
+}
+
+async fn a_sleep_counts_from_its_creation() {
+    let mut early = pin!(sleep(PERIOD));
+    sleep(PERIOD * 2).await;
+    assert!(poll_fn(|cx| Poll::Ready(early.as_mut().poll(cx).is_ready())).await);
+}
+
+async fn sleeps_with_one_deadline_all_end() {
+    let deadline = Instant::now() + PERIOD;
+    for sleeper in Vec::from_iter((0..200).map(|_| spawn(sleep_until(deadline)))) {
+        sleeper.await.unwrap();
+        assert!(Instant::now() >= deadline);
+    }
+}
+
+async fn a_sleep_can_be_shortened_and_repeated() {
+    let mut timer = pin!(sleep(HOUR));
+    assert!(timeout(Duration::ZERO, &mut timer).await.is_err());
+    for _ in 0..2 {
+        timer.as_mut().reset(Instant::now() + PERIOD);
+        timeout(HOUR / 60, &mut timer).await.unwrap();
+        assert!(Instant::now() >= timer.deadline());
+    }
+}
+
+async fn the_longest_duration_never_elapses() {
+    assert!(timeout(PERIOD, sleep(Duration::MAX)).await.is_err());
+    assert!(timeout(Duration::MAX, sleep(PERIOD)).await.is_ok());
+}
+
+async fn a_ready_future_beats_an_expired_deadline() {
+    assert_eq!(timeout_at(Instant::now() - PERIOD, async { 7 }).await, Ok(7));
+}
+
+async fn a_timeout_drops_its_future() {
+    let (sender, receiver) = oneshot::channel::<()>();
+    assert!(timeout(PERIOD, receiver).await.is_err());
+    assert!(sender.is_closed());
+}
+
+async fn a_loop_of_expired_sleeps_lets_other_tasks_run() {
+    let past = Instant::now() - PERIOD;
+    let other = spawn(async {});
+    for _ in 0..1000 {
+        sleep_until(past).await;
+    }
+    assert!(other.is_finished());
+}
+
+async fn an_interval_ticks_at_once_and_then_waits() {
+    let mut ticks = interval(HOUR);
+    assert!(timeout(HOUR / 60, ticks.tick()).await.is_ok());
+    assert!(timeout(PERIOD, ticks.tick()).await.is_err());
+}
+
+/// Returns the time between the first two ticks of an interval whose first tick is two and a half periods late.
+async fn gap_after_a_late_tick(behavior: MissedTickBehavior) -> Duration {
+    let mut ticks = interval_at(Instant::now() - PERIOD * 5 / 2, PERIOD);
+    ticks.set_missed_tick_behavior(behavior);
+    let first = ticks.tick().await;
+    ticks.tick().await - first
+}
+
+async fn a_late_interval_catches_up_by_default() {
+    assert_eq!(gap_after_a_late_tick(MissedTickBehavior::default()).await, PERIOD);
+}
+
+async fn a_late_interval_can_shift_or_skip() {
+    assert!(gap_after_a_late_tick(MissedTickBehavior::Delay).await >= PERIOD * 7 / 2);
+    let gap = gap_after_a_late_tick(MissedTickBehavior::Skip).await;
+    assert!(gap >= PERIOD * 3 && gap.as_nanos().is_multiple_of(PERIOD.as_nanos()), "{gap:?}");
+}
+
+probes![
+    a_sleep_after_synchronous_work_is_not_shortened,
+    a_timeout_after_synchronous_work_is_not_shortened,
+    a_sleep_counts_from_its_creation,
+    sleeps_with_one_deadline_all_end,
+    a_sleep_can_be_shortened_and_repeated,
+    the_longest_duration_never_elapses,
+    a_ready_future_beats_an_expired_deadline,
+    a_timeout_drops_its_future,
+    a_loop_of_expired_sleeps_lets_other_tasks_run,
+    an_interval_ticks_at_once_and_then_waits,
+    a_late_interval_catches_up_by_default,
+    a_late_interval_can_shift_or_skip
+];
