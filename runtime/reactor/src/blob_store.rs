@@ -5,6 +5,7 @@ mod files;
 
 use crate::cores::channels::CoreHandles;
 use crate::lifecycle::commands::CoreCommand;
+use crate::lifecycle::fatal::ExitOnPanic;
 use crate::missing_settings::no_data;
 use crate::unpin::unpin_this_thread;
 use files::{BlobFiles, io_error};
@@ -48,6 +49,7 @@ impl BlobStore {
         let (cores, core) = (self.cores.clone(), self.core);
         let (sender, requests) = flume::unbounded();
         let work = move || {
+            let _exit = ExitOnPanic::default();
             unpin_this_thread();
             let files = BlobFiles::open(data, core);
             for event in requests.iter().filter_map(|request| files.execute(request)) {

@@ -82,14 +82,18 @@ pub use lifecycle::hangup::{end_on_hangup, set_hangup_blocked};
 #[doc(hidden)]
 pub use lifecycle::init::{fork_if_init, was_started_as_init};
 #[doc(hidden)]
+pub use lifecycle::owner::Owner;
+#[doc(hidden)]
 pub use lifecycle::postponement::postpone_exit;
-pub use lifecycle::signals::{reclaim_signals, shutdown_requested, terminate, wait_for_shutdown};
+#[doc(hidden)]
+pub use lifecycle::signals::{Signals, check_catchable, raise, signal_numbers};
+pub use lifecycle::signals::{shutdown_requested, terminate, wait_for_shutdown};
 pub use limits::Limits;
 pub use listeners::{AddressLimit, ListenAddresses, PortPolicy, TlsMode};
 pub use metrics::collector::MetricsCollector;
 #[doc(hidden)]
 pub use released::*;
-pub use run::{run, run_here, run_local, run_with_setup, run_with_stand_in};
+pub use run::{run, run_for, run_here, run_local, run_with_setup, run_with_stand_in};
 pub use stand_in::StandIn;
 pub use supervisor::ProcessSupervisor;
 #[doc(hidden)]

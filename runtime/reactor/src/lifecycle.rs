@@ -7,6 +7,7 @@ pub mod fatal;
 pub(crate) mod hangup;
 pub(crate) mod init;
 pub(crate) mod main_thread;
+pub(crate) mod owner;
 pub(crate) mod postponement;
 pub(crate) mod restart;
 mod shutdown;

@@ -12,6 +12,9 @@ pub use crate::{
     shutdown_requested as was_told_to_end, wait_for_shutdown as until_told_to_end,
 };
 
+/// Does nothing, because the runtime receives its signals on any thread.
+pub fn reclaim_signals() {}
+
 /// The former name of `supervisor`.
 pub mod keeper {
     pub use crate::supervisor::{

@@ -19,10 +19,11 @@ use crate::hot_upgrade::UpgradeHandover;
 use crate::io_uring::ReceiveBuffers;
 use crate::lifecycle::CoreLifecycle;
 use crate::lifecycle::commands::{CoreReport, EndReport};
-use crate::lifecycle::fatal::{self, ExitError, STATUS_BUG};
+use crate::lifecycle::fatal::{self, ExitError, ExitOnPanic, STATUS_BUG};
 use crate::lifecycle::main_thread::{MainThread, Outcome};
+use crate::lifecycle::owner::Owner;
 use crate::lifecycle::restart::Restarter;
-use crate::lifecycle::{hangup, signals};
+use crate::lifecycle::signals::Signals;
 use crate::limits::Limits;
 use crate::listeners::descriptor_reserve::DescriptorReserve;
 use crate::listeners::{ListenAddresses, Listeners};
@@ -82,6 +83,7 @@ struct CoreStart<S: Service> {
     /// The state that the previous process's cores exported in a hot upgrade.
     imported: Arc<Vec<(CoreId, Vec<u8>)>>,
     reports: Sender<CoreReport>,
+    panic_guard: fn() -> Option<ExitOnPanic>,
 }
 
 /// Runs a service on every configured core until all cores have shut down or finished their work. Returns the services
@@ -113,7 +115,7 @@ where
     S: Service + Send,
     S::Config: Clone + Send,
 {
-    run_cores::<S, S>(config, None, Arc::new(setup), identity, |_, _| Vec::new())
+    run_cores::<S, S>(&Owner::Program, config, None, Arc::new(setup), identity, |_, _| Vec::new())
 }
 
 /// Like [`run()`], but drops each service on its own core, so that the service need not be `Send`.
@@ -126,23 +128,43 @@ where
     S: Service,
     S::Config: Clone + Send,
 {
-    run_cores::<S, ()>(config, None, Arc::new(|_| {}), drop, |_, _| Vec::new()).map(drop)
+    run_for::<S, ()>(Owner::Program, config, drop).map(drop)
 }
 
-/// Like [`run_local`], but core 0 runs on the calling thread, and the signals keep their actions.
+/// Like [`run()`], for any kind of caller. `finish` runs on each core, and converts its service into the result.
 ///
 /// # Errors
 /// The errors of [`run()`].
 #[doc(hidden)]
-pub fn run_here<S>(config: RuntimeConfig<S::Config>) -> Result<(), ExitError>
+pub fn run_for<S, T: Send + 'static>(
+    owner: Owner,
+    config: RuntimeConfig<S::Config>,
+    finish: fn(S) -> T,
+) -> Result<Vec<T>, ExitError>
+where
+    S: Service,
+    S::Config: Clone + Send,
+{
+    run_cores::<S, T>(&owner, config, None, Arc::new(|_| {}), finish, |_, _| Vec::new())
+}
+
+/// Like [`run_local`], but core 0 runs on the calling thread, and signals are caught only on request.
+///
+/// # Errors
+/// The errors of [`run()`].
+#[doc(hidden)]
+pub fn run_here<S>(signals: Signals, config: RuntimeConfig<S::Config>) -> Result<(), ExitError>
 where
     S: Service,
     S::Config: Clone + Send,
 {
     // Growing the table is slow once the process has a second thread.
     descriptor_table::reserve();
+    let owner = Owner::BlockOn(signals);
+    // This may change the signal mask, so it must also happen on the thread of core 0.
+    owner.catch_signals(&config)?;
     with_caller(|caller| {
-        run_cores::<S, ()>(config, Some(caller), Arc::new(|_| {}), drop, |_, _| Vec::new()).map(drop)
+        run_cores::<S, ()>(&owner, config, Some(caller), Arc::new(|_| {}), drop, |_, _| Vec::new()).map(drop)
     })
     .map_err(|error| ExitError::machine(format!("cannot start a thread: {error}")))?
 }
@@ -167,9 +189,14 @@ where
         return run(config);
     }
     let listeners = config.listen.listen_early(addresses, config.limits.keepalive)?;
-    run_cores::<S, S>(config, None, Arc::new(|_: &mut S| {}), identity, move |recovery, is_interrupted| {
-        stand_in::serve(&mut stand_in, &listeners, recovery, is_interrupted)
-    })
+    run_cores::<S, S>(
+        &Owner::Program,
+        config,
+        None,
+        Arc::new(|_: &mut S| {}),
+        identity,
+        move |recovery, is_interrupted| stand_in::serve(&mut stand_in, &listeners, recovery, is_interrupted),
+    )
 }
 
 /// `during_recovery` runs on the main thread once the core threads have started. Its second argument is a function that
@@ -177,6 +204,7 @@ where
 ///
 /// `finish` runs on each core, and converts its service into the result.
 fn run_cores<S, T: Send + 'static>(
+    owner: &Owner,
     mut config: RuntimeConfig<S::Config>,
     caller: Option<&Caller>,
     setup: Setup<S>,
@@ -188,12 +216,7 @@ where
     S::Config: Clone + Send,
 {
     let (cpus, is_pinned) = config.chosen_cores()?;
-    let can_reload = config.reload.is_some() || config.listen.has_certificate_files();
-    if !can_reload && caller.is_none() {
-        hangup::discard();
-    }
-    let (_silent, no_signals) = flume::unbounded();
-    let signals = if caller.is_some() { no_signals } else { signals::block(can_reload, config.hot_upgrade)? };
+    let signals = owner.catch_signals(&config)?;
     let restarter = Restarter::new();
     descriptor_table::reserve();
     // Setting up the cores can fail, so do it before anything that has effects outside this process.
@@ -254,6 +277,7 @@ where
             inbox,
             imported: imported.clone(),
             reports: reports.clone(),
+            panic_guard: owner.panic_guard(),
         };
         let end_report = EndReport(reports.clone());
         work.push(move |executor| run_core::<S>(executor, start, end_report).map(finish));
@@ -261,7 +285,7 @@ where
     drop(reports);
     let threads = core_threads.start(work);
     let early_connections =
-        during_recovery(&recovery, &|| signals::shutdown_requested() || !reported.is_empty());
+        during_recovery(&recovery, &|| signals.termination().is_some() || !reported.is_empty());
     let main_thread = MainThread {
         config: &mut config,
         cores: &cores,
@@ -272,6 +296,7 @@ where
         configs,
         early_connections,
     };
+    let _exit = owner.panic_guard()();
     let outcome = main_thread.run();
     let supervisor = config.supervisor.take();
     // In a hot upgrade, dropping `config` closes the socket to the previous process, so the previous process notices if this process has
@@ -289,7 +314,7 @@ where
         supervisor.wait();
     }
     if matches!(outcome, Ok((_, Outcome::Restart))) {
-        restarter.restart()?;
+        restarter.restart(signals)?;
     }
     outcome.map(|(services, _)| services.into_iter().flatten().collect())
 }
@@ -308,6 +333,7 @@ fn service_of<S>(ended: std::thread::Result<Option<Option<S>>>) -> Result<Option
 fn run_core<S: Service>(executor: Executor, start: CoreStart<S>, end_report: EndReport) -> Option<S> {
     // Dropped last, or during a panic, so that `Ended` is always the final report.
     let _end_report = end_report;
+    let _exit = (start.panic_guard)();
     let reports = start.reports.clone();
     let report_failure = |error| {
         let _ = reports.send(CoreReport::Failed(error));
@@ -389,6 +415,8 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         service.on_import_state(*core, state);
     }
     let mut core = Core::new(service, cx, buffers, (commands, start.configs), start.reports);
+    // This guard ends the process before the core frees buffers that the kernel may still be writing to disk.
+    let _exit = (start.panic_guard)();
     start.recovery.finish();
     core.start();
     sleep::run(&mut core, start.spin, start.contention).await;

@@ -14,6 +14,7 @@
 //! the watchdog has sent.
 
 use crate::connections::Connections;
+use crate::lifecycle::fatal::ExitOnPanic;
 use crate::timers::clock;
 use crate::unpin::unpin_this_thread;
 use machine::{ConnId, Instant};
@@ -170,6 +171,7 @@ impl Shared {
     }
 
     fn watch(&self, core_stat: Option<&File>) {
+        let _exit = ExitOnPanic::default();
         unpin_this_thread();
         let mut waited_for_disk = Duration::ZERO;
         while !self.has_core_ended.load(SeqCst) {

@@ -4,6 +4,7 @@
 //! Each pool thread is spawned by a core, and therefore inherits the core's signal mask. The threads are never joined,
 //! so a job that does not end cannot delay the exit of the process.
 
+use crate::lifecycle::fatal::ExitOnPanic;
 use crate::unpin::unpin_this_thread;
 use std::collections::VecDeque;
 use std::io;
@@ -92,6 +93,7 @@ impl ThreadPool {
     }
 
     fn run_jobs(&self) {
+        let _exit = ExitOnPanic::default();
         unpin_this_thread();
         let mut state = self.lock();
         loop {

@@ -28,6 +28,7 @@ pub fn test<F: Future>(cores: Option<u16>, test: F) -> F::Output {
 pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn() -> F) {
     let (sender, started) = mpsc::channel();
     let app = App::new().background(async move |core: Core| {
+        core.process().keep_default_actions();
         let (completion, handle) = join_handle::channel();
         core.start_task(completion.run(Box::pin(async move { test().await.report() })));
         Ok(sender.send(handle)?)

@@ -3,6 +3,7 @@
 
 use machine::Metrics;
 use reactor::MetricsCollector;
+use reactor::fatal::ExitOnPanic;
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
@@ -46,6 +47,7 @@ impl Port {
 /// Starts a thread that responds to every request on `port` with the metrics of all cores.
 pub(crate) fn start(port: Port, cores: MetricsCollector) {
     let serve = move || {
+        let _exit = ExitOnPanic::default();
         let listener = match port.wait() {
             Ok(listener) => listener,
             Err(error) => return log::error!("cannot serve metrics: {error}"),

@@ -6,9 +6,10 @@ pub(crate) mod block_on;
 use crate::{error::Result, logger, metrics_server};
 use machine::{NodeId, Service};
 use reactor::{
-    ClusterConfig, ExitError, ProcessSupervisor, RecoveryScope, RuntimeConfig, UpgradeHandover, core_count,
-    fatal,
+    ClusterConfig, ExitError, Owner, ProcessSupervisor, RecoveryScope, RuntimeConfig, Signals,
+    UpgradeHandover, core_count, fatal,
 };
+use std::convert::identity;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -28,7 +29,7 @@ const REPLICATED_APP: &str = "replicated-app";
 /// - 4: the address for metrics cannot be bound.
 /// - 5: the stored data cannot be read.
 /// - 6: a core did not complete its shutdown.
-/// - 101: the program panicked.
+/// - 101: the service or the runtime panicked. A panic on one of the program's own threads does not end the process.
 ///
 /// # Errors
 /// Never returns an error, because a fatal error exits the process. The `Result` lets `main` end with this call.
@@ -67,7 +68,8 @@ impl<C: Clone + Send> Runtime<C> {
         }
     }
 
-    /// Runs the service on these CPUs, identified by the kernel's CPU numbers.
+    /// Runs the service on these CPUs, identified by the kernel's CPU numbers. Each core is pinned to its CPU, and so are the threads and
+    /// programs that it starts.
     #[must_use]
     pub fn cores(self, cores: impl IntoIterator<Item = usize>) -> Self {
         self.with(|settings| settings.cores = cores.into_iter().collect())
@@ -155,8 +157,9 @@ impl<C: Clone + Send> Runtime<C> {
     /// # Errors
     /// Never returns an error, because a fatal error exits the process. The `Result` lets `main` end with this call.
     pub fn run<S: Service<Config = C> + Send>(self) -> Result {
-        fatal::install(self.name.unwrap_or(name::<S>()));
-        match self.try_run::<S>() {
+        let name = self.name.unwrap_or(name::<S>());
+        fatal::set_name(name);
+        match self.run_for::<S, S>(Owner::Server(Signals::new(|_| {})), name, identity) {
             Ok(_) => Ok(()),
             Err(why) => fatal::exit(why),
         }
@@ -166,11 +169,21 @@ impl<C: Clone + Send> Runtime<C> {
     /// ended.
     ///
     /// # Errors
-    /// Returns the fatal error that prevented the service from starting or continuing.
+    /// Returns the fatal error that prevented the service from starting or continuing. If the service has panicked, its status is 101.
     pub fn try_run<S: Service<Config = C> + Send>(self) -> std::result::Result<Vec<S>, ExitError> {
         let name = self.name.unwrap_or(name::<S>());
+        self.run_for(Owner::FallibleServer(Signals::new(|_| {})), name, identity)
+    }
+
+    fn run_for<S: Service<Config = C>, T: Send + 'static>(
+        self,
+        owner: Owner,
+        name: &'static str,
+        finish: fn(S) -> T,
+    ) -> std::result::Result<Vec<T>, ExitError> {
         logger::install();
-        reactor::run::<S>(self.prepare(name)?).map_err(|error| explain_foreign_data(error, name))
+        reactor::run_for(owner, self.prepare(name)?, finish)
+            .map_err(|error| explain_foreign_data(error, name))
     }
 
     /// Sets up everything that must exist before the cores start. `name` identifies the service in its files and links.
@@ -207,10 +220,7 @@ impl<C: Clone + Send> Runtime<C> {
         self.settings.name = name;
         let on_ready = std::mem::replace(&mut self.settings.on_ready, Box::new(|| {}));
         self.settings.on_ready = Box::new(move || {
-            reactor::reclaim_signals();
             log::info!("{name} runs on {cores} {}", if cores == 1 { "core" } else { "cores" });
-            // Start the metrics thread only now. If it started earlier, it would not inherit the runtime's signal mask, and could receive
-            // signals that are meant for the runtime.
             if let Some(port) = metrics {
                 metrics_server::start(port, collector);
             }
@@ -243,7 +253,7 @@ impl<C: Clone + Send> Runtime<C> {
 #[cfg(feature = "http")]
 impl<S: 'static> Runtime<crate::app::App<S>> {
     /// Runs a [web service](crate::guide::web) until SIGTERM or Ctrl-C. See [`run`] for the exit statuses. Tasks that are unfinished at the
-    /// shutdown timeout are reported in the log, and do not change the exit status.
+    /// shutdown timeout are reported in the log, and do not change the exit status, except for a [main task](crate::app::App::main).
     ///
     /// # Errors
     /// Never returns an error, because a fatal error exits the process. The `Result` lets `main` end with this call.
@@ -307,26 +317,32 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
         Ok(backup.ok_or_else(|| format!("{} has no data of a replicated app", directory.display()))?)
     }
 
-    fn serve_as<T: Service<Config = crate::app::App<S>>>(self, kind: &'static str) -> Result {
+    fn serve_as<T: Service<Config = crate::app::App<S>>>(mut self, kind: &'static str) -> Result {
         let name = self.name.unwrap_or(kind);
-        fatal::install(name);
-        logger::install();
-        match self.prepare_app(name).and_then(reactor::run_local::<T>) {
-            Ok(()) => Ok(()),
-            Err(why) => fatal::exit(explain_foreign_data(why, name)),
-        }
+        fatal::set_name(name);
+        let (_, signals) = self.prepare_app().unwrap_or_else(|why| fatal::exit(why));
+        let ended = self.run_for::<T, ()>(Owner::Server(signals.clone()), name, drop).map(drop);
+        die_if_interrupted(&signals, &ended);
+        ended.map_err(|why| fatal::exit(why))
     }
 
-    fn prepare_app(
-        mut self,
-        name: &'static str,
-    ) -> std::result::Result<RuntimeConfig<crate::app::App<S>>, ExitError> {
+    /// Adapts the app to real cores. Returns its process, and the signals that the run must use.
+    fn prepare_app(&mut self) -> std::result::Result<(crate::app::Process, Signals), ExitError> {
+        // The threads and programs that a task starts would inherit the one CPU of a pinned core.
+        self.settings.pinned &= !self.settings.cores.is_empty();
         let RuntimeConfig { config: app, cluster, data, .. } = &mut self.settings;
         if app.is_replicated() && (cluster.is_none() || data.is_none()) {
             return Err(ExitError::misuse("a replicated app needs `Runtime::replicate` and `Runtime::data`"));
         }
-        app.run_on_real_cores(data.is_some());
-        self.prepare(name)
+        Ok(app.run_on_real_cores(data.is_some()))
+    }
+}
+
+/// If a signal has cancelled the main task, ends the process by that signal. A failure other than an unfinished shutdown takes precedence.
+#[cfg(feature = "http")]
+fn die_if_interrupted(signals: &Signals, ended: &std::result::Result<(), ExitError>) {
+    if matches!(ended, Ok(()) | Err(ExitError { status: fatal::STATUS_UNFINISHED, .. })) {
+        signals.die_if_interrupted();
     }
 }
 

@@ -19,6 +19,7 @@ macro_rules! real_probes {
 mod probes {
     use tokio as rt;
 
+    mod process;
     mod tasks;
     mod time;
 }

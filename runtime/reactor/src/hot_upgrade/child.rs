@@ -4,7 +4,7 @@
 
 use super::container;
 use super::protocol::{HandoverSocket, Message, PROTOCOL, VARIABLE};
-use crate::lifecycle::fatal::ExitError;
+use crate::lifecycle::fatal::{ExitError, ExitOnPanic};
 use crate::listeners::ListenAddresses;
 use crate::supervisor::ProcessSupervisor;
 use crate::syscall::check;
@@ -67,6 +67,7 @@ impl UpgradeChild {
         let addresses = addresses.clone();
         let supervisor = supervisor.map(ProcessSupervisor::without_clients).transpose().map_err(cannot)?;
         let hand_over = move || {
+            let _exit = ExitOnPanic::default();
             let mut handover = Handover { socket, child };
             let sent = handover.send_resources(&addresses, supervisor.as_ref());
             // Drop this copy of the supervisor handle as soon as possible. While any copy exists, the supervisor

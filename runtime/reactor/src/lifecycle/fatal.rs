@@ -1,8 +1,9 @@
 //! Fatal errors. An operational error prints a one-line message for the operator and exits with a specific status. A
 //! panic prints the details that a bug report needs and exits with status 101.
 //!
-//! A panic in any thread ends the whole process, because running with a dead core is worse than not running at all. The
-//! exception is a panic within `machine::catch_panic`, which is only logged.
+//! Running with a dead core is worse than not running at all. After [`install`], a panic in any thread therefore ends the whole process.
+//! The exception is a panic within `machine::catch_panic`, which is only logged. The library installs no hook, and guards only the
+//! runtime's own threads.
 
 use core::fmt;
 use machine::CoreId;
@@ -10,6 +11,7 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::Write;
 use std::panic::PanicHookInfo;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The exit status for an invalid command line or configuration.
@@ -91,18 +93,53 @@ static NAME: OnceLock<&'static str> = OnceLock::new();
 /// Sets the program name for messages, and installs a panic hook that prints a bug report and exits with status 101.
 /// Call this at the start of `main`. Later calls have no effect.
 pub fn install(name: &'static str) {
-    if NAME.set(name).is_err() {
+    static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
+    set_name(name);
+    if IS_INSTALLED.swap(true, Ordering::Relaxed) {
         return;
     }
     std::panic::set_hook(Box::new(|panic| {
         if machine::is_catching_panics() {
             return log_caught(panic);
         }
-        print_line(&report(panic));
-        // SAFETY: `_exit` has no preconditions. `process::exit` would run exit handlers, which might wait for the
-        // panicking thread or for a lock that it holds.
-        unsafe { libc::_exit(i32::from(STATUS_BUG)) }
+        exit_after_panic(&report(panic))
     }));
+}
+
+/// Sets the program name for messages. Later calls have no effect.
+#[doc(hidden)]
+pub fn set_name(name: &'static str) {
+    NAME.get_or_init(|| name);
+}
+
+/// A guard that exits with status 101 if a panic unwinds through it. The program's panic hook has reported the panic by then.
+#[doc(hidden)]
+pub struct ExitOnPanic {
+    /// Whether the guard was created by a destructor that runs because of an earlier panic.
+    was_panicking: bool,
+}
+
+impl Default for ExitOnPanic {
+    fn default() -> Self {
+        Self { was_panicking: std::thread::panicking() }
+    }
+}
+
+impl Drop for ExitOnPanic {
+    fn drop(&mut self) {
+        if std::thread::panicking() && !self.was_panicking {
+            let thread = std::thread::current();
+            let thread = thread.name().unwrap_or("unnamed");
+            exit_after_panic(&format!("{}: cannot continue after the panic in thread {thread}", name()));
+        }
+    }
+}
+
+fn exit_after_panic(message: &str) -> ! {
+    print_line(message);
+    // SAFETY: `_exit` has no preconditions. `process::exit` would run exit handlers, which might wait for the
+    // panicking thread or for a lock that it holds.
+    unsafe { libc::_exit(i32::from(STATUS_BUG)) }
 }
 
 /// Writes the error to standard error as `NAME: message`, and exits with the error's status.

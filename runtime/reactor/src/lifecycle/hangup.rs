@@ -1,6 +1,6 @@
 //! Keeps SIGHUP from ending a server. The signal arrives when the terminal closes, and from scripts that rotate logs.
 //!
-//! A server that can reload waits for it in [`signals`](super::signals).
+//! A running server catches it in [`signals`](super::signals), and reloads if it can.
 
 use super::init::signal_set;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,18 +29,6 @@ pub fn end_on_hangup() {
     ENDS_PROGRAM.store(true, Ordering::Relaxed);
 }
 
-/// Discards SIGHUP in all threads, unless the program has its own handler. Child processes would inherit `SIG_IGN`, so this sets an empty
-/// handler.
-pub(crate) fn discard() {
-    extern "C" fn do_nothing(_: i32) {}
-    // SAFETY: the structure is valid when zeroed, and the handler is async-signal-safe.
-    unsafe {
-        let mut action: libc::sigaction = std::mem::zeroed();
-        libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut action);
-        if action.sa_sigaction == libc::SIG_DFL && !ENDS_PROGRAM.load(Ordering::Relaxed) {
-            action.sa_sigaction = do_nothing as *const () as usize;
-            action.sa_flags = libc::SA_RESTART;
-            libc::sigaction(libc::SIGHUP, &raw const action, std::ptr::null_mut());
-        }
-    }
+pub(super) fn ends_program() -> bool {
+    ENDS_PROGRAM.load(Ordering::Relaxed)
 }

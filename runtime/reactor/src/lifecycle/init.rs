@@ -8,7 +8,7 @@ use crate::syscall::check;
 use libc::{SIGCHLD, SIGHUP, SIGINT, SIGTERM, SIGUSR2};
 use std::fs::{self, File};
 use std::ptr::null_mut;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 /// The process name of the parent. It differs from the program's, so that `pkill` finds only the program.
 pub(crate) const NAME: &str = "ringwise-init";
@@ -84,21 +84,24 @@ fn forward_next_signal(program: libc::pid_t, awaited: &libc::sigset_t) {
 }
 
 /// Recognizes a signal that was sent to both the program and PID 1, as by `kill $(pidof dht)`. A second SIGTERM would cut the shutdown short.
-#[derive(Default)]
 pub(super) struct Duplicates {
-    direct: u64,
-    forwarded: u64,
+    /// The number of signals that were sent to the program, minus the number that PID 1 has forwarded.
+    surplus: AtomicI64,
 }
 
 impl Duplicates {
-    /// Counts a signal, and returns whether it has already arrived by the other route.
-    pub(super) fn record(&mut self, info: &libc::siginfo_t) -> bool {
-        let before = self.direct.max(self.forwarded);
+    pub(super) const fn new() -> Self {
+        Self { surplus: AtomicI64::new(0) }
+    }
+
+    /// Counts a signal, and returns whether it has already arrived by the other route. This is async-signal-safe.
+    pub(super) fn record(&self, info: &libc::siginfo_t) -> bool {
         // SAFETY: a signal with `SI_QUEUE` has the sender's PID.
         let is_forwarded = info.si_code == libc::SI_QUEUE && unsafe { info.si_pid() } == 1;
-        let count = if is_forwarded { &mut self.forwarded } else { &mut self.direct };
-        *count += 1;
-        *count <= before
+        match is_forwarded {
+            true => self.surplus.fetch_sub(1, Ordering::Relaxed) > 0,
+            false => self.surplus.fetch_add(1, Ordering::Relaxed) < 0,
+        }
     }
 }
 

@@ -8,6 +8,7 @@
 use super::commands::{CoreCommand, CoreReport};
 use super::fatal::{self, ExitError};
 use super::restart::Restarter;
+use super::signals::Signals;
 use crate::config::RuntimeConfig;
 use crate::cores::channels::CoreHandles;
 use crate::hot_upgrade::child::{Progress, UpgradeChild};
@@ -29,6 +30,8 @@ const GRACE: Duration = Duration::from_millis(200);
 /// How long a restart waits for the cores to stop. A core stops only when its disk writes have completed, so that these writes cannot
 /// overwrite data of the restarted program. If a core takes longer, it is ended abruptly, as if by `kill -9`.
 const ABANDON_MAX: Duration = Duration::from_secs(5);
+/// If a signal has interrupted the program's job, the process dies this long after the shutdown timeout, even if the job blocks a core.
+const STUCK_AFTER: Duration = Duration::from_secs(1);
 /// How long a shutdown waits for accepted TLS clients to finish their handshakes and send a request. Without this wait, a hot
 /// upgrade would close their connections as idle ones.
 const NEW_TLS_CLIENT_WAIT: Duration = Duration::from_millis(500);
@@ -58,7 +61,7 @@ pub(crate) struct MainThread<'a, C> {
     pub(crate) cores: &'a CoreHandles,
     pub(crate) restarter: &'a Restarter,
     pub(crate) reports: Receiver<CoreReport>,
-    pub(crate) signals: Receiver<i32>,
+    pub(crate) signals: &'a Signals,
     /// Coordinates the cores while they recover their logs.
     pub(crate) generations: Option<&'a Generations>,
     /// A channel to each core for reloaded configurations.
@@ -90,7 +93,8 @@ struct State {
 
 impl State {
     /// Ends the process after a second termination signal.
-    fn exit_at_once(&self) -> ! {
+    fn exit_at_once(&self, signals: &Signals) -> ! {
+        signals.die_if_interrupted();
         if self.acknowledges_early {
             fatal::exit(ExitError::cut_short("a second signal has ended the shutdown"));
         }
@@ -106,6 +110,15 @@ struct Upgrade {
     has_begun: bool,
     /// Whether the new process is serving.
     is_done: bool,
+}
+
+impl<C> Drop for MainThread<'_, C> {
+    /// Stops the cores if this thread panics, for example in `on_ready`. They would otherwise run forever.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            (0..self.cores.len()).for_each(|core| self.cores.command(CoreId(core as u16), CoreCommand::Stop));
+        }
+    }
 }
 
 impl<C: Clone> MainThread<'_, C> {
@@ -173,7 +186,7 @@ impl<C: Clone> MainThread<'_, C> {
 
     fn next_event(&self, upgrade: &Upgrade, until: Option<Instant>) -> Event {
         let mut selector = flume::Selector::new()
-            .recv(&self.signals, |signal| signal.map_or(Event::Nothing, Event::Signal))
+            .recv(self.signals.commands(), |signal| signal.map_or(Event::Nothing, Event::Signal))
             .recv(&self.reports, |report| report.map_or(Event::AllEnded, Event::Report));
         // The channel is closed after the final progress report.
         if let Some(child) = upgrade.child.as_ref().filter(|_| !upgrade.is_done) {
@@ -216,7 +229,7 @@ impl<C: Clone> MainThread<'_, C> {
     /// Handles SIGTERM or SIGINT. The first signal requests a graceful shutdown, and the second ends the process immediately.
     fn handle_termination_signal(&self, state: &mut State) -> ControlFlow<()> {
         if std::mem::replace(&mut state.was_signalled, true) {
-            state.exit_at_once();
+            state.exit_at_once(self.signals);
         }
         match state.ends_at {
             Some(at) => state.ends_at = Some(self.end_sooner(at)),
@@ -302,6 +315,7 @@ impl<C: Clone> MainThread<'_, C> {
             }
             Progress::Serving => {
                 state.upgrade.is_done = true;
+                self.signals.set_unfinished_job(false);
                 if state.ends_at.is_none() {
                     let timeout = self.config.upgrade_timeout.unwrap_or(self.config.shutdown_timeout);
                     state.ends_at = Some(self.stop_accepting(timeout));
@@ -397,7 +411,8 @@ impl<C: Clone> MainThread<'_, C> {
         if upgrade.child.is_some() {
             return (self.config.warn)("a hot upgrade is already in progress");
         }
-        match UpgradeChild::start(&self.config.listen, self.config.supervisor.as_ref()) {
+        let start = || UpgradeChild::start(&self.config.listen, self.config.supervisor.as_ref());
+        match self.signals.block_for_successor(start) {
             Ok(child) => upgrade.child = Some(child),
             Err(error) => (self.config.warn)(&format!("{}; this process keeps serving", error.sentence)),
         }
@@ -410,9 +425,10 @@ impl<C: Clone> MainThread<'_, C> {
         if self.reports.is_disconnected() {
             return;
         }
-        if !is_exiting && let Err(error) = self.restarter.restart() {
+        if !is_exiting && let Err(error) = self.restarter.restart(self.signals) {
             fatal::exit(error);
         }
+        self.signals.die_if_interrupted();
         std::process::exit(0);
     }
 
@@ -421,17 +437,22 @@ impl<C: Clone> MainThread<'_, C> {
     /// core has failed, the first signal already has that effect.
     fn wait_for_cores(&self, state: &mut State) -> Vec<CoreId> {
         let mut unfinished = Vec::new();
+        let mut stuck_at = state.ends_at.map(|at| at + STUCK_AFTER);
         loop {
-            match self.next_event(&Upgrade::default(), None) {
+            match self.next_event(&Upgrade::default(), stuck_at.filter(|_| state.was_signalled)) {
                 Event::AllEnded => return unfinished,
                 Event::Report(CoreReport::Unfinished(core)) => unfinished.push(core),
                 Event::Report(CoreReport::LostWrites(loss)) => _ = state.failure.get_or_insert(loss),
                 Event::Signal(libc::SIGTERM | libc::SIGINT) => match &state.failure {
                     Some(failure) => fatal::exit(failure.clone()),
-                    None if state.was_signalled => state.exit_at_once(),
+                    None if state.was_signalled => state.exit_at_once(self.signals),
                     None => state.was_signalled = true,
                 },
-                Event::Signal(_) | Event::Report(_) | Event::Upgrade(_) | Event::Nothing => {}
+                Event::Nothing => {
+                    self.signals.die_if_interrupted();
+                    stuck_at = None;
+                }
+                Event::Signal(_) | Event::Report(_) | Event::Upgrade(_) => {}
             }
         }
     }

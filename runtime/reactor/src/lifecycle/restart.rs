@@ -5,7 +5,7 @@
 //! it.
 
 use super::fatal::ExitError;
-use super::signals;
+use super::signals::Signals;
 use std::fs;
 use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStrExt as _;
@@ -32,20 +32,18 @@ impl Restarter {
     }
 
     /// Executes the program again. Returns `Ok` instead if a termination signal has arrived.
-    pub(crate) fn restart(&self) -> Result<(), ExitError> {
-        // Stop the signal thread first. It could otherwise consume a signal between the check below and `exec`, and the
-        // signal would be lost.
-        signals::stop_thread();
-        if signals::shutdown_requested() {
-            return Ok(());
-        }
+    pub(crate) fn restart(&self, signals: &Signals) -> Result<(), ExitError> {
+        signals.exec_unless_terminated(|| self.exec()).map_or(Ok(()), Err)
+    }
+
+    fn exec(&self) -> ExitError {
         for fd in open_descriptors().into_iter().filter(|fd| !self.initial_descriptors.contains(fd)) {
             // SAFETY: `F_SETFD` only sets a flag, and fails harmlessly for a descriptor that has been closed.
             unsafe { libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) };
         }
         let mut arguments = std::env::args_os();
         let error = Command::new(PROGRAM).arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
-        Err(ExitError::machine(format!("cannot restart by executing {PROGRAM}: {error}")))
+        ExitError::machine(format!("cannot restart by executing {PROGRAM}: {error}"))
     }
 }
 
@@ -54,9 +52,14 @@ fn open_descriptors() -> Vec<RawFd> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
+/// Returns whether this process is the result of a restart, and has not created a [`Restarter`] yet.
+pub(crate) fn has_just_restarted() -> bool {
+    fs::read(PROCESS_NAME).is_ok_and(|name| name == b"exe\n")
+}
+
 /// The kernel names a process after the path that it executed, so `ps` would show a restarted program as `exe`.
 fn restore_process_name() {
-    if fs::read(PROCESS_NAME).is_ok_and(|name| name == b"exe\n")
+    if has_just_restarted()
         && let Some(program) = std::env::args_os().next()
         && let Some(name) = Path::new(&program).file_name()
     {

@@ -6,11 +6,13 @@ use super::files::Files;
 use super::handle::Core;
 use super::net::{TcpStream, listening_address};
 use super::next::Next;
+use super::process::Process;
 use super::request::Request;
 use super::response::Response;
 use super::route_path;
 use super::tasks::BoxFuture;
 use machine::{Address, Metrics, NodeId};
+use reactor::Signals;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -53,6 +55,9 @@ pub(super) struct Settings {
     trusted_origins: Vec<String>,
     pub(super) is_simulated: bool,
     pub(super) has_disk: bool,
+    /// The process of an app on real cores.
+    pub(super) process: Option<Process>,
+    pub(super) main_tasks: usize,
     pub(super) preparation: Preparation,
     /// All nodes of the cluster. The list is empty unless the app is replicated.
     pub(super) nodes: Vec<NodeId>,
@@ -135,6 +140,8 @@ impl<S: 'static> App<S> {
             trusted_origins: Vec::new(),
             is_simulated: true,
             has_disk: true,
+            process: None,
+            main_tasks: 0,
             preparation: Preparation::default(),
             nodes: Vec::new(),
             node_addresses: Vec::new(),
@@ -286,9 +293,14 @@ impl<S: 'static> App<S> {
         Self { metrics, ..self }
     }
 
-    pub(crate) fn run_on_real_cores(&mut self, has_disk: bool) {
+    /// Returns the process, and the signals that the run must use.
+    pub(crate) fn run_on_real_cores(&mut self, has_disk: bool) -> (Process, Signals) {
         self.settings.is_simulated = false;
         self.settings.has_disk = has_disk;
+        let (process, signals) = Process::real();
+        process.add_mains(self.settings.main_tasks);
+        self.settings.process = Some(process.clone());
+        (process, signals)
     }
 }
 

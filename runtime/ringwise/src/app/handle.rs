@@ -9,6 +9,7 @@ use super::fs::FileQueue;
 use super::net::{Requests, TcpStream};
 use super::oneshot::{self, Sender};
 use super::pool::{Closure, ResultSender};
+use super::process::Process;
 use super::signal::Signal;
 use super::storage::{Access, AnyValue, Outcome};
 use super::tasks::BoxFuture;
@@ -93,6 +94,8 @@ struct Shared {
     udp: UdpQueue,
     shutdown: Signal,
     shutdown_deadline: Cell<Instant>,
+    has_shut_down: Cell<bool>,
+    process: Process,
     ring: OnceCell<Ring>,
     last_serial: Cell<u64>,
     data: DataInfo,
@@ -262,6 +265,28 @@ impl<S: 'static> Core<S> {
         ));
     }
 
+    pub(crate) fn process(&self) -> &Process {
+        &self.0.process
+    }
+
+    pub(crate) fn request_shutdown(&self) {
+        self.queue(Operation::ShutDown);
+    }
+
+    /// Terminates the program with this message.
+    pub(crate) fn fail(&self, why: String) {
+        drop(self.submit::<()>(CoreId(0), Job::Fail(why)));
+    }
+
+    pub(crate) fn delay_shutdown_for_this_task(&self) {
+        self.0.shutdown.notice();
+    }
+
+    /// Whether this core has completed its shutdown, and has closed the streams of the remaining tasks.
+    pub(super) fn has_shut_down(&self) -> &Cell<bool> {
+        &self.0.has_shut_down
+    }
+
     /// Waits for the start of the shutdown, and returns its deadline.
     pub(crate) async fn shutdown_began(&self) -> Instant {
         self.0.shutdown.wait().await;
@@ -359,7 +384,8 @@ impl<S: 'static> Core<S> {
 
 /// The methods that `AppService` calls. Handlers do not use them.
 impl<S> Core<S> {
-    pub(super) fn new(state: S, is_simulated: bool, data: DataInfo, cx: &impl Context) -> Self
+    /// The core is simulated unless it has a `process`.
+    pub(super) fn new(state: S, process: Option<Process>, data: DataInfo, cx: &impl Context) -> Self
     where
         S: 'static,
     {
@@ -368,7 +394,7 @@ impl<S> Core<S> {
             state: RefCell::new(Box::new(state)),
             now: Cell::new(Some(cx.clocks())),
             rng: RefCell::new(cx.seed().stream("handlers")),
-            is_simulated,
+            is_simulated: process.is_none(),
             operations: RefCell::default(),
             timers: Timers::new(cx.now()),
             sockets: Requests::default(),
@@ -376,6 +402,8 @@ impl<S> Core<S> {
             udp: UdpQueue::default(),
             shutdown: Signal::default(),
             shutdown_deadline: Cell::default(),
+            has_shut_down: Cell::new(false),
+            process: process.unwrap_or_else(|| Process::simulated(cx.core())),
             ring: OnceCell::new(),
             last_serial: Cell::new(0),
             data,

@@ -1,17 +1,53 @@
-//! The future of `block_on` or of a test, which ends its app.
+//! Main tasks, which end their app: those of `App::main`, and the future of `block_on` or of a test.
 
 use super::builder::App;
+use super::error::HttpError;
 use super::handle::{Core, Operation};
+use super::join::JoinHandle;
+use super::oneshot;
 use super::parked::Parked;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
 
 impl<S: 'static> App<S> {
+    /// Runs a task once on core 0, like an `async fn main`. When it returns, the program shuts down. If it fails or panics, the program
+    /// exits with its message and status 3, and a simulation fails.
+    ///
+    /// SIGTERM and Ctrl-C cancel the task, and the process dies of that signal after its graceful shutdown. The task may finish instead if
+    /// it uses [`Core::until_shutdown`], or if the program [handles the signal](crate::signal).
+    pub fn main(
+        mut self,
+        task: impl AsyncFn(Core<S>) -> Result<(), HttpError> + Send + Sync + 'static,
+    ) -> Self {
+        let task = Arc::new(task);
+        self.settings.main_tasks += 1;
+        self.background(async move |core| {
+            let own = core.clone();
+            let task = task.clone();
+            let outcome = spawn_main(core.cast(), async move { task(own).await });
+            // This background task cannot wait for the outcome, because a shutdown would cancel it.
+            core.clone().start_task(async move {
+                match outcome.await.map_err(HttpError::from).flatten() {
+                    Ok(()) => {
+                        core.process().main_succeeded();
+                        core.request_shutdown();
+                    }
+                    Err(error) => core.fail(error.to_string()),
+                }
+            });
+            Ok(())
+        })
+    }
+
     /// Adds a task for core 0, which must run on the calling thread. When the task ends, the app drops its local tasks and shuts down.
     pub(crate) fn with_main_future<F: Future<Output = ()> + 'static>(self, main: F) -> Self {
         let parked = Parked::new(main);
         self.background(async move |core| {
             if let Some(main) = parked.take() {
                 let main = main.downcast::<F>().expect("this type was parked");
-                core.start_task(async {
+                spawn_main(core.cast(), async {
                     Box::into_pin(main).await;
                     end(&Core::current());
                 });
@@ -21,9 +57,31 @@ impl<S: 'static> App<S> {
     }
 }
 
+fn spawn_main<T: 'static>(core: Core, main: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+    let (sender, ended) = oneshot::channel();
+    let own = core.clone();
+    let handle = core.spawn_local(async move {
+        let mut main = pin!(main);
+        // The task must not take the streams that the shutdown has closed for the end of its input.
+        let output =
+            poll_fn(|cx| if own.has_shut_down().get() { Poll::Pending } else { main.as_mut().poll(cx) })
+                .await;
+        sender.send(());
+        output
+    });
+    // A program that handles the signal probably passes it on to its main task, so the shutdown waits for that task.
+    core.clone().start_task(async move {
+        core.shutdown_began().await;
+        if core.process().handles_termination() {
+            ended.await;
+        }
+    });
+    handle
+}
+
 fn end(core: &Core) {
     for each in core.shard().all_cores() {
         core.run_on(each, |there| there.queue(Operation::EndLocalTasks));
     }
-    core.queue(Operation::ShutDown);
+    core.request_shutdown();
 }

@@ -15,6 +15,7 @@ use super::net::{Moving, Sockets, TcpStream};
 use super::oneshot::Sender;
 use super::origin::{Origin, stream_outcome, without_response};
 use super::pool::Pool;
+use super::process::Process;
 use super::request::Request;
 use super::response::Response;
 use super::run_queue::{RunQueue, Woken};
@@ -82,6 +83,10 @@ impl<S: 'static, M: Mode> AppService<S, M> {
     /// Runs a closure on this core's state, so that a test can inspect it.
     pub fn state<R>(&self, access: impl FnOnce(&mut S) -> R) -> R {
         self.core.state(access)
+    }
+
+    pub(crate) fn process(&self) -> &Process {
+        self.core.process()
     }
 
     fn start_handler(&mut self, request: web::Request<'_, usize>, cx: &mut impl Context) {
@@ -205,7 +210,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             cx.end_event_part(&origin.name(routes));
             self.core.set_time(cx.clocks());
             // A task that reacts to the shutdown gets time to clean up.
-            if self.core.shutdown_signal().take_was_noticed() && matches!(origin, Origin::Local) {
+            if self.core.shutdown_signal().take_was_noticed() && !origin.delays_shutdown() {
                 *origin = Origin::Spawned;
                 self.unfinished += 1;
             }
@@ -278,6 +283,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
 
     fn complete_shutdown(&mut self, cx: &mut impl Context) {
         self.is_draining = false;
+        self.core.has_shut_down().set(true);
         self.client.close_idle(cx);
         cx.cancel_timer(SHUTDOWN_TIMER);
         self.sockets.close_all(cx);

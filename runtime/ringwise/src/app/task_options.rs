@@ -2,12 +2,10 @@
 
 use super::builder::{App, Listener, Placement, Protocol, factory};
 use super::error::HttpError;
-use super::handle::{Core, Job, Operation};
+use super::handle::Core;
 use super::net::TcpStream;
 use super::origin::stream_outcome;
-use machine::CoreId;
 use std::io;
-use std::sync::Arc;
 
 impl<S: 'static> App<S> {
     /// Listens at an [address](Self::listen) on every core, and runs `handler` as a task for each connection.
@@ -51,25 +49,6 @@ impl<S: 'static> App<S> {
     ) -> Self {
         self.background.push((Placement::EachCore, factory(task)));
         self
-    }
-
-    /// Runs a task once on core 0, like an `async fn main`. When it returns, the program shuts down. If it fails or panics, the program
-    /// exits with its message and status 3, and a simulation fails. SIGTERM ends the task unless it uses [`Core::until_shutdown`].
-    pub fn main(self, task: impl AsyncFn(Core<S>) -> Result<(), HttpError> + Send + Sync + 'static) -> Self {
-        let task = Arc::new(task);
-        self.background(async move |core| {
-            let own = core.clone();
-            let task = task.clone();
-            let outcome = core.spawn_local(async move { task(own).await });
-            // This background task cannot wait for the outcome, because a shutdown would cancel it.
-            core.clone().spawn_local(async move {
-                match outcome.await.map_err(HttpError::from).flatten() {
-                    Ok(()) => core.queue(Operation::ShutDown),
-                    Err(error) => drop(core.submit::<()>(CoreId(0), Job::Fail(error.to_string()))),
-                }
-            });
-            Ok(())
-        })
     }
 
     fn add_stream_handler(

@@ -1,16 +1,17 @@
 //! Runs a future from synchronous code.
 
-use super::{APP, Runtime, explain_foreign_data};
+use super::{APP, Runtime, die_if_interrupted, explain_foreign_data};
 use crate::app::{App, AppService, Core};
 use crate::join_handle;
 use machine::Service;
-use reactor::{ExitError, fatal};
+use reactor::{ExitError, Signals, fatal};
 use std::panic::resume_unwind;
 
 /// Starts a core for each CPU, runs a future on the calling thread, and returns its output. See the [guide](crate::guide::tasks).
 ///
 /// The calling thread is core 0, so the future may borrow variables, and need not be `Send`. When it ends, the other tasks are dropped.
 /// The call then waits for unsent output and blocking closures, for at most 10 s. It sets no panic hook, logger or signal handler.
+/// If the program requests a [graceful shutdown on signals](crate::signal::shutdown), and that cancels the future, the process dies.
 ///
 /// ```
 /// let words = ["one", "two"];
@@ -33,28 +34,47 @@ impl<S: 'static> Runtime<App<S>> {
         if Core::try_current().is_some() {
             return Err(ExitError::misuse("a task cannot call `block_on`: await the future instead"));
         }
-        self.settings.pinned &= !self.settings.cores.is_empty();
         let (completion, handle) = join_handle::channel();
+        let (process, signals) = self.prepare_app()?;
+        process.keep_default_actions();
+        // This task never counts as successful, because only the caller can judge its output.
+        process.add_mains(1);
         let ended = reactor::lend(completion.run(Box::pin(future.into_future())), |main| {
             self.settings.config = self.settings.config.with_main_future(main);
             #[cfg(feature = "raft")]
             if self.settings.config.is_replicated() {
-                return self.run_here::<crate::app::ReplicatedService<S>>(super::REPLICATED_APP);
+                return self.run_here::<crate::app::ReplicatedService<S>>(&signals, super::REPLICATED_APP);
             }
-            self.run_here::<AppService<S>>(APP)
+            self.run_here::<AppService<S>>(&signals, APP)
         });
         match handle.take_result() {
             Some(Ok(output)) => ended.map(|()| output),
             Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
-            Some(Err(_)) | None => ended.and(Err(ExitError {
-                status: fatal::STATUS_UNFINISHED,
-                sentence: "a shutdown has cancelled the main task".into(),
-            })),
+            Some(Err(_)) | None => Err(end_without_output(&signals, ended)),
         }
     }
 
-    fn run_here<T: Service<Config = App<S>>>(self, kind: &'static str) -> Result<(), ExitError> {
+    fn run_here<T: Service<Config = App<S>>>(
+        self,
+        signals: &Signals,
+        kind: &'static str,
+    ) -> Result<(), ExitError> {
         let name = self.name.unwrap_or(kind);
-        reactor::run_here::<T>(self.prepare_app(name)?).map_err(|error| explain_foreign_data(error, name))
+        reactor::run_here::<T>(signals.clone(), self.prepare(name)?)
+            .map_err(|error| explain_foreign_data(error, name))
+    }
+}
+
+/// Ends the process if a signal or a hot upgrade has cancelled the future. Otherwise, returns the reason why the future has not ended.
+fn end_without_output(signals: &Signals, ended: Result<(), ExitError>) -> ExitError {
+    die_if_interrupted(signals, &ended);
+    match ended {
+        Err(error) => error,
+        Ok(()) if signals.has_unfinished_job() => ExitError {
+            status: fatal::STATUS_UNFINISHED,
+            sentence: "a shutdown has cancelled the main task".into(),
+        },
+        // The new process of a hot upgrade has taken over the job.
+        Ok(()) => std::process::exit(0),
     }
 }

@@ -11,3 +11,4 @@ mod mistakes;
 #[cfg(feature = "http")]
 mod probes;
 mod replies;
+mod signals;

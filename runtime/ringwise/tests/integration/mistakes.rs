@@ -156,7 +156,7 @@ fn message_to_missing_core_names_the_core() {
 
 #[test]
 fn program_survives_overload_and_a_panic_in_work() {
-    let location = concat!("caught a panic at ", file!());
+    let location = concat!("panicked at ", file!());
     check(Mistake::PanicInWork, 0, &[location, "(0, Err(Panicked(\"bad salt\")))", "(1, Err(Busy))"]);
 }
 

@@ -35,6 +35,7 @@ macro_rules! real_probes {
     )*};
 }
 
+mod process;
 mod tasks;
 mod time;
 

@@ -44,7 +44,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             }
         }
         app.link_nodes(cx);
-        let core = Core::new((app.new_state)(), app.settings.is_simulated, app.data_info(), cx);
+        let core = Core::new((app.new_state)(), app.settings.process.clone(), app.data_info(), cx);
         let mut service = Self {
             app: app.clone().with_preparation(&core),
             hooks: Hooks::new(app, &core),
@@ -261,6 +261,8 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = M>) {
         let _scope = self.enter();
+        // A background task that the signal has woken must receive it before such tasks are cancelled.
+        self.advance(cx);
         self.is_draining = true;
         cx.set_timer_at(SHUTDOWN_TIMER, by);
         self.tasks.cancel_if(|origin| matches!(origin, Origin::Background(_)));
