@@ -29,6 +29,9 @@ impl Progress {
 /// once, late input from the peer would trigger a reset, which discards the data that the peer has not read yet.
 pub const LOOK_EVERY: Duration = Duration::from_secs(2);
 
+/// Replaces [`LOOK_EVERY`] for a brief close.
+const BRIEF_LOOK_EVERY: Duration = Duration::from_millis(500);
+
 /// After a close, up to this many bytes of input are received and discarded, so that the peer can finish sending its
 /// request before it reads the response. If the peer sends more, the connection is reset.
 pub const DROPPED_MAX: u64 = 64 << 20;
@@ -72,6 +75,7 @@ pub struct Closing {
     dropped: u64,
     dropped_before: u64,
     active_at: Instant,
+    is_brief: bool,
 }
 
 /// The way in which a closing connection ends.
@@ -99,10 +103,22 @@ impl Closing {
         Self { active_at: now, ..Self::default() }
     }
 
+    /// Like [`new`](Self::new), but input does not prolong the close. It ends at the first poll after the output has been delivered, so a
+    /// peer that only sends soon gets an error.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn brief(now: Instant) -> Self {
+        Self { is_brief: true, ..Self::new(now) }
+    }
+
+    fn interval(&self) -> Duration {
+        if self.is_brief { BRIEF_LOOK_EVERY } else { LOOK_EVERY }
+    }
+
     /// Returns the time of the first poll.
     #[must_use]
     pub fn first_look(&self, patience: Duration) -> Instant {
-        self.active_at + patience.min(LOOK_EVERY)
+        self.active_at + patience.min(self.interval())
     }
 
     /// Records that `count` bytes of input were discarded.
@@ -113,18 +129,18 @@ impl Closing {
     /// Decides whether the connection stays open. The connection is reset if the peer has been idle for the duration `patience`. The peer
     /// is not idle while it sends input, or while it may still be reading the output that it has received.
     pub fn next_step(&mut self, now: Instant, progress: Progress, patience: Duration) -> Next {
-        let sends = self.dropped != self.dropped_before;
+        let sends = self.dropped != self.dropped_before && !self.is_brief;
         let has_progressed = sends || self.reader.taken != progress.taken;
         if sends {
             (self.active_at, self.dropped_before) = (now, self.dropped);
         }
         let until = self.reader.look(now, progress.taken).max(self.active_at) + patience;
-        if progress.is_delivered && !has_progressed {
+        if progress.is_delivered && (self.is_brief || !has_progressed) {
             Next::End(Ending::Delivered)
         } else if until <= now || self.dropped > DROPPED_MAX {
             Next::End(Ending::GivenUp)
         } else {
-            Next::LookAt(until.min(now + LOOK_EVERY))
+            Next::LookAt(until.min(now + self.interval()))
         }
     }
 }
@@ -172,6 +188,18 @@ mod tests {
         let holds = |second: u64| waits(if second < 130 { 2 << 20 } else { 3 << 20 });
         assert_eq!(run_to_end(|_, second| holds(second)), (204, Ending::GivenUp));
         assert_eq!(run_to_end(|_, _| waits(u64::MAX)), (268, Ending::GivenUp));
+    }
+
+    #[test]
+    fn input_does_not_prolong_a_brief_close() {
+        let mut closing = Closing::brief(at(0));
+        let mut step = |second, is_delivered| {
+            closing.drop_bytes(1);
+            closing.next_step(at(second), Progress { is_delivered, ..Progress::NONE }, PATIENCE)
+        };
+        assert_eq!(step(9, true), Next::End(Ending::Delivered));
+        assert_eq!(step(9, false), Next::LookAt(at(9) + BRIEF_LOOK_EVERY));
+        assert_eq!(step(10, false), Next::End(Ending::GivenUp));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use crate::input::Input;
 use crate::parcel::Parcel;
 use crate::reply_queue::{Piece, Ticket};
 use crate::rng::Seed;
+use crate::task_sockets::TaskSockets;
 use crate::time::{Instant, Now, WallTime};
 use crate::tls::{TlsRole, TlsSession};
 use crate::udp::{UdpId, UdpRequest};
@@ -307,6 +308,12 @@ pub trait Context {
     #[doc(hidden)]
     fn close_listener(&mut self, listener: ListenerId) {
         self.fail(&format!("this context cannot close {listener:?}"));
+    }
+
+    /// Returns the operations for the streams and listeners of tasks. `on_socket_event` reports their results.
+    #[doc(hidden)]
+    fn task_sockets(&mut self) -> &mut dyn TaskSockets {
+        panic!("this context has no sockets for tasks");
     }
 
     /// Sends a message to a core of this node or of another node.

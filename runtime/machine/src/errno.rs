@@ -15,6 +15,7 @@ pub const ENOTDIR: Errno = Errno(20);
 pub const EISDIR: Errno = Errno(21);
 pub const EINVAL: Errno = Errno(22);
 pub const ENOSPC: Errno = Errno(28);
+pub const EPIPE: Errno = Errno(32);
 pub const ENAMETOOLONG: Errno = Errno(36);
 pub const ENOTEMPTY: Errno = Errno(39);
 pub const EDESTADDRREQ: Errno = Errno(89);
@@ -23,7 +24,9 @@ pub const EAFNOSUPPORT: Errno = Errno(97);
 pub const EADDRINUSE: Errno = Errno(98);
 pub const EADDRNOTAVAIL: Errno = Errno(99);
 pub const ENETUNREACH: Errno = Errno(101);
+pub const ECONNRESET: Errno = Errno(104);
 pub const ENOTCONN: Errno = Errno(107);
+pub const ETIMEDOUT: Errno = Errno(110);
 pub const ECONNREFUSED: Errno = Errno(111);
 
 impl From<Errno> for io::Error {

@@ -58,6 +58,8 @@ pub mod reply_queue;
 pub mod rng;
 pub mod service;
 pub mod slab;
+#[doc(hidden)]
+pub mod task_sockets;
 pub mod time;
 pub mod timers;
 pub mod timing;

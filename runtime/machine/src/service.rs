@@ -11,6 +11,7 @@ use crate::message::{Archived, Message};
 use crate::metrics::Metrics;
 use crate::parcel::Parcel;
 use crate::reply_queue::Ticket;
+use crate::task_sockets::SocketEvent;
 use crate::time::Instant;
 use crate::timing::EventTiming;
 use crate::udp::{UdpEvent, UdpId};
@@ -129,6 +130,12 @@ pub trait Service: Sized + 'static {
     /// paused. The call is repeated after a transfer. The service must still close the connection.
     #[doc(hidden)]
     fn on_reset(&mut self, conn: ConnId, cx: &mut impl Context<Message = Self::Message>) {}
+
+    /// Called with the result of a request to `Context::task_sockets`.
+    #[doc(hidden)]
+    fn on_socket_event(&mut self, event: SocketEvent<'_>, cx: &mut impl Context<Message = Self::Message>) {
+        missing::<Self>("on_socket_event", "it uses the sockets of tasks");
+    }
 
     /// Called when a connection has ended or a dial has failed. The id is not reused. This is not called for
     /// connections that the service itself has closed.

@@ -8,6 +8,7 @@ mod backpressure;
 mod charges;
 mod closing;
 mod connection;
+mod descriptor;
 pub(crate) mod descriptor_table;
 pub(crate) mod detached;
 mod dial;
@@ -23,6 +24,7 @@ mod send;
 mod send_calls;
 mod socket;
 mod socket_file;
+mod task_sockets;
 mod tls_handshakes;
 mod tls_layer;
 mod transfer;
@@ -51,6 +53,12 @@ pub(crate) struct Connections {
     attempts: Slab<Attempt>,
     /// Connections to flush at the end of the turn.
     pub(crate) dirty: Vec<ConnId>,
+    /// Whether any task has ever waited for a flush. Other services skip the search for completed flushes.
+    reports_flushes: bool,
+    /// Connections whose flush may be complete, and has not been reported.
+    pub(crate) flushed: Vec<ConnId>,
+    /// The connection of the latest `on_close`, and its error number.
+    last_closed: Option<(ConnId, Option<i32>)>,
     /// Connections whose receive request ended because no buffer was free.
     starved: Vec<ConnId>,
     /// The connection that took the latest receive buffer in this turn.

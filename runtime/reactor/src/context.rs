@@ -21,6 +21,7 @@ use crate::wal::storage::Storage;
 use machine::buffer_budget::{Budget, Buffers as _};
 use machine::file_io::{FileReply, FileRequest};
 use machine::forward::ForwardedCall;
+use machine::task_sockets::{SocketEvent, TaskSockets};
 use machine::udp::{UdpEvent, UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, BufferPressure, ChildEvent, ChildId, Command, ConnId, Context,
@@ -86,6 +87,7 @@ pub(crate) enum PendingEvent {
     Reset(ConnId),
     Closed(ConnId, DisconnectReason),
     Listening(ListenerId, Listening),
+    Socket(Box<SocketEvent<'static>>),
     Storage(StorageEvent),
     BlobStore(BlobEvent),
     Child(ChildId, ChildEvent),
@@ -106,7 +108,7 @@ impl PendingEvent {
             Self::Resumed(_) => None,
             Self::Writable(_) => Some(Event::Room),
             Self::Reset(_) | Self::Closed(..) => Some(Event::End),
-            Self::Listening(..) => Some(Event::Listen),
+            Self::Listening(..) | Self::Socket(_) => Some(Event::Listen),
             Self::Storage(_) | Self::BlobStore(_) | Self::File(..) => Some(Event::Stored),
             Self::Udp(..) => Some(Event::Bytes),
             Self::Child(..) => Some(Event::Child),
@@ -307,6 +309,10 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn close_listener(&mut self, listener: ListenerId) {
         self.remove_listener(listener);
+    }
+
+    fn task_sockets(&mut self) -> &mut dyn TaskSockets {
+        self
     }
 
     fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId {

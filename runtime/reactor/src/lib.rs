@@ -89,6 +89,8 @@ pub use lifecycle::postponement::postpone_exit;
 pub use lifecycle::signals::{Signals, check_catchable, raise, signal_numbers};
 pub use lifecycle::signals::{shutdown_requested, terminate, wait_for_shutdown};
 pub use limits::Limits;
+#[doc(hidden)]
+pub use listeners::in_use::wait_for_dead_listeners;
 pub use listeners::{AddressLimit, ListenAddresses, PortPolicy, TlsMode};
 pub use metrics::collector::MetricsCollector;
 #[doc(hidden)]

@@ -1,15 +1,19 @@
 //! Listeners. When several cores listen at the same address, each has its own listening socket. If the core that
 //! accepts a connection has clearly more connections than another core, it passes the new connection to that core.
 //! A service that lets most of its cores sleep can instead have core 0 accept for all of them.
+//!
+//! The listener of a task has no accept request in the kernel. The core calls accept(2) when the task asks for a connection, and polls the
+//! socket if its backlog is empty.
 
 mod accept;
 mod address_groups;
 pub(crate) mod addresses;
+mod bind_error;
 mod closing;
 pub(crate) mod descriptor_reserve;
-mod in_use;
+pub(crate) mod in_use;
 pub(crate) mod policy;
-mod socket;
+pub(crate) mod socket;
 mod unix_socket;
 
 pub use addresses::ListenAddresses;
@@ -35,7 +39,7 @@ pub(crate) struct Listeners {
     stalled: Vec<u32>,
     /// The sockets of listeners whose accept request is being cancelled.
     closing: BTreeMap<u32, OwnedFd>,
-    /// The number of accept requests in flight.
+    /// The number of accept requests and polls in flight.
     pub(crate) accepting: usize,
     /// After each accept, this core compares its number of connections with that of a few consecutive cores. The next
     /// comparison begins at the core whose index is this core's index plus this offset.
@@ -57,6 +61,13 @@ struct Listener {
     shared_by: Arc<SharedBy>,
     policy: PortPolicy,
     acceptor: Acceptor,
+    accepts: Accepts,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Accepts {
+    Always,
+    OnRequest { is_polled: bool },
 }
 
 /// The cores that have a socket for an address.
@@ -83,6 +94,7 @@ impl Listener {
             shared_by: Arc::default(),
             policy,
             acceptor: Acceptor::EachCore,
+            accepts: Accepts::Always,
         }
     }
 }

@@ -124,6 +124,9 @@ impl<S: Service> Core<S> {
         if busy {
             self.cx.stall_detector.end_step(Step::Flush);
         }
+        if !self.cx.connections.flushed.is_empty() {
+            self.deliver_flushed();
+        }
         self.cx.stall_heartbeats.end_turn(&mut self.cx.connections);
         self.report();
         busy
@@ -362,6 +365,7 @@ impl<S: Service> Core<S> {
             && self.commands.is_empty()
             && self.cx.pending.is_empty()
             && self.cx.connections.dirty.is_empty()
+            && self.cx.connections.flushed.is_empty()
             && !self.cx.handshakes.has_work()
             && self.cx.ring.is_quiet()
     }

@@ -33,7 +33,7 @@ mod hooks;
 mod join;
 mod live;
 mod main_future;
-mod net;
+pub(crate) mod net;
 mod next;
 mod oneshot;
 mod origin;

@@ -53,6 +53,8 @@ mod logger;
 #[doc(hidden)]
 pub mod macro_support;
 mod metrics_server;
+#[cfg(feature = "http")]
+pub mod net;
 #[cfg(feature = "raft")]
 pub mod raft;
 mod runtime;

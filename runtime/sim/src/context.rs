@@ -6,6 +6,7 @@
 
 mod buffers;
 mod methods;
+mod task_sockets;
 
 use crate::borrowed_output::BorrowedOutput;
 use crate::disk::Log;
@@ -19,6 +20,7 @@ use machine::file_io::{FileReply, FileRequest};
 use machine::forward::ForwardedCall;
 use machine::id::Key;
 use machine::message::{Batch, Message};
+use machine::task_sockets::SocketEvent;
 use machine::udp::{UdpEvent, UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, ChildEvent, ChildId, Command, ConnId, CoreId, Dial,
@@ -77,6 +79,9 @@ pub(crate) enum CoreReport {
     Stored(StorageEvent),
     BlobStore(BlobEvent),
     Listening(ListenerId, Listening),
+    Socket(SocketEvent<'static>),
+    /// A task has taken this connection from its listener's backlog.
+    Accepted(ConnId),
     Drain(Instant),
     /// `is_requested` is true if the reload answers a call of `reload_config` on this core.
     Reload {
@@ -116,6 +121,8 @@ pub(crate) enum Request {
     /// The service has removed or restored the address of this node.
     NodeAddress(NodeId),
     Abort(Option<Ends>),
+    /// Removes a connection from its core, and resets it.
+    Reset(ConnId),
     Fail(String),
     Restart,
 }
@@ -205,6 +212,23 @@ pub(crate) struct Conn {
     pub(crate) charge: Option<Charge>,
     /// Whether the connection is not writable because of pressure on the buffer budget. This implies `was_high`.
     pub(crate) is_throttled: bool,
+    /// The connection has no events until a task accepts it.
+    pub(crate) is_in_backlog: bool,
+    pub(crate) is_task_stream: bool,
+    /// The local address and the peer's address of a TCP connection, as a task sees them.
+    pub(crate) addresses: Option<(SocketAddr, SocketAddr)>,
+    pub(crate) os_error: Option<i32>,
+    /// Whether a task waits until `pending` has moved to the wire, which stands for the kernel.
+    pub(crate) awaits_flush: bool,
+    pub(crate) flush_due: bool,
+}
+
+/// The connections that wait at the listener of a task.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    pub(crate) conns: VecDeque<ConnId>,
+    /// Whether a request to accept has found the backlog empty.
+    is_awaited: bool,
 }
 
 impl Conn {
@@ -270,6 +294,9 @@ pub(crate) struct SimContext<M> {
     /// Metrics collections in progress: the ticket, and each core's result so far.
     pub(crate) collections: Vec<(Ticket, Vec<Option<Metrics>>)>,
     pub(crate) listeners: u32,
+    pub(crate) backlogs: BTreeMap<ListenerId, Backlog>,
+    /// The connection of the latest `on_close`, and its error number.
+    pub(crate) last_closed: Option<(ConnId, Option<i32>)>,
     /// The listeners from `listen_through_first_core`, and the cores that get their connections.
     pub(crate) delegated_listeners: Vec<ListenerId>,
     pub(crate) accepting_cores: Range<u16>,
@@ -329,6 +356,8 @@ impl<M> SimContext<M> {
             log: Log::default(),
             collections: Vec::new(),
             listeners: 0,
+            backlogs: BTreeMap::new(),
+            last_closed: None,
             delegated_listeners: Vec::new(),
             accepting_cores: 0..1,
             transfers: Vec::new(),

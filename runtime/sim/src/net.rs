@@ -6,7 +6,7 @@ use machine::{
     Address, ChildId, Closing, ConnId, CoreId, DisconnectReason, Instant, NodeId, PipeKind, Progress,
 };
 use std::collections::VecDeque;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// The owner of one end of a wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,18 +129,56 @@ pub(crate) fn ip_of(node: NodeId) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, high, low))
 }
 
+/// Returns the IPv6 address of a node. Its host name has only the IPv4 address.
+pub(crate) fn ipv6_of(node: NodeId) -> IpAddr {
+    Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, node.0 + 1).into()
+}
+
+pub(crate) fn is_ip_of(node: NodeId, ip: IpAddr) -> bool {
+    ip == ip_of(node) || ip == ipv6_of(node)
+}
+
+/// Returns the source address that Linux would choose for a connection from a node to `to`.
+pub(crate) fn source_ip(from: NodeId, to: IpAddr) -> IpAddr {
+    match (to, to.is_loopback() || to.is_unspecified()) {
+        (IpAddr::V4(_), true) => Ipv4Addr::LOCALHOST.into(),
+        (IpAddr::V6(_), true) => Ipv6Addr::LOCALHOST.into(),
+        (IpAddr::V4(_), false) => ip_of(from),
+        (IpAddr::V6(_), false) => ipv6_of(from),
+    }
+}
+
+/// Returns the IP address and port of a TCP listener on `node` that was dialled as `at`.
+pub(crate) fn destination(at: &Address, node: NodeId) -> Option<SocketAddr> {
+    match at {
+        Address::Ip(at) => Some(*at),
+        Address::Name(host, port) if &**host == "localhost" => Some((Ipv4Addr::LOCALHOST, *port).into()),
+        Address::Name(_, port) => Some(SocketAddr::new(ip_of(node), *port)),
+        Address::Unix(_) => None,
+    }
+}
+
+/// Returns whether a connection could match both addresses, because one of them is a wildcard.
+pub(crate) fn overlap(one: &Address, other: &Address) -> bool {
+    let (Address::Ip(one), Address::Ip(other)) = (one, other) else { return false };
+    (one.ip().is_unspecified() || other.ip().is_unspecified())
+        && one.port() == other.port()
+        && one.is_ipv4() == other.is_ipv4()
+}
+
 /// Returns whether a connection attempt from node `from` to `dialled` reaches the listener that `node` has bound to `bound`.
 pub(crate) fn reaches(from: NodeId, dialled: &Address, node: NodeId, bound: &Address) -> bool {
     match (dialled, bound) {
-        (Address::Ip(to), Address::Ip(at)) if to.port() == at.port() => {
+        (Address::Ip(to), Address::Ip(at)) if to.port() == at.port() && to.is_ipv4() == at.is_ipv4() => {
             let here = (to.ip().is_loopback() || to.ip().is_unspecified()) && from == node;
             let open = at.ip().is_unspecified() || at.ip() == to.ip() || to.ip().is_unspecified();
-            let named = to.ip() == ip_of(node);
+            let named = is_ip_of(node, to.ip());
             (here || named) && (open || at.ip().is_loopback())
         }
         (Address::Unix(to), Address::Unix(at)) => from == node && to == at,
         (Address::Name(host, port), Address::Ip(at)) => {
-            at.port() == *port && ((&**host == "localhost" && from == node) || **host == *name_of(node))
+            at.port() == *port
+                && ((&**host == "localhost" && from == node) || (**host == *name_of(node) && at.is_ipv4()))
         }
         _ => false,
     }
@@ -153,9 +191,9 @@ pub(crate) fn name_of(node: NodeId) -> String {
 
 /// Returns the source address for a client that connects to the listener at `bound`. If the listener is on a loopback
 /// address, the client also gets a loopback address.
-pub(crate) fn address_of(client: usize, bound: &Address) -> Address {
+pub(crate) fn address_of(client: usize, bound: &Address) -> SocketAddr {
     let port = 1024 + (client % 60_000) as u16;
     let is_here = matches!(bound, Address::Ip(at) if at.ip().is_loopback());
     let ip = if is_here { Ipv4Addr::LOCALHOST } else { Ipv4Addr::new(10, 1, 0, 1) };
-    Address::Ip(SocketAddr::new(IpAddr::V4(ip), port))
+    SocketAddr::new(IpAddr::V4(ip), port)
 }

@@ -19,7 +19,9 @@ macro_rules! real_probes {
 mod probes {
     use tokio as rt;
 
+    mod listeners;
     mod process;
+    mod streams;
     mod tasks;
     mod time;
 }

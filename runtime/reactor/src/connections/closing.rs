@@ -28,7 +28,8 @@ impl<M> CoreContext<M> {
             State::Open | State::Connecting | State::Disconnected => return self.kill(id),
             State::Flushing(_) | State::Lingering(_) | State::Dead => return,
         }
-        let closing = Closing::new(self.now.at);
+        let closing =
+            if conn.is_task_stream() { Closing::brief(self.now.at) } else { Closing::new(self.now.at) };
         let first_look = closing.first_look(self.limits.flush);
         conn.state = State::Flushing(closing);
         conn.input = UnconsumedInput::default();
@@ -101,6 +102,7 @@ impl<M> CoreContext<M> {
     /// turn with epoll, is delivered first, because it may say why.
     /// After other errors, the receive might never complete.
     pub(super) fn fail_socket(&mut self, id: ConnId, error: &io::Error) {
+        self.connections.record_error(id, error);
         let is_reset = matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe);
         if is_reset && self.survive_reset(id) {
             return;
@@ -125,6 +127,12 @@ impl<M> CoreContext<M> {
         match conn.state {
             State::Connecting | State::Open => {
                 conn.state = State::Disconnected;
+                if reason != DisconnectReason::Closed {
+                    // An earlier error need not be the cause. For example, a dial can time out after its first address has refused.
+                    conn.os_error.take_if(|number| {
+                        disconnect_reason(&io::Error::from_raw_os_error(*number)) != reason
+                    });
+                }
                 self.handshakes.discard_tls(conn);
                 conn.output.clear();
                 self.pending.push_back(PendingEvent::Closed(id, reason));
@@ -139,7 +147,9 @@ impl<M> CoreContext<M> {
     /// Ends a connection that `disconnect` has marked as failed. Returns the owner to notify, or `None` if the owner has already closed the
     /// connection.
     pub(crate) fn take_disconnected(&mut self, id: ConnId) -> Option<Owner> {
-        let owner = self.connections.table.get(id.0).filter(|conn| conn.is_known())?.owner;
+        let conn = self.connections.table.get(id.0).filter(|conn| conn.is_known())?;
+        let owner = conn.owner;
+        self.connections.last_closed = Some((id, conn.os_error));
         self.kill(id);
         Some(owner)
     }

@@ -1,5 +1,6 @@
 //! The state of one connection, including its io_uring requests that have not completed yet.
 
+use super::descriptor::Descriptor;
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
 use super::socket::tcp_info;
@@ -112,7 +113,7 @@ pub(super) enum SendRoom {
 
 pub(super) struct Connection {
     /// The descriptor. For a dialled connection, it is `None` until the dial succeeds.
-    pub(super) fd: Option<OwnedFd>,
+    pub(super) fd: Option<Descriptor>,
     pub(super) kind: Kind,
     pub(super) owner: Owner,
     pub(super) state: State,
@@ -121,6 +122,8 @@ pub(super) struct Connection {
     pub(super) was_starved: bool,
     /// An error of the socket, which is reported once the waiting input has been delivered.
     pub(super) failure: Option<DisconnectReason>,
+    /// The error number of the socket, or of the latest connect attempt.
+    pub(super) os_error: Option<i32>,
     pub(super) reset: ResetState,
     pub(super) delivery: Delivery,
     pub(super) read_half: ReadHalf,
@@ -154,6 +157,10 @@ pub(super) struct Connection {
     pub(super) sends_files: bool,
     /// Whether the kernel's limit on unsent bytes has been lowered, because of pressure on the buffer budget.
     pub(super) has_short_queue: bool,
+    /// Whether that limit has been lifted, because a flush had to wait.
+    pub(super) has_long_queue: bool,
+    /// Whether a task waits until the kernel has all output.
+    pub(super) awaits_flush: bool,
     pub(super) sent_at: Option<Instant>,
     pub(super) sent_bytes: u64,
     /// The connect attempts that are in flight for this connection.
@@ -163,7 +170,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(fd: Option<OwnedFd>, kind: Kind, owner: Owner, state: State) -> Self {
+    pub(super) fn new(fd: Option<Descriptor>, kind: Kind, owner: Owner, state: State) -> Self {
         Self {
             fd,
             kind,
@@ -172,6 +179,7 @@ impl Connection {
             receive: Receive::Nothing,
             was_starved: false,
             failure: None,
+            os_error: None,
             reset: ResetState::Fatal,
             delivery: Delivery::Running,
             read_half: ReadHalf::Open,
@@ -191,6 +199,8 @@ impl Connection {
             has_rx_timestamps: false,
             sends_files: false,
             has_short_queue: false,
+            has_long_queue: false,
+            awaits_flush: false,
             sent_at: None,
             sent_bytes: 0,
             attempts: Vec::new(),
@@ -200,6 +210,10 @@ impl Connection {
 
     pub(super) fn raw(&self) -> RawFd {
         self.fd.as_ref().map_or(-1, AsRawFd::as_raw_fd)
+    }
+
+    pub(super) fn is_task_stream(&self) -> bool {
+        self.fd.as_ref().is_some_and(Descriptor::is_shared)
     }
 
     /// Whether the owner may still use this connection.

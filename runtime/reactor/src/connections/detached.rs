@@ -1,13 +1,13 @@
 //! A connection that belongs to no core, because it is being [transferred](super::transfer).
 
 use super::connection::{Connection, Delivery, Kind, Owner, ReadHalf, ResetState, State, WriteHalf};
+use super::descriptor::Descriptor;
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
 use super::tls_layer::TlsLayer;
 use crate::listeners::policy::AddressPermit;
 use crate::tls::Stream;
 use machine::{Address, Instant, Parcel};
-use std::os::fd::OwnedFd;
 
 /// The event with which the target's service learns of a connection.
 pub(crate) enum Arrival {
@@ -26,7 +26,8 @@ pub(crate) struct Transfer {
 
 /// The parts of a [`Connection`] that do not depend on its core.
 pub(super) struct Detached {
-    fd: OwnedFd,
+    fd: Descriptor,
+    os_error: Option<i32>,
     input: UnconsumedInput,
     output: OutputBuffer,
     /// The stream, the output that it has yet to encrypt, and whether it has sent `close_notify`.
@@ -52,6 +53,7 @@ impl Detached {
         };
         Some(Self {
             fd: conn.fd?,
+            os_error: conn.os_error,
             input: conn.input,
             output: conn.output,
             tls,
@@ -74,6 +76,7 @@ impl Detached {
             read_half: self.read_half,
             write_half: self.write_half,
             reset: self.reset,
+            os_error: self.os_error,
             input: self.input,
             output: self.output,
             tls: self

@@ -31,7 +31,7 @@ fn attempt_tag(attempt: Key) -> Tag {
 
 impl<M> CoreContext<M> {
     pub(crate) fn add_connection(&mut self, fd: OwnedFd, kind: Kind, opened: Opened) -> ConnId {
-        let id = self.insert(Connection::new(Some(fd), kind, Owner::Service, State::Open));
+        let id = self.insert(Connection::new(Some(fd.into()), kind, Owner::Service, State::Open));
         self.pending.push_back(PendingEvent::Opened(id, opened));
         id
     }
@@ -45,7 +45,7 @@ impl<M> CoreContext<M> {
         permit: Option<AddressPermit>,
     ) {
         let owner = if tls == TlsMode::Off { Owner::Service } else { Owner::Listener };
-        let conn = Connection::new(Some(fd), Kind::Socket, owner, State::Open);
+        let conn = Connection::new(Some(fd.into()), Kind::Socket, owner, State::Open);
         let id = self.insert(Connection { _permit: permit.map(Box::new), is_accepted: true, ..conn });
         match tls {
             TlsMode::Off => self.pending.push_back(PendingEvent::Opened(id, opened)),
@@ -237,6 +237,7 @@ impl<M> CoreContext<M> {
     }
 
     fn attempt_failed(&mut self, id: ConnId, error: &io::Error) {
+        self.connections.record_error(id, error);
         let reason = disconnect_reason(error);
         match self.connections.usable(id).and_then(|conn| conn.race.as_mut()) {
             Some(race) => {
@@ -251,7 +252,8 @@ impl<M> CoreContext<M> {
         let id = winner.conn;
         let Some(conn) = self.connections.usable(id) else { return };
         conn.state = State::Open;
-        conn.fd = Some(winner.socket);
+        conn.fd = Some(winner.socket.into());
+        conn.os_error = None;
         conn.has_rx_timestamps = winner.has_rx_timestamps;
         conn.race = None;
         let deadline = conn.handshake().and_then(|handshake| handshake.dial_deadline);

@@ -194,9 +194,16 @@ impl<S: Service> Core<S> {
         match (-result, failure) {
             (_, Some(reason)) => self.cx.disconnect(id, reason),
             (0, None) => self.read_closed(id),
-            (libc::ECONNRESET | libc::EPIPE, None) if self.cx.survive_reset(id) => self.read_closed(id),
             (libc::ECANCELED | libc::EINTR | libc::EAGAIN, None) => {}
-            (error, None) => self.cx.disconnect(id, disconnect_reason(&io::Error::from_raw_os_error(error))),
+            (number, None) => {
+                let error = io::Error::from_raw_os_error(number);
+                self.cx.connections.record_error(id, &error);
+                if matches!(number, libc::ECONNRESET | libc::EPIPE) && self.cx.survive_reset(id) {
+                    self.read_closed(id);
+                } else {
+                    self.cx.disconnect(id, disconnect_reason(&error));
+                }
+            }
         }
     }
 
@@ -227,7 +234,7 @@ impl<S: Service> Core<S> {
         }
         // Many TLS clients close without sending the `close_notify` alert, so a FIN is an error only if it arrives in
         // the middle of a TLS record. A service that tolerates resets may still need the input before that record.
-        if conn.reset == ResetState::Fatal
+        if (conn.reset == ResetState::Fatal || conn.is_task_stream())
             && conn.tls.as_ref().is_some_and(|tls| tls.stream.buffered_bytes() > 0)
         {
             return self.cx.disconnect(id, DisconnectReason::Reset);

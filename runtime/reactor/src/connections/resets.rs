@@ -8,8 +8,18 @@ use super::{Connections, tag};
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::Op;
 use machine::ConnId;
+use std::io;
 
 impl Connections {
+    /// Stores the number of an error. `EPIPE` replaces no other, because every send returns it once the cause has been reported.
+    pub(super) fn record_error(&mut self, id: ConnId, error: &io::Error) {
+        if let Some(conn) = self.usable(id)
+            && (conn.os_error.is_none() || error.raw_os_error() != Some(libc::EPIPE))
+        {
+            conn.os_error = error.raw_os_error();
+        }
+    }
+
     pub(crate) fn keep_input_after_reset(&mut self, id: ConnId) {
         if let Some(conn) = self.usable(id).filter(|conn| conn.reset == ResetState::Fatal) {
             conn.reset = ResetState::Tolerated;
@@ -31,6 +41,7 @@ impl<M> CoreContext<M> {
                 self.ring.cancel(tag(Op::Receive, id));
             }
         }
+        conn.os_error.get_or_insert(libc::EPIPE);
         conn.output.clear();
         // The next flush reports that the connection is writable again.
         self.mark_dirty(id);

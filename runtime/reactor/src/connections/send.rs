@@ -190,6 +190,9 @@ impl<M> CoreContext<M> {
                 self.recount(*id, false);
             }
         }
+        if self.connections.reports_flushes {
+            self.connections.collect_flushed(&dirty, &mut self.pending);
+        }
         self.connections.send_results = results;
         // Reuse the list's allocation. Connections marked during the flush wait for the next turn.
         dirty.clear();
@@ -199,7 +202,7 @@ impl<M> CoreContext<M> {
 
     /// Sends one connection's output. If the output is contiguous and other connections are being flushed too, the send
     /// is queued on the ring, and this returns true. Otherwise the output is sent directly, and this returns false.
-    fn flush_one(&mut self, id: ConnId, with_others: bool) -> bool {
+    pub(super) fn flush_one(&mut self, id: ConnId, with_others: bool) -> bool {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return false };
         conn.is_dirty = false;
         if !conn.can_send_now() {

@@ -18,6 +18,21 @@ const UNSENT_FILE_MAX: u32 = 4 << 20;
 /// The limit while the buffer budget is under pressure. The kernel's buffers count towards a container's memory.
 const THROTTLED_UNSENT_MAX: u32 = 16 << 10;
 
+/// The send buffer that [`enlarge_send_queue`] requests for a Unix socket. The kernel caps it at `net.core.wmem_max`.
+const ENLARGED_UNIX_BUFFER: usize = 512 << 10;
+
+/// Lets a socket queue more output. A TCP socket may then fill its whole send buffer, as it does by default.
+#[cold]
+pub(super) fn enlarge_send_queue(socket: &impl AsFd) {
+    let socket = socket2::SockRef::from(socket);
+    // The value 0 selects the system's limit. A Unix socket lacks this option.
+    if socket.set_tcp_notsent_lowat(0).is_err()
+        && socket.send_buffer_size().is_ok_and(|size| size < ENLARGED_UNIX_BUFFER)
+    {
+        let _ = socket.set_send_buffer_size(ENLARGED_UNIX_BUFFER);
+    }
+}
+
 #[cold]
 pub(super) fn limit_unsent(socket: &impl AsFd, is_throttled: bool) {
     let bytes = if is_throttled { THROTTLED_UNSENT_MAX } else { UNSENT_MAX };

@@ -1,16 +1,19 @@
 //! Listening and accepting on one core, and balancing accepted connections between cores.
 
-use super::addresses::Joined;
-use super::socket::BACKLOG;
-use super::{Acceptor, Listener, Listeners, TlsMode};
+use super::addresses::{Joined, PortGuard};
+use super::bind_error::BindError;
+use super::socket::{BACKLOG, claim};
+use super::{Acceptor, Accepts, Listener, Listeners, TlsMode};
 use crate::connections::disconnect_reason;
 use crate::context::{CoreContext, PendingEvent};
 use crate::driver::Ring;
 use crate::io_uring::{Op, Tag};
 use crate::lifecycle::commands::CoreCommand;
 use crate::timers::RuntimeTimer;
+use machine::task_sockets::{Binding, SocketEvent};
 use machine::{Address, CoreId, DisconnectReason, Instant, ListenerId, Listening, Opened};
-use socket2::{SockRef, Socket};
+use socket2::{SockAddr, SockRef, Socket};
+use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::atomic::Ordering;
@@ -54,40 +57,90 @@ impl<M> CoreContext<M> {
     }
 
     pub(crate) fn start_listening_with_tls(&mut self, at: Address) -> ListenerId {
-        self.add_listeners(|cx, id| {
-            if !cx.handshakes.can_accept() {
-                return Err(format!(
-                    "cannot accept TLS on {at} without a certificate: pass one to `Runtime::tls`"
-                ));
+        self.add_listeners(|cx, id| cx.open_tls_listeners(id, at))
+    }
+
+    pub(crate) fn start_listening_on_request(&mut self, at: Address, is_tls: bool) -> ListenerId {
+        let id = ListenerId(self.listeners.next_id);
+        self.listeners.next_id += 1;
+        let result = self.add_listeners_on_request(id, at, is_tls);
+        self.pending.push_back(PendingEvent::Socket(SocketEvent::Bound(id, result).into()));
+        id
+    }
+
+    fn add_listeners_on_request(
+        &mut self,
+        id: ListenerId,
+        mut address: Address,
+        is_tls: bool,
+    ) -> io::Result<Binding> {
+        if self.listeners.all.iter().any(|own| !own.is_removed && own.at.as_ref() == Some(&address)) {
+            return Err(io::Error::from_raw_os_error(libc::EADDRINUSE));
+        }
+        if let Address::Ip(at) = &mut address {
+            *at = self.listeners.addresses.reserve_with(*at, claim).map_err(|error| error.cause)?;
+        }
+        let at = address.clone();
+        let opened = if is_tls {
+            self.open_tls_listeners(id, at)
+        } else {
+            self.open_listeners(id, at, Acceptor::EachCore)
+        };
+        let (opened, _) = opened.map_err(|error| error.cause)?;
+        let mut guards = Vec::new();
+        for socket in opened.iter().filter_map(|listener| listener.fd.as_ref()).map(SockRef::from) {
+            socket.set_nonblocking(true)?;
+            if let (Some(at), Ok(cookie)) = (socket.local_addr()?.as_socket(), socket.cookie()) {
+                guards.push(PortGuard { addresses: self.listeners.addresses.clone(), at, cookie });
             }
-            let (mut opened, bound) = cx.open_listeners(id, at, Acceptor::EachCore)?;
-            opened.iter_mut().for_each(|listener| listener.policy.tls = TlsMode::Required);
-            Ok((opened, bound))
-        })
+        }
+        for listener in opened {
+            self.add_listener(Listener { accepts: Accepts::OnRequest { is_polled: false }, ..listener });
+        }
+        Ok(Binding { address, guard: Some(Box::new(guards)) })
     }
 
     fn add_listeners(
         &mut self,
-        open: impl FnOnce(&Self, ListenerId) -> Result<(Vec<Listener>, Vec<Address>), String>,
+        open: impl FnOnce(&Self, ListenerId) -> Result<(Vec<Listener>, Vec<Address>), BindError>,
     ) -> ListenerId {
         let id = ListenerId(self.listeners.next_id);
         let (opened, events) = match open(self, id) {
             Ok((opened, bound)) => (opened, bound.into_iter().map(Listening::Bound).collect()),
-            Err(sentence) => (vec![Listener::without_socket(id)], vec![Listening::Failed(sentence.into())]),
+            Err(BindError { sentence, .. }) => {
+                (vec![Listener::without_socket(id)], vec![Listening::Failed(sentence.into())])
+            }
         };
-        for listener in opened {
-            let fd = listener.fd.as_ref().map(AsRawFd::as_raw_fd);
-            let index = self.listeners.insert(listener);
-            if let Some(fd) = fd {
-                self.listeners.accept(&mut self.ring, index, fd);
-            }
-            // The shutdown waits until no accept request is left.
-            if self.lifecycle.is_stopping_accept() {
-                self.stop_accepting(index);
-            }
-        }
+        opened.into_iter().for_each(|listener| self.add_listener(listener));
         self.pending.extend(events.into_iter().map(|event| PendingEvent::Listening(id, event)));
         id
+    }
+
+    fn add_listener(&mut self, listener: Listener) {
+        let fd = listener.fd.as_ref().filter(|_| listener.accepts == Accepts::Always).map(AsRawFd::as_raw_fd);
+        let index = self.listeners.insert(listener);
+        if let Some(fd) = fd {
+            self.listeners.accept(&mut self.ring, index, fd);
+        }
+        // The shutdown waits until no accept request is left.
+        if self.lifecycle.is_stopping_accept() {
+            self.stop_accepting(index);
+        }
+    }
+
+    fn open_tls_listeners(
+        &self,
+        id: ListenerId,
+        at: Address,
+    ) -> Result<(Vec<Listener>, Vec<Address>), BindError> {
+        if !self.handshakes.can_accept() {
+            return Err(BindError::misuse(format!(
+                "cannot accept TLS on {at} without a certificate: pass one to `Runtime::tls`"
+            )));
+        }
+        let (mut opened, bound) = self.open_listeners(id, at, Acceptor::EachCore)?;
+        opened.iter_mut().for_each(|listener| listener.policy.tls = TlsMode::Required);
+        Ok((opened, bound))
     }
 
     /// Opens this core's sockets for an address. Also returns the addresses at which they listen.
@@ -96,7 +149,7 @@ impl<M> CoreContext<M> {
         id: ListenerId,
         at: Address,
         acceptor: Acceptor,
-    ) -> Result<(Vec<Listener>, Vec<Address>), String> {
+    ) -> Result<(Vec<Listener>, Vec<Address>), BindError> {
         match at {
             Address::Ip(at) => {
                 let (core, keepalive) = (self.shard.core, self.limits.keepalive);
@@ -108,7 +161,7 @@ impl<M> CoreContext<M> {
                     Acceptor::FirstCore if core == CoreId(0) => addresses.join(at, (core, 1), keepalive),
                     Acceptor::FirstCore => addresses.join_without_sockets(at, core),
                 };
-                let Joined { sockets, at, bound, shared_by } = joined.map_err(|error| error.sentence)?;
+                let Joined { sockets, at, bound, shared_by } = joined?;
                 let policy = self.listeners.addresses.policy(at);
                 let listener = |fd| Listener {
                     fd,
@@ -129,7 +182,7 @@ impl<M> CoreContext<M> {
                 Ok((opened, bound))
             }
             Address::Unix(ref path) => {
-                let refusal = |error| format!("cannot listen on {path}: {error}");
+                let refusal = |error: io::Error| BindError::new(path, error.to_string(), error);
                 let (socket, shared_by) = self.listeners.addresses.open_path(path).map_err(refusal)?;
                 let fd = Some(socket.try_clone().map_err(refusal)?.into());
                 shared_by.set(self.shard.core.index(), true);
@@ -142,27 +195,82 @@ impl<M> CoreContext<M> {
                 };
                 Ok((vec![listener], vec![at]))
             }
-            Address::Name(host, port) => {
-                Err(format!("cannot listen on a host name ({host}:{port}): use an IP address"))
+            Address::Name(host, port) => Err(BindError::misuse(format!(
+                "cannot listen on a host name ({host}:{port}): use an IP address"
+            ))),
+        }
+    }
+
+    /// Accepts one connection from each socket of a task's listener. After a shutdown has closed the sockets, the request never ends.
+    pub(crate) fn accept_on_request(&mut self, id: ListenerId) {
+        for index in 0..self.listeners.all.len() as u32 {
+            let listener = &mut self.listeners.all[index as usize];
+            let is_idle = listener.accepts == Accepts::OnRequest { is_polled: false }
+                && !self.listeners.stalled.contains(&index);
+            let Some(fd) = listener.fd.as_ref().filter(|_| listener.id == id && is_idle) else { continue };
+            match SockRef::from(fd).accept() {
+                Ok((connection, peer)) => {
+                    self.assign_accepted(index, connection.into(), Some(peer));
+                    self.end_accept_request(index, Ok(()));
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    listener.accepts = Accepts::OnRequest { is_polled: true };
+                    self.listeners.accepting += 1;
+                    self.ring.poll_once(fd.as_raw_fd(), libc::POLLIN, Tag::new(Op::Accept, index, 0));
+                }
+                Err(error) => {
+                    self.stall(index);
+                    self.end_accept_request(index, Err(error));
+                }
             }
         }
     }
 
-    /// Handles a completion of an accept request. `more` is true if the request remains active.
+    fn end_accept_request(&mut self, index: u32, result: io::Result<()>) {
+        let event = SocketEvent::AcceptEnded(self.listeners.all[index as usize].id, result);
+        self.pending.push_back(PendingEvent::Socket(event.into()));
+    }
+
+    fn polled_backlog(&mut self, index: u32, result: i32) {
+        self.listeners.all[index as usize].accepts = Accepts::OnRequest { is_polled: false };
+        self.listeners.accepting -= 1;
+        match self.listeners.closing.remove(&index) {
+            Some(fd) => self.listeners.release(index, fd.into()),
+            None if result < 0 => self.stall(index),
+            None => self.end_accept_request(index, Ok(())),
+        }
+    }
+
+    fn stall(&mut self, index: u32) {
+        self.listeners.stalled.push(index);
+        self.runtime_timers.set(RuntimeTimer::Accept, self.now.at + RETRY_AFTER);
+    }
+
+    /// Gives a new connection to this core, or to a less busy one.
+    fn assign_accepted(&mut self, index: u32, fd: OwnedFd, peer: Option<SockAddr>) {
+        let listener = &self.listeners.all[index as usize];
+        let has_socket = listener.fd.is_some();
+        match (listener.at.clone(), self.choose_other_core(index)) {
+            _ if !self.listeners.admit(index, fd.as_raw_fd(), self.now.at) => drop(fd),
+            _ if !has_socket => self.add_without_socket(index, fd),
+            (Some(at), Some(core)) => {
+                self.channels.handles().command(core, CoreCommand::Accepted(at, fd));
+            }
+            (_, _) => self.add_accepted(index, fd, peer),
+        }
+    }
+
+    /// Handles a completion of an accept request, or of the poll that replaces it. `more` is true if the request remains active.
     pub(crate) fn accepted(&mut self, index: u32, result: i32, more: bool) {
         let Some(listener) = self.listeners.all.get(index as usize) else { return };
-        let (at, listening) = (listener.at.clone(), listener.fd.as_ref().map(AsRawFd::as_raw_fd));
+        if listener.accepts != Accepts::Always {
+            return self.polled_backlog(index, result);
+        }
+        let listening = listener.fd.as_ref().map(AsRawFd::as_raw_fd);
         if result >= 0 {
             // SAFETY: the kernel has just created this descriptor, and it has no other owner.
             let fd = unsafe { OwnedFd::from_raw_fd(result) };
-            match (at, self.choose_other_core(index)) {
-                _ if !self.listeners.admit(index, result, self.now.at) => drop(fd),
-                _ if listening.is_none() => self.add_without_socket(index, fd),
-                (Some(at), Some(core)) => {
-                    self.channels.handles().command(core, CoreCommand::Accepted(at, fd));
-                }
-                (_, _) => self.add_accepted(index, fd),
-            }
+            self.assign_accepted(index, fd, None);
         }
         self.listeners.accepting -= usize::from(!more);
         if !more && let Some(fd) = self.listeners.closing.remove(&index) {
@@ -175,8 +283,7 @@ impl<M> CoreContext<M> {
             let is_out_of_resources =
                 matches!(-result, libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM);
             if is_out_of_resources {
-                self.listeners.stalled.push(index);
-                self.runtime_timers.set(RuntimeTimer::Accept, self.now.at + RETRY_AFTER);
+                self.stall(index);
             } else {
                 self.listeners.accept(&mut self.ring, index, listening);
             }
@@ -199,14 +306,17 @@ impl<M> CoreContext<M> {
         }
         for (connection, _) in (0..BACKLOG).map_while(|_| socket.accept().ok()) {
             if self.listeners.admit(index, connection.as_raw_fd(), self.now.at) {
-                self.add_accepted(index, connection.into());
+                self.add_accepted(index, connection.into(), None);
             }
         }
     }
 
     pub(crate) fn accept_again(&mut self) {
         for index in std::mem::take(&mut self.listeners.stalled) {
-            if let Some(fd) = self.listeners.all[index as usize].fd.as_ref().map(AsRawFd::as_raw_fd) {
+            let listener = &self.listeners.all[index as usize];
+            if listener.accepts != Accepts::Always {
+                self.end_accept_request(index, Ok(()));
+            } else if let Some(fd) = listener.fd.as_ref().map(AsRawFd::as_raw_fd) {
                 self.listeners.accept(&mut self.ring, index, fd);
             }
         }
@@ -239,7 +349,7 @@ impl<M> CoreContext<M> {
             .zip(&self.listeners.all)
             .find(|(_, listener)| listener.at.as_ref() == Some(at) && !listener.is_removed)
         {
-            Some((index, Listener { fd: Some(_), .. })) => self.add_accepted(index, fd),
+            Some((index, Listener { fd: Some(_), .. })) => self.add_accepted(index, fd, None),
             Some((index, Listener { fd: None, .. })) => self.add_without_socket(index, fd),
             None => {}
         }
@@ -249,13 +359,13 @@ impl<M> CoreContext<M> {
     /// The connection is dropped if the service has finished.
     fn add_without_socket(&mut self, index: u32, fd: OwnedFd) {
         if !self.lifecycle.is_finished() {
-            self.add_accepted(index, fd);
+            self.add_accepted(index, fd, None);
         }
     }
 
-    fn add_accepted(&mut self, index: u32, fd: OwnedFd) {
+    fn add_accepted(&mut self, index: u32, fd: OwnedFd, peer: Option<SockAddr>) {
         self.counters.accepted += 1;
-        let peer = SockRef::from(&fd).peer_addr();
+        let peer = peer.map_or_else(|| SockRef::from(&fd).peer_addr(), Ok);
         // A client that has already disconnected has no address. Its disconnect is reported in the usual way.
         let from = match peer.as_ref().map(|address| address.as_socket()) {
             Ok(Some(ip)) => Address::Ip(ip),

@@ -1,6 +1,7 @@
 //! The addresses on which a process listens. They are reserved before the cores start. A hot upgrade passes the same
 //! sockets to the new process, so connections that are queued in them are not lost.
 
+use super::bind_error::{BindError, refusal, unix_refusal};
 use super::in_use::{has_live_listener, retry_while_in_use};
 use super::policy::{PortPolicy, TlsMode};
 use super::socket::{bind_shared, claim, listen_shared, overlap, release_claim, set_keepalive};
@@ -11,7 +12,7 @@ use machine::{Address, CoreId};
 use socket2::Socket;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
@@ -70,6 +71,8 @@ pub(super) struct Reserved {
     early: Option<Socket>,
     /// Duplicates of the cores' listening sockets, for a hot upgrade.
     listening: Vec<Socket>,
+    /// Whether a hot upgrade has shared the sockets with another process.
+    is_handed_over: bool,
     policy: PortPolicy,
 }
 
@@ -107,6 +110,19 @@ impl ListenAddresses {
     /// # Errors
     /// Returns exit status 4 if the port is in use or privileged, or the address does not belong to this machine.
     pub fn reserve(&self, at: SocketAddr) -> Result<SocketAddr, ExitError> {
+        Ok(self.reserve_patiently(at)?)
+    }
+
+    fn reserve_patiently(&self, at: SocketAddr) -> Result<SocketAddr, BindError> {
+        self.reserve_with(at, |at| self.wait_once(at, || claim(at)))
+    }
+
+    /// Reserves an address, and calls `claim` if the process does not have it yet.
+    pub(super) fn reserve_with(
+        &self,
+        at: SocketAddr,
+        claim: impl FnOnce(SocketAddr) -> io::Result<(SocketAddr, Socket)>,
+    ) -> Result<SocketAddr, BindError> {
         let mut reserved = self.reserved();
         // Every core that listens at the address calls this, so an address that this process has already reserved is
         // not an error.
@@ -115,19 +131,15 @@ impl ListenAddresses {
         }
         let number = reserved.len();
         if let Some(Inherited { found, sockets, .. }) = self.take_inherited(at) {
-            let holder = bind_shared(found).map_err(|error| refusal(found, &error))?;
+            let holder = bind_shared(found).map_err(|error| refusal(found, error))?;
             let sockets = sockets.into_iter().map(Socket::from).enumerate().collect();
             reserved.insert(found, Reserved::new(number, at, holder, sockets));
             return Ok(found);
         }
         // The previous process would block the claim if an upgrade replaces an address by a wildcard, or the reverse.
         let is_ours = self.inherited().iter().any(|address| overlap(address.found, at));
-        let claimed = if is_ours {
-            bind_shared(at).map(|holder| (at, holder))
-        } else {
-            self.wait_once(at, || claim(at))
-        };
-        let (found, holder) = claimed.map_err(|error| refusal(at, &error))?;
+        let claimed = if is_ours { bind_shared(at).map(|holder| (at, holder)) } else { claim(at) };
+        let (found, holder) = claimed.map_err(|error| refusal(at, error))?;
         reserved.insert(found, Reserved::new(number, at, holder, Vec::new()));
         Ok(found)
     }
@@ -200,7 +212,7 @@ impl ListenAddresses {
     /// Returns exit status 4 if another program listens at `path`, the path is not a socket, or the file cannot be created.
     pub fn reserve_unix(&self, path: &str, mode: Option<u32>, at: SocketAddr) -> Result<(), ExitError> {
         let socket = retry_while_in_use(|| UnixSocket::listen(path, mode), || false);
-        self.unix().insert(at, (socket.map_err(|error| unix_refusal(path, &error))?, SharedBy::no_cores()));
+        self.unix().insert(at, (socket.map_err(|error| unix_refusal(path, error))?, SharedBy::no_cores()));
         Ok(())
     }
 
@@ -218,12 +230,12 @@ impl ListenAddresses {
         let mut sockets = Vec::new();
         let second_ports = addresses.iter().filter_map(|at| self.policy(*at).second_port);
         for at in second_ports.chain(addresses.iter().copied()) {
-            let refused = |error| refusal(at, &error);
+            let refused = |error| refusal(at, error);
             let is_plain = self.policy(at).tls == TlsMode::Off;
             for each in self.others(at).into_iter().chain([at]) {
                 if let Some(address) = self.reserved().get_mut(&each).filter(|address| address.inherited == 0)
                 {
-                    let socket = listen_shared(each, keepalive).map_err(|error| refusal(each, &error))?;
+                    let socket = listen_shared(each, keepalive).map_err(|error| refusal(each, error))?;
                     let socket = address.early.insert(socket);
                     if is_plain {
                         sockets.push((at, socket.try_clone().map_err(refused)?));
@@ -268,7 +280,8 @@ impl ListenAddresses {
 
     /// Duplicates all listening sockets for a hot upgrade, in the order of reservation.
     pub(crate) fn duplicate(&self) -> io::Result<Vec<Inherited>> {
-        let reserved = self.reserved();
+        let mut reserved = self.reserved();
+        reserved.values_mut().for_each(|address| address.is_handed_over = true);
         let mut addresses: Vec<_> = reserved.iter().collect();
         addresses.sort_unstable_by_key(|(_, address)| address.number);
         let duplicates = addresses.into_iter().map(|(found, address)| {
@@ -294,7 +307,7 @@ impl ListenAddresses {
         at: SocketAddr,
         (core, cores): (CoreId, usize),
         keepalive: Duration,
-    ) -> Result<Joined, ExitError> {
+    ) -> Result<Joined, BindError> {
         let Some(unix) = self.join_unix(at, core)? else {
             return self.join_tcp(at, (core, cores), keepalive);
         };
@@ -308,13 +321,13 @@ impl ListenAddresses {
     }
 
     /// Like [`join`](Self::join), for a core to which core 0 passes the connections that it accepts.
-    pub(super) fn join_without_sockets(&self, at: SocketAddr, core: CoreId) -> Result<Joined, ExitError> {
+    pub(super) fn join_without_sockets(&self, at: SocketAddr, core: CoreId) -> Result<Joined, BindError> {
         let unix = self.join_unix(at, core)?.map(|unix| Joined { sockets: Vec::new(), ..unix });
         let unix_bound = match unix {
             Some(unix) if !self.reserved().contains_key(&at) => return Ok(unix),
             unix => unix.into_iter().flat_map(|unix| unix.bound),
         };
-        let at = self.reserve(at)?;
+        let at = self.reserve_patiently(at)?;
         let shared_by = self.reserved()[&at].shared_by.clone();
         shared_by.set(core.index(), true);
         let bound = [Address::Ip(at)].into_iter().chain(unix_bound).collect();
@@ -322,10 +335,10 @@ impl ListenAddresses {
     }
 
     /// Unix sockets have no SO_REUSEPORT, so all cores accept from duplicates of one socket.
-    fn join_unix(&self, at: SocketAddr, core: CoreId) -> Result<Option<Joined>, ExitError> {
+    fn join_unix(&self, at: SocketAddr, core: CoreId) -> Result<Option<Joined>, BindError> {
         let all = self.unix();
         let Some((unix, shared_by)) = all.get(&at) else { return Ok(None) };
-        let socket = unix.socket.try_clone().map_err(|error| unix_refusal(&unix.path, &error))?;
+        let socket = unix.socket.try_clone().map_err(|error| unix_refusal(&unix.path, error))?;
         shared_by.set(core.index(), true);
         let bound = vec![Address::Unix(unix.path.clone())];
         Ok(Some(Joined { sockets: vec![socket], at, bound, shared_by: shared_by.clone() }))
@@ -359,8 +372,8 @@ impl ListenAddresses {
         at: SocketAddr,
         (core, cores): (CoreId, usize),
         keepalive: Duration,
-    ) -> Result<Joined, ExitError> {
-        let at = self.reserve(at)?;
+    ) -> Result<Joined, BindError> {
+        let at = self.reserve_patiently(at)?;
         let mut of_others = Vec::new();
         for other in self.others(at) {
             of_others.extend(self.join_tcp(other, (core, cores), keepalive)?.sockets);
@@ -372,14 +385,39 @@ impl ListenAddresses {
             return self.join_tcp(at, (core, cores), keepalive);
         };
         let mut sockets =
-            address.sockets_for(core.index(), cores, at, keepalive).map_err(|error| refusal(at, &error))?;
+            address.sockets_for(core.index(), cores, at, keepalive).map_err(|error| refusal(at, error))?;
         for socket in &sockets {
-            address.listening.push(socket.try_clone().map_err(|error| refusal(at, &error))?);
+            address.listening.push(socket.try_clone().map_err(|error| refusal(at, error))?);
         }
-        release_claim(&address.holder).map_err(|error| refusal(at, &error))?;
+        release_claim(&address.holder).map_err(|error| refusal(at, error))?;
         address.shared_by.set(core.index(), true);
         sockets.extend(of_others);
         Ok(Joined { sockets, at, bound: vec![Address::Ip(at)], shared_by: address.shared_by.clone() })
+    }
+}
+
+/// Stops a core's TCP socket on drop. Closing the socket would not free the port until the kernel has cancelled its poll.
+#[derive(Debug)]
+pub(super) struct PortGuard {
+    pub(super) addresses: ListenAddresses,
+    pub(super) at: SocketAddr,
+    /// The `SO_COOKIE` of the socket, which identifies its duplicate.
+    pub(super) cookie: u64,
+}
+
+impl Drop for PortGuard {
+    fn drop(&mut self) {
+        let mut reserved = self.addresses.reserved();
+        // A shutdown would also stop the socket in the other process of a hot upgrade.
+        let Some(address) = reserved.get_mut(&self.at).filter(|address| !address.is_handed_over) else {
+            return;
+        };
+        let is_own = |duplicate: &Socket| duplicate.cookie().ok() == Some(self.cookie);
+        let Some(position) = address.listening.iter().position(is_own) else { return };
+        let _ = address.listening.remove(position).shutdown(Shutdown::Read);
+        if address.listening.is_empty() {
+            reserved.remove(&self.at);
+        }
     }
 }
 
@@ -392,6 +430,7 @@ impl Reserved {
             holder,
             shared_by: SharedBy::no_cores(),
             inherited: untaken.len(),
+            is_handed_over: !untaken.is_empty(),
             untaken,
             early: None,
             listening: Vec::new(),
@@ -417,28 +456,6 @@ impl Reserved {
         }
         Ok(vec![self.early.take().map_or_else(|| listen_shared(at, keepalive), Ok)?])
     }
-}
-
-fn unix_refusal(path: &str, error: &io::Error) -> ExitError {
-    let why = match error.kind() {
-        io::ErrorKind::AddrInUse => "another program listens there; choose another path or stop it".into(),
-        io::ErrorKind::NotFound => "its directory does not exist".into(),
-        _ => error.to_string(),
-    };
-    ExitError::taken(format!("cannot listen on {path}: {why}"))
-}
-
-fn refusal(at: SocketAddr, error: &io::Error) -> ExitError {
-    let why = match error.raw_os_error() {
-        Some(libc::EADDRINUSE) => "another program listens there; choose another port or stop it".into(),
-        Some(libc::EACCES) => {
-            "ports below 1024 require root or CAP_NET_BIND_SERVICE; choose a higher port".into()
-        }
-        Some(libc::EADDRNOTAVAIL) => "this machine has no such address".into(),
-        Some(libc::EAFNOSUPPORT) if at.is_ipv6() => "this machine has no IPv6; remove the address".into(),
-        _ => error.to_string(),
-    };
-    ExitError::taken(format!("cannot listen on {at}: {why}"))
 }
 
 #[cfg(test)]

@@ -1,11 +1,13 @@
 //! Closes listeners, either all of them for a shutdown, or one at the service's request.
 
-use super::{Listener, Listeners};
+use super::{Accepts, Listener, Listeners};
 use crate::context::CoreContext;
 use crate::io_uring::{Op, Tag};
 use crate::timers::RuntimeTimer;
 use machine::ListenerId;
 use socket2::Socket;
+use std::net::Shutdown;
+use std::sync::Arc;
 
 impl<M> CoreContext<M> {
     pub(crate) fn stop_listening(&mut self) {
@@ -19,6 +21,10 @@ impl<M> CoreContext<M> {
             let listener = &mut self.listeners.all[index as usize];
             if listener.id == id {
                 listener.is_removed = true;
+                // The last core stops a Unix socket at once, although its poll keeps the socket open a little longer.
+                if let Some(socket) = listener.unix_socket.take().and_then(Arc::into_inner) {
+                    let _ = socket.shutdown(Shutdown::Read);
+                }
                 self.stop_accepting(index);
             }
         }
@@ -28,7 +34,9 @@ impl<M> CoreContext<M> {
         let listener = &mut self.listeners.all[index as usize];
         let Some(fd) = listener.fd.take() else { return };
         listener.shared_by.set(self.shard.core.index(), false);
-        if self.listeners.stalled.contains(&index) {
+        if listener.accepts == (Accepts::OnRequest { is_polled: false })
+            || self.listeners.stalled.contains(&index)
+        {
             self.listeners.stalled.retain(|stalled| *stalled != index);
             self.listeners.release(index, fd.into());
         } else {

@@ -46,6 +46,14 @@ fn retry_until<T>(until: Instant, mut bind: impl FnMut() -> io::Result<T>) -> io
     }
 }
 
+/// Blocks while the sockets of a killed process may be listening at a TCP port, but for at most two seconds.
+pub fn wait_for_dead_listeners(port: u16) {
+    let until = Instant::now() + RETRY_FOR;
+    while !has_live_listener(port) && !listeners_at(port).is_empty() && Instant::now() < until {
+        std::thread::sleep(RETRY_EVERY);
+    }
+}
+
 /// Returns whether sockets listen at a TCP port, and none of them can belong to a killed predecessor. The result is false if `/proc`
 /// does not show the holder, for example because it runs in another container.
 pub(super) fn has_live_listener(port: u16) -> bool {
@@ -55,7 +63,8 @@ pub(super) fn has_live_listener(port: u16) -> bool {
     // Only root can read the descriptors of another user's process. We assume that such a process is not our predecessor.
     let inspectable = listeners.iter().filter(|listener| own_user == 0 || listener.user == own_user);
     let mut unexplained: Vec<&Path> = inspectable.map(|listener| &*listener.link).collect();
-    let processes = entries(Path::new("/proc")).filter(|process| is_live(process));
+    let processes = std::iter::once("/proc/self".into()).chain(entries(Path::new("/proc")));
+    let processes = processes.filter(|process| is_live(process));
     let mut links =
         processes.flat_map(|process| entries(&process.join("fd"))).filter_map(|fd| fs::read_link(fd).ok());
     while !unexplained.is_empty() {

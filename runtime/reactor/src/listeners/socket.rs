@@ -3,7 +3,7 @@
 use crate::connections::UNSENT_MAX;
 use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr};
 use std::time::Duration;
 
 /// The accept backlog of each core's listener. The kernel also caps it at `somaxconn`.
@@ -28,6 +28,8 @@ pub(super) fn claim(at: SocketAddr) -> io::Result<(SocketAddr, Socket)> {
     let holder = bind_shared(found)?;
     // The holder does not listen, so it blocks other claims only if SO_REUSEADDR is turned off.
     holder.set_reuse_address(false)?;
+    // A process that another thread is spawning holds a copy of the probe, which would go on taking connections.
+    let _ = probe.shutdown(Shutdown::Read);
     Ok((found, holder))
 }
 
@@ -74,7 +76,7 @@ fn new_socket(at: SocketAddr) -> io::Result<Socket> {
 
 /// Enables keep-alive, which accepted sockets inherit. After `silence` without traffic, the kernel sends three probes
 /// over another period of that length. As in Redis, a vanished client is thus detected after twice `silence`.
-pub(super) fn set_keepalive(socket: &Socket, silence: Duration) -> io::Result<()> {
+pub(crate) fn set_keepalive(socket: &Socket, silence: Duration) -> io::Result<()> {
     if silence.is_zero() {
         return socket.set_keepalive(false);
     }

@@ -46,6 +46,7 @@ impl<S: Service> Core<S> {
                     service.on_listen(listener, event, cx);
                 }
             }
+            PendingEvent::Socket(event) => service.on_socket_event(*event, cx),
             PendingEvent::Storage(event) => service.on_storage(event, cx),
             PendingEvent::BlobStore(event) => service.on_blob_store(event, cx),
             PendingEvent::Child(child, event) => service.on_child(child, event, cx),

@@ -4,7 +4,7 @@ use super::handle::Core;
 use super::net::{TcpListener, TcpStream, listening_address, remote_address};
 use super::udp::UdpSocket;
 use machine::udp::UdpId;
-use machine::{Address, Dial, Tls};
+use machine::{Address, Dial, Ticket, Tls};
 use std::io;
 use std::time::Duration;
 
@@ -16,12 +16,16 @@ impl<S: 'static> Core<S> {
     /// # Errors
     /// Fails if the address is malformed, or if no connection is established within 30 seconds.
     pub async fn connect(&self, address: impl ToString) -> io::Result<TcpStream> {
-        self.dial(self.plain_dial(&address.to_string())?).await
+        self.connect_to(remote_address(&address.to_string())?).await
+    }
+
+    pub(crate) async fn connect_to(&self, address: Address) -> io::Result<TcpStream> {
+        self.dial(self.plain_dial(address)).await
     }
 
     /// Like [`connect`](Self::connect), with TLS. The server's certificate must name the host. This needs the feature `tls`.
     pub async fn connect_tls(&self, address: impl ToString) -> io::Result<TcpStream> {
-        let dial = self.plain_dial(&address.to_string())?;
+        let dial = self.plain_dial(remote_address(&address.to_string())?);
         let server_name = match &dial.to {
             Address::Name(host, _) => host.clone(),
             Address::Ip(address) => address.ip().to_string().into(),
@@ -39,15 +43,36 @@ impl<S: 'static> Core<S> {
     /// share its connections. Most servers use [`App::accept`](super::App::accept) instead.
     ///
     /// # Errors
-    /// Fails if the address is malformed or cannot be bound. The first attempt at a port that is in use blocks the core for up to
-    /// about two seconds, in case a killed process is about to release it.
+    /// Fails if the address is malformed or cannot be bound. An address at which this core already listens is in use. If no live
+    /// process can be found that holds the port, the task waits for up to two seconds, because a killed process may be releasing it.
     pub async fn listen(&self, address: impl ToString) -> io::Result<TcpListener> {
-        TcpListener::bind(listening_address(&address.to_string())?, false, self.socket_requests()).await
+        self.bind(listening_address(&address.to_string())?, false).await
     }
 
     /// Like [`listen`](Self::listen), but clients must use TLS. `Runtime::tls` sets the certificate.
     pub async fn listen_tls(&self, address: impl ToString) -> io::Result<TcpListener> {
-        TcpListener::bind(listening_address(&address.to_string())?, true, self.socket_requests()).await
+        self.bind(listening_address(&address.to_string())?, true).await
+    }
+
+    async fn bind(&self, address: Address, is_tls: bool) -> io::Result<TcpListener> {
+        let bind = || TcpListener::bind(address.clone(), is_tls, self.socket_requests());
+        match (bind().await, &address) {
+            // The io_uring of a killed process keeps its listeners for a moment after the process has exited.
+            (Err(error), &Address::Ip(at))
+                if error.kind() == io::ErrorKind::AddrInUse && !self.is_simulated() =>
+            {
+                self.blocking(move || reactor::wait_for_dead_listeners(at.port()))
+                    .await
+                    .map_err(|_| error)?;
+                bind().await
+            }
+            (result, _) => result,
+        }
+    }
+
+    /// Returns the addresses of a host name, IPv4 first.
+    pub(crate) async fn resolve(&self, host: Box<str>) -> io::Result<Vec<std::net::IpAddr>> {
+        self.socket_requests().resolve(Ticket(self.next_serial()), host).await
     }
 
     /// Binds a UDP socket to an address such as `0.0.0.0:5353` or `[::1]:0`. A socket serves only one IP version.
@@ -64,12 +89,7 @@ impl<S: 'static> Core<S> {
         UdpSocket::bind(UdpId(self.next_serial()), &address.to_string(), true, self.udp_queue()).await
     }
 
-    fn plain_dial(&self, address: &str) -> io::Result<Dial> {
-        Ok(Dial {
-            to: remote_address(address)?,
-            from: None,
-            tls: None,
-            by: self.read_clock() + CONNECT_TIMEOUT,
-        })
+    fn plain_dial(&self, to: Address) -> Dial {
+        Dial { to, from: None, tls: None, by: self.read_clock() + CONNECT_TIMEOUT }
     }
 }

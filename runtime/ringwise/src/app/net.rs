@@ -6,16 +6,19 @@
 mod address;
 mod connection;
 mod copy;
+mod failure;
 mod input;
 mod listener;
+mod options;
 mod requests;
 mod sockets;
 mod stream;
 mod traits;
 
+pub(crate) use address::parse as parse_address;
 pub(super) use address::{listening_address, remote_address};
 pub use copy::copy_bidirectional;
 pub use listener::TcpListener;
 pub(super) use requests::Requests;
 pub(super) use sockets::{MovedStreamEnded, Moving, Sockets};
-pub use stream::{ReadHalf, TcpStream, WriteHalf};
+pub use stream::{BorrowedReadHalf, BorrowedWriteHalf, ReadHalf, TcpStream, UnixStream, WriteHalf};

@@ -6,6 +6,7 @@ mod files;
 mod forms;
 mod guards;
 mod hooks;
+mod listeners;
 mod live;
 mod origins;
 mod process;

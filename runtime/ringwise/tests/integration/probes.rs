@@ -35,7 +35,9 @@ macro_rules! real_probes {
     )*};
 }
 
+mod listeners;
 mod process;
+mod streams;
 mod tasks;
 mod time;
 

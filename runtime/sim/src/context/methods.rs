@@ -10,6 +10,7 @@ use machine::buffer_budget::Buffers as _;
 use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
 use machine::message::Message;
+use machine::task_sockets::TaskSockets;
 use machine::udp::{UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobRequest, BufferPressure, ChildId, Command, ConnId, Context, CoreId, Dial, Input,
@@ -238,6 +239,10 @@ impl<M: Message> Context for SimContext<M> {
 
     fn close_listener(&mut self, listener: ListenerId) {
         self.requests.push(Request::CloseListener(listener));
+    }
+
+    fn task_sockets(&mut self) -> &mut dyn TaskSockets {
+        self
     }
 
     fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId {

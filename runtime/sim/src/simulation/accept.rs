@@ -5,8 +5,13 @@ use super::tls::Acceptor;
 use super::{Bound, Simulation};
 use crate::context::{Conn, CoreReport, Ends, Origin};
 use crate::net::{self, Owner, Wire};
-use machine::{Address, ConnId, CoreId, DisconnectReason, ListenerId, Listening, NodeId, Opened, Service};
-use std::net::SocketAddr;
+use machine::id::Key;
+use machine::task_sockets::{Binding, SocketEvent};
+use machine::{
+    Address, ConnId, CoreId, DisconnectReason, ListenerId, Listening, NodeId, Opened, Service, errno,
+};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 
 /// Each connection gets a receive window whose size in bytes is chosen randomly from this range. The window limits the sum of the bytes in
 /// flight and the unread bytes.
@@ -23,26 +28,55 @@ impl<S: Service> Simulation<S> {
         at: Address,
         is_tls: bool,
     ) {
-        let found = self.node_mut(node);
-        let outcome = match at {
-            Address::Name(..) => Listening::Failed("cannot listen on a host name".into()),
-            mut at => {
-                if let Address::Ip(address) = &mut at
-                    && address.port() == 0
-                {
-                    address.set_port(FIRST_PORT + found.listeners.len() as u16);
-                }
-                match found.listeners.iter_mut().find(|bound| bound.at == at) {
-                    Some(bound) => bound.by.push((core, listener)),
-                    None => {
-                        found.listeners.push(Bound { at: at.clone(), is_tls, by: vec![(core, listener)] })
-                    }
-                }
-                Listening::Bound(at)
-            }
+        let report = if self.core_mut(node, core).context.backlogs.contains_key(&listener) {
+            let address =
+                self.check_free(node, core, &at).map(|()| self.join(node, (core, listener), at, is_tls));
+            CoreReport::Socket(SocketEvent::Bound(
+                listener,
+                address.map(|address| Binding { address, guard: None }),
+            ))
+        } else if matches!(at, Address::Name(..)) {
+            CoreReport::Listening(listener, Listening::Failed("cannot listen on a host name".into()))
+        } else {
+            CoreReport::Listening(listener, Listening::Bound(self.join(node, (core, listener), at, is_tls)))
         };
-        self.core_mut(node, core).context.reports.push_back(CoreReport::Listening(listener, outcome));
+        self.core_mut(node, core).context.reports.push_back(report);
         self.wake_soon(node, core);
+    }
+
+    /// Checks that a task may bind an address.
+    fn check_free(&self, node: NodeId, core: CoreId, at: &Address) -> io::Result<()> {
+        if let Address::Ip(at) = at
+            && !(at.ip().is_loopback() || at.ip().is_unspecified() || net::is_ip_of(node, at.ip()))
+        {
+            return Err(errno::EADDRNOTAVAIL.into());
+        }
+        let is_in_use = self.node(node).listeners.iter().any(|bound| {
+            bound
+                .by
+                .iter()
+                .any(|(owner, _)| if bound.at == *at { *owner == core } else { net::overlap(&bound.at, at) })
+        });
+        if is_in_use { Err(errno::EADDRINUSE.into()) } else { Ok(()) }
+    }
+
+    /// Adds a core's listener to an address. Returns the address with its actual port.
+    fn join(&mut self, node: NodeId, by: (CoreId, ListenerId), mut at: Address, is_tls: bool) -> Address {
+        let listeners = &mut self.node_mut(node).listeners;
+        if let Address::Ip(address) = &mut at
+            && address.port() == 0
+        {
+            let is_used =
+                |port| listeners.iter().any(|bound| matches!(bound.at, Address::Ip(at) if at.port() == port));
+            let free = (FIRST_PORT + listeners.len() as u16..=u16::MAX).find(|port| !is_used(*port));
+            address.set_port(free.expect("the node has used all ports"));
+        }
+        match listeners.iter_mut().find(|bound| bound.at == at) {
+            Some(bound) if bound.by.is_empty() => *bound = Bound { at: at.clone(), is_tls, by: vec![by] },
+            Some(bound) => bound.by.push(by),
+            None => listeners.push(Bound { at: at.clone(), is_tls, by: vec![by] }),
+        }
+        at
     }
 
     /// Handles a request by `caller`, on node `from`, to connect to `at`.
@@ -69,12 +103,15 @@ impl<S: Service> Simulation<S> {
                 Err(reason) => return self.refuse(caller, reason),
             };
             let wire = self.wires.insert(Wire::new(caller, Owner::Nobody, window));
-            let address = match caller {
-                Owner::Client(client) => net::address_of(client, at),
-                _ => Address::Ip(SocketAddr::new(net::ip_of(from), 1024 + (wire.index % 60_000) as u16)),
+            let is_for_task = self.core_mut(node, core).context.backlogs.contains_key(&listener);
+            let to = net::destination(at, node);
+            let source = match (caller, to) {
+                (Owner::Client(client), _) => net::address_of(client, at),
+                (_, Some(to)) if is_for_task => source_address(net::source_ip(from, to.ip()), wire),
+                _ => source_address(net::ip_of(from), wire),
             };
             let identity = session.as_ref().and_then(|session| session.identity.clone());
-            let how = Opened::Accepted { listener, from: address, identity };
+            let how = Opened::Accepted { listener, from: source.into(), identity };
             let conn = self.add_connection(node, core, Ends { wire, side: 1 }, how);
             let inserted = self.wires.get_mut(wire).expect("the wire was just inserted");
             inserted.ends[1] = Owner::Service(node, core, conn);
@@ -82,6 +119,7 @@ impl<S: Service> Simulation<S> {
             inserted.nodes = (is_from_service && from != node).then_some([from, node]);
             let user = if let Owner::Client(client) = caller { self.clients[client].user } else { None };
             let accepted = self.core_mut(node, core).context.conn(conn).expect("it was just added");
+            accepted.addresses = to.map(|to| (to, source));
             accepted.user = user;
             accepted.tls_session = session.map(Box::new);
             if is_from_service {
@@ -91,7 +129,8 @@ impl<S: Service> Simulation<S> {
                     Address::Unix(_) => None,
                 };
             }
-            self.connected(caller, wire);
+            self.core_mut(node, core).context.hold_in_backlog(listener, conn);
+            self.connected(caller, wire, to.map(|to| (source, to)));
         } else if let Some(server) = self.servers.iter().position(|(address, _)| address == at) {
             if let Err(reason) = self.handshake(caller, Acceptor::MockServer(at)) {
                 return self.refuse(caller, reason);
@@ -99,10 +138,22 @@ impl<S: Service> Simulation<S> {
             let wire = self.wires.insert(Wire::new(caller, Owner::Nobody, window));
             let client = self.serve_client(server, Ends { wire, side: 1 });
             self.wires.get_mut(wire).expect("the wire was just inserted").ends[1] = Owner::Client(client);
-            self.connected(caller, wire);
+            let with_source = |to: SocketAddr| (source_address(net::source_ip(from, to.ip()), wire), to);
+            self.connected(caller, wire, net::destination(at, from).map(with_source));
             self.server(client, |server, client, say| server.on_open(client, say));
         } else {
+            self.note_missing_socket_file(caller, at);
             self.refuse(caller, DisconnectReason::Refused);
+        }
+    }
+
+    /// Gives a refused dial the error `ENOENT` if no listener has ever created its socket file.
+    fn note_missing_socket_file(&mut self, caller: Owner, at: &Address) {
+        if let (Owner::Service(node, core, conn), Address::Unix(_)) = (caller, at)
+            && self.node(node).listeners.iter().all(|bound| bound.at != *at)
+            && let Some(found) = self.core_mut(node, core).context.conn(conn)
+        {
+            found.os_error = Some(errno::ENOENT.0);
         }
     }
 
@@ -112,7 +163,7 @@ impl<S: Service> Simulation<S> {
             return None;
         }
         (0..self.setup.nodes).map(NodeId).find(|node| match at {
-            Address::Ip(at) => at.ip() == net::ip_of(*node),
+            Address::Ip(at) => net::is_ip_of(*node, at.ip()),
             Address::Name(host, _) => **host == net::name_of(*node),
             Address::Unix(_) => false,
         })
@@ -139,7 +190,7 @@ impl<S: Service> Simulation<S> {
         conn
     }
 
-    fn connected(&mut self, caller: Owner, wire: machine::id::Key) {
+    fn connected(&mut self, caller: Owner, wire: Key, addresses: Option<(SocketAddr, SocketAddr)>) {
         let ends = Ends { wire, side: 0 };
         match caller {
             Owner::Service(node, core, conn) => {
@@ -148,6 +199,7 @@ impl<S: Service> Simulation<S> {
                     found.ends = Some(ends);
                     found.how = Some(Opened::Dialled);
                     found.race = None;
+                    found.addresses = addresses;
                     context.dirty.push(conn);
                     context.activate(conn);
                 }
@@ -174,6 +226,8 @@ impl<S: Service> Simulation<S> {
         for bound in &mut self.node_mut(node).listeners {
             bound.by.retain(|by| *by != (core, listener));
         }
+        let backlog = self.core_mut(node, core).context.backlogs.remove(&listener).unwrap_or_default();
+        backlog.conns.into_iter().for_each(|conn| self.remove_and_reset(node, core, conn));
     }
 
     fn listener(&self, from: NodeId, at: &Address) -> Option<(NodeId, usize)> {
@@ -201,4 +255,8 @@ impl<S: Service> Simulation<S> {
         });
         open.min_by_key(|(core, _)| cores[core.index()].context.conns.len()).copied()
     }
+}
+
+fn source_address(ip: IpAddr, wire: Key) -> SocketAddr {
+    SocketAddr::new(ip, 1024 + (wire.index % 60_000) as u16)
 }

@@ -7,6 +7,7 @@ use super::Simulation;
 use crate::context::{CoreReport, Ends};
 use crate::net::Owner;
 use machine::id::Key;
+use machine::task_sockets::SocketEvent;
 use machine::{
     Blob, ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, NodeId, Opened, PipeKind, READ_SLACK,
     Service, StorageEvent,
@@ -54,6 +55,17 @@ impl<S: Service> Simulation<S> {
             CoreReport::Listening(listener, event) => {
                 let ids = (u64::from(listener.0), 0);
                 self.call(node, core, "on_listen", ids, |shard, out| shard.on_listen(listener, event, out));
+            }
+            CoreReport::Socket(event) => {
+                self.call(node, core, "on_listen task", (0, 0), |shard, out| {
+                    shard.on_socket_event(event, out)
+                });
+            }
+            CoreReport::Accepted(conn) => {
+                if let Some(found) = self.core_mut(node, core).context.conn(conn) {
+                    found.is_in_backlog = false;
+                    self.serve(node, core, conn);
+                }
             }
             CoreReport::Drain(by) => {
                 self.call(node, core, "on_order drain", (0, 0), |shard, out| shard.on_shutdown(by, out));
@@ -129,7 +141,7 @@ impl<S: Service> Simulation<S> {
         let ids = (conn.0.to_bits(), 0);
         let Some(found) = self.core_mut(node, core).context.conn(conn) else { return };
         found.active = false;
-        if found.is_in_transfer {
+        if found.is_in_transfer || found.is_in_backlog {
             return;
         }
         if let Some(how) = found.how.take() {
@@ -147,12 +159,23 @@ impl<S: Service> Simulation<S> {
         {
             self.call(node, core, "on_room", ids, |shard, out| shard.on_writable(conn, out));
         }
+        if self
+            .core_mut(node, core)
+            .context
+            .conn(conn)
+            .is_some_and(|found| core::mem::take(&mut found.flush_due))
+        {
+            self.call(node, core, "on_room flushed", ids, |shard, out| {
+                shard.on_socket_event(SocketEvent::Flushed(&[conn]), out)
+            });
+        }
         self.serve_reset(node, core, conn);
         self.serve_bytes(node, core, conn);
         self.serve_read_closed(node, core, conn);
         let Some(found) = self.core_mut(node, core).context.conn(conn) else { return };
         if let Some(why) = found.gone.filter(|_| !found.is_in_transfer) {
             let ends = found.ends;
+            self.core_mut(node, core).context.last_closed = Some((conn, found.os_error));
             self.core_mut(node, core).context.conns.remove(conn.0);
             if let Some(ends) = ends {
                 self.abort_end(ends.wire, ends.side, DisconnectReason::Reset);

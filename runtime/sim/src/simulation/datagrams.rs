@@ -15,10 +15,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 const CALL_DURATION: Duration = Duration::from_micros(2);
 
 impl<S: Service> Simulation<S> {
-    /// Returns the IPv6 address at which other nodes reach the UDP sockets of a node.
+    /// Returns the IPv6 address at which other nodes reach the sockets of a node.
     #[must_use]
     pub fn ipv6(node: NodeId) -> IpAddr {
-        Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, node.0 + 1).into()
+        crate::net::ipv6_of(node)
     }
 
     /// Sets the probabilities that a UDP datagram is lost and that it is duplicated, in parts per thousand. Both default to

@@ -4,7 +4,7 @@
 use super::Simulation;
 use crate::context::{Ends, ResetState};
 use crate::net::Owner;
-use machine::{ConnId, CoreId, DisconnectReason, NodeId, Service};
+use machine::{ConnId, CoreId, DisconnectReason, NodeId, Service, errno};
 
 impl<S: Service> Simulation<S> {
     fn tolerates_resets(&mut self, owner: Owner) -> bool {
@@ -13,6 +13,12 @@ impl<S: Service> Simulation<S> {
             .context
             .conn(conn)
             .is_some_and(|found| found.reset != ResetState::Fatal && found.gone.is_none())
+    }
+
+    pub(super) fn remove_and_reset(&mut self, node: NodeId, core: CoreId, conn: ConnId) {
+        if let Some(ends) = self.core_mut(node, core).context.remove(conn).and_then(|found| found.ends) {
+            self.abort_end(ends.wire, ends.side, DisconnectReason::Reset);
+        }
     }
 
     /// Injects the `reset` fault. It ends the sender's connection at once, unless the sender tolerates resets. Then it comes from the peer.
@@ -29,10 +35,11 @@ impl<S: Service> Simulation<S> {
             return false;
         };
         let wire = self.wires.get_mut(ends.wire).expect("the reset has arrived on it");
-        wire.flows[1 - ends.side].fin_arrived = true;
+        let follows_fin = core::mem::replace(&mut wire.flows[1 - ends.side].fin_arrived, true);
         let context = &mut self.core_mut(node, core).context;
         if let Some(found) = context.conn(conn).filter(|found| !found.is_reset()) {
             found.reset = ResetState::Received;
+            found.os_error = Some(if follows_fin { errno::EPIPE.0 } else { errno::ECONNRESET.0 });
         }
         context.dirty.push(conn);
         context.activate(conn);

@@ -254,9 +254,12 @@ impl<S: Service> Simulation<S> {
 
     pub(super) fn closed_by_service(&mut self, owner: Owner, ends: Option<Ends>, pending: Vec<u8>) {
         let Some(Ends { wire: key, side }) = ends else { return self.release_closed(owner) };
+        let is_brief = owner.connection().is_some_and(|(node, core, conn)| {
+            self.core_mut(node, core).context.sender(conn).is_some_and(|found| found.is_task_stream)
+        });
         let Some(wire) = self.wires.get_mut(key) else { return self.release_closed(owner) };
         wire.ends[side] = owner;
-        let closing = Closing::new(self.time);
+        let closing = if is_brief { Closing::brief(self.time) } else { Closing::new(self.time) };
         wire.closing[side] = closing;
         wire.flows[side].waiting.extend(&pending);
         wire.flows[side].fin_wanted = true;

@@ -253,6 +253,10 @@ impl<S: Service> Simulation<S> {
             return;
         }
         let pending = core::mem::take(&mut found.pending);
+        if core::mem::take(&mut found.awaits_flush) {
+            found.flush_due = true;
+            self.core_mut(node, core).context.activate(conn);
+        }
         if let Some(wire) = self.wires.get_mut(ends.wire) {
             let flow = &mut wire.flows[ends.side];
             flow.waiting.extend(&pending);

@@ -8,6 +8,7 @@ use super::stream::{State, is_stream};
 use crate::message::Message;
 use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
+use machine::task_sockets::TaskSockets;
 use machine::udp::{UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobRequest, BufferPressure, ChildId, Command, ConnId, Context, CoreId, Dial, Input,
@@ -282,6 +283,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId;
         fn set_accepting_cores(&mut self, cores: Range<u16>);
         fn close_listener(&mut self, listener: ListenerId);
+        fn task_sockets(&mut self) -> &mut dyn TaskSockets;
         fn set_node_address(&mut self, node: NodeId, address: Option<Address>);
         fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel);
         fn lease_children(&mut self, until: Instant);

@@ -10,6 +10,7 @@ use super::transport::BLOCK_BYTES;
 use crate::config::Settings;
 use crate::message::{ArchivedMessage, Context, Message};
 use machine::file_io::FileReply;
+use machine::task_sockets::SocketEvent;
 use machine::udp::{UdpEvent, UdpId};
 use machine::{
     Blob, BlobEvent, ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, EventTiming, Input, Instant,
@@ -186,6 +187,7 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
         fn on_udp_event(socket: UdpId, event: UdpEvent);
         fn on_child(child: ChildId, event: ChildEvent);
         fn on_listen(listener: ListenerId, event: Listening);
+        fn on_socket_event(event: SocketEvent<'_>);
         fn on_metrics(ticket: Ticket, cores: &[Metrics]);
         fn on_resolved(ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>);
         fn on_reload_failed(why: &str);

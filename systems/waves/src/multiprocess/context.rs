@@ -5,6 +5,7 @@ use super::packet::Packet;
 use crate::message::{Cx, Message};
 use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
+use machine::task_sockets::TaskSockets;
 use machine::udp::{UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobRequest, BufferPressure, ChildId, Command, ConnId, Context, CoreId, Dial, Input,
@@ -134,6 +135,7 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId;
         fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId;
         fn close_listener(&mut self, listener: ListenerId);
+        fn task_sockets(&mut self) -> &mut dyn TaskSockets;
         fn set_node_address(&mut self, node: NodeId, address: Option<Address>);
         fn forward_call(&mut self, call: ForwardedCall);
         fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall>;

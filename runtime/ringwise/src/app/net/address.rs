@@ -24,7 +24,7 @@ pub(in crate::app) fn remote_address(text: &str) -> io::Result<Address> {
     })
 }
 
-fn parse(text: &str) -> Option<Address> {
+pub(crate) fn parse(text: &str) -> Option<Address> {
     if let Ok(address) = text.parse() {
         return Some(Address::Ip(address));
     }

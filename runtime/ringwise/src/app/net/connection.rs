@@ -1,16 +1,22 @@
 //! The state of one connection, which its stream and the service share. It applies back-pressure in both directions.
 
+use super::failure::Failure;
 use super::input::Unread;
 use machine::blob::BLOB_MIN;
-use machine::{Address, ConnId, Context, CoreId, DisconnectReason, TlsSession};
+use machine::task_sockets::Socket;
+use machine::{Address, ConnId, Context, CoreId, DisconnectReason, TlsSession, errno};
 use std::cell::RefCell;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::mem::take;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 /// A connection is paused if it has this many unread bytes, unless its task waits for more.
 const UNREAD_HIGH: usize = 64 * 1024;
+/// Leaves room for the output buffer of a peer, beyond the 512 KiB that one receive can deliver.
+const UNREAD_HIGH_AFTER_BLOCKED_FLUSH: usize = 1024 * 1024;
 /// One write accepts at most this many bytes. A task that has written as many also yields to the other tasks.
 pub(super) const CHUNK_MAX: usize = 64 * 1024;
 
@@ -23,14 +29,21 @@ pub(super) struct Connection {
     pub(super) home: Option<CoreId>,
     pub(super) peer: Address,
     pub(super) tls: Option<Box<TlsSession>>,
+    /// `None` until the connection is established.
+    pub(super) socket: Option<Arc<dyn Socket>>,
+    /// The value of `SO_LINGER`. The kernel does not get it, because closing the socket could then block the core.
+    pub(super) linger: Option<Duration>,
     pub(super) input: Unread,
+    unread_high: usize,
     /// The output of the current poll.
     output: Vec<u8>,
     reading: Reading,
     writing: Writing,
-    ended: Option<DisconnectReason>,
+    flush: Flush,
+    write_failure: Option<Failure>,
     reader: Option<Waker>,
     writer: Option<Waker>,
+    flusher: Option<Waker>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,6 +53,7 @@ enum Reading {
     Resuming,
     /// The peer has sent its last byte.
     Closed,
+    Failed(Failure),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,6 +65,26 @@ enum Writing {
     Closed,
 }
 
+/// Whether the kernel has all output. The runtime reports this only on request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Flush {
+    Complete,
+    Unknown,
+    /// A task waits, and the service has yet to request the report.
+    Wanted,
+    Requested,
+}
+
+impl Flush {
+    #[inline]
+    fn add_output(&mut self) {
+        *self = match self {
+            Self::Complete | Self::Unknown => Self::Unknown,
+            Self::Wanted | Self::Requested => Self::Wanted,
+        };
+    }
+}
+
 /// The methods for the stream.
 impl Connection {
     pub(super) fn new(peer: Address) -> Self {
@@ -59,13 +93,18 @@ impl Connection {
             home: None,
             peer,
             tls: None,
+            socket: None,
+            linger: None,
             input: Unread::default(),
+            unread_high: UNREAD_HIGH,
             output: Vec::new(),
             reading: Reading::Open,
             writing: Writing::Blocked,
-            ended: None,
+            flush: Flush::Complete,
+            write_failure: None,
             reader: None,
             writer: None,
+            flusher: None,
         }
     }
 
@@ -75,8 +114,8 @@ impl Connection {
         if self.input.bytes().len() >= count || self.reading == Reading::Closed {
             return Poll::Ready(Ok(&mut self.input));
         }
-        if let Some(reason) = self.ended {
-            return Poll::Ready(Err(error(reason)));
+        if let Reading::Failed(failure) = self.reading {
+            return Poll::Ready(Err(failure.into()));
         }
         if self.reading == Reading::Paused {
             self.reading = Reading::Resuming;
@@ -87,9 +126,9 @@ impl Connection {
     /// Waits until another chunk may be [written](Self::write).
     #[inline]
     pub(super) fn poll_writable(&mut self, waker: &Waker) -> Poll<io::Result<()>> {
-        match (self.ended, self.writing) {
-            (Some(reason), _) => Poll::Ready(Err(error(reason))),
-            (None, Writing::Closing | Writing::Closed) => Poll::Ready(Err(ErrorKind::BrokenPipe.into())),
+        match (self.write_failure, self.writing) {
+            (Some(failure), _) => Poll::Ready(Err(failure.into())),
+            (None, Writing::Closing | Writing::Closed) => Poll::Ready(Err(errno::EPIPE.into())),
             (None, Writing::Open) if self.output.len() < CHUNK_MAX => Poll::Ready(Ok(())),
             (None, Writing::Open | Writing::Blocked) => register(&mut self.writer, waker),
         }
@@ -97,6 +136,7 @@ impl Connection {
 
     #[inline]
     pub(super) fn write(&mut self, chunk: Vec<u8>) {
+        self.flush.add_output();
         if self.output.is_empty() {
             self.output = chunk;
         } else {
@@ -104,25 +144,53 @@ impl Connection {
         }
     }
 
-    pub(super) fn close_write(&mut self) -> io::Result<()> {
-        match (self.ended, self.writing) {
-            (_, Writing::Closing | Writing::Closed) => {}
-            (Some(reason), _) => return Err(error(reason)),
-            (None, Writing::Open | Writing::Blocked) => self.writing = Writing::Closing,
+    pub(super) fn close_write(&mut self) {
+        if matches!(self.writing, Writing::Open | Writing::Blocked) {
+            self.writing = Writing::Closing;
+            self.flush.add_output();
         }
-        Ok(())
+    }
+
+    /// Waits until the kernel has all output.
+    #[inline]
+    pub(super) fn poll_flush(&mut self, waker: &Waker) -> Poll<io::Result<()>> {
+        match (self.flush, self.write_failure) {
+            (Flush::Complete, _) => return Poll::Ready(Ok(())),
+            (_, Some(failure)) => return Poll::Ready(Err(failure.into())),
+            (Flush::Unknown, None) => self.flush = Flush::Wanted,
+            (Flush::Wanted | Flush::Requested, None) => {}
+        }
+        register(&mut self.flusher, waker)
+    }
+
+    /// Returns a waker with which an attempt to read displaces no waiting task.
+    pub(super) fn reader(&self) -> Waker {
+        self.reader.as_ref().unwrap_or(Waker::noop()).clone()
+    }
+
+    /// Like [`reader`](Self::reader), for an attempt to write.
+    pub(super) fn writer(&self) -> Waker {
+        self.writer.as_ref().unwrap_or(Waker::noop()).clone()
+    }
+
+    /// Whether the peer has reset the connection, and input from before the reset may still arrive.
+    pub(super) fn is_draining(&self) -> bool {
+        self.write_failure.is_some() && !matches!(self.reading, Reading::Closed | Reading::Failed(_))
     }
 
     #[inline]
-    pub(super) fn needs_flush(&self) -> bool {
-        !self.output.is_empty() || self.reading == Reading::Resuming || self.writing == Writing::Closing
+    pub(super) fn has_changes(&self) -> bool {
+        !self.output.is_empty()
+            || self.reading == Reading::Resuming
+            || self.writing == Writing::Closing
+            || self.flush == Flush::Wanted
     }
 }
 
 /// The methods for the service.
 impl Connection {
     /// Passes the stream's changes to the runtime.
-    pub(super) fn flush(&mut self, cx: &mut impl Context) {
+    pub(super) fn apply_changes(&mut self, cx: &mut impl Context) {
         let output = take(&mut self.output);
         let Some(id) = self.id else { return };
         if !output.is_empty() {
@@ -141,19 +209,24 @@ impl Connection {
             self.writing = Writing::Closed;
             cx.close_write(id);
         }
+        if self.flush == Flush::Wanted {
+            self.flush = Flush::Requested;
+            cx.task_sockets().report_flush(id);
+        }
         if self.reading == Reading::Resuming {
             self.reading = Reading::Open;
             cx.resume(id);
         }
     }
 
-    pub(super) fn on_open(&mut self, id: ConnId, cx: &impl Context) {
+    pub(super) fn on_open(&mut self, id: ConnId, cx: &mut impl Context) {
+        self.socket = Some(cx.task_sockets().adopt_stream(id));
         self.tls = cx.tls_session(id).map(Box::new);
         self.on_writable();
     }
 
     pub(super) fn on_bytes(&mut self, id: ConnId, bytes: &[u8], cx: &mut impl Context) {
-        if self.reader.is_none() && self.input.bytes().len() >= UNREAD_HIGH {
+        if self.reader.is_none() && self.input.bytes().len() >= self.unread_high {
             self.pause(id, cx);
         }
         self.input.append(bytes);
@@ -175,27 +248,65 @@ impl Connection {
         }
     }
 
-    pub(super) fn on_read_closed(&mut self) {
+    pub(super) fn on_flushed(&mut self) {
+        if self.flush == Flush::Requested {
+            self.flush = Flush::Complete;
+            wake(&mut self.flusher);
+        }
+    }
+
+    /// Reads further ahead, because the peer may also be flushing before it reads.
+    pub(super) fn on_flush_blocked(&mut self, id: ConnId, cx: &mut impl Context) {
+        self.unread_high = UNREAD_HIGH_AFTER_BLOCKED_FLUSH;
+        if self.reading == Reading::Paused {
+            self.reading = Reading::Open;
+            cx.resume(id);
+        }
+    }
+
+    pub(super) fn on_read_closed(&mut self, cause: Failure) {
+        if cause == Failure::RESET {
+            return self.fail(cause);
+        }
         self.reading = Reading::Closed;
         wake(&mut self.reader);
     }
 
-    pub(super) fn on_close(&mut self, reason: DisconnectReason) {
+    pub(super) fn on_close(&mut self, cause: Failure) {
         self.id = None;
-        self.ended.get_or_insert(reason);
+        if cause == Failure::Runtime(DisconnectReason::Closed) {
+            self.flush = Flush::Complete;
+        }
+        self.fail(cause);
+    }
+
+    fn fail(&mut self, failure: Failure) {
+        if self.reading != Reading::Closed {
+            self.reading = Reading::Failed(failure);
+        }
         wake(&mut self.reader);
+        self.fail_output(failure);
+    }
+
+    pub(super) fn fail_output(&mut self, failure: Failure) {
+        self.write_failure.get_or_insert(failure);
         wake(&mut self.writer);
+        wake(&mut self.flusher);
     }
 
     /// Takes the state for a move to another core, where the runtime resumes reading.
     pub(super) fn detach(&mut self) -> Self {
         let taken = std::mem::replace(self, Self::new(self.peer.clone()));
-        let reading = if taken.reading == Reading::Closed { Reading::Closed } else { Reading::Open };
-        Self { reading, reader: None, writer: None, ..taken }
+        let reading = match taken.reading {
+            Reading::Open | Reading::Paused | Reading::Resuming => Reading::Open,
+            Reading::Closed | Reading::Failed(_) => taken.reading,
+        };
+        let flush = if taken.flush == Flush::Complete { Flush::Complete } else { Flush::Unknown };
+        Self { reading, flush, reader: None, writer: None, flusher: None, ..taken }
     }
 }
 
-pub(super) fn register<T>(slot: &mut Option<Waker>, waker: &Waker) -> Poll<T> {
+fn register<T>(slot: &mut Option<Waker>, waker: &Waker) -> Poll<T> {
     if !slot.as_ref().is_some_and(|known| known.will_wake(waker)) {
         *slot = Some(waker.clone());
     }
@@ -203,29 +314,8 @@ pub(super) fn register<T>(slot: &mut Option<Waker>, waker: &Waker) -> Poll<T> {
 }
 
 #[inline]
-pub(super) fn wake(slot: &mut Option<Waker>) {
+fn wake(slot: &mut Option<Waker>) {
     if let Some(waker) = slot.take() {
         waker.wake();
-    }
-}
-
-fn error(reason: DisconnectReason) -> io::Error {
-    match reason {
-        DisconnectReason::Closed => ErrorKind::BrokenPipe.into(),
-        DisconnectReason::Reset => ErrorKind::ConnectionReset.into(),
-        DisconnectReason::Refused => ErrorKind::ConnectionRefused.into(),
-        DisconnectReason::TimedOut => ErrorKind::TimedOut.into(),
-        DisconnectReason::Broken => ErrorKind::ConnectionAborted.into(),
-        DisconnectReason::Unreachable => {
-            io::Error::new(ErrorKind::HostUnreachable, "the host is unknown or unreachable")
-        }
-        DisconnectReason::BufferLimit => {
-            io::Error::new(ErrorKind::OutOfMemory, "the connection exceeded a buffer limit")
-        }
-        DisconnectReason::Untrusted => io::Error::new(
-            ErrorKind::InvalidData,
-            "TLS failed: a certificate was rejected, or the feature `tls` is off",
-        ),
-        DisconnectReason::Exhausted => io::Error::other("no file descriptor, port or memory is available"),
     }
 }

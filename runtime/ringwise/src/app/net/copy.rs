@@ -1,6 +1,5 @@
 //! Relays between two streams. Each chunk moves from one connection to the other, so an idle relay has no buffer.
 
-use super::connection::Connection;
 use super::stream::{Owner, TcpStream};
 use std::future::poll_fn;
 use std::io;
@@ -21,12 +20,16 @@ pub async fn copy_bidirectional(a: &mut TcpStream, b: &mut TcpStream) -> io::Res
                 Poll::Ready(forward.and(backward).map(|()| counts))
             }
             // The last input of a failed connection is passed on first, because it may explain the failure.
-            (Poll::Ready(Err(error)), _) if !has_input(&b.0) => Poll::Ready(Err(error)),
-            (_, Poll::Ready(Err(error))) if !has_input(&a.0) => Poll::Ready(Err(error)),
+            (Poll::Ready(Err(error)), _) if is_drained(&b.0) => Poll::Ready(Err(error)),
+            (_, Poll::Ready(Err(error))) if is_drained(&a.0) => Poll::Ready(Err(error)),
             (_, _) => Poll::Pending,
         }
     })
     .await
+}
+
+fn is_drained(stream: &Owner) -> bool {
+    !has_input(stream) && !stream.connection.borrow().is_draining()
 }
 
 fn has_input(stream: &Owner) -> bool {
@@ -40,7 +43,7 @@ fn poll_copy(from: &Owner, to: &Owner, count: &mut u64, cx: &Context<'_>) -> Pol
             ready!(to.poll_writable(cx))?;
         }
         let Some(chunk) = ready!(from.poll_chunk(cx))? else {
-            return Poll::Ready(to.change(Connection::close_write));
+            return to.poll_shutdown(cx);
         };
         *count += chunk.len() as u64;
         to.change(|connection| connection.write(chunk));

@@ -1,18 +1,17 @@
 //! The listener from which a task accepts streams.
 
-use super::connection::register;
 use super::requests::{Request, Requests, SharedBacklog};
 use super::stream::TcpStream;
 use crate::app::oneshot;
 use machine::Address;
-use std::future::poll_fn;
-use std::task::Poll;
+use machine::task_sockets::Binding;
 use std::{fmt, io};
 
-/// A TCP or Unix listener from [`Core::listen`](crate::app::Core::listen). Dropping it closes the connections that it has not returned.
+/// A TCP or Unix listener from [`Core::listen`](crate::app::Core::listen). Connections wait in the kernel's backlog until a task accepts
+/// them. Dropping the listener resets those connections, and frees the port.
 pub struct TcpListener {
     backlog: SharedBacklog,
-    address: Address,
+    binding: Binding,
     requests: Requests,
 }
 
@@ -20,36 +19,45 @@ impl TcpListener {
     pub(in crate::app) async fn bind(at: Address, is_tls: bool, requests: &Requests) -> io::Result<Self> {
         let (sender, bound) = oneshot::channel();
         let backlog = SharedBacklog::default();
-        backlog.borrow_mut().bound = Some(sender);
-        let mut listener = Self { backlog: backlog.clone(), address: at.clone(), requests: requests.clone() };
+        backlog.bound.set(Some(sender));
+        // The listener exists from the start, so that a cancelled bind closes its socket.
+        let binding = Binding { address: at.clone(), guard: None };
+        let mut listener = Self { backlog: backlog.clone(), binding, requests: requests.clone() };
         requests.push(Request::Listen { backlog, at: at.into(), is_tls });
-        listener.address = bound.await.map_err(|why| bind_error(&why))?;
+        listener.binding = bound.await?;
         Ok(listener)
     }
 
     /// Returns the bound address. If port 0 was requested, it has the assigned port.
     #[must_use]
     pub fn local_address(&self) -> &Address {
-        &self.address
+        &self.binding.address
     }
 
-    /// Waits for the next connection. Dropping the future loses none. While 16,384 connections wait, further ones are reset.
+    /// Waits for the next connection. Dropping the future loses none. It also waits while the process has no free descriptor.
+    ///
+    /// A shutdown closes the port, and the future then stays pending; see [`Core::until_shutdown`](crate::app::Core::until_shutdown).
     pub async fn accept(&mut self) -> TcpStream {
-        poll_fn(|cx| {
-            let mut backlog = self.backlog.borrow_mut();
-            match backlog.connections.pop_front() {
-                Some(connection) => Poll::Ready(TcpStream::new(connection, &self.requests)),
-                None => register(&mut backlog.acceptor, cx.waker()),
+        loop {
+            // After an error, the runtime delays the next attempt.
+            if let Ok(stream) = self.try_accept().await {
+                return stream;
             }
-        })
-        .await
+        }
     }
-}
 
-/// The runtime reports the failure only as text.
-fn bind_error(why: &str) -> io::Error {
-    let is_in_use = why.contains("another program listens") || why.contains("in use");
-    io::Error::new(if is_in_use { io::ErrorKind::AddrInUse } else { io::ErrorKind::Other }, why)
+    /// Like [`accept`](Self::accept), but returns errors. Several tasks may wait at once.
+    pub(crate) async fn try_accept(&self) -> io::Result<TcpStream> {
+        loop {
+            if let Some(result) = self.backlog.accepted.borrow_mut().pop_front() {
+                return Ok(TcpStream::new(result?, &self.requests));
+            }
+            if !self.backlog.is_accepting.replace(true) {
+                self.requests.push(Request::Accept(self.backlog.clone()));
+            }
+            self.backlog.changed.wait().await;
+        }
+    }
 }
 
 impl Drop for TcpListener {
@@ -60,6 +68,6 @@ impl Drop for TcpListener {
 
 impl fmt::Debug for TcpListener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("TcpListener").field(&self.address).finish()
+        f.debug_tuple("TcpListener").field(self.local_address()).finish()
     }
 }

@@ -1,38 +1,51 @@
 //! The queue through which the streams and listeners of a core reach its service.
 
 use super::connection::SharedConnection;
-use crate::app::oneshot::Sender;
-use machine::{Address, Dial};
-use std::cell::RefCell;
+use crate::app::oneshot::{self, Sender};
+use crate::app::signal::Signal;
+use machine::task_sockets::Binding;
+use machine::{Address, Dial, ListenerId, Ticket};
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::io;
+use std::net::IpAddr;
 use std::rc::Rc;
-use std::task::Waker;
 
 pub(super) enum Request {
     Dial(SharedConnection, Box<Dial>),
-    Flush(SharedConnection),
+    ApplyChanges(SharedConnection),
     Abort(SharedConnection),
     Close(SharedConnection),
-    LocalAddress(SharedConnection, Sender<Option<SocketAddr>>),
+    Resolve(Ticket, Box<(Box<str>, Sender<io::Result<Vec<IpAddr>>>)>),
     Listen { backlog: SharedBacklog, at: Box<Address>, is_tls: bool },
+    Accept(SharedBacklog),
     StopListening(SharedBacklog),
 }
 
-pub(super) type SharedBacklog = Rc<RefCell<Backlog>>;
+pub(super) type SharedBacklog = Rc<Backlog>;
 
 /// The state that a listener and the service share.
 #[derive(Default)]
 pub(super) struct Backlog {
-    pub(super) bound: Option<Sender<Result<Address, Box<str>>>>,
-    pub(super) connections: VecDeque<SharedConnection>,
-    pub(super) acceptor: Option<Waker>,
+    pub(super) id: Cell<Option<ListenerId>>,
+    pub(super) bound: Cell<Option<Sender<io::Result<Binding>>>>,
+    /// The results that no task has taken yet. Several can wait if other cores pass connections on, or if TLS handshakes end together.
+    pub(super) accepted: RefCell<VecDeque<io::Result<SharedConnection>>>,
+    /// Whether a request to accept is in progress.
+    pub(super) is_accepting: Cell<bool>,
+    pub(super) changed: Signal,
 }
 
 #[derive(Clone, Default)]
 pub(in crate::app) struct Requests(Rc<RefCell<VecDeque<Request>>>);
 
 impl Requests {
+    pub(in crate::app) async fn resolve(&self, ticket: Ticket, host: Box<str>) -> io::Result<Vec<IpAddr>> {
+        let (sender, found) = oneshot::channel();
+        self.push(Request::Resolve(ticket, Box::new((host, sender))));
+        found.await
+    }
+
     #[inline]
     pub(super) fn push(&self, request: Request) {
         self.0.borrow_mut().push_back(request);

@@ -1,14 +1,20 @@
 //! The service's side of all streams and listeners of a core.
 
-use super::connection::{Connection, SharedConnection, wake};
+use super::connection::{Connection, SharedConnection};
+use super::failure::Failure;
 use super::requests::{Request, Requests, SharedBacklog};
 use super::stream::TcpStream;
-use machine::{Address, ConnId, Context, CoreId, DisconnectReason, Input, ListenerId, Listening, Parcel};
+use crate::app::oneshot::Sender;
+use machine::task_sockets::SocketEvent;
+use machine::{Address, ConnId, Context, CoreId, DisconnectReason, Input, ListenerId, Parcel, Ticket, errno};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
-/// A listener resets new connections while this many wait for its task.
+/// A listener resets new connections while this many have left the kernel's backlog and wait for its task.
 const BACKLOG_MAX: usize = 16_384;
 /// Only this many of the waiting connections are read, so that the input of the others stays in the kernel.
 const BACKLOG_READ_MAX: usize = 16;
@@ -19,6 +25,8 @@ pub(in crate::app) struct Sockets {
     /// The open connections, by the index of their ids.
     connections: Vec<Option<SharedConnection>>,
     listeners: BTreeMap<ListenerId, SharedBacklog>,
+    /// The lookups of host names, by their tickets.
+    lookups: BTreeMap<u64, Sender<io::Result<Vec<IpAddr>>>>,
     /// The number of streams whose [home](Connection::home) is this core.
     pub(in crate::app) moved_streams: usize,
 }
@@ -31,7 +39,13 @@ pub(in crate::app) struct Moving<T>(Connection, T);
 
 impl Sockets {
     pub(in crate::app) fn new(requests: Requests) -> Self {
-        Self { requests, connections: Vec::new(), listeners: BTreeMap::new(), moved_streams: 0 }
+        Self {
+            requests,
+            connections: Vec::new(),
+            listeners: BTreeMap::new(),
+            lookups: BTreeMap::new(),
+            moved_streams: 0,
+        }
     }
 
     pub(in crate::app) fn stream_count(&self) -> usize {
@@ -49,20 +63,30 @@ impl Sockets {
     fn execute(&mut self, request: Request, cx: &mut impl Context) {
         match request {
             Request::Dial(connection, dial) => self.insert(cx.dial(*dial), connection),
-            Request::Flush(connection) => connection.borrow_mut().flush(cx),
+            Request::ApplyChanges(connection) => connection.borrow_mut().apply_changes(cx),
             Request::Abort(connection) => self.remove(&connection).into_iter().for_each(|id| cx.abort(id)),
             Request::Close(connection) => self.close(&connection, cx),
-            Request::LocalAddress(connection, result) => {
-                result.send(connection.borrow().id.and_then(|id| cx.local_address(id)));
+            Request::Resolve(ticket, lookup) => {
+                let (host, found) = *lookup;
+                self.lookups.insert(ticket.0, found);
+                cx.resolve(ticket, &host);
             }
             Request::Listen { backlog, at, is_tls } => {
-                self.listeners.insert(if is_tls { cx.listen_tls(*at) } else { cx.listen(*at) }, backlog);
+                let id = cx.task_sockets().bind(*at, is_tls);
+                backlog.id.set(Some(id));
+                self.listeners.insert(id, backlog);
+            }
+            Request::Accept(backlog) => {
+                backlog.id.get().into_iter().for_each(|id| cx.task_sockets().accept(id))
             }
             Request::StopListening(backlog) => {
-                for (id, _) in self.listeners.extract_if(.., |_, known| Rc::ptr_eq(known, &backlog)) {
+                if let Some(id) = backlog.id.take() {
+                    self.listeners.remove(&id);
                     cx.close_listener(id);
                 }
-                backlog.take().connections.iter().for_each(|connection| self.close(connection, cx));
+                for connection in backlog.accepted.take().into_iter().flatten() {
+                    self.requests.push(Request::Abort(connection));
+                }
             }
         }
     }
@@ -80,8 +104,12 @@ impl Sockets {
     }
 
     fn close(&mut self, connection: &SharedConnection, cx: &mut impl Context) {
-        if let Some(id) = self.remove(connection) {
-            cx.close(id);
+        match self.remove(connection) {
+            Some(id) if connection.borrow().linger == Some(Duration::ZERO) => {
+                cx.task_sockets().send_and_reset(id)
+            }
+            Some(id) => cx.close(id),
+            None => {}
         }
         if let Some(home) = connection.borrow_mut().home.take() {
             cx.send_parcel(home, Parcel::new(MovedStreamEnded, 1));
@@ -92,7 +120,7 @@ impl Sockets {
     pub(in crate::app) fn close_all(&mut self, cx: &mut impl Context) {
         for connection in self.connections.clone().iter().flatten() {
             self.close(connection, cx);
-            connection.borrow_mut().on_close(DisconnectReason::Closed);
+            connection.borrow_mut().on_close(Failure::Os(errno::EPIPE.0));
         }
     }
 
@@ -102,7 +130,7 @@ impl Sockets {
         connection.map(|connection| handle(&mut connection.borrow_mut())).is_some()
     }
 
-    fn add_accepted(&mut self, id: ConnId, from: Address, cx: &impl Context) -> SharedConnection {
+    fn add_accepted(&mut self, id: ConnId, from: Address, cx: &mut impl Context) -> SharedConnection {
         let connection = Rc::new(RefCell::new(Connection::new(from)));
         connection.borrow_mut().on_open(id, cx);
         self.insert(id, connection.clone());
@@ -110,7 +138,7 @@ impl Sockets {
     }
 
     /// Returns the stream of a connection that one of the app's own listeners has accepted.
-    pub(in crate::app) fn adopt(&mut self, id: ConnId, from: Address, cx: &impl Context) -> TcpStream {
+    pub(in crate::app) fn adopt(&mut self, id: ConnId, from: Address, cx: &mut impl Context) -> TcpStream {
         TcpStream::new(self.add_accepted(id, from, cx), &self.requests)
     }
 
@@ -123,29 +151,44 @@ impl Sockets {
         cx: &mut impl Context,
     ) {
         let backlog =
-            self.listeners.get(&listener).filter(|backlog| backlog.borrow().connections.len() < BACKLOG_MAX);
+            self.listeners.get(&listener).filter(|backlog| backlog.accepted.borrow().len() < BACKLOG_MAX);
         let Some(backlog) = backlog.cloned() else { return cx.abort(id) };
-        let mut backlog = backlog.borrow_mut();
+        let mut accepted = backlog.accepted.borrow_mut();
         let connection = self.add_accepted(id, from, cx);
-        if backlog.connections.len() >= BACKLOG_READ_MAX {
+        if accepted.len() >= BACKLOG_READ_MAX {
             connection.borrow_mut().pause(id, cx);
         }
-        backlog.connections.push_back(connection);
-        wake(&mut backlog.acceptor);
+        accepted.push_back(Ok(connection));
+        backlog.changed.wake_waiters();
     }
 
-    pub(in crate::app) fn on_listen(&self, listener: ListenerId, event: Listening) {
-        if let Some(bound) =
-            self.listeners.get(&listener).and_then(|backlog| backlog.borrow_mut().bound.take())
-        {
-            bound.send(match event {
-                Listening::Bound(address) => Ok(address),
-                Listening::Failed(why) => Err(why),
-            });
+    pub(in crate::app) fn on_event(&self, event: SocketEvent<'_>, cx: &mut impl Context) {
+        match event {
+            SocketEvent::Bound(listener, result) => {
+                if let Some(bound) = self.listeners.get(&listener).and_then(|backlog| backlog.bound.take()) {
+                    bound.send(result);
+                }
+            }
+            SocketEvent::AcceptEnded(listener, result) => {
+                let Some(backlog) = self.listeners.get(&listener) else { return };
+                backlog.is_accepting.set(false);
+                backlog.accepted.borrow_mut().extend(result.err().map(Err));
+                backlog.changed.wake_waiters();
+            }
+            SocketEvent::Flushed(ids) => ids.iter().for_each(|id| _ = self.with(*id, Connection::on_flushed)),
+            SocketEvent::FlushBlocked(id) => {
+                _ = self.with(id, |connection| connection.on_flush_blocked(id, cx))
+            }
         }
     }
 
-    pub(in crate::app) fn on_dialled(&self, id: ConnId, cx: &impl Context) -> bool {
+    pub(in crate::app) fn on_resolved(&mut self, ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>) {
+        if let Some(lookup) = self.lookups.remove(&ticket.0) {
+            lookup.send(found.map_err(|why| io::Error::other(&*why)));
+        }
+    }
+
+    pub(in crate::app) fn on_dialled(&self, id: ConnId, cx: &mut impl Context) -> bool {
         self.with(id, |connection| connection.on_open(id, cx))
     }
 
@@ -160,13 +203,22 @@ impl Sockets {
         self.with(id, Connection::on_writable)
     }
 
-    pub(in crate::app) fn on_read_closed(&self, id: ConnId) -> bool {
-        self.with(id, Connection::on_read_closed)
+    pub(in crate::app) fn on_read_closed(&self, id: ConnId, cx: &mut impl Context) -> bool {
+        self.with(id, |connection| connection.on_read_closed(Failure::of(id, DisconnectReason::Closed, cx)))
     }
 
-    pub(in crate::app) fn on_close(&mut self, id: ConnId, reason: DisconnectReason) -> bool {
+    pub(in crate::app) fn on_reset(&self, id: ConnId, cx: &mut impl Context) {
+        self.with(id, |connection| connection.fail_output(Failure::of(id, DisconnectReason::Reset, cx)));
+    }
+
+    pub(in crate::app) fn on_close(
+        &mut self,
+        id: ConnId,
+        reason: DisconnectReason,
+        cx: &mut impl Context,
+    ) -> bool {
         let connection = self.connections.get_mut(id.index()).and_then(Option::take);
-        connection.map(|connection| connection.borrow_mut().on_close(reason)).is_some()
+        connection.map(|connection| connection.borrow_mut().on_close(Failure::of(id, reason, cx))).is_some()
     }
 
     /// Sends a [`Moving`] to another core. It arrives in `on_transfer`, or in `on_parcel` if the connection has already ended.
@@ -203,7 +255,7 @@ impl Sockets {
         }
         match id {
             Some(id) => self.insert(id, connection.clone()),
-            None => connection.borrow_mut().on_close(DisconnectReason::Reset),
+            None => connection.borrow_mut().on_close(Failure::RESET),
         }
         (TcpStream::new(connection, &self.requests), task)
     }

@@ -3,19 +3,20 @@
 use super::connection::{CHUNK_MAX, Connection, SharedConnection};
 use super::input::Unread;
 use super::requests::{Request, Requests};
-use crate::app::oneshot;
+use machine::task_sockets::Socket;
 use machine::{Address, Dial, TlsSession};
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::fmt;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 /// A TCP or Unix connection, with or without TLS. The [guide](crate::guide::streams) explains streams.
 ///
-/// Both directions are buffered, and output needs no flush. Dropping the stream closes the connection after all output has been sent,
+/// Both directions are buffered, and output is sent without a flush. Dropping the stream closes the connection after all output,
 /// unless the peer [stalls](crate::Limits::flush) or the shutdown times out. Only a reply proves that the peer has received something.
 /// Methods fail if the connection has failed, but the input that was buffered before can still be read.
 #[derive(Debug)]
@@ -29,27 +30,43 @@ pub struct ReadHalf(pub(super) Rc<Owner>);
 #[derive(Debug)]
 pub struct WriteHalf(pub(super) Rc<Owner>);
 
+/// The reading half of a stream that [`split`](TcpStream::split) has borrowed.
+#[derive(Debug)]
+pub struct BorrowedReadHalf<'a>(pub(super) &'a Owner);
+
+/// The writing half of a stream that [`split`](TcpStream::split) has borrowed. Dropping it has no effect.
+#[derive(Debug)]
+pub struct BorrowedWriteHalf<'a>(pub(super) &'a Owner);
+
+/// A connection to a Unix socket. It behaves like a [`TcpStream`].
+#[derive(Debug)]
+pub struct UnixStream(pub(super) Owner);
+
 /// Keeps a connection open.
 pub(super) struct Owner {
     pub(super) connection: SharedConnection,
     requests: Requests,
+    /// A clone of the connection's handle, which can be lent out.
+    socket: OnceCell<Arc<dyn Socket>>,
 }
 
 impl TcpStream {
     pub(super) fn new(connection: SharedConnection, requests: &Requests) -> Self {
-        Self(Owner { connection, requests: requests.clone() })
+        Self(Owner { connection, requests: requests.clone(), socket: OnceCell::new() })
     }
 
     pub(in crate::app) async fn dial(dial: Dial, requests: &Requests) -> io::Result<Self> {
         let stream = Self::new(Rc::new(RefCell::new(Connection::new(dial.to.clone()))), requests);
         requests.push(Request::Dial(stream.0.connection.clone(), dial.into()));
         match poll_fn(|cx| stream.0.poll_writable(cx)).await {
-            // The server may have sent a message and a reset before this task was polled.
-            Err(error) if stream.0.connection.borrow().input.bytes().is_empty() => Err(io::Error::new(
+            // The server may have reset the connection before this task was polled.
+            Err(_) if stream.0.connection.borrow().socket.is_some() => Ok(stream),
+            // An error cannot have both a number and a message.
+            Err(error) if error.raw_os_error().is_none() => Err(io::Error::new(
                 error.kind(),
                 format!("cannot connect to {}: {error}", stream.peer_address()),
             )),
-            Ok(()) | Err(_) => Ok(stream),
+            result => result.map(|()| stream),
         }
     }
 
@@ -59,11 +76,9 @@ impl TcpStream {
         self.0.connection.borrow().peer.clone()
     }
 
-    /// Returns the address to which the client has connected, or `None` if it is unknown.
+    /// Like [`local_addr`](Self::local_addr), but returns `None` for a Unix socket.
     pub async fn local_address(&self) -> Option<SocketAddr> {
-        let (sender, address) = oneshot::channel();
-        self.0.requests.push(Request::LocalAddress(self.0.connection.clone(), sender));
-        address.await
+        self.0.socket().local_address().ok()
     }
 
     /// Returns the result of the TLS handshake, or `None` for a plain connection.
@@ -77,12 +92,27 @@ impl TcpStream {
         self.0.requests.push(Request::Abort(self.0.connection.clone()));
     }
 
-    /// Splits the stream, so that one task can read while another writes. The connection is closed when both halves have been dropped.
-    #[must_use]
-    pub fn into_split(self) -> (ReadHalf, WriteHalf) {
-        let owner = Rc::new(self.0);
-        (ReadHalf(owner.clone()), WriteHalf(owner))
+    pub(crate) fn into_unix(self) -> UnixStream {
+        UnixStream(self.0)
     }
+}
+
+macro_rules! splitting {
+    ($($stream:ty),*) => {$(
+        impl $stream {
+            /// Borrows both directions, so that one task can read and write at the same time.
+            pub fn split(&mut self) -> (BorrowedReadHalf<'_>, BorrowedWriteHalf<'_>) {
+                (BorrowedReadHalf(&self.0), BorrowedWriteHalf(&self.0))
+            }
+
+            /// Splits the stream, so that one task can read while another writes. The connection is closed when both halves have been dropped.
+            #[must_use]
+            pub fn into_split(self) -> (ReadHalf, WriteHalf) {
+                let owner = Rc::new(self.0);
+                (ReadHalf(owner.clone()), WriteHalf(owner))
+            }
+        }
+    )*};
 }
 
 macro_rules! reading {
@@ -91,6 +121,24 @@ macro_rules! reading {
             /// Waits for input, and returns the number of bytes that it has copied. The result is 0 at the end of the input.
             pub fn read(&mut self, into: &mut [u8]) -> impl Future<Output = io::Result<usize>> + Unpin {
                 poll_fn(|cx| self.0.poll_read(into, cx))
+            }
+
+            /// Like [`read`](Self::read), but the bytes stay in the stream.
+            pub async fn peek(&self, into: &mut [u8]) -> io::Result<usize> {
+                // A loop that peeks until a header is complete would otherwise never let more input arrive.
+                yield_once().await;
+                poll_fn(|cx| self.0.poll_input(into.len().min(1), cx, |input| io::Read::read(&mut input.bytes(), into))).await?
+            }
+
+            /// Waits until [`try_read`](Self::try_read) has a result. Only one task at a time may wait for input.
+            pub async fn readable(&self) -> io::Result<()> {
+                poll_fn(|cx| self.0.poll_input(1, cx, |_| ()).map(|_| Ok(()))).await
+            }
+
+            /// Like [`read`](Self::read), but fails with `WouldBlock` instead of waiting.
+            pub fn try_read(&self, into: &mut [u8]) -> io::Result<usize> {
+                let waker = self.0.connection.borrow().reader();
+                or_would_block(self.0.poll_read(into, &Context::from_waker(&waker)))
             }
 
             /// Waits for input, and returns up to 64 KiB, or `None` at the end of the input. The task needs no buffer while it waits.
@@ -143,26 +191,63 @@ macro_rules! writing {
                 })
             }
 
-            /// Ends the output after the queued bytes (a half-close). The connection can still receive.
+            /// Waits until [`try_write`](Self::try_write) has a result. Only one task at a time may wait to write.
+            pub async fn writable(&self) -> io::Result<()> {
+                poll_fn(|cx| self.0.poll_writable(cx).map(|_| Ok(()))).await
+            }
+
+            /// Queues up to 64 KiB for sending, and returns the number of bytes. Fails with `WouldBlock` instead of waiting.
+            pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+                let waker = self.0.connection.borrow().writer();
+                or_would_block(self.0.poll_write(&[IoSlice::new(bytes)], &Context::from_waker(&waker)))
+            }
+
+            /// Ends the output after the queued bytes (a half-close), and waits until the kernel has it all. The output then survives
+            /// the exit of the process. The connection can still receive.
             pub fn shutdown(&mut self) -> impl Future<Output = io::Result<()>> + Unpin {
-                poll_fn(|_| Poll::Ready(self.0.change(Connection::close_write)))
+                poll_fn(|cx| self.0.poll_shutdown(cx))
             }
         }
     )*};
 }
 
-reading!(TcpStream, ReadHalf);
-writing!(TcpStream, WriteHalf);
+splitting!(TcpStream, UnixStream);
+reading!(TcpStream, UnixStream, ReadHalf, BorrowedReadHalf<'_>);
+writing!(TcpStream, UnixStream, WriteHalf, BorrowedWriteHalf<'_>);
+
+async fn yield_once() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+fn or_would_block<T>(poll: Poll<io::Result<T>>) -> io::Result<T> {
+    match poll {
+        Poll::Ready(result) => result,
+        Poll::Pending => Err(ErrorKind::WouldBlock.into()),
+    }
+}
 
 impl Owner {
-    /// Changes the connection, and requests a flush if that becomes necessary.
+    pub(super) fn socket(&self) -> &dyn Socket {
+        let clone = || self.connection.borrow().socket.clone().expect("a task gets only established streams");
+        &**self.socket.get_or_init(clone)
+    }
+
+    /// Changes the connection, and notifies the service if the change needs I/O.
     #[inline]
     pub(super) fn change<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {
         let mut connection = self.connection.borrow_mut();
-        let is_requested = connection.needs_flush();
+        let is_requested = connection.has_changes();
         let result = change(&mut connection);
-        if !is_requested && connection.needs_flush() {
-            self.requests.push(Request::Flush(self.connection.clone()));
+        if !is_requested && connection.has_changes() {
+            self.requests.push(Request::ApplyChanges(self.connection.clone()));
         }
         result
     }
@@ -240,6 +325,16 @@ impl Owner {
         self.change(|connection| connection.write(chunk));
         Poll::Ready(Ok(count))
     }
+
+    #[inline]
+    pub(super) fn poll_flush(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+        self.change(|connection| connection.poll_flush(cx.waker()))
+    }
+
+    pub(super) fn poll_shutdown(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+        self.change(Connection::close_write);
+        self.poll_flush(cx)
+    }
 }
 
 impl Drop for Owner {
@@ -250,8 +345,7 @@ impl Drop for Owner {
 
 impl Drop for WriteHalf {
     fn drop(&mut self) {
-        // The only error is that the connection has already ended.
-        let _ = self.0.change(Connection::close_write);
+        self.0.change(Connection::close_write);
     }
 }
 

@@ -1,7 +1,6 @@
-//! The I/O traits of futures-io and tokio. A flush has nothing to do, because the runtime sends all output at the end of its turn.
+//! The I/O traits of futures-io and tokio.
 
-use super::connection::Connection;
-use super::stream::{ReadHalf, TcpStream, WriteHalf};
+use super::stream::{BorrowedReadHalf, BorrowedWriteHalf, ReadHalf, TcpStream, UnixStream, WriteHalf};
 use std::io::{IoSlice, Result};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -39,12 +38,12 @@ macro_rules! write_methods {
             self.0.poll_write(slices, cx)
         }
 
-        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<()>> {
-            Poll::Ready(Ok(()))
+        fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+            self.0.poll_flush(cx)
         }
 
-        fn $close(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<()>> {
-            Poll::Ready(self.0.change(Connection::close_write))
+        fn $close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+            self.0.poll_shutdown(cx)
         }
     };
 }
@@ -66,5 +65,5 @@ macro_rules! async_write {
     )*};
 }
 
-async_read!(TcpStream, ReadHalf);
-async_write!(TcpStream, WriteHalf);
+async_read!(TcpStream, UnixStream, ReadHalf, BorrowedReadHalf<'_>);
+async_write!(TcpStream, UnixStream, WriteHalf, BorrowedWriteHalf<'_>);

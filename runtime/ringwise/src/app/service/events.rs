@@ -15,6 +15,7 @@ use crate::app::storage::{Mode, Storage};
 use crate::app::tasks::Tasks;
 use crate::app::udp::UdpSockets;
 use machine::file_io::FileReply;
+use machine::task_sockets::SocketEvent;
 use machine::udp::{UdpEvent, UdpId};
 use machine::{
     Archived, ConnId, Context, CoreId, DisconnectReason, Input, Instant, LinkEvent, ListenerId, Listening,
@@ -22,6 +23,7 @@ use machine::{
 };
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 use web::HttpEvent;
 use web::client::HttpClient;
@@ -90,9 +92,8 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         self.advance(cx);
     }
 
-    fn on_listen(&mut self, listener: ListenerId, event: Listening, cx: &mut impl Context<Message = M>) {
+    fn on_listen(&mut self, _: ListenerId, event: Listening, cx: &mut impl Context<Message = M>) {
         match event {
-            event if !self.listeners.contains_key(&listener) => self.sockets.on_listen(listener, event),
             Listening::Bound(address) if cx.core() == CoreId(0) => log::info!("listening at {address}"),
             Listening::Bound(_) => {}
             Listening::Failed(why) => cx.fail(&why),
@@ -138,10 +139,30 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     }
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = M>) {
-        if !self.sockets.on_read_closed(conn) {
+        if !self.sockets.on_read_closed(conn, cx) {
             self.server.on_read_closed(conn, cx);
             self.client.on_read_closed(conn, cx);
         }
+        self.advance(cx);
+    }
+
+    fn on_reset(&mut self, conn: ConnId, cx: &mut impl Context<Message = M>) {
+        self.sockets.on_reset(conn, cx);
+        self.advance(cx);
+    }
+
+    fn on_socket_event(&mut self, event: SocketEvent<'_>, cx: &mut impl Context<Message = M>) {
+        self.sockets.on_event(event, cx);
+        self.advance(cx);
+    }
+
+    fn on_resolved(
+        &mut self,
+        ticket: Ticket,
+        found: Result<Vec<IpAddr>, Box<str>>,
+        cx: &mut impl Context<Message = M>,
+    ) {
+        self.sockets.on_resolved(ticket, found);
         self.advance(cx);
     }
 
@@ -153,7 +174,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
                 );
             }
             self.server.on_close(conn, reason, cx);
-        } else if !self.sockets.on_close(conn, reason) {
+        } else if !self.sockets.on_close(conn, reason, cx) {
             self.client.on_close(conn, reason, cx);
         }
         self.advance(cx);

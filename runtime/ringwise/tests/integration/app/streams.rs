@@ -27,7 +27,10 @@ fn proxy() -> App {
 }
 
 /// Runs `test` as the main task of an app that also has an echo server.
-fn check<S: 'static>(app: App<S>, test: impl AsyncFn(Core<S>) -> Result<()> + Send + Sync + 'static) {
+pub(super) fn check<S: 'static>(
+    app: App<S>,
+    test: impl AsyncFn(Core<S>) -> Result<()> + Send + Sync + 'static,
+) {
     let app = app.accept(address(ECHO), echo).main(test);
     real_cores::run(|| Runtime::new(app.clone()));
     sim::seeds(5).cores(3).faults(Faults::rough()).run(app, |sim: &mut Sim<S>| {
@@ -110,7 +113,6 @@ fn dropped_listener_closes_its_port_and_its_backlog() {
             let mut waiting = core.connect(&address).await?;
             drop(listener);
             assert_eq!(waiting.next_chunk().await.unwrap_or(None), None);
-            while core.connect(&address).await.is_ok() {}
             assert_eq!(core.connect(&address).await.unwrap_err().kind(), ErrorKind::ConnectionRefused);
         }
         assert_eq!(core.connect("localhost").await.unwrap_err().kind(), ErrorKind::InvalidInput);
@@ -279,6 +281,7 @@ fn aborted_stream_is_an_error_for_its_peer() {
         let mut stream = core.connect(address(OTHER)).await?;
         stream.write_all(b"!").await?;
         assert_eq!(stream.next_chunk().await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+        assert_eq!(stream.shutdown().await.unwrap_err().kind(), ErrorKind::ConnectionReset);
         if real_cores::is_running() {
             let taken = std::net::TcpListener::bind(address(0))?;
             assert_eq!(core.listen(taken.local_addr()?).await.unwrap_err().kind(), ErrorKind::AddrInUse);

@@ -1,0 +1,80 @@
+//! The operations that the streams and listeners of tasks need beyond those of a service: flushes, error numbers, socket options, and
+//! listeners that accept on request.
+
+use crate::event::Address;
+use crate::id::{ConnId, ListenerId};
+use core::fmt::Debug;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
+
+pub trait TaskSockets {
+    /// Opens a listener that accepts only on request. [`SocketEvent::Bound`] reports the result. An address is in use even if this core
+    /// itself listens there, but it is shared with the other cores.
+    fn bind(&mut self, at: Address, is_tls: bool) -> ListenerId;
+
+    /// Tries to take a connection from the backlog, which `on_open` then reports. [`SocketEvent::AcceptEnded`] ends the request.
+    fn accept(&mut self, listener: ListenerId);
+
+    /// Makes a connection the stream of a task. It must be called from `on_open`. The connection then keeps its input after a reset, and
+    /// its close is [brief](crate::Closing::brief).
+    fn adopt_stream(&mut self, conn: ConnId) -> Arc<dyn Socket>;
+
+    /// Requests a [`SocketEvent::Flushed`]. The request must be repeated after further output, and after a transfer.
+    fn report_flush(&mut self, conn: ConnId);
+
+    /// Sends as much output as the kernel accepts at once, and then resets the connection.
+    fn send_and_reset(&mut self, conn: ConnId);
+
+    /// Returns the number of the error with which a connection has failed. It is available until `on_close` returns. A reset is `EPIPE` if
+    /// it has followed the peer's FIN, and `ECONNRESET` if it has cut the input short.
+    fn os_error(&self, conn: ConnId) -> Option<i32>;
+}
+
+#[derive(Debug)]
+pub enum SocketEvent<'a> {
+    Bound(ListenerId, io::Result<Binding>),
+    /// Another request to accept may now succeed. The last one need not have yielded a connection, because the backlog may have been empty,
+    /// a TLS handshake may be in progress, or another core may have received the connection.
+    AcceptEnded(ListenerId, io::Result<()>),
+    /// The kernel has all output of these connections, including a FIN that was requested.
+    Flushed(&'a [ConnId]),
+    /// For the first time on this connection, a flush has to wait for the peer.
+    FlushBlocked(ConnId),
+}
+
+#[derive(Debug)]
+pub struct Binding {
+    /// The address, with its actual port.
+    pub address: Address,
+    /// Dropping this guard frees a real port at once. `Context::close_listener` must still follow.
+    pub guard: Option<Box<dyn Debug>>,
+}
+
+/// Direct access to the socket of a stream. No method blocks. The descriptor stays open while the handle exists.
+pub trait Socket: Send + Sync {
+    fn local_address(&self) -> io::Result<SocketAddr>;
+    fn peer_address(&self) -> io::Result<SocketAddr>;
+    fn option(&self, option: SocketOption) -> io::Result<u32>;
+    fn set_option(&self, option: SocketOption, value: u32) -> io::Result<()>;
+    /// Returns `None` in a simulation.
+    fn descriptor(&self) -> Option<BorrowedFd<'_>>;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SocketOption {
+    /// `TCP_NODELAY`, as 0 or 1.
+    NoDelay,
+    /// The idle time before the first probe, or 0 for no probes.
+    KeepaliveSeconds,
+    Ttl,
+    SendBufferBytes,
+    ReceiveBufferBytes,
+}
+
+/// Returns the error for a request for the IP address of a Unix socket.
+#[must_use]
+pub fn no_ip_address() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, "a Unix socket has no IP address")
+}

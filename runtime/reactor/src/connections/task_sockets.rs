@@ -1,0 +1,103 @@
+//! The connections of tasks, and the reports for which their flushes wait.
+//!
+//! A flush does not send anything itself. It waits for the turn's batch of sends, and is reported right after that batch, so it costs
+//! neither a system call nor a turn.
+
+use super::Connections;
+use super::connection::{Connection, Owner, SendRoom, State, WriteHalf};
+use super::socket::enlarge_send_queue;
+use crate::context::{CoreContext, PendingEvent, deliver};
+use crate::turn::Core;
+use machine::task_sockets::{Socket, SocketEvent, TaskSockets};
+use machine::{Address, ConnId, Event, ListenerId, Service};
+use std::collections::VecDeque;
+use std::mem::{replace, take};
+use std::sync::Arc;
+
+/// A task that writes and flushes in a loop continues this often in one turn. The other sockets and the timers are served next.
+const FLUSH_ROUNDS_MAX: usize = 4;
+
+impl<M> TaskSockets for CoreContext<M> {
+    fn bind(&mut self, at: Address, is_tls: bool) -> ListenerId {
+        self.start_listening_on_request(at, is_tls)
+    }
+
+    fn accept(&mut self, listener: ListenerId) {
+        self.accept_on_request(listener);
+    }
+
+    fn adopt_stream(&mut self, id: ConnId) -> Arc<dyn Socket> {
+        self.connections.keep_input_after_reset(id);
+        let conn = self.connections.usable(id).expect("the connection has just opened");
+        let (fd, socket) = conn.fd.take().expect("an open connection has a descriptor").share();
+        conn.fd = Some(fd);
+        socket
+    }
+
+    fn report_flush(&mut self, id: ConnId) {
+        let Some(conn) = self.connections.usable(id) else { return };
+        conn.awaits_flush = true;
+        self.connections.reports_flushes = true;
+        self.mark_dirty(id);
+    }
+
+    fn send_and_reset(&mut self, id: ConnId) {
+        self.flush_one(id, false);
+        self.abort_known(id);
+    }
+
+    fn os_error(&self, id: ConnId) -> Option<i32> {
+        match self.connections.last_closed {
+            Some((closed, os_error)) if closed == id => os_error,
+            Some(_) | None => self.connections.table.get(id.0)?.os_error,
+        }
+    }
+}
+
+impl Connection {
+    /// Whether the kernel has all output. The output of a failed connection is empty too, but it has been discarded.
+    fn is_flushed(&self) -> bool {
+        matches!((&self.state, self.owner, self.os_error), (State::Open, Owner::Service, None))
+            && self.write_half != WriteHalf::Closing
+            && !self.has_sendable_output()
+    }
+}
+
+impl Connections {
+    /// Finds the flushes that a batch of sends may have completed.
+    pub(super) fn collect_flushed(&mut self, batch: &[ConnId], pending: &mut VecDeque<PendingEvent>) {
+        for &id in batch {
+            let Some(conn) = self.table.get_mut(id.0).filter(|conn| conn.awaits_flush) else { continue };
+            if conn.send_room != SendRoom::Full {
+                self.flushed.push(id);
+            } else if !replace(&mut conn.has_long_queue, true) {
+                // The peer may read only after the flush has returned. The kernel must then take what the writes left in our buffer.
+                conn.fd.iter().for_each(enlarge_send_queue);
+                pending.push_back(PendingEvent::Socket(SocketEvent::FlushBlocked(id).into()));
+            }
+        }
+    }
+}
+
+impl<S: Service> Core<S> {
+    /// Reports the completed flushes in one event, and executes the requests that result.
+    #[inline(never)]
+    pub(crate) fn deliver_flushed(&mut self) {
+        for _ in 0..FLUSH_ROUNDS_MAX {
+            let Connections { table, flushed, .. } = &mut self.cx.connections;
+            flushed.retain(|id| {
+                table.get_mut(id.0).is_some_and(|conn| conn.is_flushed() && take(&mut conn.awaits_flush))
+            });
+            if flushed.is_empty() {
+                return;
+            }
+            let mut flushed = take(flushed);
+            deliver(&mut self.service, &mut self.cx, Event::Room, |service, cx| {
+                service.on_socket_event(SocketEvent::Flushed(&flushed), cx);
+            });
+            flushed.clear();
+            self.cx.connections.flushed = flushed;
+            self.flush();
+        }
+    }
+}

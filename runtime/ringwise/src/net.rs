@@ -1,0 +1,39 @@
+//! Sockets with the signatures of `tokio::net`. The [guide](crate::guide::streams) explains their behaviour.
+//!
+//! A socket stays on the core that has opened it, so it is not `Send`. Opening one outside a task panics.
+//!
+//! ```no_run
+//! use ringwise::net::TcpListener;
+//!
+//! #[ringwise::main]
+//! async fn main() -> std::io::Result<()> {
+//!     let listener = TcpListener::bind("127.0.0.1:7000").await?;
+//!     loop {
+//!         let (mut client, address) = listener.accept().await?;
+//!         ringwise::spawn(async move { client.write_all(format!("hello {address}\n").as_bytes()).await });
+//!     }
+//! }
+//! ```
+
+mod address;
+mod streams;
+
+#[doc(inline)]
+pub use crate::app::net::{TcpStream, UnixStream};
+pub use address::{ToSocketAddrs, lookup_host};
+pub use streams::{TcpListener, UnixListener};
+
+/// The halves of a [`TcpStream`].
+pub mod tcp {
+    pub use crate::app::net::{
+        BorrowedReadHalf as ReadHalf, BorrowedWriteHalf as WriteHalf, ReadHalf as OwnedReadHalf,
+        WriteHalf as OwnedWriteHalf,
+    };
+}
+
+/// The halves and the address of a [`UnixStream`].
+pub mod unix {
+    pub use super::tcp::{OwnedReadHalf, OwnedWriteHalf, ReadHalf, WriteHalf};
+    #[doc(no_inline)]
+    pub use std::os::unix::net::SocketAddr;
+}

@@ -1,0 +1,116 @@
+//! The streams and listeners of tasks. Socket options are checked and stored, but the simulated network ignores them.
+
+use super::{CoreReport, Request, ResetState, SimContext};
+use machine::task_sockets::{Socket, SocketEvent, SocketOption, TaskSockets, no_ip_address};
+use machine::{Address, ConnId, ListenerId, errno};
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::BorrowedFd;
+use std::sync::{Arc, Mutex};
+
+const DEFAULT_TTL: u32 = 64;
+const DEFAULT_BUFFER_BYTES: u32 = 128 * 1024;
+
+impl<M> TaskSockets for SimContext<M> {
+    fn bind(&mut self, at: Address, is_tls: bool) -> ListenerId {
+        let listener = self.request_listener(at, is_tls);
+        self.backlogs.entry(listener).or_default();
+        listener
+    }
+
+    fn accept(&mut self, listener: ListenerId) {
+        let Some(backlog) = self.backlogs.get_mut(&listener) else { return };
+        backlog.is_awaited = backlog.conns.is_empty();
+        if let Some(conn) = backlog.conns.pop_front() {
+            self.reports.push_back(CoreReport::Accepted(conn));
+            self.reports.push_back(CoreReport::Socket(SocketEvent::AcceptEnded(listener, Ok(()))));
+        }
+    }
+
+    fn adopt_stream(&mut self, conn: ConnId) -> Arc<dyn Socket> {
+        let found = self.conn(conn).expect("the connection has just opened");
+        found.is_task_stream = true;
+        if found.reset == ResetState::Fatal {
+            found.reset = ResetState::Tolerated;
+        }
+        Arc::new(SimSocket { addresses: found.addresses, options: Mutex::default() })
+    }
+
+    fn report_flush(&mut self, conn: ConnId) {
+        if let Some(found) = self.conn(conn) {
+            found.awaits_flush = true;
+            found.flush_due = false;
+            self.dirty.push(conn);
+        }
+    }
+
+    fn send_and_reset(&mut self, conn: ConnId) {
+        self.requests.extend([Request::Flush(conn), Request::Reset(conn)]);
+    }
+
+    fn os_error(&self, conn: ConnId) -> Option<i32> {
+        match self.last_closed {
+            Some((closed, os_error)) if closed == conn => os_error,
+            Some(_) | None => self.conns.get(conn.0)?.os_error,
+        }
+    }
+}
+
+impl<M> SimContext<M> {
+    /// Hides a new connection from the service, if its listener accepts only on request.
+    pub(crate) fn hold_in_backlog(&mut self, listener: ListenerId, conn: ConnId) {
+        let (Some(backlog), Some(found)) = (self.backlogs.get_mut(&listener), self.conns.get_mut(conn.0))
+        else {
+            return;
+        };
+        found.is_in_backlog = true;
+        found.reset = ResetState::Tolerated;
+        backlog.conns.push_back(conn);
+        if core::mem::take(&mut backlog.is_awaited) {
+            self.reports.push_back(CoreReport::Socket(SocketEvent::AcceptEnded(listener, Ok(()))));
+        }
+    }
+}
+
+struct SimSocket {
+    addresses: Option<(SocketAddr, SocketAddr)>,
+    options: Mutex<BTreeMap<SocketOption, u32>>,
+}
+
+impl Socket for SimSocket {
+    fn local_address(&self) -> io::Result<SocketAddr> {
+        self.addresses.map(|(local, _)| local).ok_or_else(no_ip_address)
+    }
+
+    fn peer_address(&self) -> io::Result<SocketAddr> {
+        self.addresses.map(|(_, peer)| peer).ok_or_else(no_ip_address)
+    }
+
+    fn option(&self, option: SocketOption) -> io::Result<u32> {
+        let stored = self.options.lock().expect("the lock is not poisoned").get(&option).copied();
+        Ok(stored.unwrap_or(match option {
+            SocketOption::NoDelay => 1,
+            SocketOption::KeepaliveSeconds => 0,
+            SocketOption::Ttl => DEFAULT_TTL,
+            SocketOption::SendBufferBytes | SocketOption::ReceiveBufferBytes => DEFAULT_BUFFER_BYTES,
+        }))
+    }
+
+    fn set_option(&self, option: SocketOption, value: u32) -> io::Result<()> {
+        let value = match option {
+            SocketOption::Ttl if !(1..=255).contains(&value) => {
+                return Err(errno::EINVAL.into());
+            }
+            SocketOption::NoDelay | SocketOption::KeepaliveSeconds | SocketOption::Ttl => value,
+            // Linux doubles the size to allow for its bookkeeping.
+            SocketOption::SendBufferBytes | SocketOption::ReceiveBufferBytes => value.saturating_mul(2),
+        };
+        self.options.lock().expect("the lock is not poisoned").insert(option, value);
+        Ok(())
+    }
+
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+}
