@@ -139,7 +139,8 @@ pub trait Context {
     fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {}
 
     /// Marks the end of a part of the current event, such as one poll of a task. If that part has stalled the core, the stall warning
-    /// contains `name`. The reactor reads the CPU's timestamp counter, and formats `name` only for a slow part.
+    /// contains `name`. The reactor reads the CPU's timestamp counter, and formats `name` only for a slow part. It also advances
+    /// [`now`](Self::now) if that has become stale.
     #[doc(hidden)]
     fn end_event_part(&mut self, name: &dyn core::fmt::Display) {}
 

@@ -1,6 +1,8 @@
-//! The user guide, with one page per task. Start with [`web`] for an HTTP service, with [`streams`] for another protocol,
-//! and with [`service`] for the state machines below both.
+//! The user guide, with one page per task. Start with [`tasks`], which has the first lines and says when to use an `App` or a `Service`.
 
+#[cfg(feature = "http")]
+#[doc = include_str!("../guide/tasks.md")]
+pub mod tasks {}
 #[cfg(feature = "http")]
 #[doc = include_str!("../guide/web.md")]
 ///

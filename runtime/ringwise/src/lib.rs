@@ -1,16 +1,29 @@
 //! A runtime for network services on Linux.
 //!
-//! A service is a state machine with one instance per core. The runtime calls the service with events, such as a new
+//! ```
+//! use ringwise::time::{Duration, sleep};
+//!
+//! #[ringwise::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let greeting = ringwise::spawn(async {
+//!         sleep(Duration::from_millis(10)).await;
+//!         "hello"
+//!     });
+//!     println!("{}", greeting.await?);
+//!     Ok(())
+//! }
+//! ```
+//!
+//! **Start with [tasks](guide::tasks)**, which also explains how to port a program from tokio.
+//!
+//! Below the tasks is a [`Service`]: a state machine with one instance per core. The runtime calls it with events, such as a new
 //! connection, received bytes or an expired timer. The service updates its state, requests I/O through a [`Context`],
 //! and returns. It never blocks, and cores communicate only by messages, so there are no locks and no data races.
-//!
-//! **Start with the [web guide](guide::web) for an HTTP service, and with [streams](guide::streams) for another protocol.** Both use
-//! `async` functions, which the library runs inside such a state machine.
 //!
 //! The same code runs in a [simulation](sim), which injects slow clients, lost connections and power cuts, and
 //! reproduces any run from its seed.
 //!
-//! This is a chat server on all cores, and its test:
+//! This service is a chat server on all cores, and its test:
 //!
 //! ```no_run
 #![doc = include_str!("../examples/chat.rs")]
@@ -28,6 +41,8 @@
 //!
 //! | topic | module |
 //! |---|---|
+//! | tokio's names, as thin forms of the methods of `app::Core` | `task`, `time`, `net`, `fs`, `signal` |
+//! | scheduling | `app::run_queue`, `app::timers`, `app::budget` |
 //! | `async` handlers, their tasks and live responses | `app`, `app::tasks`, `app::live` |
 //! | streams, listeners, files and UDP | `app::net`, `app::fs`, `app::udp` |
 //! | tables, transactions, migrations and backups | `app::data` |

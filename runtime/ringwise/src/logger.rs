@@ -1,8 +1,12 @@
 //! The default logger, which writes each message to standard error, prefixed with the core's number. It is used unless
 //! the program installs its own logger.
 
-use log::{LevelFilter, Log, Metadata, Record};
+use log::{Level, LevelFilter, Log, Metadata, Record};
 use reactor::fatal;
+use std::fmt::Arguments;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+static HAS_FALLBACK: AtomicBool = AtomicBool::new(false);
 
 struct StderrLogger;
 
@@ -28,5 +32,21 @@ pub(crate) fn install() {
     if log::set_logger(&StderrLogger).is_ok() {
         let level = std::env::var("RUST_LOG").ok().and_then(|level| level.parse().ok());
         log::set_max_level(level.unwrap_or(LevelFilter::Info));
+    }
+}
+
+/// Leaves the choice of a logger to the program, but lets [`report_failure`] print its messages while there is none.
+#[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only apps use it"))]
+pub(crate) fn enable_fallback() {
+    HAS_FALLBACK.store(true, Ordering::Relaxed);
+}
+
+/// Logs a failure that nobody would otherwise notice.
+#[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only apps use it"))]
+pub(crate) fn report_failure(level: Level, target: &str, message: Arguments<'_>) {
+    if log::max_level() == LevelFilter::Off && HAS_FALLBACK.load(Ordering::Relaxed) {
+        fatal::print_line(&format!("ringwise: {message}"));
+    } else {
+        log::log!(target: target, level, "{message}");
     }
 }

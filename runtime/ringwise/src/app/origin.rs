@@ -59,7 +59,8 @@ impl Origin {
 
 /// Control characters are replaced by spaces, because the error may contain text from a client, who could otherwise forge log lines.
 pub(super) fn log_error(task: impl Display, error: &HttpError) {
-    log::error!("{task} failed: {}", error.to_string().replace(char::is_control, " "));
+    let error = error.to_string().replace(char::is_control, " ");
+    crate::logger::report_failure(log::Level::Error, module_path!(), format_args!("{task} failed: {error}"));
 }
 
 impl Display for Name<'_> {

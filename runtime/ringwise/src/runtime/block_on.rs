@@ -34,6 +34,7 @@ impl<S: 'static> Runtime<App<S>> {
         if Core::try_current().is_some() {
             return Err(ExitError::misuse("a task cannot call `block_on`: await the future instead"));
         }
+        crate::logger::enable_fallback();
         let (completion, handle) = join_handle::channel();
         let (process, signals) = self.prepare_app()?;
         process.keep_default_actions();

@@ -204,10 +204,11 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             }
             THREAD_TIMER => {}
             SHUTDOWN_TIMER => {
-                log::warn!(
-                    "the shutdown timed out; handlers, tasks and blocking closures that are still running: {}",
-                    self.unfinished + self.work.pending() + self.sockets.moved_streams
+                let running = self.unfinished + self.work.pending() + self.sockets.moved_streams;
+                let message = format_args!(
+                    "the shutdown timed out; handlers, tasks and blocking closures that are still running: {running}"
                 );
+                crate::logger::report_failure(log::Level::Warn, module_path!(), message);
                 self.complete_shutdown(cx);
             }
             _ => {

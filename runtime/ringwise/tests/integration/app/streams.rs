@@ -255,7 +255,7 @@ fn requests_keep_their_order_and_only_64_are_in_flight() {
     check(App::with_state(|| 0_u32), async |core| {
         let start = |number: u32| {
             let own = core.clone();
-            core.spawn_local(async move {
+            Box::pin(async move {
                 let reply = own.request(CoreId(1), &number, |count, number| {
                     *count += 1;
                     Reply::new(&(number.to_native() == *count))
@@ -263,11 +263,13 @@ fn requests_keep_their_order_and_only_64_are_in_flight() {
                 *reply.await.get()
             })
         };
-        let tasks: Vec<_> = (1..=300).map(start).collect();
-        let own = core.clone();
-        assert_eq!(core.spawn_local(async move { own.call(CoreId(1), |count| *count).await }).await?, 64);
-        for task in tasks {
-            assert!(task.await?);
+        let mut requests: Vec<_> = (1..=300).map(start).collect();
+        // One poll starts all requests, so no reply can arrive in between.
+        let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+        assert!(requests.iter_mut().all(|request| request.as_mut().poll(&mut cx).is_pending()));
+        assert_eq!(core.call(CoreId(1), |count| *count).await, 64);
+        for request in requests {
+            assert!(request.await);
         }
         Ok(())
     });

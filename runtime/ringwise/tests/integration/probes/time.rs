@@ -76,6 +76,18 @@ async fn a_loop_of_expired_sleeps_lets_other_tasks_run() {
     assert!(other.is_finished());
 }
 
+async fn input_that_arrives_during_a_stall_beats_the_timeout() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut stream = super::rt::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (mut peer, _) = listener.accept().unwrap();
+    let mut byte = [0];
+    let mut read = pin!(timeout(PERIOD, tokio::io::AsyncReadExt::read(&mut stream, &mut byte)));
+    assert!(poll_fn(|cx| Poll::Ready(read.as_mut().poll(cx).is_pending())).await);
+    io::Write::write_all(&mut peer, b"!").unwrap();
+    thread::sleep(PERIOD * 2);
+    assert_eq!(read.await.unwrap().unwrap(), 1);
+}
+
 async fn an_interval_ticks_at_once_and_then_waits() {
     let mut ticks = interval(HOUR);
     assert!(timeout(HOUR / 60, ticks.tick()).await.is_ok());
@@ -114,3 +126,4 @@ probes![
     a_late_interval_catches_up_by_default,
     a_late_interval_can_shift_or_skip
 ];
+real_probes![input_that_arrives_during_a_stall_beats_the_timeout];
