@@ -3,7 +3,9 @@
 //! Every request has exactly one reply. Requests that are in flight together take effect in any order. The caller bounds their number
 //! and size, and uses a file only after it has been opened and before it closes it.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 /// Identifies an open file within a core. The caller chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,47 +27,135 @@ pub enum OpenMode {
     CreateNew,
 }
 
+/// The options of `std::fs::OpenOptions`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OpenFlags {
+    pub read: bool,
+    pub write: bool,
+    /// Writes ignore their offsets, and go to the end of the file.
+    pub append: bool,
+    pub truncate: bool,
+    pub create: bool,
+    pub create_new: bool,
+    /// Refuses directories, FIFOs and devices.
+    pub regular_only: bool,
+}
+
+impl OpenFlags {
+    #[must_use]
+    pub fn of_mode(mode: OpenMode) -> Self {
+        Self {
+            read: true,
+            write: mode != OpenMode::Read,
+            append: false,
+            truncate: mode == OpenMode::Truncate,
+            create: matches!(mode, OpenMode::Create | OpenMode::Truncate),
+            create_new: mode == OpenMode::CreateNew,
+            regular_only: true,
+        }
+    }
+
+    /// Returns whether opening may create or empty the file.
+    #[must_use]
+    pub fn changes_file(self) -> bool {
+        self.truncate || self.create || self.create_new
+    }
+}
+
 #[derive(Debug)]
 pub enum FileRequest {
-    /// Opens a regular file.
-    Open(FileId, PathBuf, OpenMode),
-    /// Opens a directory, so that it can be synced.
-    OpenDirectory(FileId, PathBuf),
+    Open(FileId, PathBuf, OpenFlags),
     Access(FileId, FileAccess),
     /// Does nothing if the file could not be opened.
     Close(FileId),
-    Rename(PathBuf, PathBuf),
-    Remove(PathBuf),
-    /// Creates a directory and its ancestors durably.
-    CreateDirectories(PathBuf),
+    Query(PathBuf, PathQuery),
+    Change(PathBuf, PathChange),
 }
 
-/// An operation on an open file. Reads and writes may be short.
+/// An operation on an open file. Reads and writes may be short. A FIFO or a character device ignores their offsets.
 #[derive(Debug)]
 pub enum FileAccess {
     Read { offset: u64, length: usize },
     Write { offset: u64, bytes: Vec<u8> },
     Sync { is_data: bool },
-    Length,
+    Status,
     SetLength(u64),
 }
 
-#[derive(Debug, Default)]
-pub struct FileReply {
-    /// The number of bytes written, or the length of the file.
+#[derive(Debug)]
+pub enum PathQuery {
+    Contents,
+    Status { follows_link: bool },
+    Listing,
+}
+
+#[derive(Debug)]
+pub enum PathChange {
+    /// Creates or empties a file, and writes all these bytes.
+    Write(Vec<u8>),
+    Rename {
+        to: PathBuf,
+        allows_directory: bool,
+    },
+    CreateDirectory,
+    CreateDirectories {
+        is_durable: bool,
+    },
+    RemoveFile,
+    RemoveDirectory,
+    RemoveRecursively,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum FileKind {
+    Regular,
+    Directory,
+    Link,
+    Other,
+}
+
+#[derive(Clone, Debug)]
+pub struct FileStatus {
+    pub kind: FileKind,
     pub length: u64,
-    /// The result of a read.
-    pub bytes: Vec<u8>,
+    /// The value of `st_mode`.
+    pub mode: u32,
+    pub modified: SystemTime,
+}
+
+/// The request determines the variant. Each accessor panics for the other variants.
+#[derive(Debug)]
+pub enum FileReply {
+    Done,
+    Opened(FileKind),
+    Written(usize),
+    Bytes(Vec<u8>),
+    Status(Box<FileStatus>),
+    Listing(Vec<(OsString, FileKind)>),
 }
 
 impl FileReply {
     #[must_use]
-    pub fn of_length(length: u64) -> Self {
-        Self { length, bytes: Vec::new() }
+    pub fn into_written(self) -> usize {
+        let Self::Written(written) = self else { panic!("the reply does not match its request") };
+        written
     }
 
     #[must_use]
-    pub fn of_bytes(bytes: Vec<u8>) -> Self {
-        Self { length: 0, bytes }
+    pub fn into_bytes(self) -> Vec<u8> {
+        let Self::Bytes(bytes) = self else { panic!("the reply does not match its request") };
+        bytes
+    }
+
+    #[must_use]
+    pub fn into_status(self) -> FileStatus {
+        let Self::Status(status) = self else { panic!("the reply does not match its request") };
+        *status
+    }
+
+    #[must_use]
+    pub fn into_listing(self) -> Vec<(OsString, FileKind)> {
+        let Self::Listing(listing) = self else { panic!("the reply does not match its request") };
+        listing
     }
 }

@@ -5,9 +5,16 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::num::NonZeroU8;
 
 /// A socket receives at most this many datagrams at once, so that it cannot starve the others.
 pub const BATCH_MAX: usize = 32;
+
+/// Returns the largest payload that the 16-bit lengths in the headers allow.
+#[must_use]
+pub fn payload_bytes_max(to: SocketAddr) -> usize {
+    if to.is_ipv4() { 65_507 } else { 65_527 }
+}
 
 /// Identifies a socket within a core. The caller chooses a number below 2^56, and never reuses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,9 +27,30 @@ pub struct Datagram {
     pub bytes: Vec<u8>,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub struct UdpAddresses {
+    pub local: SocketAddr,
+    /// `None` unless the socket is connected.
+    pub peer: Option<SocketAddr>,
+}
+
+/// The kernel accepts all values of these types, so setting them needs no reply.
+#[derive(Clone, Copy, Debug)]
+pub struct UdpOptions {
+    pub broadcast: bool,
+    pub ttl: NonZeroU8,
+}
+
+impl UdpOptions {
+    /// Linux's defaults.
+    pub const DEFAULT: Self = Self { broadcast: false, ttl: NonZeroU8::new(64).unwrap() };
+}
+
 #[derive(Debug)]
 pub enum UdpRequest {
     Bind { at: SocketAddr, is_shared: bool },
+    Connect(SocketAddr),
+    SetOptions(UdpOptions),
     Receive,
     Send(Datagram),
     Close,
@@ -30,7 +58,9 @@ pub enum UdpRequest {
 
 #[derive(Debug)]
 pub enum UdpEvent {
-    Bound(io::Result<SocketAddr>),
+    Bound(io::Result<(SocketAddr, UdpOptions)>),
+    /// These events have the order of their requests.
+    Connected(io::Result<Box<UdpAddresses>>),
     /// The batch may be empty.
     Received(Vec<io::Result<Datagram>>),
     Sent(io::Result<()>),

@@ -10,13 +10,15 @@ use crate::io_uring::{Op, Tag};
 use machine::file_io::FileId;
 use machine::{Slab, Ticket};
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{File, FileType};
 use std::sync::Arc;
 
 #[derive(Default)]
 pub(crate) struct Files {
-    open: BTreeMap<FileId, Arc<File>>,
+    open: BTreeMap<FileId, (Arc<File>, FileType)>,
     in_ring: Slab<RingRequest>,
+    /// A thread holds a clone while it rewrites a whole file. The core awaits these calls, because an exit would leave the file truncated.
+    rewrites: Arc<()>,
 }
 
 struct RingRequest {
@@ -28,7 +30,7 @@ struct RingRequest {
 
 impl Files {
     pub(crate) fn is_in_flight(&self) -> bool {
-        !self.in_ring.is_empty()
+        !self.in_ring.is_empty() || Arc::strong_count(&self.rewrites) > 1
     }
 
     /// Keeps a request's resources until its completion. Returns its tag and its buffer.

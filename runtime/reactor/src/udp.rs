@@ -5,11 +5,12 @@
 
 mod requests;
 
-use machine::udp::{BATCH_MAX, Datagram, UdpId, UdpRequest};
+use machine::udp::{BATCH_MAX, Datagram, UdpAddresses, UdpId, UdpOptions, UdpRequest};
 use socket2::{Domain, Type};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
+use std::num::NonZeroU8;
 
 /// The length field of a datagram has 16 bits.
 const DATAGRAM_BYTES_MAX: usize = 1 << 16;
@@ -30,6 +31,8 @@ struct Socket {
     /// The datagram that waits for a poll.
     unsent: Option<Datagram>,
     sends_left: usize,
+    /// A security policy has refused an option. The next send reports this.
+    option_error: Option<io::Error>,
     /// The service has closed the socket, which stays open until its polls have ended.
     is_closing: bool,
 }
@@ -62,8 +65,25 @@ impl Socket {
             is_receiving: false,
             unsent: None,
             sends_left: BATCH_MAX,
+            option_error: None,
             is_closing: false,
         })
+    }
+
+    fn connect(&self, to: SocketAddr) -> io::Result<UdpAddresses> {
+        self.socket.connect(to)?;
+        Ok(UdpAddresses { local: self.socket.local_addr()?, peer: self.socket.peer_addr().ok() })
+    }
+
+    /// The default TTL is a setting of the system.
+    fn initial_options(&self) -> UdpOptions {
+        let ttl = self.socket.ttl().ok().and_then(|ttl| NonZeroU8::new(ttl as u8));
+        UdpOptions { ttl: ttl.unwrap_or(UdpOptions::DEFAULT.ttl), ..UdpOptions::DEFAULT }
+    }
+
+    fn set_options(&mut self, UdpOptions { broadcast, ttl }: UdpOptions) {
+        self.option_error =
+            self.socket.set_broadcast(broadcast).and(self.socket.set_ttl(ttl.get().into())).err();
     }
 
     fn receive_batch(&self, buffer: &mut [u8]) -> Vec<io::Result<Datagram>> {
@@ -77,6 +97,9 @@ impl Socket {
     /// Returns `None` if the datagram must wait for a poll.
     fn try_send(&mut self, datagram: &Datagram) -> Option<io::Result<()>> {
         self.sends_left = self.sends_left.checked_sub(1)?;
+        if let Some(error) = self.option_error.take() {
+            return Some(Err(error));
+        }
         unless_blocked(self.socket.send_to(&datagram.bytes, datagram.peer).map(drop))
     }
 }

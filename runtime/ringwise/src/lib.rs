@@ -60,6 +60,8 @@ struct Readme;
 pub mod app;
 mod durable_map;
 mod error;
+#[cfg(feature = "http")]
+pub mod fs;
 pub mod guide;
 #[cfg(feature = "http")]
 mod join_handle;

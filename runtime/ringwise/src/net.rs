@@ -17,11 +17,13 @@
 
 mod address;
 mod streams;
+mod udp;
 
 #[doc(inline)]
 pub use crate::app::net::{TcpStream, UnixStream};
 pub use address::{ToSocketAddrs, lookup_host};
 pub use streams::{TcpListener, UnixListener};
+pub use udp::UdpSocket;
 
 /// The halves of a [`TcpStream`].
 pub mod tcp {

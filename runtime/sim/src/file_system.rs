@@ -2,126 +2,214 @@
 
 mod contents;
 mod names;
+mod tree;
 
 use contents::Contents;
-use machine::file_io::{FileAccess, FileId, FileReply, FileRequest, OpenMode};
-use machine::{CoreId, Rng};
-use names::{Inode, Names};
+use machine::errno::{EBADF, EEXIST, EINVAL, EISDIR};
+use machine::file_io::{
+    FileAccess, FileId, FileKind, FileReply, FileRequest, FileStatus, OpenFlags, OpenMode, PathChange,
+    PathQuery,
+};
+use machine::{CoreId, Rng, WallTime};
+use names::Names;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+use tree::{Entry, Inode};
 
-/// The error of a write to a file that is open only for reading. It has no `ErrorKind`.
-const EBADF: i32 = 9;
+/// Permissions are not simulated. These are the modes that the usual umask yields.
+const FILE_MODE: u32 = 0o100_644;
+const DIRECTORY_MODE: u32 = 0o040_755;
+/// The length of a small directory on ext4.
+const DIRECTORY_BYTES: u64 = 4096;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FileSystem {
     names: Names,
     files: BTreeMap<Inode, Contents>,
-    last_inode: Inode,
-    open_files: BTreeMap<(CoreId, FileId), (Inode, OpenMode)>,
-    open_directories: BTreeMap<(CoreId, FileId), PathBuf>,
+    open: BTreeMap<(CoreId, FileId), (Entry, OpenFlags)>,
 }
 
 impl FileSystem {
-    pub(crate) fn execute(&mut self, core: CoreId, request: FileRequest) -> io::Result<FileReply> {
+    pub(crate) fn execute(
+        &mut self,
+        core: CoreId,
+        request: FileRequest,
+        time: WallTime,
+        rng: &mut Rng,
+    ) -> io::Result<FileReply> {
         match request {
-            FileRequest::Open(id, path, mode) => {
-                let inode = self.open(&path, mode)?;
-                self.open_files.insert((core, id), (inode, mode));
+            FileRequest::Open(id, path, flags) => {
+                let entry = self.open(&path, flags, time)?;
+                self.open.insert((core, id), (entry, flags));
+                return Ok(FileReply::Opened(kind_of(entry)));
             }
-            FileRequest::OpenDirectory(id, path) => {
-                self.open_directories.insert((core, id), self.names.directory(&path)?);
-            }
-            FileRequest::Access(id, access) => match self.open_directories.get(&(core, id)) {
-                Some(directory) => {
-                    assert!(matches!(access, FileAccess::Sync { .. }), "a directory is only synced");
-                    self.names.sync(|name| name.parent() == Some(directory));
-                    self.free_unreachable();
-                }
-                None => return self.access(self.open_files[&(core, id)], access),
-            },
-            FileRequest::Close(id) => {
-                self.open_files.remove(&(core, id));
-                self.open_directories.remove(&(core, id));
-            }
-            FileRequest::Rename(from, to) => self.names.rename(&from, &to)?,
-            FileRequest::Remove(path) => self.names.remove(&path)?,
-            FileRequest::CreateDirectories(path) => self.names.create_directories(&path)?,
+            FileRequest::Access(id, access) => return self.access(self.open[&(core, id)], access, time),
+            FileRequest::Close(id) => _ = self.open.remove(&(core, id)),
+            FileRequest::Query(path, query) => return self.query(&path, query, rng),
+            FileRequest::Change(path, change) => self.change(&path, change, time)?,
         }
-        Ok(FileReply::default())
+        Ok(FileReply::Done)
     }
 
-    fn open(&mut self, path: &Path, mode: OpenMode) -> io::Result<Inode> {
-        let (name, found) = self.names.look_up(path)?;
-        match (found, mode) {
-            (Some(_), OpenMode::CreateNew) => Err(ErrorKind::AlreadyExists.into()),
-            (Some(inode), OpenMode::Truncate) => {
-                self.contents(inode).set_length(0);
-                Ok(inode)
+    fn open(&mut self, path: &Path, flags: OpenFlags, time: WallTime) -> io::Result<Entry> {
+        let is_writable = flags.write || flags.append;
+        // The standard library refuses these combinations without a system call.
+        let lacks_access = !is_writable && (!flags.read || flags.changes_file());
+        if lacks_access || (flags.append && flags.truncate && !flags.create_new) {
+            return Err(ErrorKind::InvalidInput.into());
+        }
+        let at = self.names.current().locate(path)?;
+        let may_create = flags.create || flags.create_new;
+        if may_create && at.has_trailing_slash {
+            return Err(EISDIR.into());
+        }
+        if may_create && at.entry.is_none() {
+            let inode = self.names.create(at.name, Entry::File, time);
+            self.files.insert(inode, Contents::new(time));
+            return Ok(Entry::File(inode));
+        }
+        let entry = at.existing()?;
+        match entry {
+            _ if flags.create_new => return Err(EEXIST.into()),
+            Entry::Directory(_) if is_writable || flags.regular_only => return Err(EISDIR.into()),
+            Entry::File(inode) if flags.truncate => self.contents(inode).set_length(0, time),
+            Entry::File(_) | Entry::Directory(_) => {}
+        }
+        Ok(entry)
+    }
+
+    fn access(
+        &mut self,
+        (entry, flags): (Entry, OpenFlags),
+        access: FileAccess,
+        time: WallTime,
+    ) -> io::Result<FileReply> {
+        let is_writable = flags.write || flags.append;
+        match (access, entry) {
+            (FileAccess::Status, _) => return Ok(self.status(entry)),
+            (FileAccess::Read { offset, length }, Entry::File(inode)) if flags.read => {
+                return Ok(FileReply::Bytes(self.contents(inode).read(offset, length)));
             }
-            (Some(inode), _) => Ok(inode),
-            (None, OpenMode::Read | OpenMode::Write) => Err(ErrorKind::NotFound.into()),
-            (None, _) => {
-                self.last_inode += 1;
-                self.files.insert(self.last_inode, Contents::default());
-                self.names.change(vec![(name, Some(self.last_inode))]);
-                Ok(self.last_inode)
+            (FileAccess::Write { offset, bytes }, Entry::File(inode)) if is_writable => {
+                let contents = self.contents(inode);
+                contents.write(if flags.append { contents.length() } else { offset }, &bytes, time);
+                return Ok(FileReply::Written(bytes.len()));
+            }
+            (FileAccess::SetLength(length), Entry::File(inode)) if is_writable => {
+                self.contents(inode).set_length(length, time);
+            }
+            (FileAccess::Sync { .. }, Entry::File(inode)) => self.contents(inode).sync(),
+            (FileAccess::Sync { .. }, Entry::Directory(inode)) => {
+                self.names.sync(|(directory, _)| *directory == inode);
+                self.free_unreachable();
+            }
+            (FileAccess::Read { .. }, Entry::Directory(_)) => return Err(EISDIR.into()),
+            (FileAccess::Read { .. } | FileAccess::Write { .. }, _) => return Err(EBADF.into()),
+            (FileAccess::SetLength(_), _) => return Err(EINVAL.into()),
+        }
+        Ok(FileReply::Done)
+    }
+
+    fn query(&self, path: &Path, query: PathQuery, rng: &mut Rng) -> io::Result<FileReply> {
+        let tree = self.names.current();
+        match query {
+            PathQuery::Contents => self.read(path).map(FileReply::Bytes),
+            PathQuery::Status { .. } => Ok(self.status(tree.locate(path)?.existing()?)),
+            PathQuery::Listing => {
+                let children = tree.children(tree.locate(path)?.directory()?);
+                let mut listing = Vec::from_iter(children.map(|((_, name), entry)| (name, kind_of(entry))));
+                // A real listing has no particular order either.
+                listing.sort_by_cached_key(|_| rng.next_u64());
+                Ok(FileReply::Listing(listing))
             }
         }
     }
 
-    fn access(&mut self, (inode, mode): (Inode, OpenMode), access: FileAccess) -> io::Result<FileReply> {
-        let contents = self.contents(inode);
-        match access {
-            FileAccess::Write { .. } if mode == OpenMode::Read => {
-                return Err(io::Error::from_raw_os_error(EBADF));
+    fn change(&mut self, path: &Path, change: PathChange, time: WallTime) -> io::Result<()> {
+        let names = &mut self.names;
+        match change {
+            PathChange::Write(bytes) => self.write(path, &bytes, time).map(drop),
+            PathChange::Rename { allows_directory: false, .. }
+                if names.current().locate(path)?.existing()?.is_directory() =>
+            {
+                Err(EISDIR.into())
             }
-            FileAccess::SetLength(_) if mode == OpenMode::Read => return Err(ErrorKind::InvalidInput.into()),
-            FileAccess::Read { offset, length } => {
-                return Ok(FileReply::of_bytes(contents.read(offset, length)));
-            }
-            FileAccess::Write { offset, bytes } => {
-                contents.write(offset, &bytes);
-                return Ok(FileReply::of_length(bytes.len() as u64));
-            }
-            FileAccess::Length => return Ok(FileReply::of_length(contents.length())),
-            FileAccess::Sync { .. } => contents.sync(),
-            FileAccess::SetLength(length) => contents.set_length(length),
+            PathChange::Rename { to, .. } => names.rename(path, &to, time),
+            PathChange::CreateDirectory => names.create_directory(path, time),
+            PathChange::CreateDirectories { is_durable } => names.create_directories(path, is_durable, time),
+            PathChange::RemoveFile => names.remove_file(path, time),
+            PathChange::RemoveDirectory => names.remove_directory(path, time),
+            PathChange::RemoveRecursively => names.remove_recursively(path, time),
         }
-        Ok(FileReply::default())
     }
 
-    /// Applies the damage of a failed sync. A directory suffers none.
-    pub(crate) fn fail_sync(&mut self, core: CoreId, id: FileId, rng: &mut Rng) {
-        if let Some(&(inode, _)) = self.open_files.get(&(core, id)) {
+    fn status(&self, entry: Entry) -> FileReply {
+        let (length, mode, modified) = match entry {
+            Entry::File(inode) => (self.files[&inode].length(), FILE_MODE, self.files[&inode].modified()),
+            Entry::Directory(inode) => {
+                (DIRECTORY_BYTES, DIRECTORY_MODE, self.names.current().modified(inode))
+            }
+        };
+        let modified = UNIX_EPOCH + Duration::from_micros(modified.micros());
+        FileReply::Status(Box::new(FileStatus { kind: kind_of(entry), length, mode, modified }))
+    }
+
+    /// Applies the damage of a request that the disk has refused.
+    ///
+    /// # Errors
+    /// Fails if the request would not have reached the disk.
+    pub(crate) fn fail(
+        &mut self,
+        core: CoreId,
+        request: &FileRequest,
+        time: WallTime,
+        rng: &mut Rng,
+    ) -> io::Result<()> {
+        if let FileRequest::Change(path, PathChange::Write(_)) = request {
+            self.write(path, &[], time)?;
+        } else if let FileRequest::Access(id, FileAccess::Sync { .. }) = request
+            && let (Entry::File(inode), _) = self.open[&(core, *id)]
+        {
             self.contents(inode).fail_sync(rng);
         }
+        Ok(())
     }
 
-    pub(crate) fn read(&self, path: &Path) -> Option<Vec<u8>> {
-        Some(self.files[&self.names.look_up(path).ok()?.1?].read(0, usize::MAX))
+    pub(crate) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let inode = self.names.current().locate(path)?.existing()?.file().ok_or(EISDIR)?;
+        Ok(self.files[&inode].read(0, usize::MAX))
+    }
+
+    fn write(&mut self, path: &Path, bytes: &[u8], time: WallTime) -> io::Result<Inode> {
+        let inode = self.open(path, OpenFlags::of_mode(OpenMode::Truncate), time)?.file().ok_or(EISDIR)?;
+        self.contents(inode).write(0, bytes, time);
+        Ok(inode)
     }
 
     /// Stores a file and its directories durably.
-    pub(crate) fn install(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        self.names.create_directories(Path::new("/").join(path).parent().ok_or(ErrorKind::IsADirectory)?)?;
-        let inode = self.open(path, OpenMode::Truncate)?;
-        self.contents(inode).write(0, bytes);
+    pub(crate) fn install(&mut self, path: &Path, bytes: &[u8], time: WallTime) -> io::Result<()> {
+        self.names.create_directories(path.parent().ok_or(EISDIR)?, true, time)?;
+        let inode = self.write(path, bytes, time)?;
         self.contents(inode).sync();
-        let (installed, _) = self.names.look_up(path)?;
-        self.names.sync(|name| name == installed);
+        let installed = self.names.current().locate(path)?.name;
+        self.names.sync(|name| *name == installed);
         Ok(())
     }
 
     pub(crate) fn used_bytes(&self) -> u64 {
-        self.names.named().map(|inode| self.files[&inode].used_bytes()).sum()
+        self.names
+            .current()
+            .entries()
+            .filter_map(Entry::file)
+            .map(|inode| self.files[&inode].used_bytes())
+            .sum()
     }
 
     /// Closes all files. Unsynced changes outlive the process, until the machine loses power.
     pub(crate) fn end_process(&mut self, is_power_cut: bool, rng: &mut Rng) {
-        self.open_files.clear();
-        self.open_directories.clear();
+        self.open.clear();
         if is_power_cut {
             self.names.cut_power(rng);
             self.free_unreachable();
@@ -134,8 +222,12 @@ impl FileSystem {
     }
 
     fn free_unreachable(&mut self) {
-        let open = self.open_files.values().map(|(inode, _)| *inode);
-        let reachable: BTreeSet<Inode> = self.names.reachable().chain(open).collect();
+        let open = self.open.values().map(|(entry, _)| *entry);
+        let reachable: BTreeSet<Inode> = self.names.reachable().chain(open).filter_map(Entry::file).collect();
         self.files.retain(|inode, _| reachable.contains(inode));
     }
+}
+
+fn kind_of(entry: Entry) -> FileKind {
+    if entry.is_directory() { FileKind::Directory } else { FileKind::Regular }
 }

@@ -19,9 +19,11 @@ macro_rules! real_probes {
 mod probes {
     use tokio as rt;
 
+    mod files;
     mod listeners;
     mod process;
     mod streams;
     mod tasks;
     mod time;
+    mod udp;
 }

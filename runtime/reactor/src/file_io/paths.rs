@@ -1,54 +1,98 @@
 //! The blocking calls that take a path.
 
 use crate::syscall::check;
-use machine::file_io::OpenMode;
-use std::fs::{self, File};
+use machine::file_io::{FileKind, FileReply, FileStatus, OpenFlags, PathChange, PathQuery};
+use std::fs::{self, DirEntry, File, FileType, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-/// Opens a regular file. A read of a FIFO or a device might never complete, and the core could then not exit.
-pub(super) fn open(path: &Path, mode: OpenMode) -> io::Result<File> {
+pub(super) fn open(path: &Path, flags: OpenFlags) -> io::Result<(File, FileType)> {
     let file = File::options()
-        .read(true)
-        .write(mode != OpenMode::Read)
-        .create(matches!(mode, OpenMode::Create | OpenMode::Truncate))
-        .truncate(mode == OpenMode::Truncate)
-        .create_new(mode == OpenMode::CreateNew)
-        // Opening a FIFO would otherwise wait for a writer.
-        .custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY)
+        .read(flags.read)
+        .write(flags.write)
+        .append(flags.append)
+        .truncate(flags.truncate)
+        .create(flags.create)
+        .create_new(flags.create_new)
+        // Without O_NONBLOCK, opening a FIFO waits for its other end.
+        .custom_flags(libc::O_NOCTTY | if flags.regular_only { libc::O_NONBLOCK } else { 0 })
         .open(path)?;
     let kind = file.metadata()?.file_type();
+    if !flags.regular_only {
+        return Ok((file, kind));
+    }
     if kind.is_dir() {
-        return Err(ErrorKind::IsADirectory.into());
+        return Err(io::Error::from_raw_os_error(libc::EISDIR));
     }
     if !kind.is_file() {
         return Err(io::Error::new(ErrorKind::InvalidInput, "not a regular file"));
     }
     // With O_NONBLOCK, io_uring may fail instead of waiting for the disk.
     // SAFETY: the descriptor is open, and no memory is passed.
-    check(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETFL, 0) })?;
-    Ok(file)
+    check(unsafe {
+        libc::fcntl(file.as_raw_fd(), libc::F_SETFL, if flags.append { libc::O_APPEND } else { 0 })
+    })?;
+    Ok((file, kind))
 }
 
-pub(super) fn open_directory(path: &Path) -> io::Result<File> {
-    File::options().read(true).custom_flags(libc::O_DIRECTORY).open(path)
-}
-
-/// Refuses a directory, as the simulator does.
-pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    if fs::symlink_metadata(from)?.is_dir() {
-        return Err(ErrorKind::IsADirectory.into());
+pub(super) fn query(path: &Path, query: PathQuery) -> io::Result<FileReply> {
+    match query {
+        PathQuery::Contents => fs::read(path).map(FileReply::Bytes),
+        PathQuery::Status { follows_link: true } => status(&fs::metadata(path)?),
+        PathQuery::Status { follows_link: false } => status(&fs::symlink_metadata(path)?),
+        PathQuery::Listing => {
+            // Some file systems need another call for the type, which fails if the entry has been removed meanwhile.
+            let describe =
+                |entry: DirEntry| (entry.file_name(), entry.file_type().map_or(FileKind::Other, kind_of));
+            fs::read_dir(path)?
+                .map(|entry| entry.map(describe))
+                .collect::<Result<_, _>>()
+                .map(FileReply::Listing)
+        }
     }
-    fs::rename(from, to)
+}
+
+pub(super) fn change(path: &Path, change: PathChange) -> io::Result<()> {
+    match change {
+        PathChange::Write(bytes) => fs::write(path, bytes),
+        PathChange::Rename { allows_directory: false, .. } if fs::symlink_metadata(path)?.is_dir() => {
+            Err(io::Error::from_raw_os_error(libc::EISDIR))
+        }
+        PathChange::Rename { to, .. } => fs::rename(path, to),
+        PathChange::CreateDirectory => fs::create_dir(path),
+        PathChange::CreateDirectories { is_durable: false } => fs::create_dir_all(path),
+        PathChange::CreateDirectories { is_durable: true } => create_durable_directories(path),
+        PathChange::RemoveFile => fs::remove_file(path),
+        PathChange::RemoveDirectory => fs::remove_dir(path),
+        PathChange::RemoveRecursively => fs::remove_dir_all(path),
+    }
+}
+
+pub(super) fn status(metadata: &Metadata) -> io::Result<FileReply> {
+    Ok(FileReply::Status(Box::new(FileStatus {
+        kind: kind_of(metadata.file_type()),
+        length: metadata.len(),
+        mode: metadata.mode(),
+        modified: metadata.modified()?,
+    })))
+}
+
+pub(super) fn kind_of(kind: FileType) -> FileKind {
+    match kind {
+        _ if kind.is_file() => FileKind::Regular,
+        _ if kind.is_dir() => FileKind::Directory,
+        _ if kind.is_symlink() => FileKind::Link,
+        _ => FileKind::Other,
+    }
 }
 
 /// Syncs existing ancestors too, because the process that created them may have been killed before it synced them.
-pub(super) fn create_directories(path: &Path) -> io::Result<()> {
+fn create_durable_directories(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
     for ancestor in path.canonicalize()?.ancestors().skip(1) {
-        match open_directory(ancestor).and_then(|directory| directory.sync_all()) {
+        match File::open(ancestor).and_then(|directory| directory.sync_all()) {
             // An ancestor may belong to another user, or to a read-only file system.
             Err(error) if matches!(error.raw_os_error(), Some(libc::EACCES | libc::EINVAL | libc::EROFS)) => {
             }

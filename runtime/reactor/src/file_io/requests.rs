@@ -5,22 +5,18 @@ use crate::context::{CoreContext, PendingEvent};
 use crate::lifecycle::commands::{CoreCommand, FileOutcome};
 use crate::thread_pool::SYSTEM_CALLS;
 use machine::Ticket;
-use machine::file_io::{FileAccess, FileId, FileReply, FileRequest};
+use machine::file_io::{FileAccess, FileId, FileReply, FileRequest, PathChange};
+use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::FileTypeExt;
 use std::sync::Arc;
-use std::{fs, io};
 
 impl<M> CoreContext<M> {
     pub(crate) fn start_file_request(&mut self, ticket: Ticket, request: FileRequest) {
         match request {
-            FileRequest::Open(id, path, mode) => {
-                self.call_on_thread(ticket, move || Ok(FileOutcome::Opened(id, paths::open(&path, mode)?)));
-            }
-            FileRequest::OpenDirectory(id, path) => {
-                self.call_on_thread(ticket, move || {
-                    Ok(FileOutcome::Opened(id, paths::open_directory(&path)?))
-                });
-            }
+            FileRequest::Open(id, path, flags) => self.call_on_thread(ticket, move || {
+                paths::open(&path, flags).map(|(file, kind)| FileOutcome::Opened(id, file, kind))
+            }),
             FileRequest::Access(id, access) => self.access_file(ticket, id, access),
             FileRequest::Close(id) => {
                 let file = self.files.open.remove(&id);
@@ -29,18 +25,34 @@ impl<M> CoreContext<M> {
                     Ok(())
                 });
             }
-            FileRequest::Rename(from, to) => self.change_on_thread(ticket, move || paths::rename(&from, &to)),
-            FileRequest::Remove(path) => self.change_on_thread(ticket, || fs::remove_file(path)),
-            FileRequest::CreateDirectories(path) => {
-                self.change_on_thread(ticket, move || paths::create_directories(&path));
+            FileRequest::Query(path, query) => {
+                self.reply_from_thread(ticket, move || paths::query(&path, query))
+            }
+            FileRequest::Change(path, change) => {
+                let rewrite = matches!(change, PathChange::Write(_)).then(|| self.files.rewrites.clone());
+                self.change_on_thread(ticket, move || {
+                    let _rewrite = rewrite;
+                    paths::change(&path, change)
+                });
             }
         }
     }
 
     fn access_file(&mut self, ticket: Ticket, id: FileId, access: FileAccess) {
-        let file = self.files.open.get(&id).expect("a service accesses only open files").clone();
+        let (mut file, kind) = self.files.open.get(&id).expect("a service accesses only open files").clone();
         let fd = file.as_raw_fd();
+        // A request for a FIFO or a terminal might never complete. In the ring, it would keep the core from exiting.
+        let has_offsets = kind.is_file() || kind.is_block_device();
         match access {
+            FileAccess::Read { length, .. } if !has_offsets => self.reply_from_thread(ticket, move || {
+                let mut bytes = vec![0; length];
+                let length = retry_interrupted(|| file.read(&mut bytes))?;
+                bytes.truncate(length);
+                Ok(FileReply::Bytes(bytes))
+            }),
+            FileAccess::Write { bytes, .. } if !has_offsets => self.reply_from_thread(ticket, move || {
+                file.write_all(&bytes).map(|()| FileReply::Written(bytes.len()))
+            }),
             FileAccess::Read { offset, length } => {
                 let (tag, buffer) = self.files.hold(ticket, file, vec![0; length], true);
                 self.ring.read_at(fd, buffer.as_mut_ptr(), length, offset, tag);
@@ -53,9 +65,7 @@ impl<M> CoreContext<M> {
                 let (tag, _) = self.files.hold(ticket, file, Vec::new(), false);
                 self.ring.sync(fd, is_data, tag);
             }
-            FileAccess::Length => {
-                self.call_on_thread(ticket, move || Ok(FileOutcome::Length(file.metadata()?.len())))
-            }
+            FileAccess::Status => self.reply_from_thread(ticket, move || paths::status(&file.metadata()?)),
             FileAccess::SetLength(length) => self.change_on_thread(ticket, move || file.set_len(length)),
         }
     }
@@ -67,16 +77,24 @@ impl<M> CoreContext<M> {
         let reply = match usize::try_from(result) {
             Ok(length) if request.is_read => {
                 request.buffer.truncate(length);
-                Ok(FileReply::of_bytes(request.buffer))
+                Ok(FileReply::Bytes(request.buffer))
             }
-            Ok(length) => Ok(FileReply::of_length(length as u64)),
+            Ok(length) => Ok(FileReply::Written(length)),
             Err(_) => Err(io::Error::from_raw_os_error(-result)),
         };
         self.pending.push_back(PendingEvent::File(request.ticket, reply));
     }
 
     fn change_on_thread(&mut self, ticket: Ticket, call: impl FnOnce() -> io::Result<()> + Send + 'static) {
-        self.call_on_thread(ticket, || call().map(|()| FileOutcome::Done));
+        self.reply_from_thread(ticket, || call().map(|()| FileReply::Done));
+    }
+
+    fn reply_from_thread(
+        &mut self,
+        ticket: Ticket,
+        call: impl FnOnce() -> io::Result<FileReply> + Send + 'static,
+    ) {
+        self.call_on_thread(ticket, || call().map(FileOutcome::Reply));
     }
 
     fn call_on_thread(
@@ -95,13 +113,21 @@ impl<M> CoreContext<M> {
 
     pub(crate) fn file_call_returned(&mut self, ticket: Ticket, outcome: io::Result<FileOutcome>) {
         let reply = outcome.map(|outcome| match outcome {
-            FileOutcome::Opened(id, file) => {
-                self.files.open.insert(id, Arc::new(file));
-                FileReply::default()
+            FileOutcome::Opened(id, file, kind) => {
+                self.files.open.insert(id, (Arc::new(file), kind));
+                FileReply::Opened(paths::kind_of(kind))
             }
-            FileOutcome::Length(length) => FileReply::of_length(length),
-            FileOutcome::Done => FileReply::default(),
+            FileOutcome::Reply(reply) => reply,
         });
         self.pending.push_back(PendingEvent::File(ticket, reply));
+    }
+}
+
+fn retry_interrupted(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
     }
 }

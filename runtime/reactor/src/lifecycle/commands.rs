@@ -2,7 +2,7 @@
 
 use super::fatal::ExitError;
 use flume::Sender;
-use machine::file_io::FileId;
+use machine::file_io::{FileId, FileReply};
 use machine::{Address, BlobEvent, ConnId, CoreId, Instant, Metrics, Parcel, Ticket, TimerId};
 use std::io;
 use std::net::SocketAddr;
@@ -50,9 +50,8 @@ pub(crate) enum CoreCommand {
 }
 
 pub(crate) enum FileOutcome {
-    Opened(FileId, std::fs::File),
-    Length(u64),
-    Done,
+    Opened(FileId, std::fs::File, std::fs::FileType),
+    Reply(FileReply),
 }
 
 /// The recipient of a lookup's result.

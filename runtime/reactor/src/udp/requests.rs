@@ -16,6 +16,11 @@ impl<M> CoreContext<M> {
         }
         match request {
             UdpRequest::Bind { at, is_shared } => self.bind_udp(id, at, is_shared),
+            UdpRequest::Connect(to) => {
+                let connected = self.udp.get(id).connect(to);
+                self.pending.push_back(PendingEvent::Udp(id, UdpEvent::Connected(connected.map(Box::new))));
+            }
+            UdpRequest::SetOptions(options) => self.udp.get(id).set_options(options),
             UdpRequest::Receive => {
                 let socket = self.udp.get(id);
                 assert!(!socket.is_receiving, "a socket has one receive at a time");
@@ -33,8 +38,10 @@ impl<M> CoreContext<M> {
             self.udp.postponed.insert(id, UdpRequest::Bind { at, is_shared });
             return;
         }
-        let bound =
-            Socket::bind(at, is_shared).map(|socket| self.udp.sockets.entry(id).or_insert(socket).address);
+        let bound = Socket::bind(at, is_shared).map(|socket| {
+            let socket = self.udp.sockets.entry(id).or_insert(socket);
+            (socket.address, socket.initial_options())
+        });
         self.pending.push_back(PendingEvent::Udp(id, UdpEvent::Bound(bound)));
     }
 

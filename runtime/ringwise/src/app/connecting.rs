@@ -2,10 +2,11 @@
 
 use super::handle::Core;
 use super::net::{TcpListener, TcpStream, listening_address, remote_address};
-use super::udp::UdpSocket;
+use super::udp::{UdpSocket, udp_address};
 use machine::udp::UdpId;
 use machine::{Address, Dial, Ticket, Tls};
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -80,13 +81,17 @@ impl<S: 'static> Core<S> {
     /// # Errors
     /// Fails if the address is malformed or cannot be bound.
     pub async fn bind_udp(&self, address: impl ToString) -> io::Result<UdpSocket> {
-        UdpSocket::bind(UdpId(self.next_serial()), &address.to_string(), false, self.udp_queue()).await
+        self.bind_udp_at(udp_address(&address.to_string())?, false).await
     }
 
     /// Like [`bind_udp`](Self::bind_udp), but every core may bind the same address (`SO_REUSEPORT`). So may other processes of the same
     /// user, as a hot upgrade requires. All datagrams from one source go to one socket, until a socket is added or closed.
     pub async fn bind_udp_shared(&self, address: impl ToString) -> io::Result<UdpSocket> {
-        UdpSocket::bind(UdpId(self.next_serial()), &address.to_string(), true, self.udp_queue()).await
+        self.bind_udp_at(udp_address(&address.to_string())?, true).await
+    }
+
+    pub(crate) async fn bind_udp_at(&self, at: SocketAddr, is_shared: bool) -> io::Result<UdpSocket> {
+        UdpSocket::bind(UdpId(self.next_serial()), at, is_shared, self.udp_queue()).await
     }
 
     fn plain_dial(&self, to: Address) -> Dial {

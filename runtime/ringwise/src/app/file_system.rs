@@ -1,8 +1,8 @@
 //! The methods with which a task opens, renames and removes files. Their errors are those of `std::fs`.
 
 use super::fs::File;
-use super::handle::Core;
-use machine::file_io::{FileId, FileRequest, OpenMode};
+use super::handle::{Core, Operation};
+use machine::file_io::{FileId, FileReply, FileRequest, OpenFlags, OpenMode, PathChange};
 use std::io;
 use std::path::Path;
 
@@ -25,8 +25,7 @@ impl<S: 'static> Core<S> {
     /// # Errors
     /// Fails where `std::fs` would, and for anything but a regular file.
     pub async fn open_file_with(&self, path: impl AsRef<Path>, mode: OpenMode) -> io::Result<File> {
-        let id = FileId(self.next_serial());
-        File::open(id, FileRequest::Open(id, path.as_ref().into(), mode), self.file_queue()).await
+        self.open_with_flags(path.as_ref(), OpenFlags::of_mode(mode)).await
     }
 
     /// Reads a whole file into memory.
@@ -44,25 +43,52 @@ impl<S: 'static> Core<S> {
 
     /// Renames a file, and atomically replaces any file at `to`. It refuses to rename a directory.
     pub async fn rename_file(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
-        self.file_queue().change_names(FileRequest::Rename(from.as_ref().into(), to.as_ref().into())).await
+        self.change_path(
+            from.as_ref(),
+            PathChange::Rename { to: to.as_ref().into(), allows_directory: false },
+        )
+        .await
     }
 
     /// Removes the name of a file. An open [`File`] keeps working.
     pub async fn remove_file(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        self.file_queue().change_names(FileRequest::Remove(path.as_ref().into())).await
+        self.change_path(path.as_ref(), PathChange::RemoveFile).await
     }
 
     /// Creates a directory and its missing ancestors, and makes them durable.
     pub async fn create_dir_all(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        self.file_queue().change_names(FileRequest::CreateDirectories(directory(path.as_ref()).into())).await
+        self.change_path(directory(path.as_ref()), PathChange::CreateDirectories { is_durable: true }).await
     }
 
     /// Makes the names in a directory durable, after files were created, renamed or removed. After a rename between two directories,
     /// sync the destination and then the source.
     pub async fn sync_dir(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        let id = FileId(self.next_serial());
-        let request = FileRequest::OpenDirectory(id, directory(path.as_ref()).into());
-        File::open(id, request, self.file_queue()).await?.sync_all().await
+        // With a trailing slash, only a directory can be opened.
+        let path = directory(path.as_ref()).join("");
+        self.open_with_flags(&path, OpenFlags { read: true, ..OpenFlags::default() }).await?.sync_all().await
+    }
+
+    pub(crate) async fn open_with_flags(&self, path: &Path, flags: OpenFlags) -> io::Result<File> {
+        File::open(FileId(self.next_serial()), path, flags, self.file_queue()).await
+    }
+
+    /// Runs a write that outlives its caller. The shutdown and the calls that take a path wait for it.
+    pub(crate) fn write_in_background(&self, file: &File, write: impl Future<Output = ()> + 'static) {
+        let guard = file.begin_background_write();
+        self.queue(Operation::WriteFile(Box::pin(async {
+            write.await;
+            drop(guard);
+            Ok(())
+        })));
+    }
+
+    /// Executes a request that needs no open file.
+    pub(crate) async fn request_path(&self, request: FileRequest) -> io::Result<FileReply> {
+        self.file_queue().execute_on_path(request).await
+    }
+
+    async fn change_path(&self, path: &Path, change: PathChange) -> io::Result<()> {
+        self.request_path(FileRequest::Change(path.into(), change)).await.map(drop)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Files for tasks. A task queues its requests, and the service starts them at the end of the event.
 
+mod background_writes;
 mod file;
 mod requests;
 

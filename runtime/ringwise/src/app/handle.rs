@@ -61,6 +61,7 @@ pub(super) enum Operation {
     SpawnLocal(BoxFuture<()>),
     /// Drops the local tasks as soon as no other task can need them.
     EndLocalTasks,
+    WriteFile(BoxFuture<Result<(), HttpError>>),
     Move(TcpStream, CoreId, Continuation),
     /// Shuts down all cores.
     ShutDown,

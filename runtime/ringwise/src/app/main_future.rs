@@ -34,7 +34,11 @@ impl<S: 'static> App<S> {
                         core.process().main_succeeded();
                         core.request_shutdown();
                     }
-                    Err(error) => core.fail(error.to_string()),
+                    Err(error) => {
+                        // A failure skips the shutdown, which would wait for these writes.
+                        core.file_queue().wait_for_background_writes().await;
+                        core.fail(error.to_string());
+                    }
                 }
             });
             Ok(())

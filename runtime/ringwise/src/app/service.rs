@@ -238,6 +238,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
                     Ok(())
                 }),
             ),
+            Operation::WriteFile(task) => self.spawn(Origin::FileWrite, without_response(task)),
             Operation::EndLocalTasks => self.must_end_local_tasks = true,
             Operation::Move(stream, to, serve) if to == cx.core() => {
                 self.continue_stream(stream, serve);
@@ -262,7 +263,12 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             Origin::Background(index) if result.is_err() => {
                 self.start_background(index, BACKGROUND_RESTART_DELAY)
             }
-            Origin::Hook | Origin::Stream | Origin::Spawned | Origin::Local | Origin::Background(_) => {}
+            Origin::Hook
+            | Origin::Stream
+            | Origin::Spawned
+            | Origin::Local
+            | Origin::FileWrite
+            | Origin::Background(_) => {}
         }
     }
 
@@ -279,6 +285,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             && self.client.is_empty()
             && self.work.pending() == 0
             && self.calls.is_idle()
+            && self.core.file_queue().allows_shutdown()
     }
 
     fn complete_shutdown(&mut self, cx: &mut impl Context) {

@@ -21,6 +21,10 @@ impl Signal {
         self.wake_waiters();
     }
 
+    pub(super) fn is_raised(&self) -> bool {
+        self.is_raised.get()
+    }
+
     /// Unlike [`raise`](Self::raise), this does not affect later waits.
     pub(super) fn wake_waiters(&self) {
         let mut waiters = self.waiters.borrow_mut();

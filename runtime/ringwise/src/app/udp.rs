@@ -4,4 +4,5 @@ mod socket;
 mod sockets;
 
 pub use socket::UdpSocket;
+pub(super) use socket::udp_address;
 pub(super) use sockets::{UdpQueue, UdpSockets};

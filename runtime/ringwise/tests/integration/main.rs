@@ -6,6 +6,8 @@ mod durable_map;
 #[cfg(feature = "http")]
 mod entry;
 #[cfg(feature = "http")]
+mod fs;
+#[cfg(feature = "http")]
 mod http_client;
 mod mistakes;
 #[cfg(feature = "http")]

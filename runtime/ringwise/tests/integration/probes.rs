@@ -35,11 +35,13 @@ macro_rules! real_probes {
     )*};
 }
 
+mod files;
 mod listeners;
 mod process;
 mod streams;
 mod tasks;
 mod time;
+mod udp;
 
 #[test]
 fn all_hold_on_epoll() {

@@ -30,6 +30,7 @@ async fn check_all(core: &Core, has_ipv6: bool) -> Result<()> {
     udp::check_all(core, "127.0.0.1:0").await?;
     if has_ipv6 {
         udp::check_all(core, "[::1]:0").await?;
+        udp::ipv6_wildcard_excludes_ipv4(core).await?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The contents of one file. A power cut keeps any subset of the changes since the last sync, and tears a write between its sectors.
 
-use machine::Rng;
+use machine::{Rng, WallTime};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
@@ -9,17 +9,18 @@ const SECTOR: u64 = SECTOR_BYTES as u64;
 /// Older changes become durable without a sync, as the kernel's writeback makes them. This bounds the memory for a file that is never synced.
 const UNSYNCED_MAX: usize = 1 << 16;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Contents {
     current: Image,
     durable: Image,
-    unsynced: VecDeque<Change>,
+    unsynced: VecDeque<(Change, WallTime)>,
 }
 
 /// A sparse file. Missing sectors, and all bytes beyond `length`, are zero.
 #[derive(Clone, Debug, Default)]
 struct Image {
     length: u64,
+    modified: WallTime,
     sectors: BTreeMap<u64, Vec<u8>>,
 }
 
@@ -33,6 +34,15 @@ enum Change {
 }
 
 impl Contents {
+    pub(super) fn new(time: WallTime) -> Self {
+        let empty = Image { modified: time, ..Image::default() };
+        Self { current: empty.clone(), durable: empty, unsynced: VecDeque::new() }
+    }
+
+    pub(super) fn modified(&self) -> WallTime {
+        self.current.modified
+    }
+
     pub(super) fn length(&self) -> u64 {
         self.current.length
     }
@@ -51,28 +61,28 @@ impl Contents {
         bytes
     }
 
-    pub(super) fn write(&mut self, offset: u64, mut bytes: &[u8]) {
-        self.change(Change::Extend(offset + bytes.len() as u64));
+    pub(super) fn write(&mut self, offset: u64, mut bytes: &[u8], time: WallTime) {
+        self.change(Change::Extend(offset + bytes.len() as u64), time);
         for (number, part) in sector_parts(offset, bytes.len()) {
             let (first, rest) = bytes.split_at(part.len());
             let mut sector = self.read(number * SECTOR, SECTOR_BYTES);
             sector[part].copy_from_slice(first);
-            self.change(Change::Sector(number, sector));
+            self.change(Change::Sector(number, sector), time);
             bytes = rest;
         }
     }
 
-    pub(super) fn set_length(&mut self, length: u64) {
-        self.change(Change::SetLength(length));
+    pub(super) fn set_length(&mut self, length: u64, time: WallTime) {
+        self.change(Change::SetLength(length), time);
     }
 
     pub(super) fn sync(&mut self) {
-        self.unsynced.drain(..).for_each(|change| self.durable.apply(&change));
+        self.unsynced.drain(..).for_each(|(change, time)| self.durable.apply(&change, time));
     }
 
     /// Linux marks a page as clean after a failed writeback. Reads still return its data, but no later sync stores it.
     pub(super) fn fail_sync(&mut self, rng: &mut Rng) {
-        self.unsynced.retain(|change| !matches!(change, Change::Sector(..)) || rng.below(2) == 0);
+        self.unsynced.retain(|(change, _)| !matches!(change, Change::Sector(..)) || rng.below(2) == 0);
     }
 
     pub(super) fn cut_power(&mut self, rng: &mut Rng) {
@@ -83,16 +93,17 @@ impl Contents {
         self.current = self.durable.clone();
     }
 
-    fn change(&mut self, change: Change) {
-        self.current.apply(&change);
-        self.unsynced.push_back(change);
+    fn change(&mut self, change: Change, time: WallTime) {
+        self.current.apply(&change, time);
+        self.unsynced.push_back((change, time));
         let excess = self.unsynced.len().saturating_sub(UNSYNCED_MAX);
-        self.unsynced.drain(..excess).for_each(|change| self.durable.apply(&change));
+        self.unsynced.drain(..excess).for_each(|(change, time)| self.durable.apply(&change, time));
     }
 }
 
 impl Image {
-    fn apply(&mut self, change: &Change) {
+    fn apply(&mut self, change: &Change, time: WallTime) {
+        self.modified = time;
         match *change {
             Change::Sector(number, ref bytes) => {
                 let sector = self.sectors.entry(number).or_insert_with(|| vec![0; SECTOR_BYTES]);

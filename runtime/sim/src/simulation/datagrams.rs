@@ -4,11 +4,12 @@
 use super::Simulation;
 use super::events::{Event, NodeEvent};
 use crate::context::CoreReport;
-use crate::udp::SocketKey;
+use crate::udp::{SocketKey, is_broadcast};
 use core::time::Duration;
-use machine::udp::{Datagram, UdpEvent, UdpRequest};
+use machine::errno::{EADDRNOTAVAIL, EINVAL};
+use machine::udp::{Datagram, UdpAddresses, UdpEvent, UdpOptions, UdpRequest};
 use machine::{NodeId, Service};
-use std::io::ErrorKind;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// The duration of a request. Without it, a task that sends in a loop would keep virtual time from advancing.
@@ -32,56 +33,92 @@ impl<S: Service> Simulation<S> {
         match request {
             UdpRequest::Bind { at, is_shared } => {
                 let bound = if is_local(at.ip()) || Self::has_ip(node, at.ip()) {
-                    sockets.bind(key, at, is_shared)
+                    sockets.bind(key, at, is_shared).map(|address| (address, UdpOptions::DEFAULT))
+                } else if at.ip() != at.ip().to_canonical() {
+                    Err(EINVAL.into())
                 } else {
-                    Err(ErrorKind::AddrNotAvailable.into())
+                    Err(EADDRNOTAVAIL.into())
                 };
                 self.complete_udp(node, key, UdpEvent::Bound(bound));
             }
+            UdpRequest::Connect(to) => {
+                let connected = self.connect_udp(node, key, to);
+                self.complete_udp(node, key, UdpEvent::Connected(connected.map(Box::new)));
+            }
+            UdpRequest::SetOptions(options) => sockets.get(key).may_broadcast = options.broadcast,
             UdpRequest::Receive => {
                 sockets.get(key).is_receiving = true;
                 self.receive_datagrams(node, key);
             }
             UdpRequest::Send(datagram) => {
-                let source = sockets.get(key).address;
-                let sent = self.send_datagram(node, source, datagram);
+                let sent = self.send_datagram(node, key, datagram);
                 self.complete_udp(node, key, UdpEvent::Sent(sent));
             }
             UdpRequest::Close => sockets.close(key),
         }
     }
 
-    fn send_datagram(
-        &mut self,
+    fn connect_udp(&mut self, node: NodeId, key: SocketKey, to: SocketAddr) -> io::Result<UdpAddresses> {
+        let socket = self.node_mut(node).udp.get(key);
+        socket.check_destination(to.ip())?;
+        let (local, peer) = Self::route_datagram(node, socket.address, to)?;
+        socket.address = local;
+        socket.peer = (peer.port() != 0).then_some(peer);
+        Ok(UdpAddresses { local, peer: socket.peer })
+    }
+
+    /// Returns the source and the destination of a datagram, with specific addresses in place of unspecified ones.
+    fn route_datagram(
         node: NodeId,
-        mut source: SocketAddr,
-        datagram: Datagram,
-    ) -> std::io::Result<()> {
-        let Datagram { peer: to, bytes } = datagram;
-        self.trace.bytes(&bytes);
-        let mut nodes = (0..self.setup.nodes).map(NodeId);
-        let receiver =
-            if is_local(to.ip()) { Some(node) } else { nodes.find(|other| Self::has_ip(*other, to.ip())) };
-        if source.ip().is_loopback() && receiver != Some(node) {
-            return Err(ErrorKind::InvalidInput.into());
+        mut from: SocketAddr,
+        mut to: SocketAddr,
+    ) -> io::Result<(SocketAddr, SocketAddr)> {
+        if from.ip().is_unspecified() {
+            from.set_ip(Self::source_ip(node, to.ip()));
         }
-        if source.ip().is_unspecified() {
-            source.set_ip(Self::source_ip(node, to.ip()));
+        if to.ip().is_unspecified() {
+            to.set_ip(from.ip());
         }
+        let stays_on_node = is_local(to.ip()) || is_broadcast(to.ip()) || Self::has_ip(node, to.ip());
+        if from.ip().is_loopback() && !stays_on_node { Err(EINVAL.into()) } else { Ok((from, to)) }
+    }
+
+    fn send_datagram(&mut self, node: NodeId, key: SocketKey, datagram: Datagram) -> io::Result<()> {
+        self.trace.bytes(&datagram.bytes);
+        let socket = self.node_mut(node).udp.get(key);
+        socket.check_send(&datagram)?;
+        let (from, to) = Self::route_datagram(node, socket.address, datagram.peer)?;
+        let is_receiver = |other: &NodeId| {
+            if is_local(from.ip()) || is_local(to.ip()) {
+                *other == node
+            } else {
+                is_broadcast(to.ip()) || Self::has_ip(*other, to.ip())
+            }
+        };
+        for receiver in (0..self.setup.nodes).map(NodeId).filter(is_receiver) {
+            self.transmit_datagram(
+                node,
+                receiver,
+                to,
+                Datagram { peer: from, bytes: datagram.bytes.clone() },
+            );
+        }
+        Ok(())
+    }
+
+    fn transmit_datagram(&mut self, node: NodeId, receiver: NodeId, to: SocketAddr, datagram: Datagram) {
         let (lost, duplicated) = self.datagram_faults;
-        let Some(receiver) = receiver else { return Ok(()) };
         if self.inject_fault(lost, "fault: lost datagram") {
-            return Ok(());
+            return;
         }
         let copies = 1 + usize::from(self.inject_fault(duplicated, "fault: duplicated datagram"));
-        for datagram in std::iter::repeat_n(Datagram { peer: source, bytes }, copies) {
+        for datagram in std::iter::repeat_n(datagram, copies) {
             let mut delay = self.packet_delay();
             if self.inject_fault(self.setup.faults.stall, "fault: stall") {
                 delay += self.random_duration(self.setup.faults.stall_max);
             }
             self.schedule_event(self.time + delay, Event::Datagram(node, receiver, to, Box::new(datagram)));
         }
-        Ok(())
     }
 
     pub(super) fn datagram_arrives(
@@ -91,11 +128,21 @@ impl<S: Service> Simulation<S> {
         to: SocketAddr,
         datagram: Datagram,
     ) {
-        let is_cut = self.links.directions.get(&(sender, node)).is_some_and(|direction| direction.cut);
-        if !is_cut && let Some(key) = self.node_mut(node).udp.deliver(to, datagram) {
-            self.receive_datagrams(node, key);
-        } else {
-            self.counts.count("dropped datagram");
+        let [is_cut, is_return_cut] = [(sender, node), (node, sender)]
+            .map(|ends| self.links.directions.get(&ends).is_some_and(|direction| direction.cut));
+        let from = datagram.peer;
+        let sockets = &mut self.node_mut(node).udp;
+        let receiver = sockets.receiver(from, to);
+        if !is_cut
+            && let Some(key) = receiver
+            && sockets.get(key).deliver(datagram)
+        {
+            return self.receive_datagrams(node, key);
+        }
+        self.counts.count("dropped datagram");
+        let is_refused = receiver.is_none() && !is_cut && !is_return_cut && !is_broadcast(to.ip());
+        if is_refused && let Some(key) = self.node_mut(sender).udp.refuse(from, to) {
+            self.receive_datagrams(sender, key);
         }
     }
 

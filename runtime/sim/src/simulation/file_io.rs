@@ -4,9 +4,10 @@ use super::Simulation;
 use super::events::NodeEvent;
 use crate::context::CoreReport;
 use core::time::Duration;
-use machine::file_io::{FileAccess, FileRequest};
+use machine::errno::{EIO, ENOSPC};
+use machine::file_io::{FileAccess, FileRequest, PathChange};
 use machine::{CoreId, NodeId, Service, Ticket};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 
 /// The range of a request's duration, in nanoseconds.
@@ -18,7 +19,7 @@ impl<S: Service> Simulation<S> {
     /// Returns the contents of a file that the node's tasks can open, or `None` if there is no such file.
     #[must_use]
     pub fn read_file(&self, node: NodeId, path: impl AsRef<Path>) -> Option<Vec<u8>> {
-        self.node(node).files.read(path.as_ref())
+        self.node(node).files.read(path.as_ref()).ok()
     }
 
     /// Stores a file and its directories durably, for the node's tasks to open.
@@ -26,7 +27,11 @@ impl<S: Service> Simulation<S> {
     /// # Panics
     /// If the path names a directory, or leads through a file.
     pub fn write_file(&mut self, node: NodeId, path: impl AsRef<Path>, bytes: impl AsRef<[u8]>) {
-        self.node_mut(node).files.install(path.as_ref(), bytes.as_ref()).expect("cannot write the file");
+        let time = self.now_on(node).wall;
+        self.node_mut(node)
+            .files
+            .install(path.as_ref(), bytes.as_ref(), time)
+            .expect("cannot write the file");
     }
 
     pub(super) fn start_file_request(
@@ -55,12 +60,16 @@ impl<S: Service> Simulation<S> {
                 NodeEvent::File(core, ticket, Box::new(request)),
             );
         }
-        if let FileRequest::Access(_, FileAccess::Write { bytes, .. }) = &request {
+        if let Some(bytes) = written_bytes(&request) {
             self.trace.bytes(bytes);
         }
-        let reply = self
-            .check_disk(node, core, &request)
-            .and_then(|()| self.node_mut(node).files.execute(core, request));
+        let time = self.now_on(node).wall;
+        let health = self.check_disk(node, core, &request);
+        let files = &mut self.nodes[usize::from(node.0)].files;
+        let reply = match health {
+            Ok(()) => files.execute(core, request, time, &mut self.rngs.disk),
+            Err(error) => files.fail(core, &request, time, &mut self.rngs.disk).and(Err(error)),
+        };
         self.core_mut(node, core).context.reports.push_back(CoreReport::File(ticket, reply));
         self.wake_soon(node, core);
     }
@@ -68,21 +77,26 @@ impl<S: Service> Simulation<S> {
     /// A failed disk refuses writes and syncs, and a full disk refuses writes. An injected failure affects only this request,
     /// because a failed log would end an app before its task sees the error.
     fn check_disk(&mut self, node: NodeId, core: CoreId, request: &FileRequest) -> io::Result<()> {
-        let FileRequest::Access(id, access @ (FileAccess::Write { .. } | FileAccess::Sync { .. })) = request
-        else {
+        let is_write = written_bytes(request).is_some_and(|bytes| !bytes.is_empty());
+        if !is_write && !matches!(request, FileRequest::Access(_, FileAccess::Sync { .. })) {
             return Ok(());
-        };
+        }
         if self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed")
             || self.core_mut(node, core).context.log.failed
         {
-            if matches!(access, FileAccess::Sync { .. }) {
-                self.nodes[usize::from(node.0)].files.fail_sync(core, *id, &mut self.rngs.disk);
-            }
-            Err(io::Error::other("the disk has failed"))
-        } else if matches!(access, FileAccess::Write { .. }) && self.is_full(node) {
-            Err(ErrorKind::StorageFull.into())
+            Err(EIO.into())
+        } else if is_write && self.is_full(node) {
+            Err(ENOSPC.into())
         } else {
             Ok(())
         }
+    }
+}
+
+fn written_bytes(request: &FileRequest) -> Option<&[u8]> {
+    match request {
+        FileRequest::Access(_, FileAccess::Write { bytes, .. })
+        | FileRequest::Change(_, PathChange::Write(bytes)) => Some(bytes),
+        _ => None,
     }
 }

@@ -1,13 +1,13 @@
 //! An open file.
 
+use super::background_writes::BackgroundWrite;
 use super::requests::{FileQueue, Target};
-use machine::file_io::{FileAccess, FileId, FileReply, FileRequest};
+use machine::errno::EINVAL;
+use machine::file_io::{FileAccess, FileId, FileKind, FileReply, FileRequest, FileStatus, OpenFlags};
 use std::fmt;
 use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::rc::Rc;
-
-/// A longer read or write takes several requests, so that its copies do not stall the core.
-const REQUEST_BYTES_MAX: usize = 256 * 1024;
 
 /// An open [file](crate::guide::files_and_udp). It has no cursor and no buffer, so the tasks of a core can share it in an `Rc`.
 ///
@@ -16,19 +16,25 @@ const REQUEST_BYTES_MAX: usize = 256 * 1024;
 /// Dropping the file closes it without a sync.
 pub struct File {
     id: FileId,
+    is_regular: bool,
     target: Rc<Target>,
     queue: FileQueue,
 }
 
 impl File {
+    /// A longer read or write takes several requests, so that its copies do not stall the core.
+    pub(crate) const REQUEST_BYTES_MAX: usize = 256 * 1024;
+
     pub(in crate::app) async fn open(
         id: FileId,
-        request: FileRequest,
+        path: &Path,
+        flags: OpenFlags,
         queue: &FileQueue,
     ) -> io::Result<Self> {
         let target = queue.new_target(id);
-        queue.execute(request, target.clone()).await?;
-        Ok(Self { id, target, queue: queue.clone() })
+        let reply = queue.execute(FileRequest::Open(id, path.into(), flags), target.clone()).await?;
+        let is_regular = matches!(reply, FileReply::Opened(FileKind::Regular));
+        Ok(Self { id, is_regular, target, queue: queue.clone() })
     }
 
     /// Reads from an offset, and returns the number of bytes. It fills the buffer unless the file ends first.
@@ -61,13 +67,13 @@ impl File {
     pub async fn write_all_at(&self, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
         check_range(offset, bytes.len())?;
         while !bytes.is_empty() {
-            let part = bytes[..bytes.len().min(REQUEST_BYTES_MAX)].to_vec();
-            let written = self.access(FileAccess::Write { offset, bytes: part }).await?.length;
+            let part = bytes[..bytes.len().min(Self::REQUEST_BYTES_MAX)].to_vec();
+            let written = self.access(FileAccess::Write { offset, bytes: part }).await?.into_written();
             if written == 0 {
                 return Err(ErrorKind::WriteZero.into());
             }
-            bytes = &bytes[written as usize..];
-            offset += written;
+            bytes = &bytes[written..];
+            offset += written as u64;
         }
         Ok(())
     }
@@ -89,7 +95,7 @@ impl File {
 
     /// Returns the length in bytes.
     pub async fn length(&self) -> io::Result<u64> {
-        Ok(self.access(FileAccess::Length).await?.length)
+        Ok(self.status().await?.length)
     }
 
     /// Truncates the file, or extends it with zeros.
@@ -99,8 +105,23 @@ impl File {
     }
 
     /// Makes one request. The result is empty at the end of the file.
-    pub(in crate::app) async fn read_part(&self, offset: u64, length_max: usize) -> io::Result<Vec<u8>> {
-        Ok(self.access(FileAccess::Read { offset, length: length_max.min(REQUEST_BYTES_MAX) }).await?.bytes)
+    pub(crate) async fn read_part(&self, offset: u64, length_max: usize) -> io::Result<Vec<u8>> {
+        Ok(self
+            .access(FileAccess::Read { offset, length: length_max.min(Self::REQUEST_BYTES_MAX) })
+            .await?
+            .into_bytes())
+    }
+
+    pub(crate) async fn status(&self) -> io::Result<FileStatus> {
+        self.access(FileAccess::Status).await.map(FileReply::into_status)
+    }
+
+    pub(in crate::app) fn begin_background_write(&self) -> BackgroundWrite {
+        self.queue.background_writes().begin(self.id, self.is_regular)
+    }
+
+    pub(crate) async fn wait_for_background_write(&self) {
+        self.queue.background_writes().wait_for_file(self.id).await;
     }
 
     async fn sync(&self, is_data: bool) -> io::Result<()> {
@@ -123,6 +144,6 @@ impl fmt::Debug for File {
 fn check_range(offset: u64, length: usize) -> io::Result<()> {
     match i64::try_from(offset.saturating_add(length as u64)) {
         Ok(_) => Ok(()),
-        Err(_) => Err(io::Error::new(ErrorKind::InvalidInput, "a file must be shorter than 2^63 bytes")),
+        Err(_) => Err(EINVAL.into()),
     }
 }

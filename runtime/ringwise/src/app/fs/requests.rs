@@ -1,13 +1,15 @@
 //! The requests for files of one core, from the task that queues them to their replies.
 
+use super::background_writes::BackgroundWrites;
 use crate::app::oneshot::{self, Sender};
 use crate::app::signal::Signal;
 use crate::app::wait_list::WaitList;
-use machine::file_io::{FileAccess, FileId, FileReply, FileRequest, OpenMode};
+use machine::errno::{EIO, Errno};
+use machine::file_io::{FileAccess, FileId, FileReply, FileRequest};
 use machine::{Context, Ticket};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::rc::Rc;
 
 /// Further requests of a core wait in their futures. This bounds the buffers and threads that a slow disk can occupy.
@@ -22,6 +24,7 @@ pub(in crate::app) struct FileQueue(Rc<Requests>);
 struct Requests {
     waiting: WaitList<Waiting>,
     in_flight: RefCell<BTreeMap<Ticket, InFlight>>,
+    background_writes: Rc<BackgroundWrites>,
 }
 
 struct Waiting {
@@ -49,7 +52,7 @@ enum Effect {
 pub(super) struct Target {
     /// `None` for a request that needs no open file.
     file: Option<(FileId, FileQueue)>,
-    sync_failure: Cell<Option<ErrorKind>>,
+    sync_failure: Cell<Option<Errno>>,
 }
 
 /// The service's part of the requests.
@@ -60,8 +63,21 @@ pub(in crate::app) struct StartedRequests {
 }
 
 impl FileQueue {
-    pub(in crate::app) async fn change_names(&self, request: FileRequest) -> io::Result<()> {
-        self.execute(request, Rc::default()).await.map(drop)
+    pub(in crate::app) async fn execute_on_path(&self, request: FileRequest) -> io::Result<FileReply> {
+        self.execute(request, Rc::default()).await
+    }
+
+    /// Must be called only when nothing else delays the shutdown; see [`BackgroundWrites::allow_shutdown`].
+    pub(in crate::app) fn allows_shutdown(&self) -> bool {
+        self.0.background_writes.allow_shutdown()
+    }
+
+    pub(in crate::app) async fn wait_for_background_writes(&self) {
+        self.0.background_writes.wait_for_regular_files().await;
+    }
+
+    pub(super) fn background_writes(&self) -> &Rc<BackgroundWrites> {
+        &self.0.background_writes
     }
 
     pub(super) fn new_target(&self, id: FileId) -> Rc<Target> {
@@ -77,6 +93,9 @@ impl FileQueue {
                 && (has_path || other.file == target.id())
         })
         .await;
+        if has_path {
+            self.wait_for_background_writes().await;
+        }
         let (reply, replied) = oneshot::channel();
         let _place = self.0.waiting.push_guarded(Waiting { request, reply, target });
         replied.await
@@ -86,10 +105,7 @@ impl FileQueue {
     /// concurrent one.
     pub(super) async fn confirm_sync(&self, target: &Target) -> io::Result<()> {
         self.wait_for(|other| other.effect == Effect::Sync && other.file == target.id()).await;
-        target
-            .sync_failure
-            .get()
-            .map_or(Ok(()), |kind| Err(io::Error::new(kind, "another sync of this file has failed")))
+        target.sync_failure.get().map_or(Ok(()), |errno| Err(errno.into()))
     }
 
     /// Waits for the matching requests that are in flight now. Later requests cannot prolong the wait.
@@ -112,15 +128,13 @@ impl Effect {
     fn of(request: &FileRequest) -> Self {
         match request {
             FileRequest::Access(_, FileAccess::Sync { .. }) => Self::Sync,
-            FileRequest::Access(_, FileAccess::Read { .. } | FileAccess::Length)
-            | FileRequest::Open(_, _, OpenMode::Read | OpenMode::Write)
-            | FileRequest::OpenDirectory(..)
-            | FileRequest::Close(_) => Self::None,
-            FileRequest::Access(..)
+            FileRequest::Open(_, _, flags) if flags.changes_file() => Self::Change,
+            FileRequest::Access(_, FileAccess::Write { .. } | FileAccess::SetLength(_))
+            | FileRequest::Change(..) => Self::Change,
+            FileRequest::Access(_, FileAccess::Read { .. } | FileAccess::Status)
             | FileRequest::Open(..)
-            | FileRequest::Rename(..)
-            | FileRequest::Remove(_)
-            | FileRequest::CreateDirectories(_) => Self::Change,
+            | FileRequest::Query(..)
+            | FileRequest::Close(_) => Self::None,
         }
     }
 }
@@ -166,7 +180,7 @@ impl StartedRequests {
         let target = self.targets.remove(&ticket).expect("a request has one reply");
         let request = queue.0.in_flight.borrow_mut().remove(&ticket).expect("the request has started");
         if let (Effect::Sync, Err(error)) = (request.effect, &reply) {
-            target.sync_failure.set(Some(error.kind()));
+            target.sync_failure.set(Some(error.raw_os_error().map_or(EIO, Errno)));
         }
         request.reply.send(reply);
         request.replied.raise();

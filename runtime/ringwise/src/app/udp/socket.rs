@@ -2,21 +2,19 @@
 
 use super::sockets::{Request, Shared, UdpQueue};
 use crate::app::oneshot;
-use machine::udp::{Datagram, UdpId};
+use machine::udp::{Datagram, UdpAddresses, UdpId, UdpOptions, UdpRequest, payload_bytes_max};
+use std::cell::Cell;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::rc::Rc;
-
-/// The largest payloads that the 16-bit lengths in the headers allow.
-const IPV4_BYTES_MAX: usize = 65_507;
-const IPV6_BYTES_MAX: usize = 65_527;
 
 /// A [UDP socket](crate::guide::files_and_udp#udp), from [`Core::bind_udp`](crate::app::Core::bind_udp). The tasks of a core can share it
 /// in an `Rc`. Dropping it closes it.
 pub struct UdpSocket {
     id: UdpId,
     address: SocketAddr,
+    options: Cell<UdpOptions>,
     shared: Rc<Shared>,
     queue: UdpQueue,
 }
@@ -24,18 +22,16 @@ pub struct UdpSocket {
 impl UdpSocket {
     pub(in crate::app) async fn bind(
         id: UdpId,
-        at: &str,
+        at: SocketAddr,
         is_shared: bool,
         queue: &UdpQueue,
     ) -> io::Result<Self> {
-        let at = at.replacen("localhost:", "127.0.0.1:", 1).parse().map_err(|_| {
-            invalid(format!("cannot bind `{at}`: write an IP address and a port, such as 127.0.0.1:5353"))
-        })?;
-        let mut socket = Self { id, address: at, shared: Rc::default(), queue: queue.clone() };
+        let options = Cell::new(UdpOptions::DEFAULT);
+        let mut socket = Self { id, address: at, options, shared: Rc::default(), queue: queue.clone() };
         let (sender, bound) = oneshot::channel();
         socket.shared.bound.set(Some(sender));
         queue.push(id, Request::Bind { shared: socket.shared.clone(), at, is_shared });
-        socket.address = bound.await?;
+        (socket.address, *socket.options.get_mut()) = bound.await?;
         Ok(socket)
     }
 
@@ -51,12 +47,20 @@ impl UdpSocket {
     /// Fails with `InvalidInput` for port 0, for an address of the other IP version, and for more than 65,507 bytes (IPv6: 65,527). Fails
     /// if there is no route. A datagram that nobody receives causes no error.
     pub async fn send_to(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize> {
-        if to.is_ipv4() != self.address.is_ipv4() || to.port() == 0 {
+        if to.is_ipv4() != self.address.is_ipv4() {
             return Err(invalid(format!("cannot send from {} to {to}", self.address)));
         }
-        let bytes_max = if to.is_ipv4() { IPV4_BYTES_MAX } else { IPV6_BYTES_MAX };
+        let bytes_max = payload_bytes_max(to);
         if bytes.len() > bytes_max {
             return Err(invalid(format!("a datagram holds at most {bytes_max} bytes")));
+        }
+        self.send_datagram(bytes, to).await
+    }
+
+    /// Like `send_to`, but all errors are those of the kernel.
+    pub(crate) async fn send_datagram(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize> {
+        if let Some(error) = self.shared.take_error() {
+            return Err(error);
         }
         let (sender, sent) = oneshot::channel();
         let _place = self.shared.unsent.push_guarded((Datagram { peer: to, bytes: bytes.to_vec() }, sender));
@@ -75,10 +79,30 @@ impl UdpSocket {
                 return Ok((length, peer));
             }
             if !self.shared.is_receiving.replace(true) {
-                self.queue.push(self.id, Request::Receive);
+                self.queue.push(self.id, Request::Forward(UdpRequest::Receive));
             }
             self.shared.arrival.wait().await;
         }
+    }
+
+    pub(crate) async fn connect_to(&self, peer: SocketAddr) -> io::Result<()> {
+        let (sender, connected) = oneshot::channel();
+        self.shared.connecting.borrow_mut().push_back(sender);
+        self.queue.push(self.id, Request::Forward(UdpRequest::Connect(peer)));
+        connected.await
+    }
+
+    pub(crate) fn addresses(&self) -> UdpAddresses {
+        self.shared.connected.get().unwrap_or(UdpAddresses { local: self.address, peer: None })
+    }
+
+    pub(crate) fn options(&self) -> UdpOptions {
+        self.options.get()
+    }
+
+    pub(crate) fn set_options(&self, options: UdpOptions) {
+        self.options.set(options);
+        self.queue.push(self.id, Request::Forward(UdpRequest::SetOptions(options)));
     }
 }
 
@@ -92,6 +116,12 @@ impl fmt::Debug for UdpSocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("UdpSocket").field(&self.address).finish()
     }
+}
+
+pub(in crate::app) fn udp_address(text: &str) -> io::Result<SocketAddr> {
+    text.replacen("localhost:", "127.0.0.1:", 1).parse().map_err(|_| {
+        invalid(format!("cannot bind `{text}`: write an IP address and a port, such as 127.0.0.1:5353"))
+    })
 }
 
 fn invalid(message: String) -> io::Error {

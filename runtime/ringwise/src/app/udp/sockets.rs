@@ -4,7 +4,7 @@ use crate::app::oneshot::Sender;
 use crate::app::signal::Signal;
 use crate::app::wait_list::WaitList;
 use machine::Context;
-use machine::udp::{Datagram, UdpEvent, UdpId, UdpRequest};
+use machine::udp::{Datagram, UdpAddresses, UdpEvent, UdpId, UdpOptions, UdpRequest};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -14,7 +14,10 @@ use std::rc::Rc;
 /// The state that a socket and the service share.
 #[derive(Default)]
 pub(super) struct Shared {
-    pub(super) bound: Cell<Option<Sender<io::Result<SocketAddr>>>>,
+    pub(super) bound: Cell<Option<Sender<io::Result<(SocketAddr, UdpOptions)>>>>,
+    pub(super) connecting: RefCell<VecDeque<Sender<io::Result<()>>>>,
+    /// The result of the last successful `connect`, even if its future was dropped.
+    pub(super) connected: Cell<Option<UdpAddresses>>,
     /// The rest of the last batch. The next one is requested only when a task finds this empty.
     pub(super) received: RefCell<VecDeque<io::Result<Datagram>>>,
     pub(super) is_receiving: Cell<bool>,
@@ -24,8 +27,13 @@ pub(super) struct Shared {
 }
 
 pub(super) enum Request {
-    Bind { shared: Rc<Shared>, at: SocketAddr, is_shared: bool },
-    Receive,
+    Bind {
+        shared: Rc<Shared>,
+        at: SocketAddr,
+        is_shared: bool,
+    },
+    /// The runtime gets this request unchanged.
+    Forward(UdpRequest),
     Send,
     Close,
 }
@@ -61,7 +69,7 @@ impl UdpSockets {
                 self.0.insert(id, shared);
                 cx.udp_request(id, UdpRequest::Bind { at, is_shared });
             }
-            Request::Receive => cx.udp_request(id, UdpRequest::Receive),
+            Request::Forward(request) => cx.udp_request(id, request),
             Request::Send => self.0[&id].send_next(id, cx),
             Request::Close => {
                 self.0.remove(&id);
@@ -74,6 +82,10 @@ impl UdpSockets {
         let Some(socket) = self.0.get(&id) else { return };
         match event {
             UdpEvent::Bound(result) => socket.bound.take().expect("a socket is bound once").send(result),
+            UdpEvent::Connected(result) => {
+                let sender = socket.connecting.borrow_mut().pop_front().expect("a connect has one result");
+                sender.send(result.map(|addresses| socket.connected.set(Some(*addresses))));
+            }
             UdpEvent::Received(batch) => {
                 socket.is_receiving.set(false);
                 socket.received.borrow_mut().extend(batch);
@@ -88,6 +100,13 @@ impl UdpSockets {
 }
 
 impl Shared {
+    /// The kernel reports an error once, to the next send or receive. This returns an error that went to a dropped receive.
+    pub(super) fn take_error(&self) -> Option<io::Error> {
+        let mut received = self.received.borrow_mut();
+        let index = received.iter().position(Result::is_err)?;
+        received.remove(index)?.err()
+    }
+
     fn send_next(&self, id: UdpId, cx: &mut impl Context) {
         let mut sending = self.sending.borrow_mut();
         if sending.is_none()

@@ -2,11 +2,13 @@
 
 use crate::support::{abandon, trial};
 use libtest_mimic::Trial;
+use machine::errno::{EIO, ENOSPC};
 use ringwise::app::{App, AppService, Core, File, OpenMode};
+use ringwise::net::UdpSocket;
 use ringwise::sim::{Faults, Setup, Simulation};
 use ringwise::{CoreId, NodeId};
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,7 +19,7 @@ const NODE: NodeId = NodeId(0);
 const OTHER: NodeId = NodeId(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-pub(super) fn trials() -> [Trial; 6] {
+pub(super) fn trials() -> [Trial; 7] {
     [
         trial("task_io::power_cut_tears_only_unsynced_writes", torn_writes),
         trial("task_io::faults_of_the_disk_reach_files", disk_faults),
@@ -25,6 +27,7 @@ pub(super) fn trials() -> [Trial; 6] {
         trial("task_io::failed_sync_loses_writes_despite_a_retry", retried_sync),
         trial("task_io::successful_sync_hides_no_failure_of_another", hidden_sync_failures),
         trial("task_io::datagrams_are_lost_duplicated_and_reordered", network_faults),
+        trial("task_io::broadcast_reaches_all_nodes", broadcast),
     ]
 }
 
@@ -57,20 +60,21 @@ fn torn_writes() {
 }
 
 fn disk_faults() {
-    let check = |disk_fails, fault: fn(&mut Sim), expected| {
+    let check = |disk_fails, fault: fn(&mut Sim), expected: io::Error| {
         let app = App::new().main(async move |core| {
             let write = async { core.create_file("file").await?.write_all_at(&vec![0; 300_000], 0).await };
-            assert_eq!(core.timeout(SECOND, write).await.flatten().unwrap_err().kind(), expected);
+            let error = core.timeout(SECOND, write).await.flatten().unwrap_err();
+            assert_eq!((error.kind(), error.raw_os_error()), (expected.kind(), expected.raw_os_error()));
             Ok(())
         });
         let mut sim = Sim::new(0, Setup::new(app).faults(Faults { disk_fails, ..Faults::none() }));
         fault(&mut sim);
         sim.run_until(|sim| sim.drained(NODE));
     };
-    check(0, |sim| sim.fill_disk(NODE), ErrorKind::StorageFull);
-    check(0, |sim| sim.set_disk_size(1000), ErrorKind::StorageFull);
-    check(0, |sim| sim.set_disk_hung(NODE, true), ErrorKind::TimedOut);
-    check(1000, |_| {}, ErrorKind::Other);
+    check(0, |sim| sim.fill_disk(NODE), ENOSPC.into());
+    check(0, |sim| sim.set_disk_size(1000), ENOSPC.into());
+    check(0, |sim| sim.set_disk_hung(NODE, true), ErrorKind::TimedOut.into());
+    check(1000, |_| {}, EIO.into());
 }
 
 fn dropped_changes() {
@@ -170,4 +174,18 @@ fn network_faults() {
         assert!(transmit(ip, |sim| sim.cut_link(NODE, OTHER, false)).0.is_empty());
         assert!(!transmit(ip, |sim| sim.cut_link(OTHER, NODE, false)).0.is_empty());
     }
+}
+
+fn broadcast() {
+    let app = App::new().main(async |core| {
+        let socket = UdpSocket::bind("0.0.0.0:53").await?;
+        if core.shard().node == NODE {
+            core.sleep(SECOND).await;
+            socket.set_broadcast(true)?;
+            socket.send_to(b"", "255.255.255.255:53").await?;
+        }
+        assert_eq!(socket.recv_from(&mut []).await?.1.ip(), <Sim>::ip(NODE));
+        Ok(())
+    });
+    Sim::new(0, Setup::new(app).nodes(3)).run_until(|sim| (0..3).all(|node| sim.drained(NodeId(node))));
 }

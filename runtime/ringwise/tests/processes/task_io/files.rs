@@ -87,7 +87,9 @@ async fn mistakes_are_errors(core: &Core) -> Result<()> {
         (file.read_exact_at(&mut [0], 0).await.err(), UnexpectedEof),
     ];
     for (index, (error, expected)) in cases.into_iter().enumerate() {
-        assert_eq!(error.map(|error| error.kind()), Some(expected), "case {index}");
+        assert_eq!(error.as_ref().map(|error| error.kind()), Some(expected), "case {index}");
+        let has_number = error.unwrap().raw_os_error().is_some();
+        assert!(has_number || matches!(expected, InvalidInput | UnexpectedEof), "case {index}");
     }
     Ok(())
 }

@@ -1,9 +1,12 @@
 //! The behaviour of UDP sockets that the simulator shares with Linux. `any` is a loopback address with port 0.
 
 use crate::support::abandon;
+use machine::errno::{EAFNOSUPPORT, EINVAL, ENETUNREACH, Errno};
 use ringwise::app::{Core, Result};
+use ringwise::net::UdpSocket;
 use std::collections::BTreeSet;
 use std::io::ErrorKind::{AddrInUse, InvalidInput};
+use std::net::Ipv6Addr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -41,6 +44,28 @@ async fn dropped_socket_frees_its_port(core: &Core, any: &str) -> Result<()> {
         abandon(core, core.bind_udp(at)).await;
         socket = core.bind_udp(at).await?;
     }
+    Ok(())
+}
+
+pub(super) async fn ipv6_wildcard_excludes_ipv4(core: &Core) -> Result<()> {
+    let ipv4 = core.bind_udp("127.0.0.1:0").await?;
+    let at = ipv4.local_address();
+    let ipv6 = UdpSocket::bind(("::", at.port())).await?;
+    ipv4.send_to(b"4", at).await?;
+    ipv4.recv_from(&mut []).await?;
+    ipv6.send_to(b"6", ("::1", at.port())).await?;
+    assert_eq!(ipv6.recv_from(&mut []).await?.1.ip(), Ipv6Addr::LOCALHOST);
+    let mapped = ("::ffff:127.0.0.1", at.port());
+    let errors = [
+        ipv6.send_to(b"", at).await.err(),
+        ipv6.send_to(b"", mapped).await.err(),
+        ipv6.connect(at).await.err(),
+        UdpSocket::bind(mapped).await.err(),
+    ];
+    assert_eq!(
+        errors.map(|error| error?.raw_os_error().map(Errno)),
+        [ENETUNREACH, ENETUNREACH, EAFNOSUPPORT, EINVAL].map(Some)
+    );
     Ok(())
 }
 

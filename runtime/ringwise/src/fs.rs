@@ -1,0 +1,65 @@
+//! [Files and directories](crate::guide::files_and_udp), with the names and signatures of `tokio::fs` and the errors of `std::fs`.
+//!
+//! In a simulation, these functions use the simulated disk. None of them syncs, so a power cut can undo their changes. The futures of the
+//! free functions are `Send`. If you drop one, its operation is either withdrawn or completed. They panic outside a task.
+
+mod file;
+mod metadata;
+mod read_dir;
+mod request;
+mod traits;
+
+pub use file::{File, OpenOptions};
+pub use metadata::{FileType, Metadata, metadata, symlink_metadata, try_exists};
+pub use read_dir::{DirEntry, ReadDir, read_dir};
+
+use machine::file_io::{FileReply, PathChange, PathQuery};
+use request::{change, query};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+/// Reads a whole file into memory.
+pub async fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    query(path.as_ref(), PathQuery::Contents).await.map(FileReply::into_bytes)
+}
+
+/// Like [`read`], but fails with `InvalidData` unless the file is valid UTF-8.
+pub async fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
+    String::from_utf8(read(path).await?)
+        .map_err(|error| io::Error::new(ErrorKind::InvalidData, error.utf8_error()))
+}
+
+/// Creates or empties a file, and writes its contents. After an error or a crash, the file may be incomplete.
+pub async fn write(path: impl AsRef<Path>, contents: impl AsRef<[u8]>) -> io::Result<()> {
+    change(path.as_ref(), PathChange::Write(contents.as_ref().into())).await
+}
+
+/// Renames a file or a directory. A file atomically replaces a file at `to`, and a directory replaces an empty directory.
+pub async fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
+    change(from.as_ref(), PathChange::Rename { to: to.as_ref().into(), allows_directory: true }).await
+}
+
+/// Creates a directory. Fails if its parent is missing, or if the name is taken.
+pub async fn create_dir(path: impl AsRef<Path>) -> io::Result<()> {
+    change(path.as_ref(), PathChange::CreateDirectory).await
+}
+
+/// Creates a directory and its ancestors, unless they exist. [`Core::create_dir_all`](crate::app::Core::create_dir_all) also syncs them.
+pub async fn create_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
+    change(path.as_ref(), PathChange::CreateDirectories { is_durable: false }).await
+}
+
+/// Removes the name of a file. An open [`File`] keeps working.
+pub async fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
+    change(path.as_ref(), PathChange::RemoveFile).await
+}
+
+/// Removes an empty directory.
+pub async fn remove_dir(path: impl AsRef<Path>) -> io::Result<()> {
+    change(path.as_ref(), PathChange::RemoveDirectory).await
+}
+
+/// Removes a directory with all its contents. It does not follow symbolic links.
+pub async fn remove_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
+    change(path.as_ref(), PathChange::RemoveRecursively).await
+}

@@ -1,0 +1,272 @@
+//! A file with a cursor, on top of the positional [`app::File`].
+//!
+//! `poll_write` must report at once how many bytes it takes, because its next call may bring other bytes. It therefore copies them, and a
+//! task writes them in the background. All other operations first wait for that task.
+
+use super::metadata::Metadata;
+use crate::app::{self, Core};
+use machine::errno::EINVAL;
+use machine::file_io::OpenFlags;
+use std::cell::{Cell, RefCell};
+use std::io::{self, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+use std::{fmt, future};
+
+type Pending<T> = Option<Pin<Box<dyn Future<Output = io::Result<T>>>>>;
+
+/// An open file with a cursor. It implements `AsyncRead`, `AsyncWrite` and `AsyncSeek` of futures-io and, with the feature `tokio`, of
+/// tokio. It belongs to its core, so it is not `Send`. [`app::File`] reads and writes at offsets instead.
+///
+/// A write accepts up to 256 KiB and completes in the background, even if the file is dropped or the main task ends. The next write, flush
+/// or sync returns its error; if there is no such call, the error is logged. Each read and write is a request to the kernel, so buffer
+/// small ones.
+pub struct File {
+    shared: Rc<Shared>,
+    /// The bytes at the cursor, which advances only when the caller takes them. Discarding them thus loses nothing.
+    reading: RefCell<Pending<Vec<u8>>>,
+    flushing: Pending<()>,
+    seeking: Pending<()>,
+    seek_target: SeekFrom,
+}
+
+struct Shared {
+    file: app::File,
+    path: PathBuf,
+    is_appending: bool,
+    /// `None` stands for the end of the file, after an append.
+    cursor: Cell<Option<u64>>,
+    write_error: Cell<Option<io::Error>>,
+}
+
+/// The options with which a [`File`] is opened. They have the same meanings as in `std::fs::OpenOptions`.
+#[derive(Clone, Debug, Default)]
+pub struct OpenOptions(OpenFlags);
+
+impl File {
+    /// Opens a file for reading, or a directory for [`sync_all`](Self::sync_all).
+    pub async fn open(path: impl AsRef<Path>) -> io::Result<Self> {
+        Self::options().read(true).open(path).await
+    }
+
+    /// Creates or empties a file, and opens it for writing.
+    pub async fn create(path: impl AsRef<Path>) -> io::Result<Self> {
+        Self::options().write(true).create(true).truncate(true).open(path).await
+    }
+
+    /// Creates a file for reading and writing. Fails with `AlreadyExists` if the name is taken.
+    pub async fn create_new(path: impl AsRef<Path>) -> io::Result<Self> {
+        Self::options().read(true).write(true).create_new(true).open(path).await
+    }
+
+    /// Returns [`OpenOptions::new`].
+    #[must_use]
+    pub fn options() -> OpenOptions {
+        OpenOptions::new()
+    }
+
+    /// Returns the metadata, including the effect of all earlier writes.
+    pub async fn metadata(&self) -> io::Result<Metadata> {
+        self.shared.file.wait_for_background_write().await;
+        self.shared.file.status().await.map(Metadata)
+    }
+
+    /// Truncates the file, or extends it with zeros. The cursor does not move.
+    pub async fn set_len(&self, length: u64) -> io::Result<()> {
+        self.shared.position().await?;
+        self.reading.take();
+        self.shared.file.set_length(length).await
+    }
+
+    /// Flushes the file, and makes its contents durable, like [`app::File::sync_data`].
+    pub async fn sync_data(&self) -> io::Result<()> {
+        self.shared.flushed().await?.sync_data().await
+    }
+
+    /// Like [`sync_data`](Self::sync_data), but includes the metadata. For a directory, it makes the names in it durable.
+    pub async fn sync_all(&self) -> io::Result<()> {
+        self.shared.flushed().await?.sync_all().await
+    }
+
+    pub(super) fn poll_read_bytes(
+        &mut self,
+        length_max: usize,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<Vec<u8>>> {
+        if length_max == 0 {
+            return Poll::Ready(Ok(Vec::new()));
+        }
+        ready!(self.poll_pending_seek(cx))?;
+        let reading = self.reading.get_mut();
+        let read = reading.get_or_insert_with(|| Box::pin(self.shared.clone().read(length_max)));
+        let result = ready!(read.as_mut().poll(cx));
+        *reading = None;
+        let mut bytes = result?;
+        // The read may have begun for a larger buffer.
+        if bytes.len() > length_max {
+            *reading = Some(Box::pin(future::ready(Ok(bytes.split_off(length_max)))));
+        }
+        self.shared.cursor.update(|cursor| Some(cursor? + bytes.len() as u64));
+        Poll::Ready(Ok(bytes))
+    }
+
+    pub(super) fn poll_write_bytes(&mut self, bytes: &[u8], cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        ready!(self.poll_pending_seek(cx))?;
+        ready!(self.poll_written(cx))?;
+        let length = bytes.len().min(app::File::REQUEST_BYTES_MAX);
+        if length > 0 {
+            self.reading.take();
+            let shared = self.shared.clone();
+            Core::current().write_in_background(&shared.file, shared.clone().write(bytes[..length].to_vec()));
+            self.flushing = Some(Box::pin(async move { shared.flushed().await.map(drop) }));
+        }
+        Poll::Ready(Ok(length))
+    }
+
+    pub(super) fn poll_written(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        poll_pending(&mut self.flushing, cx)
+    }
+
+    /// Continues an unfinished seek that has the same target, and replaces any other.
+    pub(super) fn begin_seek(&mut self, to: SeekFrom) {
+        if self.seeking.is_none() || self.seek_target != to {
+            self.reading.take();
+            self.seeking = Some(Box::pin(self.shared.clone().seek(to)));
+            self.seek_target = to;
+        }
+    }
+
+    /// Completes any unfinished seek, and returns the last known position.
+    pub(super) fn poll_pending_seek(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<u64>> {
+        poll_pending(&mut self.seeking, cx).map_ok(|()| self.shared.cursor.get().unwrap_or(0))
+    }
+}
+
+/// Completes an operation, if there is one.
+fn poll_pending(pending: &mut Pending<()>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    let Some(operation) = pending else { return Poll::Ready(Ok(())) };
+    let result = ready!(operation.as_mut().poll(cx));
+    *pending = None;
+    Poll::Ready(result)
+}
+
+impl Shared {
+    async fn flushed(&self) -> io::Result<&app::File> {
+        self.file.wait_for_background_write().await;
+        self.write_error.take().map_or(Ok(&self.file), Err)
+    }
+
+    /// Waits for the background write, and resolves the cursor to an offset.
+    async fn position(&self) -> io::Result<u64> {
+        self.file.wait_for_background_write().await;
+        let position = match self.cursor.get() {
+            Some(position) => position,
+            None => self.file.length().await?,
+        };
+        self.cursor.set(Some(position));
+        Ok(position)
+    }
+
+    async fn read(self: Rc<Self>, length_max: usize) -> io::Result<Vec<u8>> {
+        self.file.read_part(self.position().await?, length_max).await
+    }
+
+    async fn write(self: Rc<Self>, bytes: Vec<u8>) {
+        // An append ignores its offset.
+        let offset = self.cursor.get().unwrap_or(0);
+        match self.file.write_all_at(&bytes, offset).await {
+            Ok(()) => self.cursor.set((!self.is_appending).then_some(offset + bytes.len() as u64)),
+            Err(error) => self.write_error.set(Some(error)),
+        }
+    }
+
+    async fn seek(self: Rc<Self>, to: SeekFrom) -> io::Result<()> {
+        self.file.wait_for_background_write().await;
+        let position = match to {
+            SeekFrom::Start(position) => Some(position),
+            SeekFrom::Current(distance) => self.position().await?.checked_add_signed(distance),
+            SeekFrom::End(distance) => self.file.length().await?.checked_add_signed(distance),
+        };
+        let position = position.filter(|position| i64::try_from(*position).is_ok()).ok_or(EINVAL)?;
+        self.cursor.set(Some(position));
+        Ok(())
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        if let Some(error) = self.write_error.take() {
+            log::error!("cannot write to {:?}, which was dropped without a flush: {error}", self.path);
+        }
+    }
+}
+
+impl fmt::Debug for File {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("File").field(&self.shared.path).finish()
+    }
+}
+
+impl OpenOptions {
+    /// Returns options that are all off.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Allows reads.
+    pub fn read(&mut self, read: bool) -> &mut Self {
+        self.0.read = read;
+        self
+    }
+
+    /// Allows writes.
+    pub fn write(&mut self, write: bool) -> &mut Self {
+        self.0.write = write;
+        self
+    }
+
+    /// Allows writes, which always go to the end of the file, even if it has other writers (`O_APPEND`).
+    pub fn append(&mut self, append: bool) -> &mut Self {
+        self.0.append = append;
+        self
+    }
+
+    /// Empties an existing file.
+    pub fn truncate(&mut self, truncate: bool) -> &mut Self {
+        self.0.truncate = truncate;
+        self
+    }
+
+    /// Creates the file if it is missing.
+    pub fn create(&mut self, create: bool) -> &mut Self {
+        self.0.create = create;
+        self
+    }
+
+    /// Creates the file, and fails with `AlreadyExists` if the name is taken.
+    pub fn create_new(&mut self, create_new: bool) -> &mut Self {
+        self.0.create_new = create_new;
+        self
+    }
+
+    /// Opens a file. Fails with `InvalidInput` if the options contradict each other.
+    pub async fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
+        let shared = Rc::new(Shared {
+            file: Core::current().open_with_flags(path.as_ref(), self.0).await?,
+            path: path.as_ref().into(),
+            is_appending: self.0.append,
+            cursor: Cell::new(Some(0)),
+            write_error: Cell::new(None),
+        });
+        Ok(File {
+            shared,
+            reading: RefCell::new(None),
+            flushing: None,
+            seeking: None,
+            seek_target: SeekFrom::Start(0),
+        })
+    }
+}
