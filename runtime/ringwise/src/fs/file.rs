@@ -5,6 +5,7 @@
 
 use super::metadata::Metadata;
 use crate::app::{self, Core};
+use crate::logger::report_failure;
 use machine::errno::EINVAL;
 use machine::file_io::OpenFlags;
 use std::cell::{Cell, RefCell};
@@ -198,7 +199,9 @@ impl Shared {
 impl Drop for Shared {
     fn drop(&mut self) {
         if let Some(error) = self.write_error.take() {
-            log::error!("cannot write to {:?}, which was dropped without a flush: {error}", self.path);
+            let message =
+                format_args!("cannot write to {:?}, which was dropped without a flush: {error}", self.path);
+            report_failure(log::Level::Error, module_path!(), message);
         }
     }
 }
