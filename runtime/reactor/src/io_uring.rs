@@ -82,6 +82,8 @@ pub(crate) struct Uring {
     receive_bound: u32,
     /// The flags of a call that waits.
     wait_flags: u32,
+    /// The number of the log's requests whose completions have not been taken.
+    log_requests: usize,
 }
 
 impl Uring {
@@ -95,8 +97,14 @@ impl Uring {
         // SAFETY: no pointer argument is passed. A kernel that does not know the flag refuses the call.
         let probe = unsafe { uring.submitter().enter::<libc::sigset_t>(0, 0, ENTER_NO_IOWAIT, None) };
         let wait_flags = ENTER_GETEVENTS | ENTER_EXT_ARG | probe.map_or(0, |_| ENTER_NO_IOWAIT);
-        let mut ring =
-            Self { uring, wait_flags, enters: 0, aside: VecDeque::new(), receive_bound: RECEIVE_BYTES_MAX };
+        let mut ring = Self {
+            uring,
+            wait_flags,
+            log_requests: 0,
+            enters: 0,
+            aside: VecDeque::new(),
+            receive_bound: RECEIVE_BYTES_MAX,
+        };
         if !ring.supports_receive_bound()? {
             ring.receive_bound = 0;
         }
@@ -116,6 +124,7 @@ impl Uring {
     /// until the request completes.
     #[inline]
     fn push(&mut self, entry: squeue::Entry, tag: Tag) {
+        self.log_requests += usize::from(tag.op == Op::Disk);
         let entry = entry.user_data(tag.to_bits());
         loop {
             // SAFETY: callers keep buffers and addresses alive until the request completes. A connection's buffers
@@ -310,9 +319,14 @@ impl Uring {
     }
 
     pub(crate) fn take_completions(&mut self, into: &mut Vec<Completion>, most: usize) {
+        let before = into.len();
         let first = self.aside.len().min(most);
         into.extend(self.aside.drain(..first));
         into.extend(self.uring.completion().take(most - first).filter_map(|entry| completion(&entry)));
+        if self.log_requests > 0 {
+            self.log_requests -=
+                into[before..].iter().filter(|completion| completion.tag.op == Op::Disk).count();
+        }
     }
 
     /// Whether no completions are ready.
@@ -337,6 +351,17 @@ impl Uring {
             let outcome = submitter.register_buffers(&[buffer]).and_then(|()| submitter.unregister_buffers());
             libc::munmap(at.cast(), bytes);
             outcome
+        }
+    }
+}
+
+impl Drop for Uring {
+    /// Waits for the log's requests, which can be in flight if the core has panicked. Closing the ring would not stop a write, so the
+    /// contents of its freed buffer could replace durable records.
+    fn drop(&mut self) {
+        while self.log_requests > 0 {
+            self.enter(Some(Duration::from_millis(1)));
+            self.take_completions(&mut Vec::new(), usize::MAX);
         }
     }
 }

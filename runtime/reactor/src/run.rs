@@ -415,7 +415,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         service.on_import_state(*core, state);
     }
     let mut core = Core::new(service, cx, buffers, (commands, start.configs), start.reports);
-    // This guard ends the process before the core frees buffers that the kernel may still be writing to disk.
+    // This guard ends the process before a panic drops the core, which could wait for the disk or for other threads.
     let _exit = (start.panic_guard)();
     start.recovery.finish();
     core.start();

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod locked_memory;
+mod panic_during_write;
 mod restart;
 mod start;
 mod supervisor;
@@ -20,6 +21,7 @@ fn main() {
         ["--locked-memory", user, limit, cores] => {
             locked_memory::run(user.parse().unwrap(), limit.parse().unwrap(), cores.parse().unwrap());
         }
+        ["--panic-during-write", data] => panic_during_write::run(data.as_ref()),
         ["--restart", waits_for_shutdown, data] => restart::run(*waits_for_shutdown == "true", data.into()),
         ["--start", what, data] => start::run(what, data.into()),
         ["--work-signals"] => work_signals::run(),
@@ -27,6 +29,7 @@ fn main() {
             let trials = [
                 cluster::trials(),
                 locked_memory::trials(),
+                panic_during_write::trials(),
                 restart::trials(),
                 start::trials(),
                 supervisor::trials(),

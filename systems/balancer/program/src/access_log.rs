@@ -36,7 +36,7 @@ static WRITERS: Mutex<Writers> = Mutex::new(Writers { is_running: false, all: Ve
 
 struct Writers {
     /// Whether writer threads may be started. They must not start before the runtime has blocked signals. A thread that started
-    /// earlier would not inherit the signal mask, and a signal delivered to that thread would kill the process.
+    /// earlier would not inherit the signal mask, and a signal delivered to that thread could kill the process during startup.
     is_running: bool,
     all: Vec<Writer>,
 }
