@@ -102,6 +102,8 @@ pub use supervisor::ProcessSupervisor;
 pub use supervisor::accounts::{Account, with_privilege_in_supervisor};
 #[doc(hidden)]
 pub use timers::clock;
+#[doc(hidden)]
+pub use unpin::unpin_this_thread;
 pub use wal::WalOptions;
 #[doc(hidden)]
 pub use wal::file_names::damage_of;

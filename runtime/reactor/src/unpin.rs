@@ -26,7 +26,7 @@ impl Drop for UnpinnedThread {
 /// Resets this thread's CPU affinity to that of the main thread. A thread that a core spawns inherits the core's
 /// affinity, and would otherwise compete with the core for its CPU. If the reset fails, the thread keeps running on
 /// that CPU.
-pub(crate) fn unpin_this_thread() {
+pub fn unpin_this_thread() {
     let main = unpinned().first().copied().unwrap_or_else(|| std::process::id().cast_signed());
     affinity(main).iter().for_each(set_affinity);
 }

@@ -52,6 +52,8 @@ mod storage;
 mod task_options;
 mod tasks;
 mod timers;
+#[cfg(feature = "tokio-runtime")]
+pub(crate) mod tokio_runtime;
 mod udp;
 mod wait_list;
 

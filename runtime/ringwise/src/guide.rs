@@ -25,6 +25,10 @@ pub mod streams {}
 #[cfg(feature = "http")]
 #[doc = include_str!("../guide/files_and_udp.md")]
 pub mod files_and_udp {}
+// scripts/ecosystem runs the examples of this page, because they need axum.
+#[cfg(all(feature = "http", not(doctest)))]
+#[doc = include_str!("../guide/axum.md")]
+pub mod axum {}
 #[doc = include_str!("../guide/service.md")]
 pub mod service {}
 #[doc = include_str!("../guide/messages.md")]

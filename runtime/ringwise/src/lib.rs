@@ -45,6 +45,7 @@
 //! | scheduling | `app::run_queue`, `app::timers`, `app::budget` |
 //! | `async` handlers, their tasks and live responses | `app`, `app::tasks`, `app::live` |
 //! | streams, listeners, files and UDP | `app::net`, `app::fs`, `app::udp` |
+//! | serving an axum application, and tokio's runtime beside the cores | `axum`, `app::tokio_runtime` |
 //! | tables, transactions, migrations and backups | `app::data` |
 //! | storing tables on one node or in a cluster | `app::storage` |
 //! | a durable map, and a replicated state machine | `durable_map`, `raft` |
@@ -58,6 +59,8 @@ struct Readme;
 
 #[cfg(feature = "http")]
 pub mod app;
+#[cfg(feature = "axum")]
+pub mod axum;
 mod durable_map;
 mod error;
 #[cfg(feature = "http")]

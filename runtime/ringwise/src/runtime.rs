@@ -159,7 +159,7 @@ impl<C: Clone + Send> Runtime<C> {
     pub fn run<S: Service<Config = C> + Send>(self) -> Result {
         let name = self.name.unwrap_or(name::<S>());
         fatal::set_name(name);
-        match self.run_for::<S, S>(Owner::Server(Signals::new(|_| {})), name, identity) {
+        match self.run_for::<S>(Owner::Server(Signals::new(|_| {})), name) {
             Ok(_) => Ok(()),
             Err(why) => fatal::exit(why),
         }
@@ -172,17 +172,16 @@ impl<C: Clone + Send> Runtime<C> {
     /// Returns the fatal error that prevented the service from starting or continuing. If the service has panicked, its status is 101.
     pub fn try_run<S: Service<Config = C> + Send>(self) -> std::result::Result<Vec<S>, ExitError> {
         let name = self.name.unwrap_or(name::<S>());
-        self.run_for(Owner::FallibleServer(Signals::new(|_| {})), name, identity)
+        self.run_for(Owner::FallibleServer(Signals::new(|_| {})), name)
     }
 
-    fn run_for<S: Service<Config = C>, T: Send + 'static>(
+    fn run_for<S: Service<Config = C> + Send>(
         self,
         owner: Owner,
         name: &'static str,
-        finish: fn(S) -> T,
-    ) -> std::result::Result<Vec<T>, ExitError> {
+    ) -> std::result::Result<Vec<S>, ExitError> {
         logger::install();
-        reactor::run_for(owner, self.prepare(name)?, finish)
+        reactor::run_for(owner, self.prepare(name)?, identity)
             .map_err(|error| explain_foreign_data(error, name))
     }
 
@@ -321,9 +320,22 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
         let name = self.name.unwrap_or(kind);
         fatal::set_name(name);
         let (_, signals) = self.prepare_app().unwrap_or_else(|why| fatal::exit(why));
-        let ended = self.run_for::<T, ()>(Owner::Server(signals.clone()), name, drop).map(drop);
+        logger::install();
+        let owner = Owner::Server(signals.clone());
+        let ended = self.run_app(name, |settings| reactor::run_for::<T, ()>(owner, settings, drop).map(drop));
         die_if_interrupted(&signals, &ended);
         ended.map_err(|why| fatal::exit(why))
+    }
+
+    /// Passes the prepared settings to `run`, which runs the cores. tokio's threads start only after the supervisor has been forked.
+    fn run_app(
+        self,
+        name: &'static str,
+        run: impl FnOnce(RuntimeConfig<crate::app::App<S>>) -> std::result::Result<(), ExitError>,
+    ) -> std::result::Result<(), ExitError> {
+        #[cfg(feature = "tokio-runtime")]
+        let run = |settings| crate::app::tokio_runtime::run_beside(settings, run);
+        run(self.prepare(name)?).map_err(|error| explain_foreign_data(error, name))
     }
 
     /// Adapts the app to real cores. Returns its process, and the signals that the run must use.

@@ -11,6 +11,7 @@ from benchmarks.rows import (
     dht_commands,
     faas,
     library,
+    library_axum,
     library_bank,
     loadgen,
     runtime,
@@ -21,7 +22,7 @@ from benchmarks.tools import Unusable
 
 TOPICS = [
     *(runtime, dht, dht_cluster, dht_commands, dht_command_costs, balancer, balancer_site),
-    *(faas, scheduler, library, library_bank, loadgen),
+    *(faas, scheduler, library, library_axum, library_bank, loadgen),
 ]
 SETUPS = [setup for topic in TOPICS for setup in topic.SETUPS]
 ROWS = {row.name: row for setup in SETUPS for row in setup.rows}

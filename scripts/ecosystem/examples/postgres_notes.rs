@@ -1,4 +1,4 @@
-//! Handlers that use PostgreSQL through tokio-postgres, without a tokio runtime.
+//! Handlers that use PostgreSQL through tokio-postgres on our streams, which needs only the feature `tokio`.
 //!
 //! ```sh
 //! psql -c 'CREATE TABLE notes (name text PRIMARY KEY, body text NOT NULL)'

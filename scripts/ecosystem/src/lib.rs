@@ -1,80 +1,133 @@
-//! Serves an axum router with hyper on a stream of Ringwise. All times come from the core, so the server also runs in a simulation.
+//! An axum application that is written for tokio. The two programs in `src/bin` differ only in the runtime that serves it.
+//!
+//! ```sh
+//! cargo run --bin axum_on_ringwise 127.0.0.1:8080 'host=localhost user=me password=secret'
+//! ```
 
-use axum::Router;
-use hyper::rt::{Sleep, Timer};
-use hyper::server::conn::http1;
-use hyper::service::{Service as _, service_fn};
-use hyper_util::{rt::TokioIo, service::TowerToHyperService};
-use ringwise::app::{Core, TcpStream};
-use send_wrapper::SendWrapper;
+use anyhow::Context;
+use axum::body::Body;
+use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{any, get, post};
+use axum::{Json, Router};
+use deadpool_postgres::{Manager, Pool};
+use futures_util::stream;
+use serde::Serialize;
 use std::convert::Infallible;
-use std::io;
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_postgres::NoTls;
+use tower_http::services::ServeDir;
+use tower_http::timeout::TimeoutLayer;
 
-/// A connection is closed if the head of its next request does not arrive within this time.
-pub const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Compiles the examples of the guide's page, which need axum.
+#[cfg(doctest)]
+#[doc = include_str!("../../../runtime/ringwise/guide/axum.md")]
+struct Guide;
 
-/// Serves one connection. A shutdown closes it after the current response.
-pub async fn serve<S: 'static>(stream: TcpStream, core: Core<S>, router: Router) -> io::Result<()> {
-    let router = TowerToHyperService::new(router);
-    let service = service_fn(|request| async {
-        let mut response = router.call(request).await?;
-        // hyper's own Date header would come from the system clock.
-        let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(core.wall_time().millis()));
-        response.headers_mut().insert("date", date.try_into().expect("a date is ASCII"));
-        Ok::<_, Infallible>(response)
+const DATABASE_CONNECTIONS_MAX: usize = 16;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(50);
+const EVENT_PERIOD: Duration = Duration::from_millis(5);
+
+struct Shared {
+    address: SocketAddr,
+    database: Pool,
+    client: reqwest::Client,
+}
+
+type App = State<Arc<Shared>>;
+
+/// Returns the address from the command line, and the routes. `/files` serves the directory `public`.
+pub async fn application() -> anyhow::Result<(SocketAddr, Router)> {
+    let mut arguments = std::env::args().skip(1);
+    let (address, database) =
+        arguments.next().zip(arguments.next()).context("the arguments are ADDRESS DATABASE")?;
+    let address = address.parse()?;
+    let database =
+        Pool::builder(Manager::new(database.parse()?, NoTls)).max_size(DATABASE_CONNECTIONS_MAX).build()?;
+    let schema = "CREATE TABLE IF NOT EXISTS notes (name text PRIMARY KEY, body text NOT NULL)";
+    database.get().await?.batch_execute(schema).await?;
+    let client = reqwest::Client::builder().no_proxy().build()?;
+    let timeout = |duration| TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, duration);
+    let router = Router::new()
+        .route("/items/{name}", get(item))
+        .route("/notes/{name}", get(read_note).put(write_note))
+        .route("/fetch/{number}", get(fetch_item))
+        .route("/echo", post(async |body: Body| body))
+        .route("/events/{count}", get(events))
+        .route("/socket", any(async |upgrade: WebSocketUpgrade| upgrade.on_upgrade(echo_messages)))
+        .route("/stuck", get(std::future::pending::<()>).layer(timeout(SHORT_TIMEOUT)))
+        .route("/panic", get(async || -> StatusCode { panic!("the client has asked for a panic") }))
+        .nest_service("/files", ServeDir::new("public"))
+        .layer(timeout(REQUEST_TIMEOUT))
+        .with_state(Arc::new(Shared { address, database, client }));
+    Ok((address, router))
+}
+
+#[derive(Serialize)]
+struct Item {
+    name: String,
+    cents: u32,
+    tags: [&'static str; 2],
+}
+
+async fn item(Path(name): Path<String>) -> Json<Item> {
+    Json(Item { name, cents: 1250, tags: ["apples", "fresh"] })
+}
+
+async fn read_note(app: App, Path(name): Path<String>) -> Result<Response, Failure> {
+    let client = app.database.get().await?;
+    let select = client.prepare_cached("SELECT body FROM notes WHERE name = $1").await?;
+    Ok(match client.query_opt(&select, &[&name]).await? {
+        Some(row) => row.try_get::<_, String>(0)?.into_response(),
+        None => StatusCode::NOT_FOUND.into_response(),
+    })
+}
+
+async fn write_note(app: App, Path(name): Path<String>, body: String) -> Result<StatusCode, Failure> {
+    let upsert = "INSERT INTO notes VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET body = $2";
+    app.database.get().await?.execute(upsert, &[&name, &body]).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Requests an item from this same server.
+async fn fetch_item(app: App, Path(number): Path<u32>) -> Result<String, Failure> {
+    let response = app.client.get(format!("http://{}/items/{number}", app.address)).send().await?;
+    Ok(response.error_for_status()?.text().await?)
+}
+
+async fn events(Path(count): Path<u64>) -> impl IntoResponse {
+    let events = stream::unfold(0, move |number| async move {
+        tokio::time::sleep(EVENT_PERIOD).await;
+        (number < count).then(|| (Ok::<_, Infallible>(Event::default().data(number.to_string())), number + 1))
     });
-    let mut builder = http1::Builder::new();
-    builder.auto_date_header(false).timer(CoreTimer::new(&core)).header_read_timeout(HEAD_TIMEOUT);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
-    let result = match core.until_shutdown(&mut connection).await {
-        Some(result) => result,
-        None => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
+    Sse::new(events).keep_alive(KeepAlive::new())
+}
+
+async fn echo_messages(mut socket: WebSocket) {
+    while let Some(Ok(message)) = socket.recv().await {
+        if matches!(message, Message::Text(_) | Message::Binary(_)) && socket.send(message).await.is_err() {
+            return;
         }
-    };
-    // The app logs the error of a task. Resets, timeouts and malformed requests are not worth that.
-    result.or_else(|error| if error.is_user() { Err(io::Error::other(error)) } else { Ok(()) })
-}
-
-/// Gives hyper the clock and the timers of a core. It panics if another thread uses it.
-struct CoreTimer<S> {
-    core: SendWrapper<Core<S>>,
-    /// The same moment on both clocks. hyper only uses differences, so the real time has no effect.
-    origin: (Instant, ringwise::Instant),
-}
-
-impl<S: 'static> CoreTimer<S> {
-    fn new(core: &Core<S>) -> Self {
-        Self { core: SendWrapper::new(core.clone()), origin: (Instant::now(), core.now()) }
     }
 }
 
-impl<S: 'static> Timer for CoreTimer<S> {
-    fn now(&self) -> Instant {
-        self.origin.0 + (self.core.now() - self.origin.1)
-    }
+struct Failure(anyhow::Error);
 
-    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
-        Box::pin(CoreSleep(SendWrapper::new(Box::pin(self.core.sleep(duration)))))
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
-        self.sleep(deadline.saturating_duration_since(self.now()))
+impl<E: Into<anyhow::Error>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self(error.into())
     }
 }
 
-struct CoreSleep(SendWrapper<Pin<Box<dyn Future<Output = ()>>>>);
-
-impl Sleep for CoreSleep {}
-
-impl Future for CoreSleep {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        Pin::new(&mut self.0).poll(cx)
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        eprintln!("a request has failed: {:#}", self.0);
+        StatusCode::INTERNAL_SERVER_ERROR.into_response()
     }
 }

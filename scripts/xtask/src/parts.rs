@@ -105,20 +105,24 @@ fn doctests(root: &Path) -> Result<(), String> {
     run_captured(cargo(root, &["test", "--workspace", "--locked", "--doc", "--quiet"]))
 }
 
-/// Lints the workspace, where the library has all its features, and then the library alone, as its users build it.
+/// Lints the workspace, where the library has all features that need no tokio runtime, and then the library alone, as its users build it.
 fn clippy(root: &Path) -> Result<(), String> {
     const LIBRARY: &str = "clippy -p ringwise --locked --quiet -- -D warnings";
     run_captured(cargo(root, CLIPPY))?;
     run_captured(cargo(root, &LIBRARY.split(' ').collect::<Vec<_>>()))
 }
 
-/// Lints and tests the library's examples with third-party crates, if the library is selected.
+/// Lints and tests the library's features `axum` and `tokio-runtime`, and its examples with third-party crates, if the library is selected.
 fn ecosystem(root: &Path, selection: &Selection) -> Result<(), String> {
     if !selection.includes_library() {
         return Ok(());
     }
-    let commands = [&["test", "--locked", "--quiet"], CLIPPY];
-    combined(commands.into_iter().map(|words| run_captured(end_to_end::cargo_in_ecosystem(root, words))))
+    let commands =
+        [&["test", "--locked", "--quiet"], CLIPPY].map(|words| end_to_end::cargo_in_ecosystem(root, words));
+    // Clippy lints only the members of a workspace, so this command runs in the root.
+    let library =
+        ["clippy", "-p", "ringwise", "--features=axum", "--locked", "--quiet", "--", "-D", "warnings"];
+    combined(commands.into_iter().chain([cargo(root, &library)]).map(run_captured))
 }
 
 /// Lints and tests the tool for scaling runs, which is a workspace of its own.

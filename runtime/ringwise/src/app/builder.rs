@@ -58,6 +58,9 @@ pub(super) struct Settings {
     /// The process of an app on real cores.
     pub(super) process: Option<Process>,
     pub(super) main_tasks: usize,
+    /// `None` in a simulation.
+    #[cfg(feature = "tokio-runtime")]
+    pub(super) tokio: Option<tokio::runtime::Handle>,
     pub(super) preparation: Preparation,
     /// All nodes of the cluster. The list is empty unless the app is replicated.
     pub(super) nodes: Vec<NodeId>,
@@ -142,6 +145,8 @@ impl<S: 'static> App<S> {
             has_disk: true,
             process: None,
             main_tasks: 0,
+            #[cfg(feature = "tokio-runtime")]
+            tokio: None,
             preparation: Preparation::default(),
             nodes: Vec::new(),
             node_addresses: Vec::new(),

@@ -21,7 +21,7 @@ pub(super) struct Pool {
 impl Pool {
     /// Starts a closure, or reports that too many are pending.
     pub(super) fn run(&mut self, work: Closure, result: ResultSender, cx: &mut impl Context) {
-        self.started.run(Some(result), work, cx);
+        self.start(work, Some(result), cx);
     }
 
     /// Starts a closure as soon as there is room. The closure must deliver its own result.
@@ -43,7 +43,13 @@ impl Pool {
 
     fn start_next(&mut self, cx: &mut impl Context) {
         if let Some(work) = self.waiting.pop_front_if(|_| self.started.pending() < PENDING_MAX) {
-            self.started.run(None, work, cx);
+            self.start(work, None, cx);
         }
+    }
+
+    fn start(&mut self, work: Closure, result: Option<ResultSender>, cx: &mut impl Context) {
+        #[cfg(feature = "tokio-runtime")]
+        let work = super::tokio_runtime::within(work);
+        self.started.run(result, work, cx);
     }
 }

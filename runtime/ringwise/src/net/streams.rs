@@ -11,7 +11,7 @@ use std::path::Path;
 
 /// A TCP listener of one core. Connections wait in the kernel's backlog until they are accepted. Dropping the listener frees its port.
 #[derive(Debug)]
-pub struct TcpListener(app::TcpListener);
+pub struct TcpListener(pub(crate) app::TcpListener);
 
 impl TcpListener {
     /// Binds the first address that is free. Port 0 picks a free port, and `[::]` serves only IPv6.

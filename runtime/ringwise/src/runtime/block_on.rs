@@ -1,6 +1,6 @@
 //! Runs a future from synchronous code.
 
-use super::{APP, Runtime, die_if_interrupted, explain_foreign_data};
+use super::{APP, Runtime, die_if_interrupted};
 use crate::app::{App, AppService, Core};
 use crate::join_handle;
 use machine::Service;
@@ -61,8 +61,7 @@ impl<S: 'static> Runtime<App<S>> {
         kind: &'static str,
     ) -> Result<(), ExitError> {
         let name = self.name.unwrap_or(kind);
-        reactor::run_here::<T>(signals.clone(), self.prepare(name)?)
-            .map_err(|error| explain_foreign_data(error, name))
+        self.run_app(name, |settings| reactor::run_here::<T>(signals.clone(), settings))
     }
 }
 

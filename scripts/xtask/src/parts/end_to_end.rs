@@ -37,8 +37,9 @@ pub(super) fn build(root: &Path, selection: &Selection) -> Result<(), String> {
     if selection.tier != Tier::Fast {
         command.args(TEST_PROGRAMS.split(' '));
     }
-    let examples =
-        selection.includes_library().then(|| cargo_in_ecosystem(root, &["build", "--locked", "--examples"]));
+    let examples = selection
+        .includes_library()
+        .then(|| cargo_in_ecosystem(root, &["build", "--locked", "--bins", "--examples"]));
     BUILT.get_or_init(|| [command].into_iter().chain(examples).try_for_each(run)).clone()
 }
 

@@ -45,6 +45,8 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
                 Err(error) => cx.fail(&error.to_string()),
             }
         }
+        #[cfg(feature = "tokio-runtime")]
+        crate::app::tokio_runtime::enter(app);
         app.link_nodes(cx);
         let core = Core::new((app.new_state)(), app.settings.process.clone(), app.data_info(), cx);
         let mut service = Self {

@@ -1,19 +1,23 @@
-//! A hyper client and a hyper server on two simulated nodes.
+//! A hyper client and an axum server on two simulated nodes.
 
 use axum::body::{Body, Bytes, to_bytes};
-use axum::{Router, routing::post};
-use ecosystem::HEAD_TIMEOUT;
+use axum::routing::{get, post};
+use axum::{Router, http::StatusCode};
+use futures_util::stream;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use ringwise::app::{App, AppService, Core, Result};
 use ringwise::sim::{self, Faults, Setup, Simulation};
 use ringwise::{CoreId, NodeId};
+use std::io;
 use std::time::Duration;
+use tower_http::timeout::TimeoutLayer;
 
 const SERVER: NodeId = NodeId(0);
 const CLIENT: NodeId = NodeId(1);
 const CORES: u16 = 2;
 const TIMEOUT: Duration = Duration::from_secs(2);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, PartialEq)]
@@ -27,9 +31,13 @@ type Outcomes = Vec<Outcome>;
 type Cluster = Simulation<AppService<Outcomes>>;
 
 fn server() -> App<Outcomes> {
-    let router = Router::new().route("/", post(async |body: Bytes| body));
-    App::with_state(Vec::new)
-        .accept("0.0.0.0:80", async move |stream, core| ecosystem::serve(stream, core, router.clone()).await)
+    App::with_state(Vec::new).main(async |_| {
+        let router = Router::new()
+            .route("/", post(async |body: Bytes| body))
+            .route("/endless", get(async || Body::from_stream(stream::pending::<io::Result<Bytes>>())))
+            .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, Duration::from_hours(1)));
+        Ok(ringwise::axum::serve("0.0.0.0:80", router).head_timeout(HEAD_TIMEOUT).await?)
+    })
 }
 
 fn client() -> App<Outcomes> {
@@ -116,11 +124,40 @@ fn hyper_recovers_from_resets_and_partitions_with_one_trace_per_seed() {
 #[test]
 fn head_timeout_of_hyper_uses_virtual_time() {
     sim::seeds(3).run(server(), |sim: &mut Cluster| {
+        sim.run_for(PAUSE);
         let client = sim.client();
         sim.run_for(HEAD_TIMEOUT / 2);
         sim.send(client, "GET /missing HTTP/1.1\r\n\r\nGET /unfinished");
         sim.run_for(HEAD_TIMEOUT - PAUSE);
         assert!(sim.received(client).starts_with(b"HTTP/1.1 404") && !sim.is_closed(client));
         assert!(sim.run_within(2 * PAUSE, |sim| sim.is_closed(client)));
+    });
+}
+
+#[test]
+fn first_head_times_out_before_the_protocol_is_known_and_with_http2() {
+    sim::seeds(3).run(server(), |sim: &mut Cluster| {
+        sim.run_for(PAUSE);
+        for beginning in ["", "PRI *", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
+            let client = sim.client();
+            sim.send(client, beginning);
+            assert!(!sim.run_within(HEAD_TIMEOUT - PAUSE, |sim| sim.is_closed(client)));
+            assert!(sim.run_within(2 * PAUSE, |sim| sim.is_closed(client)));
+        }
+    });
+}
+
+#[test]
+fn shutdown_cuts_endless_responses_on_all_cores_just_before_its_deadline() {
+    sim::seeds(5).cores(CORES).run(server(), |sim: &mut Cluster| {
+        sim.run_for(PAUSE);
+        let clients: Vec<_> = (0..CORES).map(|_| sim.client()).collect();
+        clients.iter().for_each(|client| sim.send(*client, "GET /endless HTTP/1.1\r\n\r\n"));
+        sim.run_for(2 * HEAD_TIMEOUT);
+        sim.drain_within(SERVER, Duration::from_secs(10));
+        let closed = |sim: &Cluster| clients.iter().filter(|client| sim.is_closed(**client)).count();
+        assert!(!sim.run_within(Duration::from_secs(8), |sim| closed(sim) > 0));
+        assert!(sim.run_within(Duration::from_millis(1500), |sim| closed(sim) == clients.len()));
+        assert!(sim.received(clients[0]).ends_with(b"chunked\r\n\r\n"), "the body must not look complete");
     });
 }

@@ -1,0 +1,6 @@
+//! The tests of the library's features `axum` and `tokio-runtime`.
+
+mod serve;
+mod simulation;
+mod tokio_runtime;
+mod upgrades;
