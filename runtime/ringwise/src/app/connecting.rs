@@ -50,7 +50,8 @@ impl<S: 'static> Core<S> {
         self.bind(listening_address(&address.to_string())?, false).await
     }
 
-    /// Like [`listen`](Self::listen), but clients must use TLS. `Runtime::tls` sets the certificate.
+    /// Like [`listen`](Self::listen), but clients must use TLS. `Runtime::tls` sets the certificate. The listener starts handshakes without
+    /// being asked, until 16 completed connections wait for its task.
     pub async fn listen_tls(&self, address: impl ToString) -> io::Result<TcpListener> {
         self.bind(listening_address(&address.to_string())?, true).await
     }

@@ -1,6 +1,6 @@
 //! The listener from which a task accepts streams.
 
-use super::requests::{Request, Requests, SharedBacklog};
+use super::requests::{Backlog, Request, Requests, SharedBacklog};
 use super::stream::TcpStream;
 use crate::app::oneshot;
 use machine::Address;
@@ -18,13 +18,14 @@ pub struct TcpListener {
 impl TcpListener {
     pub(in crate::app) async fn bind(at: Address, is_tls: bool, requests: &Requests) -> io::Result<Self> {
         let (sender, bound) = oneshot::channel();
-        let backlog = SharedBacklog::default();
-        backlog.bound.set(Some(sender));
+        let backlog =
+            SharedBacklog::new(Backlog { is_tls, bound: Some(sender).into(), ..Backlog::default() });
         // The listener exists from the start, so that a cancelled bind closes its socket.
         let binding = Binding { address: at.clone(), guard: None };
         let mut listener = Self { backlog: backlog.clone(), binding, requests: requests.clone() };
-        requests.push(Request::Listen { backlog, at: at.into(), is_tls });
+        requests.push(Request::Listen { backlog, at: at.into() });
         listener.binding = bound.await?;
+        requests.accept_ahead(&listener.backlog);
         Ok(listener)
     }
 
@@ -49,12 +50,12 @@ impl TcpListener {
     /// Like [`accept`](Self::accept), but returns errors. Several tasks may wait at once.
     pub(crate) async fn try_accept(&self) -> io::Result<TcpStream> {
         loop {
-            if let Some(result) = self.backlog.accepted.borrow_mut().pop_front() {
+            let next = self.backlog.accepted.borrow_mut().pop_front();
+            if let Some(result) = next {
+                self.requests.accept_ahead(&self.backlog);
                 return Ok(TcpStream::new(result?, &self.requests));
             }
-            if !self.backlog.is_accepting.replace(true) {
-                self.requests.push(Request::Accept(self.backlog.clone()));
-            }
+            self.requests.accept(&self.backlog);
             self.backlog.changed.wait().await;
         }
     }

@@ -71,8 +71,8 @@ impl Sockets {
                 self.lookups.insert(ticket.0, found);
                 cx.resolve(ticket, &host);
             }
-            Request::Listen { backlog, at, is_tls } => {
-                let id = cx.task_sockets().bind(*at, is_tls);
+            Request::Listen { backlog, at } => {
+                let id = cx.task_sockets().bind(*at, backlog.is_tls);
                 backlog.id.set(Some(id));
                 self.listeners.insert(id, backlog);
             }
@@ -173,6 +173,7 @@ impl Sockets {
                 let Some(backlog) = self.listeners.get(&listener) else { return };
                 backlog.is_accepting.set(false);
                 backlog.accepted.borrow_mut().extend(result.err().map(Err));
+                self.requests.accept_ahead(backlog);
                 backlog.changed.wake_waiters();
             }
             SocketEvent::Flushed(ids) => ids.iter().for_each(|id| _ = self.with(*id, Connection::on_flushed)),

@@ -203,7 +203,7 @@ macro_rules! writing {
             }
 
             /// Ends the output after the queued bytes (a half-close), and waits until the kernel has it all. The output then survives
-            /// the exit of the process. The connection can still receive.
+            /// the exit of the process, unless unread input causes a reset. The connection can still receive.
             pub fn shutdown(&mut self) -> impl Future<Output = io::Result<()>> + Unpin {
                 poll_fn(|cx| self.0.poll_shutdown(cx))
             }

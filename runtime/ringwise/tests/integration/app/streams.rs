@@ -202,12 +202,19 @@ async fn move_while_receiving(mut stream: TcpStream, core: Core<Vec<u8>>) -> Res
 
 #[cfg(feature = "tls")]
 #[test]
-fn tls_stream_checks_the_name_and_moves() {
+fn tls_stream_checks_the_name_connects_before_the_accept_and_moves() {
     let app = App::with_state(Vec::new).accept_tls(address(ECHO), echo).main(async |core| {
         assert_eq!(core.connect_tls(address(ECHO)).await.unwrap_err().kind(), ErrorKind::InvalidData);
-        let to = ringwise::Address::Ip(address(ECHO).parse()?);
         let tls = Some(ringwise::Tls { server_name: "echo".into() });
-        let stream = core.dial(ringwise::Dial { to, from: None, tls, by: core.now() + 60 * SECOND }).await?;
+        let dial =
+            |to| core.dial(ringwise::Dial { to, from: None, tls: tls.clone(), by: core.now() + 60 * SECOND });
+        let mut listener = core.listen_tls(address(0)).await?;
+        let _silent = core.connect(listener.local_address()).await?;
+        let mut early = dial(listener.local_address().clone()).await?;
+        early.write_all(&pattern(200_000)).await?;
+        early.shutdown().await?;
+        assert!(listener.accept().await.next_bytes(200_000).await? == pattern(200_000));
+        let stream = dial(ringwise::Address::Ip(address(ECHO).parse()?)).await?;
         assert!(stream.tls_session().is_some());
         move_while_receiving(stream, core).await
     });
