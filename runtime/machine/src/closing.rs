@@ -31,6 +31,8 @@ pub const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Replaces [`LOOK_EVERY`] for a brief close.
 const BRIEF_LOOK_EVERY: Duration = Duration::from_millis(500);
+/// A brief close waits at most this long for a peer that has stopped reading but still sends, because its input is being lost.
+const SENDER_PATIENCE_MAX: Duration = Duration::from_secs(10);
 
 /// After a close, up to this many bytes of input are received and discarded, so that the peer can finish sending its
 /// request before it reads the response. If the peer sends more, the connection is reset.
@@ -129,11 +131,13 @@ impl Closing {
     /// Decides whether the connection stays open. The connection is reset if the peer has been idle for the duration `patience`. The peer
     /// is not idle while it sends input, or while it may still be reading the output that it has received.
     pub fn next_step(&mut self, now: Instant, progress: Progress, patience: Duration) -> Next {
-        let sends = self.dropped != self.dropped_before && !self.is_brief;
+        let sends = self.dropped != self.dropped_before;
         let has_progressed = sends || self.reader.taken != progress.taken;
-        if sends {
-            (self.active_at, self.dropped_before) = (now, self.dropped);
+        self.dropped_before = self.dropped;
+        if sends && !self.is_brief {
+            self.active_at = now;
         }
+        let patience = if sends && self.is_brief { patience.min(SENDER_PATIENCE_MAX) } else { patience };
         let until = self.reader.look(now, progress.taken).max(self.active_at) + patience;
         if progress.is_delivered && (self.is_brief || !has_progressed) {
             Next::End(Ending::Delivered)
@@ -195,7 +199,7 @@ mod tests {
         let mut closing = Closing::brief(at(0));
         let mut step = |second, is_delivered| {
             closing.drop_bytes(1);
-            closing.next_step(at(second), Progress { is_delivered, ..Progress::NONE }, PATIENCE)
+            closing.next_step(at(second), Progress { is_delivered, ..Progress::NONE }, 6 * PATIENCE)
         };
         assert_eq!(step(9, true), Next::End(Ending::Delivered));
         assert_eq!(step(9, false), Next::LookAt(at(9) + BRIEF_LOOK_EVERY));
