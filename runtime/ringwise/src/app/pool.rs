@@ -49,7 +49,17 @@ impl Pool {
 
     fn start(&mut self, work: Closure, result: Option<ResultSender>, cx: &mut impl Context) {
         #[cfg(feature = "tokio-runtime")]
-        let work = super::tokio_runtime::within(work);
+        let work = within_tokio(work);
         self.started.run(result, work, cx);
+    }
+}
+
+/// Returns a closure that runs `work` within the tokio runtime of this core.
+#[cfg(feature = "tokio-runtime")]
+fn within_tokio<T>(work: impl FnOnce() -> T + Send) -> impl FnOnce() -> T + Send {
+    let handle = tokio::runtime::Handle::current();
+    move || {
+        let _entered = handle.enter();
+        work()
     }
 }

@@ -45,15 +45,6 @@ pub(super) fn enter<S>(app: &App<S>) {
     }
 }
 
-/// Returns a closure that runs `work` within the runtime of this core.
-pub(super) fn within<T>(work: impl FnOnce() -> T + Send) -> impl FnOnce() -> T + Send {
-    let handle = Handle::current();
-    move || {
-        let _entered = handle.enter();
-        work()
-    }
-}
-
 /// If the caller is a task of tokio, its cooperative budget would run out during `work`, and tokio's futures would then stay pending.
 fn without_budget<T>(work: impl FnOnce() -> T) -> T {
     match pin!(tokio::task::unconstrained(async { work() })).poll(&mut Context::from_waker(Waker::noop())) {
