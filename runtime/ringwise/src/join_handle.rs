@@ -77,9 +77,16 @@ impl<T> fmt::Debug for JoinHandle<T> {
 
 impl<T> Completion<T> {
     /// Runs a task until it ends or is aborted. The task is dropped before its handle is woken.
-    pub(crate) async fn run(self, mut task: Pin<Box<impl Future<Output = T>>>) {
+    pub(crate) fn run(self, task: Pin<Box<impl Future<Output = T>>>) -> impl Future<Output = ()> {
+        // A future that was never polled drops its arguments in order, so the task comes first.
+        Self::drive((task, self))
+    }
+
+    async fn drive(parts: (Pin<Box<impl Future<Output = T>>>, Self)) {
+        let completion = parts.1;
+        let mut task = parts.0;
         let result = poll_fn(|cx| {
-            let mut state = lock(&self.0);
+            let mut state = lock(&completion.0);
             if state.is_aborted {
                 return Poll::Ready(Err(JoinError { panic: None }));
             }
@@ -88,7 +95,7 @@ impl<T> Completion<T> {
             catch(|| task.as_mut().poll(cx))?.map(Ok)
         })
         .await;
-        self.finish(catch(|| drop(task)).and(result));
+        completion.finish(catch(|| drop(task)).and(result));
     }
 
     /// Calls a closure, unless it has been aborted.

@@ -13,6 +13,9 @@ use std::time::Duration;
 /// The default limit on the virtual time of a simulated test.
 pub const SIMULATION_TIMEOUT: Duration = Duration::from_hours(30 * 24);
 
+/// The limit on the events of one seed. A stuck test with a fast timer would need hours to reach its timeout.
+const EVENTS_MAX: u32 = 10_000_000;
+
 /// Runs `main`, and exits if the runtime fails.
 pub fn main<F: Future>(cores: Option<u16>, main: F) -> F::Output {
     runtime(cores).block_on(main).unwrap_or_else(|error| fatal::exit(error))
@@ -36,9 +39,10 @@ pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn()
     runs.run(app, |sim: &mut Simulation<AppService>| {
         let handle = started.try_iter().last().expect("a node starts its background tasks at once");
         let timeout = sim.patience();
-        assert!(
-            sim.run_within(timeout, |_| handle.is_finished()),
-            "the test did not end within {timeout:?} of virtual time. It is stuck, or it waits for a real thread"
+        let mut events = 0..EVENTS_MAX;
+        sim.run_within(timeout, |_| handle.is_finished() || events.next().is_none());
+        assert!(handle.is_finished(),
+            "the test did not end within {timeout:?} of virtual time and {EVENTS_MAX} events. It is stuck, or it waits for a real thread"
         );
         match handle.take_result().expect("the test has ended") {
             Ok(status) => assert!(status == ExitCode::SUCCESS, "the test returned an error"),

@@ -5,7 +5,8 @@ use machine::Metrics;
 use reactor::MetricsCollector;
 use reactor::fatal::ExitOnPanic;
 use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 /// The read and write timeout of a scrape.
@@ -23,7 +24,21 @@ pub(crate) enum Port {
     Held(SocketAddr),
 }
 
+/// A guard that frees the port on drop, which ends the thread. It holds the listener as a stream, because only streams have `shutdown`.
+pub(crate) struct Closer(TcpStream);
+
+impl Drop for Closer {
+    fn drop(&mut self) {
+        let _ = self.0.shutdown(Shutdown::Both);
+    }
+}
+
 impl Port {
+    pub(crate) fn closer(&self) -> Option<Closer> {
+        let Self::Bound(listener) = self else { return None };
+        Some(Closer(OwnedFd::from(listener.try_clone().ok()?).into()))
+    }
+
     pub(crate) fn open(at: SocketAddr, is_upgrade: bool) -> io::Result<Self> {
         match TcpListener::bind(at) {
             Err(error) if is_upgrade && error.kind() == io::ErrorKind::AddrInUse => Ok(Self::Held(at)),
@@ -52,8 +67,11 @@ pub(crate) fn start(port: Port, cores: MetricsCollector) {
             Ok(listener) => listener,
             Err(error) => return log::error!("cannot serve metrics: {error}"),
         };
-        // An I/O error affects only that client, so it is ignored.
-        listener.incoming().flatten().for_each(|client| drop(respond(client, &cores)));
+        let is_open = |client: &io::Result<TcpStream>| {
+            !client.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)
+        };
+        // Any other error affects only that client, so it is ignored.
+        listener.incoming().take_while(is_open).flatten().for_each(|client| drop(respond(client, &cores)));
     };
     if let Err(error) = std::thread::Builder::new().name("metrics".to_owned()).spawn(serve) {
         log::error!("cannot serve metrics: {error}");

@@ -181,12 +181,15 @@ impl<C: Clone + Send> Runtime<C> {
         name: &'static str,
     ) -> std::result::Result<Vec<S>, ExitError> {
         logger::install();
-        reactor::run_for(owner, self.prepare(name)?, identity)
-            .map_err(|error| explain_foreign_data(error, name))
+        let (settings, _metrics) = self.prepare(name)?;
+        reactor::run_for(owner, settings, identity).map_err(|error| explain_foreign_data(error, name))
     }
 
     /// Sets up everything that must exist before the cores start. `name` identifies the service in its files and links.
-    fn prepare(mut self, name: &'static str) -> std::result::Result<RuntimeConfig<C>, ExitError> {
+    fn prepare(
+        mut self,
+        name: &'static str,
+    ) -> std::result::Result<(RuntimeConfig<C>, Option<metrics_server::Closer>), ExitError> {
         if let Some(directory) = self.settings.data.as_ref().filter(|directory| !directory.exists()) {
             log::info!("{} does not exist, so {name} starts without data", directory.display());
         }
@@ -216,6 +219,7 @@ impl<C: Clone + Send> Runtime<C> {
             port.map_err(|error| ExitError::taken(format!("metrics at {at}: {error}")))
         });
         let (metrics, collector) = (metrics.transpose()?, self.settings.metrics.clone());
+        let closer = metrics.as_ref().and_then(metrics_server::Port::closer);
         self.settings.name = name;
         let on_ready = std::mem::replace(&mut self.settings.on_ready, Box::new(|| {}));
         self.settings.on_ready = Box::new(move || {
@@ -225,7 +229,7 @@ impl<C: Clone + Send> Runtime<C> {
             }
             on_ready();
         });
-        Ok(self.settings)
+        Ok((self.settings, closer))
     }
 
     /// Derives the certificates of the links from the cluster's key, unless the program has its own. An error explains why the links
@@ -335,7 +339,8 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
     ) -> std::result::Result<(), ExitError> {
         #[cfg(feature = "tokio-runtime")]
         let run = |settings| crate::app::tokio_runtime::run_beside(settings, run);
-        run(self.prepare(name)?).map_err(|error| explain_foreign_data(error, name))
+        let (settings, _metrics) = self.prepare(name)?;
+        run(settings).map_err(|error| explain_foreign_data(error, name))
     }
 
     /// Adapts the app to real cores. Returns its process, and the signals that the run must use.

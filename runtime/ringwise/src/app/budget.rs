@@ -12,15 +12,16 @@ const EVENT_TIME_MAX: Duration = Duration::from_millis(1);
 pub(super) struct Budget {
     steps: u32,
     polls: u32,
+    has_time: bool,
 }
 
 impl Budget {
-    pub(super) const FULL: Self = Self { steps: STEPS_MAX, polls: POLLS_MAX };
+    pub(super) const FULL: Self = Self { steps: STEPS_MAX, polls: POLLS_MAX, has_time: true };
 
     /// Grants the poll of the task that an event wakes, so that one turn can serve many connections.
     #[inline]
     pub(super) fn begin_event(&mut self) {
-        self.polls += u32::from((1..POLLS_MAX).contains(&self.polls));
+        self.polls = POLLS_MAX.min(self.polls + 1);
     }
 
     #[inline]
@@ -31,9 +32,7 @@ impl Budget {
     #[inline]
     pub(super) fn count_step(&mut self, event_time: Duration) {
         self.steps -= 1;
-        if event_time >= EVENT_TIME_MAX {
-            self.polls = 0;
-        }
+        self.has_time &= event_time < EVENT_TIME_MAX;
     }
 
     #[inline]
@@ -43,6 +42,6 @@ impl Budget {
 
     #[inline]
     pub(super) fn has_polls(&self) -> bool {
-        self.has_steps() && self.polls > 0
+        self.has_steps() && self.has_time && self.polls > 0
     }
 }

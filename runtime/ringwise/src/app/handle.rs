@@ -15,6 +15,7 @@ use super::storage::{Access, AnyValue, Outcome};
 use super::tasks::BoxFuture;
 use super::timers::Timers;
 use super::udp::UdpQueue;
+use crate::join_handle::Completion;
 use machine::message::Batch;
 use machine::{Context, CoreId, Instant, NodeId, Now, Rng, ShardInfo, WallTime, WorkError};
 use reactor::clock;
@@ -59,8 +60,8 @@ pub(super) enum Operation {
     Fetch(Box<ClientRequest>, Sender<Result<ClientResponse, ClientError>>),
     Spawn(BoxFuture<Result<(), HttpError>>),
     SpawnLocal(BoxFuture<()>),
-    /// Drops the local tasks as soon as no other task can need them.
-    EndLocalTasks,
+    /// Drops the local tasks unless another task may need them. The completion is dropped once the blocking closures have ended too.
+    EndLocalTasks(Completion<()>),
     WriteFile(BoxFuture<Result<(), HttpError>>),
     Move(TcpStream, CoreId, Continuation),
     /// Shuts down all cores.
@@ -386,13 +387,10 @@ impl<S: 'static> Core<S> {
 /// The methods that `AppService` calls. Handlers do not use them.
 impl<S> Core<S> {
     /// The core is simulated unless it has a `process`.
-    pub(super) fn new(state: S, process: Option<Process>, data: DataInfo, cx: &impl Context) -> Self
-    where
-        S: 'static,
-    {
+    pub(super) fn new(process: Option<Process>, data: DataInfo, cx: &impl Context) -> Self {
         let shared = Shared {
             shard: cx.shard(),
-            state: RefCell::new(Box::new(state)),
+            state: RefCell::new(Box::new(())),
             now: Cell::new(Some(cx.clocks())),
             rng: RefCell::new(cx.seed().stream("handlers")),
             is_simulated: process.is_none(),
@@ -413,6 +411,11 @@ impl<S> Core<S> {
             leadership_waiters: RefCell::default(),
         };
         Self(Rc::new(shared), PhantomData)
+    }
+
+    /// The state is created and dropped while the core is current, so that it can use the free functions.
+    pub(super) fn set_state(&self, state: impl Any) {
+        drop(self.0.state.replace(Box::new(state)));
     }
 
     /// Returns a handle of the same core. `T` must be the app's state or `()`.

@@ -2,10 +2,11 @@
 
 use super::builder::App;
 use super::error::HttpError;
-use super::handle::{Core, Operation};
+use super::handle::{Core, Operation, await_each};
 use super::join::JoinHandle;
 use super::oneshot;
 use super::parked::Parked;
+use crate::join_handle;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -45,16 +46,19 @@ impl<S: 'static> App<S> {
         })
     }
 
-    /// Adds a task for core 0, which must run on the calling thread. When the task ends, the app drops its local tasks and shuts down.
+    /// Adds a task for core 0, which must run on the calling thread. When the task ends, the app shuts down.
     pub(crate) fn with_main_future<F: Future<Output = ()> + 'static>(self, main: F) -> Self {
         let parked = Parked::new(main);
+        // Handlers and background tasks may need a local task, such as the connection of a database client.
+        let is_alone = self.settings.listeners.is_empty() && self.background.is_empty();
         self.background(async move |core| {
             if let Some(main) = parked.take() {
                 let main = main.downcast::<F>().expect("this type was parked");
-                spawn_main(core.cast(), async {
-                    Box::into_pin(main).await;
-                    end(&Core::current());
-                });
+                spawn_main(core.cast(), Box::into_pin(main)).await?;
+                if is_alone {
+                    end_local_tasks(&core.cast()).await;
+                }
+                core.request_shutdown();
             }
             Ok(())
         })
@@ -83,9 +87,12 @@ fn spawn_main<T: 'static>(core: Core, main: impl Future<Output = T> + 'static) -
     handle
 }
 
-fn end(core: &Core) {
-    for each in core.shard().all_cores() {
-        core.run_on(each, |there| there.queue(Operation::EndLocalTasks));
-    }
-    core.request_shutdown();
+/// Drops the local tasks of all cores, and waits for their blocking closures. The timeout of a shutdown would cut a long closure short.
+async fn end_local_tasks(core: &Core) {
+    let ends = core.shard().all_cores().map(|each| {
+        let (done, ended) = join_handle::channel();
+        core.run_on(each, |there| there.queue(Operation::EndLocalTasks(done)));
+        ended
+    });
+    await_each(ends.collect()).await;
 }

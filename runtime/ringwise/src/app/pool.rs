@@ -2,6 +2,7 @@
 
 use super::oneshot::Sender;
 use super::storage::AnyValue;
+use crate::join_handle::Completion;
 use machine::{BlockingWork, Context, Parcel, WorkError};
 use std::collections::VecDeque;
 
@@ -16,6 +17,7 @@ pub(super) type ResultSender = Sender<Result<AnyValue, WorkError>>;
 pub(super) struct Pool {
     started: BlockingWork<Option<ResultSender>, AnyValue>,
     waiting: VecDeque<Closure>,
+    on_idle: Option<Completion<()>>,
 }
 
 impl Pool {
@@ -35,6 +37,13 @@ impl Pool {
             sender.send(result);
         }
         self.start_next(cx);
+        if self.pending() == 0 {
+            self.on_idle = None;
+        }
+    }
+
+    pub(super) fn drop_when_idle(&mut self, done: Completion<()>) {
+        self.on_idle = (self.pending() > 0).then_some(done);
     }
 
     pub(super) fn pending(&self) -> usize {

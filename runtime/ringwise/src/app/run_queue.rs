@@ -59,6 +59,11 @@ impl RunQueue {
     }
 
     #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.woken.borrow().len()
+    }
+
+    #[inline]
     fn empty_inbox(&self) {
         if self.inbox.has_woken.load(Ordering::Acquire) {
             let mut arrived = self.inbox.lock();

@@ -23,7 +23,7 @@ use super::storage::Mode;
 use super::tasks::{BoxFuture, Tasks};
 use super::udp::UdpSockets;
 use machine::id::Key;
-use machine::{Address, ConnId, Context, Instant, ListenerId, TimerId};
+use machine::{Address, ConnId, Context, Instant, ListenerId, TimerId, catch_panic};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -71,7 +71,8 @@ pub struct AppService<S: 'static = (), M: Mode = ()> {
     turn_began: Option<Instant>,
     budget: Budget,
     is_draining: bool,
-    must_end_local_tasks: bool,
+    /// A shutdown waits for this many further polls, in which woken tasks can notice it.
+    polls_owed: usize,
     /// A real core is entered for its whole life. This field is the last, because the destructors of the others may use the core.
     entered: Option<Scope>,
 }
@@ -82,6 +83,7 @@ type Scope = (Entered<Core>, Entered<Rc<RunQueue>>);
 impl<S: 'static, M: Mode> AppService<S, M> {
     /// Runs a closure on this core's state, so that a test can inspect it.
     pub fn state<R>(&self, access: impl FnOnce(&mut S) -> R) -> R {
+        let _scope = self.enter();
         self.core.state(access)
     }
 
@@ -176,7 +178,8 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             self.wake_at = wake_at;
             cx.set_timer_at(WAKE_TIMER, wake_at);
         }
-        if self.is_draining && !has_more && self.is_idle() {
+        let has_caught_up = !has_more || (self.polls_owed == 0 && self.budget.has_steps());
+        if self.is_draining && has_caught_up && self.is_idle() {
             self.complete_shutdown(cx);
         }
     }
@@ -188,9 +191,6 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             self.start_operation(operation, cx);
         } else if let Some((sender, response)) = self.client.finished() {
             sender.send(response);
-        } else if self.must_end_local_tasks && self.unfinished == 0 {
-            self.must_end_local_tasks = false;
-            self.tasks.cancel_if(|origin| matches!(origin, Origin::Local));
         } else if let Some(ended) = self.server.ended() {
             self.live.on_ended(ended, self.is_draining);
         } else if !self.calls.release_durable(cx) {
@@ -205,6 +205,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
 
     fn poll(&mut self, task: Key, cx: &mut impl Context) {
         self.budget.count_poll();
+        self.polls_owed = self.polls_owed.saturating_sub(1);
         let routes = &self.app.settings.routes;
         let ended = self.tasks.poll(task, |origin| {
             cx.end_event_part(&origin.name(routes));
@@ -239,7 +240,12 @@ impl<S: 'static, M: Mode> AppService<S, M> {
                 }),
             ),
             Operation::WriteFile(task) => self.spawn(Origin::FileWrite, without_response(task)),
-            Operation::EndLocalTasks => self.must_end_local_tasks = true,
+            Operation::EndLocalTasks(done) => {
+                if !self.tasks.labels().any(|origin| matches!(origin, Origin::Spawned | Origin::Stream)) {
+                    self.tasks.cancel_if(|origin| matches!(origin, Origin::Local));
+                    self.work.drop_when_idle(done);
+                }
+            }
             Operation::Move(stream, to, serve) if to == cx.core() => {
                 self.continue_stream(stream, serve);
             }
@@ -250,7 +256,10 @@ impl<S: 'static, M: Mode> AppService<S, M> {
 
     #[inline(never)]
     fn finish(&mut self, origin: Origin, result: Result<Response, HttpError>, cx: &mut impl Context) {
-        self.unfinished -= usize::from(origin.delays_shutdown());
+        if origin.delays_shutdown() {
+            self.unfinished -= 1;
+            self.polls_owed = self.tasks.queue.len();
+        }
         origin.log_failure(&result, &self.app.settings.routes);
         match origin {
             Origin::Request { id, route, handshake } => {
@@ -304,6 +313,7 @@ impl<S: 'static, M: Mode> Drop for AppService<S, M> {
     fn drop(&mut self) {
         let _scope = self.enter();
         self.tasks.cancel_if(|_| true);
-        while self.core.next_operation().is_some() {}
+        let _ = catch_panic(|| while self.core.next_operation().is_some() {});
+        self.core.set_state(());
     }
 }

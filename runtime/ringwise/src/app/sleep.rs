@@ -36,7 +36,7 @@ impl Timer {
         Self { deadline, registration: None }
     }
 
-    /// Changes the deadline. A task that waits for the timer need not poll it again.
+    /// Changes the deadline. A task of this core that waits for the timer need not poll it again.
     pub(crate) fn reset(&mut self, deadline: Instant) {
         self.registration = self.cancel().map(|waker| Core::current().timers().register(deadline, waker));
         self.deadline = deadline;

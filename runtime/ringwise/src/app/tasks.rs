@@ -55,6 +55,10 @@ impl<L, T> Tasks<L, T> {
         Arc::new(ConnectionWaker { conn, inbox: self.queue.inbox.clone() }).into()
     }
 
+    pub(super) fn labels(&self) -> impl Iterator<Item = &L> {
+        self.tasks.iter().map(|(_, task)| &task.label)
+    }
+
     pub(super) fn cancel_if(&mut self, matches: impl Fn(&L) -> bool) {
         for key in self.tasks.keys() {
             if self.tasks.get(key).is_some_and(|task| matches(&task.label)) {

@@ -54,6 +54,8 @@ impl Timers {
             known.clone_from(waker);
         } else if deadline < self.expired_until.get() && self.overdue.get() < OVERDUE_MAX {
             self.overdue.update(|count| count + 1);
+            // No entry has the serial number 0, so the sleep stays ready.
+            *registration = Some(Registration { timers: self.id, serial: 0 });
             return Poll::Ready(());
         } else {
             *registration = Some(self.register(deadline, waker.clone()));

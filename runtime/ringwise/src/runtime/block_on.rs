@@ -10,7 +10,7 @@ use std::panic::resume_unwind;
 /// Starts a core for each CPU, runs a future on the calling thread, and returns its output. See the [guide](crate::guide::tasks).
 ///
 /// The calling thread is core 0, so the future may borrow variables, and need not be `Send`. When it ends, the other tasks are dropped.
-/// The call then waits for unsent output and blocking closures, for at most 10 s. It sets no panic hook, logger or signal handler.
+/// The call then waits for blocking closures, and for at most 10 s for unsent output. It sets no panic hook, logger or signal handler.
 /// If the program requests a [graceful shutdown on signals](crate::signal::shutdown), and that cancels the future, the process dies.
 ///
 /// ```

@@ -31,7 +31,8 @@ impl Sleep {
         self.deadline
     }
 
-    /// Changes the deadline. A sleep that has ended can then be awaited again.
+    /// Changes the deadline. A sleep that has ended can then be awaited again. After a move to another core, the sleep
+    /// must be polled there.
     pub fn reset(mut self: Pin<&mut Self>, deadline: Instant) {
         self.deadline = deadline;
         self.timer.reset(deadline.to_core());

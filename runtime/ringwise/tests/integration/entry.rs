@@ -24,15 +24,20 @@ fn block_on_borrows_and_runs_on_the_calling_thread_repeatedly() {
 fn block_on_drops_the_other_tasks_and_waits_for_blocking_closures() {
     let (held, released) = mpsc::channel::<()>();
     let (sender, finished) = mpsc::channel();
+    let timeout = Duration::from_secs(2);
     let main = async {
         for core in cores() {
             let held = held.clone();
             spawn_on(core, async move || drop((held, pending::<()>().await)));
         }
         drop(held);
-        spawn_blocking(move || sender.send(released.recv().is_err()));
+        spawn_blocking(move || {
+            let is_released = released.recv().is_err();
+            thread::sleep(timeout);
+            sender.send(is_released)
+        });
     };
-    Runtime::new(App::new()).shutdown_timeout(Duration::from_hours(1)).block_on(main).unwrap();
+    Runtime::new(App::new()).shutdown_timeout(timeout).block_on(main).unwrap();
     assert_eq!(finished.try_recv(), Ok(true));
 }
 
@@ -50,6 +55,14 @@ fn block_on_restores_the_affinity_of_its_caller() {
     let during = Runtime::new(App::new()).cores([before[0]]).block_on(async { reactor::allowed_cores() });
     assert_eq!(during.unwrap(), before[..1]);
     assert_eq!(reactor::allowed_cores(), before);
+}
+
+#[test]
+fn block_on_frees_the_port_for_metrics() {
+    let address = std::net::TcpListener::bind("127.0.0.77:0").unwrap().local_addr().unwrap();
+    for _ in 0..2 {
+        Runtime::new(App::new()).metrics(address).block_on(async {}).unwrap();
+    }
 }
 
 #[test]

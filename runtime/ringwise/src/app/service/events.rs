@@ -48,7 +48,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         #[cfg(feature = "tokio-runtime")]
         crate::app::tokio_runtime::enter(app);
         app.link_nodes(cx);
-        let core = Core::new((app.new_state)(), app.settings.process.clone(), app.data_info(), cx);
+        let core = Core::new(app.settings.process.clone(), app.data_info(), cx);
         let mut service = Self {
             app: app.clone().with_preparation(&core),
             hooks: Hooks::new(app, &core),
@@ -70,10 +70,12 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             turn_began: None,
             budget: Budget::FULL,
             is_draining: false,
-            must_end_local_tasks: false,
+            polls_owed: 0,
             entered: None,
         };
         service.entered = service.enter().filter(|_| !app.settings.is_simulated);
+        let _scope = service.enter();
+        service.core.set_state((app.new_state)());
         service
     }
 
@@ -113,6 +115,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = M>) {
+        let _scope = self.enter();
         if self.sockets.on_bytes(conn, input, cx) {
             return self.advance(cx);
         }
@@ -184,6 +187,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
 
     fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = M>) {
         let _scope = self.enter();
+        self.core.set_time(cx.clocks());
         match parcel.open().map_err(Parcel::open) {
             Ok(moving) => self.serve_moved(None, moving, cx),
             Err(Ok(MovedStreamEnded)) => self.sockets.moved_streams -= 1,
@@ -223,6 +227,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     }
 
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = M>) {
+        let _scope = self.enter();
         let has_expired = self.turn_began.is_some_and(|began| self.core.timers().expire(began));
         if std::mem::take(&mut self.is_wake_due) {
             self.wake_at = None;
@@ -292,6 +297,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         self.tasks.cancel_if(|origin| matches!(origin, Origin::Background(_)));
         self.core.refuse_held();
         self.core.begin_shutdown(by);
+        self.polls_owed = self.tasks.queue.len();
         self.server.drain(cx);
         self.advance(cx);
     }
@@ -302,6 +308,6 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         self.server.metrics(into);
         self.client.metrics(into);
         self.calls.storage.iter().for_each(|storage| storage.metrics(into));
-        self.core.state(|state| (self.app.metrics)(state, into));
+        self.state(|state| (self.app.metrics)(state, into));
     }
 }

@@ -127,3 +127,28 @@ fn shutdown_cancels_background_tasks_but_finishes_their_operations() {
         assert_eq!(Duration::from_nanos(sim.now().nanos()).as_secs(), 5);
     });
 }
+
+#[test]
+fn local_task_that_is_always_ready_does_not_delay_the_shutdown() {
+    let app = App::new().main(async |core| {
+        core.spawn_local(std::future::poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            std::task::Poll::<()>::Pending
+        }));
+        Ok(())
+    });
+    sim::seeds(1)
+        .timeout(SECOND / 10)
+        .run(app, |sim: &mut Sim| sim.run_until(|sim| sim.drained(ringwise::NodeId(0))));
+}
+
+#[test]
+fn states_and_calls_see_the_virtual_clock() {
+    let app = App::with_state(ringwise::time::Instant::now).get("/", async |_, core| {
+        core.sleep(SECOND * 20).await;
+        Ok(Response::json(&core.call_all(|start| start.elapsed().as_secs()).await))
+    });
+    sim::seeds(3)
+        .cores(2)
+        .run(app.listen("localhost:80"), |sim: &mut Sim<_>| assert_eq!(get(sim, "/"), "200 [20,20]"));
+}
