@@ -41,6 +41,7 @@ mod file_io;
 mod files;
 mod hot_upgrade;
 mod io_uring;
+mod keepalive;
 mod lend;
 mod lifecycle;
 mod limits;

@@ -13,7 +13,7 @@ mod closing;
 pub(crate) mod descriptor_reserve;
 pub(crate) mod in_use;
 pub(crate) mod policy;
-pub(crate) mod socket;
+mod socket;
 mod unix_socket;
 
 pub use addresses::ListenAddresses;

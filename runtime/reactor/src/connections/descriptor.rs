@@ -1,6 +1,6 @@
 //! The descriptor of a connection. A task's stream shares it, so that the task can use socket options without waiting for an event.
 
-use crate::listeners::socket::set_keepalive;
+use crate::keepalive::set_keepalive;
 use machine::task_sockets::{Socket, SocketOption, no_ip_address};
 use std::io;
 use std::net::SocketAddr;

@@ -4,8 +4,9 @@
 use super::bind_error::{BindError, refusal, unix_refusal};
 use super::in_use::{has_live_listener, retry_while_in_use};
 use super::policy::{PortPolicy, TlsMode};
-use super::socket::{bind_shared, claim, listen_shared, overlap, release_claim, set_keepalive};
+use super::socket::{bind_shared, claim, listen_shared, overlap, release_claim};
 use super::unix_socket::{UnixSocket, listen_unix};
+use crate::keepalive::set_keepalive;
 use crate::lifecycle::fatal::ExitError;
 use crate::tls::Provider;
 use machine::{Address, CoreId};

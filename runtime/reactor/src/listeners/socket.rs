@@ -1,17 +1,14 @@
 //! Listening TCP sockets, and the options that accepted sockets inherit from them.
 
 use crate::connections::UNSENT_MAX;
-use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
+use crate::keepalive::set_keepalive;
+use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::time::Duration;
 
 /// The accept backlog of each core's listener. The kernel also caps it at `somaxconn`.
 pub(super) const BACKLOG: i32 = 4096;
-/// The number of unanswered keep-alive probes after which a client is disconnected.
-const PROBES: u32 = 3;
-/// The longest idle time that the kernel accepts before the first probe (Linux, net/tcp.h, MAX_TCP_KEEPIDLE).
-const SILENCE_MAX: Duration = Duration::from_secs(32_767);
 
 /// Claims a free address. Returns the address with its actual port, and a holder socket that is bound to the address
 /// but does not listen. Other attempts to claim the address fail until [`release_claim`] is called, so only one of
@@ -72,16 +69,4 @@ fn new_socket(at: SocketAddr) -> io::Result<Socket> {
         socket.set_only_v6(true)?;
     }
     Ok(socket)
-}
-
-/// Enables keep-alive, which accepted sockets inherit. After `silence` without traffic, the kernel sends three probes
-/// over another period of that length. As in Redis, a vanished client is thus detected after twice `silence`.
-pub(crate) fn set_keepalive(socket: &Socket, silence: Duration) -> io::Result<()> {
-    if silence.is_zero() {
-        return socket.set_keepalive(false);
-    }
-    let time = silence.clamp(Duration::from_secs(1), SILENCE_MAX);
-    let interval = (time / PROBES).max(Duration::from_secs(1));
-    let keepalive = TcpKeepalive::new().with_time(time).with_interval(interval).with_retries(PROBES);
-    socket.set_tcp_keepalive(&keepalive)
 }
