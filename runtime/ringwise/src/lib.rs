@@ -103,11 +103,14 @@ pub use machine::{
 pub use machine::{BlockingWork, Caller, CoreCall, CoreCallEvent, FromArchived, WorkError};
 #[doc(inline)]
 pub use reactor::{ClusterConfig, ClusterKey, ExitError, Limits, RuntimeConfig, UpgradeHandover, WalOptions};
-#[doc(inline)]
-pub use ringwise_macros::message;
 #[cfg(feature = "http")]
 #[doc(inline)]
-pub use ringwise_macros::{main, test};
+pub use ringwise_macros::main;
+#[doc(inline)]
+pub use ringwise_macros::message;
+#[cfg(feature = "test")]
+#[doc(inline)]
+pub use ringwise_macros::test;
 pub use rkyv;
 #[cfg(feature = "http")]
 pub use runtime::block_on::block_on;
