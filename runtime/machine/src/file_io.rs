@@ -127,6 +127,8 @@ pub struct FileStatus {
 #[derive(Debug)]
 pub enum FileReply {
     Done,
+    /// Precedes the reply to a request that would create or empty a file, but has found a FIFO or a device. That reply may never come.
+    MayBlock,
     Opened(FileKind),
     Written(usize),
     Bytes(Vec<u8>),

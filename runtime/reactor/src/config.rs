@@ -27,6 +27,7 @@ pub struct RuntimeConfig<C> {
     pub cores: Vec<usize>,
     /// Whether each thread is pinned to its CPU. A mostly idle program can leave placement to the kernel. If this is
     /// true and `cores` is empty, the runtime temporarily unpins a thread while other threads compete for its CPU.
+    /// The cores of an `App` are pinned only if it also sets `cores` or calls `Runtime::adaptive_pinning`.
     pub pinned: bool,
     /// The seed of all random numbers. By default it comes from the operating system.
     pub seed: u64,

@@ -46,6 +46,7 @@ use std::collections::VecDeque;
 use std::convert::identity;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -296,8 +297,10 @@ where
         configs,
         early_connections,
     };
-    let _exit = owner.panic_guard()();
-    let outcome = main_thread.run();
+    let outcome = catch_unwind(AssertUnwindSafe(|| {
+        let _exit = owner.panic_guard()();
+        main_thread.run()
+    }));
     let supervisor = config.supervisor.take();
     // In a hot upgrade, dropping `config` closes the socket to the previous process, so the previous process notices if this process has
     // failed. The service's own configuration may hold sockets to the supervisor, and those are closed too. The supervisor does not exit
@@ -305,6 +308,7 @@ where
     drop(config);
     // Join all threads before returning an error, because the caller may go on to call `run` again.
     let ended: Vec<_> = threads.into_iter().map(|join| join()).collect();
+    let outcome = outcome.unwrap_or_else(|panic| resume_unwind(panic));
     // If a core panicked, report the panic instead of the errors that it caused on other cores.
     let services: Result<Vec<_>, ExitError> = ended.into_iter().map(service_of).collect();
     let outcome = services.and_then(|services| Ok((services, outcome?)));

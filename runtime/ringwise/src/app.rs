@@ -46,6 +46,7 @@ mod route_path;
 mod run_queue;
 mod service;
 mod sharding;
+mod shutdown_watchers;
 mod signal;
 mod sleep;
 mod storage;

@@ -33,7 +33,10 @@ pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn()
     let app = App::new().background(async move |core: Core| {
         core.process().keep_default_actions();
         let (completion, handle) = join_handle::channel();
-        core.start_task(completion.run(Box::pin(async move { test().await.report() })));
+        core.start_task(completion.run(Box::pin(async move {
+            let _running = Core::current().process().begin_main();
+            test().await.report()
+        })));
         Ok(sender.send(handle)?)
     });
     runs.run(app, |sim: &mut Simulation<AppService>| {

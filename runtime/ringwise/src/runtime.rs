@@ -47,6 +47,8 @@ pub struct Runtime<C> {
     name: Option<&'static str>,
     metrics: Option<SocketAddr>,
     has_children: bool,
+    #[cfg(feature = "http")]
+    pins_app: bool,
     #[cfg(feature = "tls")]
     tls: tls::TlsConfig,
 }
@@ -63,6 +65,8 @@ impl<C: Clone + Send> Runtime<C> {
             name: None,
             metrics: None,
             has_children: false,
+            #[cfg(feature = "http")]
+            pins_app: false,
             #[cfg(feature = "tls")]
             tls: tls::TlsConfig::default(),
         }
@@ -268,6 +272,13 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
         self.serve_as::<crate::app::AppService<S>>(APP)
     }
 
+    /// Pins each core to a CPU, except while other threads compete for it or under a CPU quota. That is the default for a `Service`, but
+    /// not for an app, because the threads and programs that a task starts inherit the one CPU.
+    #[must_use]
+    pub fn adaptive_pinning(self) -> Self {
+        Self { pins_app: true, ..self }
+    }
+
     /// [Replicates](crate::guide::data#three-nodes) the app's tables. `nodes` has the addresses at which the nodes accept each other's
     /// links, in the same order on every node, and `node` is this node's index in that list. All nodes need the same key, and each needs
     /// its own [data directory](Self::data). With the feature `tls`, the key also encrypts the links.
@@ -346,7 +357,7 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
     /// Adapts the app to real cores. Returns its process, and the signals that the run must use.
     fn prepare_app(&mut self) -> std::result::Result<(crate::app::Process, Signals), ExitError> {
         // The threads and programs that a task starts would inherit the one CPU of a pinned core.
-        self.settings.pinned &= !self.settings.cores.is_empty();
+        self.settings.pinned &= self.pins_app || !self.settings.cores.is_empty();
         let RuntimeConfig { config: app, cluster, data, .. } = &mut self.settings;
         if app.is_replicated() && (cluster.is_none() || data.is_none()) {
             return Err(ExitError::misuse("a replicated app needs `Runtime::replicate` and `Runtime::data`"));

@@ -6,7 +6,8 @@
 //! | the same, once a task has awaited [`shutdown`] | The first signal reaches the listeners and begins a graceful shutdown. The second one ends the process. |
 //! | [`Runtime::serve`](crate::Runtime::serve) | As in the previous row, from the start. |
 //!
-//! The shutdown waits for each task that has received its signal, and then also for the main task. The [guide](crate::guide::deploying)
+//! The shutdown waits for each task that listens for its signal, and then also for the main task. A task that goes on to wait for a
+//! second signal ends with the main task; without a main task, it has until the timeout. The [guide](crate::guide::deploying)
 //! describes exit statuses and the handlers of other crates.
 
 mod simulated;
@@ -28,11 +29,13 @@ pub async fn ctrl_c() -> io::Result<()> {
     Ok(())
 }
 
-/// Waits until a graceful shutdown has begun, and returns its deadline. The shutdown then waits for the calling task until that deadline.
+/// Waits until a graceful shutdown has begun, and returns its deadline. The shutdown waits until then for each task that has
+/// ever polled this future, even if the task is busy in another branch of a `select!`.
 ///
 /// From the first poll on, SIGTERM and Ctrl-C begin that shutdown. The shutdown cancels a main task that does not await it too, and the
 /// process then dies of the signal.
 pub async fn shutdown() -> Instant {
     Core::current().process().shut_down_on_termination();
+    Core::current().shutdown_watchers().record_shutdown_poll();
     Instant::from_core(Core::current().shutdown_began().await)
 }

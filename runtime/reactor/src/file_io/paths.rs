@@ -5,7 +5,7 @@ use machine::file_io::{FileKind, FileReply, FileStatus, OpenFlags, PathChange, P
 use std::fs::{self, DirEntry, File, FileType, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 pub(super) fn open(path: &Path, flags: OpenFlags) -> io::Result<(File, FileType)> {
@@ -35,6 +35,11 @@ pub(super) fn open(path: &Path, flags: OpenFlags) -> io::Result<(File, FileType)
         libc::fcntl(file.as_raw_fd(), libc::F_SETFL, if flags.append { libc::O_APPEND } else { 0 })
     })?;
     Ok((file, kind))
+}
+
+/// Returns whether opening or writing this file may wait for another program.
+pub(super) fn may_block(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|found| found.file_type().is_fifo() || found.file_type().is_char_device())
 }
 
 pub(super) fn query(path: &Path, query: PathQuery) -> io::Result<FileReply> {

@@ -9,14 +9,21 @@ use machine::file_io::{FileAccess, FileId, FileReply, FileRequest, PathChange};
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileTypeExt;
+use std::path::Path;
 use std::sync::Arc;
 
 impl<M> CoreContext<M> {
     pub(crate) fn start_file_request(&mut self, ticket: Ticket, request: FileRequest) {
         match request {
-            FileRequest::Open(id, path, flags) => self.call_on_thread(ticket, move || {
-                paths::open(&path, flags).map(|(file, kind)| FileOutcome::Opened(id, file, kind))
-            }),
+            FileRequest::Open(id, path, flags) => {
+                let report_blocking = self.blocking_reporter(ticket);
+                self.call_on_thread(ticket, move || {
+                    if flags.changes_file() && !flags.regular_only {
+                        report_blocking(&path);
+                    }
+                    paths::open(&path, flags).map(|(file, kind)| FileOutcome::Opened(id, file, kind))
+                });
+            }
             FileRequest::Access(id, access) => self.access_file(ticket, id, access),
             FileRequest::Close(id) => {
                 let file = self.files.open.remove(&id);
@@ -30,12 +37,26 @@ impl<M> CoreContext<M> {
             }
             FileRequest::Change(path, change) => {
                 let rewrite = matches!(change, PathChange::Write(_)).then(|| self.files.rewrites.clone());
+                let report_blocking = self.blocking_reporter(ticket);
                 self.change_on_thread(ticket, move || {
-                    let _rewrite = rewrite;
+                    let _rewrite = rewrite.filter(|_| !report_blocking(&path));
                     paths::change(&path, change)
                 });
             }
         }
+    }
+
+    /// Returns a function for the request's thread, which sends [`FileReply::MayBlock`] if that applies, and returns whether it did.
+    fn blocking_reporter(&self, ticket: Ticket) -> Box<dyn FnOnce(&Path) -> bool + Send> {
+        let cores = self.channels.handles().clone();
+        let core = self.shard.core;
+        Box::new(move |path| {
+            let may_block = paths::may_block(path);
+            if may_block {
+                cores.command(core, CoreCommand::File(ticket, Ok(FileOutcome::Reply(FileReply::MayBlock))));
+            }
+            may_block
+        })
     }
 
     fn access_file(&mut self, ticket: Ticket, id: FileId, access: FileAccess) {

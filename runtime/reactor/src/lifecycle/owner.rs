@@ -4,6 +4,10 @@ use super::fatal::{ExitError, ExitOnPanic};
 use super::restart::has_just_restarted;
 use super::signals::{self, Signals};
 use crate::config::RuntimeConfig;
+use std::sync::LazyLock;
+
+/// The first run erases the sign of a restart, but may leave signals blocked for a later run.
+static HAS_RESTARTED: LazyLock<bool> = LazyLock::new(has_just_restarted);
 
 /// The kind of caller that has started a run. The `Signals` of a variant are released when the value is dropped.
 pub enum Owner {
@@ -33,8 +37,14 @@ impl Owner {
             signals.shut_down_on_termination()?;
             signals.survive_disconnections()?;
         }
-        if config.handover.is_some() || has_just_restarted() {
-            Signals::unblock_inherited();
+        if config.handover.is_some() || *HAS_RESTARTED {
+            // A `block_on` may precede the server for which these signals are pending.
+            let may_precede_server = matches!(self, Self::BlockOn(_)) && config.handover.is_none();
+            Signals::unblock_inherited(if may_precede_server {
+                &optional
+            } else {
+                &[libc::SIGHUP, libc::SIGUSR2]
+            });
         }
         Ok(signals)
     }

@@ -25,7 +25,7 @@ impl<S: 'static> Core<S> {
     /// # Errors
     /// Fails where `std::fs` would, and for anything but a regular file.
     pub async fn open_file_with(&self, path: impl AsRef<Path>, mode: OpenMode) -> io::Result<File> {
-        self.open_with_flags(path.as_ref(), OpenFlags::of_mode(mode)).await
+        self.open_positional(path.as_ref(), OpenFlags::of_mode(mode)).await
     }
 
     /// Reads a whole file into memory.
@@ -65,7 +65,13 @@ impl<S: 'static> Core<S> {
     pub async fn sync_dir(&self, path: impl AsRef<Path>) -> io::Result<()> {
         // With a trailing slash, only a directory can be opened.
         let path = directory(path.as_ref()).join("");
-        self.open_with_flags(&path, OpenFlags { read: true, ..OpenFlags::default() }).await?.sync_all().await
+        self.open_positional(&path, OpenFlags { read: true, ..OpenFlags::default() }).await?.sync_all().await
+    }
+
+    async fn open_positional(&self, path: &Path, flags: OpenFlags) -> io::Result<File> {
+        let mut file = self.open_with_flags(path, flags).await?;
+        file.hides_eio = self.is_simulated();
+        Ok(file)
     }
 
     pub(crate) async fn open_with_flags(&self, path: &Path, flags: OpenFlags) -> io::Result<File> {

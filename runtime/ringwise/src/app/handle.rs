@@ -10,6 +10,7 @@ use super::net::{Requests, TcpStream};
 use super::oneshot::{self, Sender};
 use super::pool::{Closure, ResultSender};
 use super::process::Process;
+use super::shutdown_watchers::ShutdownWatchers;
 use super::signal::Signal;
 use super::storage::{Access, AnyValue, Outcome};
 use super::tasks::BoxFuture;
@@ -96,7 +97,7 @@ struct Shared {
     udp: UdpQueue,
     shutdown: Signal,
     shutdown_deadline: Cell<Instant>,
-    has_shut_down: Cell<bool>,
+    shutdown_watchers: ShutdownWatchers,
     process: Process,
     ring: OnceCell<Ring>,
     last_serial: Cell<u64>,
@@ -280,13 +281,8 @@ impl<S: 'static> Core<S> {
         drop(self.submit::<()>(CoreId(0), Job::Fail(why)));
     }
 
-    pub(crate) fn delay_shutdown_for_this_task(&self) {
-        self.0.shutdown.notice();
-    }
-
-    /// Whether this core has completed its shutdown, and has closed the streams of the remaining tasks.
-    pub(super) fn has_shut_down(&self) -> &Cell<bool> {
-        &self.0.has_shut_down
+    pub(crate) fn shutdown_watchers(&self) -> &ShutdownWatchers {
+        &self.0.shutdown_watchers
     }
 
     /// Waits for the start of the shutdown, and returns its deadline.
@@ -401,7 +397,7 @@ impl<S> Core<S> {
             udp: UdpQueue::default(),
             shutdown: Signal::default(),
             shutdown_deadline: Cell::default(),
-            has_shut_down: Cell::new(false),
+            shutdown_watchers: ShutdownWatchers::default(),
             process: process.unwrap_or_else(|| Process::simulated(cx.core())),
             ring: OnceCell::new(),
             last_serial: Cell::new(0),

@@ -35,11 +35,12 @@ impl<S: 'static> App<S> {
                         core.process().main_succeeded();
                         core.request_shutdown();
                     }
-                    Err(error) => {
+                    Err(error) => core.clone().spawn(async move {
                         // A failure skips the shutdown, which would wait for these writes.
-                        core.file_queue().wait_for_background_writes().await;
+                        wait_for_background_writes(&core.cast()).await;
                         core.fail(error.to_string());
-                    }
+                        Ok(())
+                    }),
                 }
             });
             Ok(())
@@ -68,12 +69,16 @@ impl<S: 'static> App<S> {
 fn spawn_main<T: 'static>(core: Core, main: impl Future<Output = T> + 'static) -> JoinHandle<T> {
     let (sender, ended) = oneshot::channel();
     let own = core.clone();
+    let running = core.process().begin_main();
     let handle = core.spawn_local(async move {
+        let _running = running;
         let mut main = pin!(main);
         // The task must not take the streams that the shutdown has closed for the end of its input.
         let output =
-            poll_fn(|cx| if own.has_shut_down().get() { Poll::Pending } else { main.as_mut().poll(cx) })
-                .await;
+            poll_fn(
+                |cx| if own.process().are_mains_cancelled() { Poll::Pending } else { main.as_mut().poll(cx) },
+            )
+            .await;
         sender.send(());
         output
     });
@@ -85,6 +90,19 @@ fn spawn_main<T: 'static>(core: Core, main: impl Future<Output = T> + 'static) -
         }
     });
     handle
+}
+
+/// Waits for the writes that files on any core have accepted.
+async fn wait_for_background_writes(core: &Core) {
+    let ends = core.shard().all_cores().map(|each| {
+        let (done, ended) = join_handle::channel();
+        core.run_on(each, |there| {
+            let files = there.file_queue().clone();
+            there.start_task(done.run(Box::pin(async move { files.wait_for_background_writes().await })));
+        });
+        ended
+    });
+    await_each(ends.collect()).await;
 }
 
 /// Drops the local tasks of all cores, and waits for their blocking closures. The timeout of a shutdown would cut a long closure short.

@@ -5,10 +5,11 @@ use machine::{CoreId, Slab};
 use reactor::Signals;
 use reactor::signal_numbers::{SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGPIPE, SIGTERM, SIGURG, SIGWINCH};
 use std::cell::RefCell;
-use std::collections::BTreeSet;
-use std::io;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::{io, mem};
 
 /// The signals that do not end a Rust program by default.
 const HARMLESS: [i32; 5] = [SIGCHLD, SIGCONT, SIGPIPE, SIGURG, SIGWINCH];
@@ -17,6 +18,7 @@ const HARMLESS: [i32; 5] = [SIGCHLD, SIGCONT, SIGPIPE, SIGURG, SIGWINCH];
 #[derive(Clone, Default)]
 pub(crate) struct Process {
     state: Arc<Mutex<State>>,
+    are_mains_cancelled: Arc<AtomicBool>,
     /// A simulated process has no real signals.
     real: Option<Signals>,
 }
@@ -29,7 +31,14 @@ struct State {
     policy: Policy,
     termination: Termination,
     unfinished_mains: usize,
+    /// `None` until a main task starts.
+    running_mains: Option<usize>,
+    /// The cores whose shutdown waits for the main tasks.
+    waiting_cores: BTreeMap<CoreId, Waker>,
 }
+
+/// A guard that a main task holds until it ends.
+pub(crate) struct RunningMain(Process);
 
 /// The signals on which the runtime itself acts.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -48,7 +57,7 @@ enum Termination {
     #[default]
     None,
     Unhandled,
-    Handled,
+    Handled(i32),
 }
 
 struct Listener {
@@ -72,7 +81,7 @@ impl Process {
         let observer = Self::default();
         let state = observer.state.clone();
         let signals = Signals::new(move |signal| _ = observer.deliver(signal));
-        (Self { state, real: Some(signals.clone()) }, signals)
+        (Self { state, real: Some(signals.clone()), ..Self::default() }, signals)
     }
 
     /// Returns the process of a simulated core that is starting. The simulator starts the cores of a node together and in order.
@@ -101,8 +110,49 @@ impl Process {
 
     /// Returns whether a signal has begun the shutdown, and the program has a listener or its own handler for it.
     pub(super) fn handles_termination(&self) -> bool {
-        self.state().termination == Termination::Handled
+        self.received_termination().is_some()
             || self.real.as_ref().is_some_and(Signals::program_handles_termination)
+    }
+
+    /// Returns the signal that has begun the shutdown, if it had a listener.
+    pub(crate) fn received_termination(&self) -> Option<i32> {
+        match self.state().termination {
+            Termination::Handled(signal) => Some(signal),
+            Termination::None | Termination::Unhandled => None,
+        }
+    }
+
+    pub(crate) fn begin_main(&self) -> RunningMain {
+        *self.state().running_mains.get_or_insert(0) += 1;
+        RunningMain(self.clone())
+    }
+
+    pub(super) fn has_main(&self) -> bool {
+        self.state().running_mains.is_some()
+    }
+
+    /// Returns whether all main tasks have ended or were cancelled. Otherwise, wakes the core when that may have changed.
+    pub(super) fn poll_mains(&self, core: CoreId, waker: impl FnOnce() -> Waker) -> bool {
+        let mut state = self.state();
+        let have_ended = state.running_mains.unwrap_or(0) == 0 || self.are_mains_cancelled();
+        if !have_ended {
+            state.waiting_cores.entry(core).or_insert_with(waker);
+        }
+        have_ended
+    }
+
+    pub(super) fn cancel_mains(&self) {
+        self.are_mains_cancelled.store(true, Ordering::SeqCst);
+        self.wake_waiting_cores();
+    }
+
+    pub(super) fn are_mains_cancelled(&self) -> bool {
+        self.are_mains_cancelled.load(Ordering::SeqCst)
+    }
+
+    fn wake_waiting_cores(&self) {
+        let cores = mem::take(&mut self.state().waiting_cores);
+        cores.into_values().for_each(Waker::wake);
     }
 
     /// Makes a shutdown by a signal a failure until this many more main tasks have succeeded.
@@ -155,7 +205,8 @@ impl Process {
             wakers.push(listener.waker.take());
         }
         if effect == Effect::ShutDown {
-            state.termination = if wakers.is_empty() { Termination::Unhandled } else { Termination::Handled };
+            state.termination =
+                if wakers.is_empty() { Termination::Unhandled } else { Termination::Handled(signal) };
         }
         drop(state);
         wakers.into_iter().flatten().for_each(Waker::wake);
@@ -167,12 +218,19 @@ impl Process {
     }
 }
 
+impl Drop for RunningMain {
+    fn drop(&mut self) {
+        *self.0.state().running_mains.as_mut().expect("this task has started") -= 1;
+        self.0.wake_waiting_cores();
+    }
+}
+
 impl State {
     fn effect_of(&self, signal: i32) -> Effect {
         match (signal, self.policy) {
             (SIGTERM | SIGINT, Policy::Server | Policy::Terminations) => match self.termination {
                 Termination::None => Effect::ShutDown,
-                Termination::Unhandled | Termination::Handled => Effect::Kill,
+                Termination::Unhandled | Termination::Handled(_) => Effect::Kill,
             },
             (SIGHUP, Policy::Server) => Effect::None,
             _ if self.caught.contains(&signal) || HARMLESS.contains(&signal) => Effect::None,

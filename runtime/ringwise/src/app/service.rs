@@ -23,7 +23,7 @@ use super::storage::Mode;
 use super::tasks::{BoxFuture, Tasks};
 use super::udp::UdpSockets;
 use machine::id::Key;
-use machine::{Address, ConnId, Context, Instant, ListenerId, TimerId, catch_panic};
+use machine::{Address, ConnId, Context, CoreId, Instant, ListenerId, TimerId, catch_panic};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -179,7 +179,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             cx.set_timer_at(WAKE_TIMER, wake_at);
         }
         let has_caught_up = !has_more || (self.polls_owed == 0 && self.budget.has_steps());
-        if self.is_draining && has_caught_up && self.is_idle() {
+        if self.is_draining && has_caught_up && self.is_idle(cx) {
             self.complete_shutdown(cx);
         }
     }
@@ -207,6 +207,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         self.budget.count_poll();
         self.polls_owed = self.polls_owed.saturating_sub(1);
         let routes = &self.app.settings.routes;
+        self.core.shutdown_watchers().current.set(Some(task));
         let ended = self.tasks.poll(task, |origin| {
             cx.end_event_part(&origin.name(routes));
             self.core.set_time(cx.clocks());
@@ -217,6 +218,9 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             }
         });
         if let Some((origin, output)) = ended {
+            if self.core.shutdown_watchers().remove(task) {
+                self.polls_owed = self.tasks.queue.len();
+            }
             let result = output.unwrap_or_else(|panic| Err(format!("it panicked: {panic}").into()));
             self.finish(origin, result, cx);
         }
@@ -241,7 +245,10 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             ),
             Operation::WriteFile(task) => self.spawn(Origin::FileWrite, without_response(task)),
             Operation::EndLocalTasks(done) => {
-                if !self.tasks.labels().any(|origin| matches!(origin, Origin::Spawned | Origin::Stream)) {
+                let is_cleaning_up = self.process().handles_termination() && self.awaited_watchers() > 0;
+                if !is_cleaning_up
+                    && !self.tasks.labels().any(|origin| matches!(origin, Origin::Spawned | Origin::Stream))
+                {
                     self.tasks.cancel_if(|origin| matches!(origin, Origin::Local));
                     self.work.drop_when_idle(done);
                 }
@@ -287,19 +294,32 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         }
     }
 
-    fn is_idle(&self) -> bool {
+    /// Returns the number of tasks that delay a shutdown only because they watch for it.
+    fn awaited_watchers(&self) -> usize {
+        let awaited = self.core.shutdown_watchers().awaited(self.process());
+        awaited
+            .into_iter()
+            .filter_map(|task| self.tasks.label(task))
+            .filter(|origin| !origin.delays_shutdown())
+            .count()
+    }
+
+    fn is_idle(&self, cx: &mut impl Context) -> bool {
         self.unfinished == 0
             && self.sockets.moved_streams == 0
             && self.server.is_empty()
             && self.client.is_empty()
             && self.work.pending() == 0
             && self.calls.is_idle()
+            && self.awaited_watchers() == 0
+            // Core 0 decides how long a main task runs, and that task may need the tasks of the other cores.
+            && (cx.core() == CoreId(0) || self.process().poll_mains(cx.core(), || cx.timer_waker(THREAD_TIMER)))
             && self.core.file_queue().allows_shutdown()
     }
 
     fn complete_shutdown(&mut self, cx: &mut impl Context) {
         self.is_draining = false;
-        self.core.has_shut_down().set(true);
+        self.process().cancel_mains();
         self.client.close_idle(cx);
         cx.cancel_timer(SHUTDOWN_TIMER);
         self.sockets.close_all(cx);

@@ -37,11 +37,6 @@ impl Signal {
             let _waiting = Waiting(self, self.waiters.borrow_mut().insert(sender));
             raised.await;
         }
-        self.notice();
-    }
-
-    /// Counts as a completed wait.
-    pub(super) fn notice(&self) {
         self.was_noticed.set(true);
     }
 

@@ -59,6 +59,14 @@ impl<L, T> Tasks<L, T> {
         self.tasks.iter().map(|(_, task)| &task.label)
     }
 
+    pub(super) fn label(&self, key: Key) -> Option<&L> {
+        self.tasks.get(key).map(|task| &task.label)
+    }
+
+    pub(super) fn label_mut(&mut self, key: Key) -> Option<&mut L> {
+        self.tasks.get_mut(key).map(|task| &mut task.label)
+    }
+
     pub(super) fn cancel_if(&mut self, matches: impl Fn(&L) -> bool) {
         for key in self.tasks.keys() {
             if self.tasks.get(key).is_some_and(|task| matches(&task.label)) {

@@ -6,14 +6,14 @@
 use super::metadata::Metadata;
 use crate::app::{self, Core};
 use crate::logger::report_failure;
-use machine::errno::EINVAL;
+use machine::errno::{EINVAL, ESPIPE};
 use machine::file_io::OpenFlags;
 use std::cell::{Cell, RefCell};
 use std::io::{self, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::{fmt, future};
 
 type Pending<T> = Option<Pin<Box<dyn Future<Output = io::Result<T>>>>>;
@@ -23,11 +23,13 @@ type Pending<T> = Option<Pin<Box<dyn Future<Output = io::Result<T>>>>>;
 ///
 /// A write accepts up to 256 KiB and completes in the background, even if the file is dropped or the main task ends. The next write, flush
 /// or sync returns its error; if there is no such call, the error is logged. Each read and write is a request to the kernel, so buffer
-/// small ones.
+/// small ones. A FIFO or a character device has no cursor, so a seek fails with ESPIPE.
 pub struct File {
     shared: Rc<Shared>,
-    /// The bytes at the cursor, which advances only when the caller takes them. Discarding them thus loses nothing.
+    /// The bytes at the cursor, which advances only when the caller takes them.
     reading: RefCell<Pending<Vec<u8>>>,
+    /// The task that waits for `reading`.
+    reader: Cell<Option<Waker>>,
     flushing: Pending<()>,
     seeking: Pending<()>,
     seek_target: SeekFrom,
@@ -37,6 +39,8 @@ struct Shared {
     file: app::File,
     path: PathBuf,
     is_appending: bool,
+    has_offsets: bool,
+    is_writing: Cell<bool>,
     /// `None` stands for the end of the file, after an append.
     cursor: Cell<Option<u64>>,
     write_error: Cell<Option<io::Error>>,
@@ -77,7 +81,7 @@ impl File {
     /// Truncates the file, or extends it with zeros. The cursor does not move.
     pub async fn set_len(&self, length: u64) -> io::Result<()> {
         self.shared.position().await?;
-        self.reading.take();
+        self.discard_read();
         self.shared.file.set_length(length).await
     }
 
@@ -102,7 +106,9 @@ impl File {
         ready!(self.poll_pending_seek(cx))?;
         let reading = self.reading.get_mut();
         let read = reading.get_or_insert_with(|| Box::pin(self.shared.clone().read(length_max)));
-        let result = ready!(read.as_mut().poll(cx));
+        let poll = read.as_mut().poll(cx);
+        self.reader.set(poll.is_pending().then(|| cx.waker().clone()));
+        let result = ready!(poll);
         *reading = None;
         let mut bytes = result?;
         // The read may have begun for a larger buffer.
@@ -118,8 +124,9 @@ impl File {
         ready!(self.poll_written(cx))?;
         let length = bytes.len().min(app::File::REQUEST_BYTES_MAX);
         if length > 0 {
-            self.reading.take();
+            self.discard_read();
             let shared = self.shared.clone();
+            shared.is_writing.set(true);
             Core::current().write_in_background(&shared.file, shared.clone().write(bytes[..length].to_vec()));
             self.flushing = Some(Box::pin(async move { shared.flushed().await.map(drop) }));
         }
@@ -133,9 +140,19 @@ impl File {
     /// Continues an unfinished seek that has the same target, and replaces any other.
     pub(super) fn begin_seek(&mut self, to: SeekFrom) {
         if self.seeking.is_none() || self.seek_target != to {
-            self.reading.take();
+            self.discard_read();
             self.seeking = Some(Box::pin(self.shared.clone().seek(to)));
             self.seek_target = to;
+        }
+    }
+
+    /// Makes the reader start again, unless the file cannot return the same bytes twice.
+    fn discard_read(&self) {
+        if self.shared.has_offsets {
+            self.reading.take();
+            if let Some(reader) = self.reader.take() {
+                reader.wake();
+            }
         }
     }
 
@@ -171,7 +188,9 @@ impl Shared {
     }
 
     async fn read(self: Rc<Self>, length_max: usize) -> io::Result<Vec<u8>> {
-        self.file.read_part(self.position().await?, length_max).await
+        // The background write to a FIFO may be waiting for this read.
+        let offset = if self.has_offsets { self.position().await? } else { 0 };
+        self.file.read_part(offset, length_max).await
     }
 
     async fn write(self: Rc<Self>, bytes: Vec<u8>) {
@@ -181,9 +200,13 @@ impl Shared {
             Ok(()) => self.cursor.set((!self.is_appending).then_some(offset + bytes.len() as u64)),
             Err(error) => self.write_error.set(Some(error)),
         }
+        self.is_writing.set(false);
     }
 
     async fn seek(self: Rc<Self>, to: SeekFrom) -> io::Result<()> {
+        if !self.has_offsets {
+            return Err(ESPIPE.into());
+        }
         self.file.wait_for_background_write().await;
         let position = match to {
             SeekFrom::Start(position) => Some(position),
@@ -198,7 +221,11 @@ impl Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        if let Some(error) = self.write_error.take() {
+        if self.is_writing.get() {
+            let message =
+                format_args!("the last write to {:?} may be lost, because the runtime has ended", self.path);
+            report_failure(log::Level::Error, module_path!(), message);
+        } else if let Some(error) = self.write_error.take() {
             let message =
                 format_args!("cannot write to {:?}, which was dropped without a flush: {error}", self.path);
             report_failure(log::Level::Error, module_path!(), message);
@@ -257,8 +284,11 @@ impl OpenOptions {
 
     /// Opens a file. Fails with `InvalidInput` if the options contradict each other.
     pub async fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
+        let file = Core::current().open_with_flags(path.as_ref(), self.0).await?;
         let shared = Rc::new(Shared {
-            file: Core::current().open_with_flags(path.as_ref(), self.0).await?,
+            has_offsets: file.has_offsets().await?,
+            file,
+            is_writing: Cell::new(false),
             path: path.as_ref().into(),
             is_appending: self.0.append,
             cursor: Cell::new(Some(0)),
@@ -267,6 +297,7 @@ impl OpenOptions {
         Ok(File {
             shared,
             reading: RefCell::new(None),
+            reader: Cell::new(None),
             flushing: None,
             seeking: None,
             seek_target: SeekFrom::Start(0),

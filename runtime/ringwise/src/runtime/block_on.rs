@@ -30,6 +30,7 @@ pub fn block_on<F: IntoFuture>(future: F) -> Result<F::Output, ExitError> {
 
 impl<S: 'static> Runtime<App<S>> {
     /// Like [`block_on()`], with this runtime's settings. The app serves its clients until the future ends, and then shuts down gracefully.
+    /// A [hot upgrade](Self::hot_upgrade) that cancels the future results in an error with status 6.
     pub fn block_on<F: IntoFuture>(mut self, future: F) -> Result<F::Output, ExitError> {
         if Core::try_current().is_some() {
             return Err(ExitError::misuse("a task cannot call `block_on`: await the future instead"));
@@ -65,16 +66,12 @@ impl<S: 'static> Runtime<App<S>> {
     }
 }
 
-/// Ends the process if a signal or a hot upgrade has cancelled the future. Otherwise, returns the reason why the future has not ended.
+/// Ends the process if a signal has cancelled the future. Otherwise, returns the reason why the future has not ended.
 fn end_without_output(signals: &Signals, ended: Result<(), ExitError>) -> ExitError {
     die_if_interrupted(signals, &ended);
-    match ended {
-        Err(error) => error,
-        Ok(()) if signals.has_unfinished_job() => ExitError {
-            status: fatal::STATUS_UNFINISHED,
-            sentence: "a shutdown has cancelled the main task".into(),
-        },
-        // The new process of a hot upgrade has taken over the job.
-        Ok(()) => std::process::exit(0),
-    }
+    let cause = if signals.has_unfinished_job() { "a shutdown" } else { "a hot upgrade" };
+    ended.err().unwrap_or_else(|| ExitError {
+        status: fatal::STATUS_UNFINISHED,
+        sentence: format!("{cause} has cancelled the main task"),
+    })
 }

@@ -5,7 +5,7 @@ use machine::id::Key;
 use reactor::signal_numbers;
 use std::ffi::c_int;
 use std::future::poll_fn;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::{fmt, io};
 
 /// Returns a listener that receives this kind of signal from now on. All listeners on all cores receive each signal.
@@ -33,7 +33,7 @@ use std::{fmt, io};
 #[track_caller]
 pub fn signal(kind: SignalKind) -> io::Result<Signal> {
     let process = Core::current().process().clone();
-    Ok(Signal { key: process.add_listener(kind.0)?, process })
+    Ok(Signal { key: process.add_listener(kind.0)?, process, kind })
 }
 
 /// Sends a signal to this process. In a simulation, it goes to the task's node, and the test fails if the signal would kill the process.
@@ -63,6 +63,7 @@ pub fn raise(kind: SignalKind) -> io::Result<()> {
 pub struct Signal {
     process: Process,
     key: Key,
+    kind: SignalKind,
 }
 
 impl Signal {
@@ -75,12 +76,14 @@ impl Signal {
 
     /// Polls for the next signal, as [`recv`](Self::recv) does. Only the waker of the latest call is woken.
     pub fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Option<()>> {
-        if ready!(self.process.poll_listener(self.key, cx)) == Effect::ShutDown
+        let earlier = self.process.received_termination();
+        let poll = self.process.poll_listener(self.key, cx);
+        if matches!(self.kind.0, signal_numbers::SIGTERM | signal_numbers::SIGINT)
             && let Some(core) = Core::try_current()
         {
-            core.delay_shutdown_for_this_task();
+            core.shutdown_watchers().record_listener_poll(self.kind.0, poll, earlier);
         }
-        Poll::Ready(Some(()))
+        poll.map(|_| Some(()))
     }
 }
 

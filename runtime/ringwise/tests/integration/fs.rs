@@ -1,15 +1,15 @@
 //! The guarantees of `ringwise::fs` that no probe can show: power cuts, faults of the disk, and the end of the program.
 
-use machine::errno::{EIO, ENOSPC};
+use machine::errno::{EIO, ENOSPC, ESPIPE};
 use ringwise::app::{App, AppService};
 use ringwise::fs::{self, File};
 use ringwise::sim::{Faults, Setup, Simulation};
-use ringwise::{NodeId, spawn, timeout};
+use ringwise::{CoreId, NodeId, spawn, timeout};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
 type Sim = Simulation<AppService>;
 
@@ -131,11 +131,26 @@ fn simulated_shutdown_awaits_accepted_writes_but_no_endless_writer() {
 
 #[test]
 fn failed_main_task_loses_no_accepted_write() {
-    let task = async || leave_unflushed_writes(".".into()).await.and(Err(io::Error::other("failed")));
-    let mut sim = Sim::new(0, setup(task));
-    sim.allow_failures();
-    sim.run_until(|sim| !sim.failures().is_empty());
-    assert!((0..FILE_COUNT).all(|number| sim.read_file(NODE, number.to_string()).unwrap() == b"last"));
+    for core in [0, 1] {
+        let task = async move || {
+            ringwise::task::spawn_on(CoreId(core), || leave_unflushed_writes(".".into())).await??;
+            Err(io::Error::other("failed"))
+        };
+        let mut sim = Sim::new(0, setup(task).cores(2));
+        sim.allow_failures();
+        sim.run_until(|sim| !sim.failures().is_empty());
+        assert!((0..FILE_COUNT).all(|number| sim.read_file(NODE, number.to_string()).unwrap() == b"last"));
+    }
+}
+
+#[ringwise::test(seeds = 5)]
+async fn write_wakes_the_reader_that_it_displaces() {
+    fs::write("file", "ab").await.unwrap();
+    let (mut reader, mut writer) =
+        tokio::io::split(File::options().read(true).write(true).open("file").await.unwrap());
+    let read = spawn(async move { reader.read_u8().await });
+    spawn(async move { writer.write_u8(b'x').await });
+    assert_eq!(read.await.unwrap().unwrap(), b'b');
 }
 
 fn real_path(name: &str) -> PathBuf {
@@ -145,6 +160,33 @@ fn real_path(name: &str) -> PathBuf {
 /// `probes::all_hold_on_epoll` selects tests by this name.
 mod on_a_real_core {
     use super::*;
+
+    const MOMENT: Duration = Duration::from_millis(20);
+
+    fn new_fifo(name: &str) -> PathBuf {
+        assert!(std::process::Command::new("mkfifo").arg(real_path(name)).status().unwrap().success());
+        real_path(name)
+    }
+
+    #[ringwise::test]
+    async fn fifo_without_a_reader_blocks_neither_later_calls_nor_the_exit() {
+        let fifo = new_fifo("unread");
+        timeout(MOMENT, fs::write(&fifo, "x")).await.unwrap_err();
+        timeout(MOMENT, File::create(&fifo)).await.unwrap_err();
+        fs::remove_file(fifo).await.unwrap();
+    }
+
+    #[ringwise::test]
+    async fn fifo_keeps_its_pending_read_and_refuses_seeks() {
+        let fifo = new_fifo("duplex");
+        let mut file = File::options().read(true).write(true).open(&fifo).await.unwrap();
+        fs::remove_file(fifo).await.unwrap();
+        timeout(MOMENT, file.read_u8()).await.unwrap_err();
+        assert_eq!(file.rewind().await.unwrap_err().raw_os_error(), Some(ESPIPE.0));
+        let mut bytes = vec![7; 200_000];
+        file.write_all(&bytes).await.unwrap();
+        file.read_exact(&mut bytes).await.unwrap();
+    }
 
     #[test]
     fn accepted_writes_outlive_the_main_task() {

@@ -29,7 +29,7 @@ static WAKE_UPS: AtomicU32 = AtomicU32::new(0);
 /// The number of `Caught` values for each signal. Only the holder of this lock changes `REPLACED`.
 static USERS: Mutex<[usize; SLOTS]> = Mutex::new([0; SLOTS]);
 static REPLACED: [AtomicPtr<Replaced>; SLOTS] = [const { AtomicPtr::new(null_mut()) }; SLOTS];
-static KEEPS_PENDING: AtomicBool = AtomicBool::new(false);
+static KEEPS_PENDING: [AtomicBool; SLOTS] = [const { AtomicBool::new(false) }; SLOTS];
 static TERMINATIONS: Duplicates = Duplicates::new();
 
 /// An entry in the stack of actions that our handler has replaced. It is never freed, because a handler may be reading it.
@@ -103,10 +103,12 @@ pub(super) fn has_other_handler(signal: i32) -> bool {
     chain.any(|action| is_function(&action) && !is_ours(&action))
 }
 
-/// While this is set, the handler blocks each signal in the interrupted thread, and sends it to the process again. That repeats until all
+/// While this is set for a signal, the handler blocks it in the interrupted thread, and sends it to the process again. That repeats until all
 /// threads block the signal, which then stays pending across `exec`.
-pub(super) fn set_keeps_pending(keeps_pending: bool) {
-    KEEPS_PENDING.store(keeps_pending, SeqCst);
+pub(super) fn set_keeps_pending(signals: &[i32], keeps_pending: bool) {
+    for signal in signals {
+        KEEPS_PENDING[*signal as usize].store(keeps_pending, SeqCst);
+    }
 }
 
 /// Calls `check` now, and again after each signal and each [`wake_watchers`], for as long as it returns true.
@@ -140,7 +142,7 @@ extern "C" fn handle(signal: i32, info: *mut siginfo_t, context: *mut c_void) {
     // return. All calls are async-signal-safe, and `errno` is restored for the interrupted code.
     DEPTHS.with(|depths| unsafe {
         let errno = *libc::__errno_location();
-        if KEEPS_PENDING.load(SeqCst) {
+        if KEEPS_PENDING[signal as usize].load(SeqCst) {
             libc::sigaddset(&raw mut (*context.cast::<libc::ucontext_t>()).uc_sigmask, signal);
             libc::kill(libc::getpid(), signal);
         } else {

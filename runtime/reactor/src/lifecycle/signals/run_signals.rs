@@ -5,7 +5,7 @@ use super::mask;
 use crate::lifecycle::fatal::{ExitError, ExitOnPanic};
 use crate::lifecycle::hangup;
 use flume::{Receiver, Sender};
-use libc::{SIGHUP, SIGINT, SIGPIPE, SIGTERM, SIGUSR2};
+use libc::{SIGHUP, SIGINT, SIGPIPE, SIGTERM};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -133,18 +133,19 @@ impl Signals {
         mask::with_blocked(&self.obeyed(), start)
     }
 
-    /// Undoes the previous process's [`block_for_successor`](Self::block_for_successor) in this thread.
-    pub(crate) fn unblock_inherited() {
-        mask::unblock(&[SIGTERM, SIGINT, SIGHUP, SIGUSR2]);
+    /// Undoes the previous process's [`block_for_successor`](Self::block_for_successor) in this thread, for SIGTERM, SIGINT and `others`.
+    pub(crate) fn unblock_inherited(others: &[i32]) {
+        mask::unblock(&TERMINATIONS);
+        mask::unblock(others);
     }
 
-    /// Calls `exec` unless a shutdown has been requested. A signal that arrives after that check stays pending for the new program.
+    /// Calls `exec` unless a shutdown has been requested. A command that arrives after that check stays pending for the new program.
     pub(crate) fn exec_unless_terminated<T>(&self, exec: impl FnOnce() -> T) -> Option<T> {
         self.block_for_successor(|| {
             self.stop_thread();
-            handler::set_keeps_pending(true);
+            handler::set_keeps_pending(&self.obeyed(), true);
             let failure = self.termination().is_none().then(exec);
-            handler::set_keeps_pending(false);
+            handler::set_keeps_pending(&self.obeyed(), false);
             failure
         })
     }

@@ -2,7 +2,7 @@
 
 use super::background_writes::BackgroundWrite;
 use super::requests::{FileQueue, Target};
-use machine::errno::EINVAL;
+use machine::errno::{EINVAL, EIO};
 use machine::file_io::{FileAccess, FileId, FileKind, FileReply, FileRequest, FileStatus, OpenFlags};
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -17,6 +17,8 @@ use std::rc::Rc;
 pub struct File {
     id: FileId,
     is_regular: bool,
+    /// Whether EIO becomes the kind `Other`, which the methods of `Core` return for a failed simulated disk.
+    pub(in crate::app) hides_eio: bool,
     target: Rc<Target>,
     queue: FileQueue,
 }
@@ -34,7 +36,7 @@ impl File {
         let target = queue.new_target(id);
         let reply = queue.execute(FileRequest::Open(id, path.into(), flags), target.clone()).await?;
         let is_regular = matches!(reply, FileReply::Opened(FileKind::Regular));
-        Ok(Self { id, is_regular, target, queue: queue.clone() })
+        Ok(Self { id, is_regular, hides_eio: false, target, queue: queue.clone() })
     }
 
     /// Reads from an offset, and returns the number of bytes. It fills the buffer unless the file ends first.
@@ -112,6 +114,13 @@ impl File {
             .into_bytes())
     }
 
+    /// Returns whether this is a regular file or a block device.
+    pub(crate) async fn has_offsets(&self) -> io::Result<bool> {
+        const S_IFMT: u32 = 0o170_000;
+        const S_IFBLK: u32 = 0o060_000;
+        Ok(self.is_regular || self.status().await?.mode & S_IFMT == S_IFBLK)
+    }
+
     pub(crate) async fn status(&self) -> io::Result<FileStatus> {
         self.access(FileAccess::Status).await.map(FileReply::into_status)
     }
@@ -126,11 +135,22 @@ impl File {
 
     async fn sync(&self, is_data: bool) -> io::Result<()> {
         self.access(FileAccess::Sync { is_data }).await?;
-        self.queue.confirm_sync(&self.target).await
+        self.queue.confirm_sync(&self.target).await.map_err(|error| self.convert(error))
     }
 
     async fn access(&self, access: FileAccess) -> io::Result<FileReply> {
-        self.queue.execute(FileRequest::Access(self.id, access), self.target.clone()).await
+        self.queue
+            .execute(FileRequest::Access(self.id, access), self.target.clone())
+            .await
+            .map_err(|error| self.convert(error))
+    }
+
+    fn convert(&self, error: io::Error) -> io::Error {
+        if self.hides_eio && error.raw_os_error() == Some(EIO.0) {
+            io::Error::other("the disk has failed")
+        } else {
+            error
+        }
     }
 }
 

@@ -177,6 +177,10 @@ impl StartedRequests {
         ticket: Ticket,
         reply: io::Result<FileReply>,
     ) {
+        if matches!(reply, Ok(FileReply::MayBlock)) {
+            // The request changes no stored data, so later requests need not wait for it.
+            return queue.0.in_flight.borrow()[&ticket].replied.raise();
+        }
         let target = self.targets.remove(&ticket).expect("a request has one reply");
         let request = queue.0.in_flight.borrow_mut().remove(&ticket).expect("the request has started");
         if let (Effect::Sync, Err(error)) = (request.effect, &reply) {

@@ -210,11 +210,24 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             }
             THREAD_TIMER => {}
             SHUTDOWN_TIMER => {
-                let running = self.unfinished + self.work.pending() + self.sockets.moved_streams;
+                let writes = self.tasks.labels().filter(|origin| matches!(origin, Origin::FileWrite)).count();
+                let running = self.unfinished
+                    + self.awaited_watchers()
+                    + writes
+                    + self.work.pending()
+                    + self.sockets.moved_streams;
                 let message = format_args!(
-                    "the shutdown timed out; handlers, tasks and blocking closures that are still running: {running}"
+                    "the shutdown timed out; handlers, tasks, writes to files and blocking closures that are still running: {running}"
                 );
-                crate::logger::report_failure(log::Level::Warn, module_path!(), message);
+                // Core 0 reports the main task for which another core has waited.
+                if running > 0
+                    || cx.core() == CoreId(0)
+                    || !self.server.is_empty()
+                    || !self.client.is_empty()
+                    || !self.calls.is_idle()
+                {
+                    crate::logger::report_failure(log::Level::Warn, module_path!(), message);
+                }
                 self.complete_shutdown(cx);
             }
             _ => {
@@ -290,8 +303,12 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = M>) {
         let _scope = self.enter();
-        // A background task that the signal has woken must receive it before such tasks are cancelled.
-        self.advance(cx);
+        // A background task that watches for this shutdown is neither cancelled nor restarted.
+        for task in self.core.shutdown_watchers().awaited(self.process()) {
+            if let Some(origin @ Origin::Background(_)) = self.tasks.label_mut(task) {
+                *origin = Origin::Local;
+            }
+        }
         self.is_draining = true;
         cx.set_timer_at(SHUTDOWN_TIMER, by);
         self.tasks.cancel_if(|origin| matches!(origin, Origin::Background(_)));

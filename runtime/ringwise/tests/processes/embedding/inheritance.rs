@@ -9,6 +9,7 @@ use std::thread;
 super::cases! {
     children_of_an_app_keep_their_cpus_and_signals => Status(0), "";
     named_cpus_pin_the_cores_but_not_blocking_work => Status(0), "";
+    app_can_request_adaptive_pinning => Status(0), "";
 }
 
 /// Returns the CPUs and the blocked and ignored signals of a new child process.
@@ -38,4 +39,10 @@ fn named_cpus_pin_the_cores_but_not_blocking_work() {
         assert_eq!(spawn_blocking(inherited).await?, before);
         Ok(())
     });
+}
+
+fn app_can_request_adaptive_pinning() {
+    let expected = if reactor::has_cpu_quota() { reactor::allowed_cores().len() } else { 1 };
+    let app = App::with_state(move || assert_eq!(reactor::allowed_cores().len(), expected));
+    Runtime::new(app).adaptive_pinning().block_on(async {}).unwrap();
 }

@@ -8,8 +8,10 @@ use ringwise::{sleep, spawn};
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR2};
 use std::future::pending;
 use std::net::TcpListener;
+use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 use std::{env, thread};
+use tokio::io::AsyncWriteExt as _;
 
 const MOMENT: Duration = Duration::from_millis(20);
 
@@ -23,7 +25,8 @@ super::cases! {
     timeout_kills_a_main_that_blocks_its_core => Killed(SIGTERM), "";
     shutdown_waits_for_main_if_another_task_listens => Status(0), "cleaned up\n";
     hot_upgrade_of_a_main_task_succeeds => Status(0), "";
-    hot_upgrade_of_block_on_succeeds => Status(0), "";
+    hot_upgrade_is_an_error_of_block_on => Status(0), "a hot upgrade has cancelled the main task\n";
+    timeout_reports_an_unfinished_write => Status(0), "reported\n";
     block_on_keeps_the_default_actions => Killed(SIGTERM), "";
     block_on_shuts_down_gracefully_on_request => Status(0), "cleaned up\n";
     cancelled_block_on_dies_after_the_graceful_shutdown => Killed(SIGTERM), "cleaned up\n";
@@ -133,8 +136,10 @@ fn hot_upgrade_of_a_main_task_succeeds() {
     runtime(app).hot_upgrade().serve().unwrap();
 }
 
-fn hot_upgrade_of_block_on_succeeds() {
-    runtime(App::new()).hot_upgrade().block_on(upgrade_once()()).unwrap();
+fn hot_upgrade_is_an_error_of_block_on() {
+    if let Err(error) = runtime(App::new()).hot_upgrade().block_on(upgrade_once()()) {
+        println!("{error}");
+    }
 }
 
 fn block_on_keeps_the_default_actions() {
@@ -162,5 +167,33 @@ fn second_signal_kills_block_on() {
         clean_up_after(shutdown()).await;
         raise(SIGINT);
         pending().await
+    });
+}
+
+struct WriteReports;
+
+impl log::Log for WriteReports {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        if record.args().to_string().starts_with("the last write to \"/proc/self/fd/") {
+            println!("reported");
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+fn timeout_reports_an_unfinished_write() {
+    log::set_logger(&WriteReports).unwrap();
+    log::set_max_level(log::LevelFilter::Error);
+    let (_reader, writer) = std::io::pipe().unwrap();
+    // A slow machine may miss this timeout, which is an error.
+    let _ = runtime(App::new()).shutdown_timeout(MOMENT).block_on(async {
+        let mut file =
+            ringwise::fs::File::create(format!("/proc/self/fd/{}", writer.as_raw_fd())).await.unwrap();
+        file.write_all(&vec![0; 200_000]).await.unwrap();
     });
 }

@@ -14,6 +14,7 @@ super::cases! {
     panic_of_a_server_on_another_thread_is_fatal => Status(101), "on_ready\n";
     panic_of_a_core_is_an_error_of_block_on => Status(0), "state\nstate\n";
     panic_in_on_ready_reaches_the_caller_of_block_on => Status(0), "on_ready\n";
+    panic_in_on_ready_leaves_try_run_after_the_cores => Status(0), "dropped\ndropped\nreturned\n";
 }
 
 fn set_hook() {
@@ -79,4 +80,34 @@ fn panic_of_a_core_is_an_error_of_block_on() {
 
 fn panic_in_on_ready_reaches_the_caller_of_block_on() {
     panic::catch_unwind(|| panicking_when_ready().block_on(pending::<()>())).unwrap_err();
+}
+
+struct SlowToDrop;
+
+impl Service for SlowToDrop {
+    type Config = ();
+    type Message = ();
+
+    fn start((): &(), _: &mut impl Context<Message = ()>) -> Self {
+        Self
+    }
+
+    fn on_bytes(&mut self, _: ConnId, _: &mut Input<'_>, _: &mut impl Context<Message = ()>) {}
+}
+
+impl Drop for SlowToDrop {
+    fn drop(&mut self) {
+        thread::sleep(Duration::from_millis(20));
+        println!("dropped");
+    }
+}
+
+fn panic_in_on_ready_leaves_try_run_after_the_cores() {
+    let run = || {
+        runtime(())
+            .with(|settings| settings.on_ready = Box::new(|| panic!("on_ready")))
+            .try_run::<SlowToDrop>()
+    };
+    assert!(panic::catch_unwind(run).is_err());
+    println!("returned");
 }

@@ -25,6 +25,7 @@ super::cases! {
     background_tasks_of_all_cores_clean_up_after_sigterm => Status(0), "cleaned up\ncleaned up\n";
     streams_and_timers_survive_interrupted_system_calls => Status(0), "";
     restart_leaves_no_signal_blocked => Killed(SIGTERM), "started\nstarted\nended\n";
+    block_on_after_a_restart_leaves_sighup_to_the_server => Killed(SIGHUP), "ended\n";
 }
 
 /// Runs a server that calls `before`, and then sends itself SIGTERM.
@@ -168,4 +169,16 @@ fn restart_leaves_no_signal_blocked() {
     runtime(fs::read("/proc/self/comm").unwrap() == b"exe\n").try_run::<Restarting>().unwrap();
     println!("ended");
     raise(SIGTERM);
+}
+
+fn block_on_after_a_restart_leaves_sighup_to_the_server() {
+    let has_restarted = fs::read("/proc/self/comm").unwrap() == b"exe\n";
+    if has_restarted {
+        raise(SIGHUP);
+    }
+    block_on(async {});
+    let reload = Box::new(move || Ok(has_restarted));
+    runtime(has_restarted).with(|settings| settings.reload = Some(reload)).try_run::<Restarting>().unwrap();
+    println!("ended");
+    raise(SIGHUP);
 }

@@ -2,7 +2,7 @@
 
 use crate::support::{abandon, trial};
 use libtest_mimic::Trial;
-use machine::errno::{EIO, ENOSPC};
+use machine::errno::ENOSPC;
 use ringwise::app::{App, AppService, Core, File, OpenMode};
 use ringwise::net::UdpSocket;
 use ringwise::sim::{Faults, Setup, Simulation};
@@ -74,7 +74,7 @@ fn disk_faults() {
     check(0, |sim| sim.fill_disk(NODE), ENOSPC.into());
     check(0, |sim| sim.set_disk_size(1000), ENOSPC.into());
     check(0, |sim| sim.set_disk_hung(NODE, true), ErrorKind::TimedOut.into());
-    check(1000, |_| {}, EIO.into());
+    check(1000, |_| {}, ErrorKind::Other.into());
 }
 
 fn dropped_changes() {
