@@ -59,8 +59,16 @@ fn build(cores: usize) -> io::Result<Runtime> {
     if env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(cores.div_ceil(CORES_PER_WORKER));
     }
-    // A thread of tokio's blocking pool is started by the core that needs it, which may be pinned.
-    let runtime = builder.enable_all().on_thread_start(reactor::unpin_this_thread).build()?;
+    let has_one_cpu = reactor::allowed_cores().len() == 1;
+    builder.on_thread_start(move || {
+        // A thread of tokio's blocking pool is started by the core that needs it, which may be pinned.
+        reactor::unpin_this_thread();
+        // The worker would otherwise preempt the core for each query, instead of sending the queries of a turn together.
+        if has_one_cpu {
+            reactor::wake_without_preempting();
+        }
+    });
+    let runtime = builder.enable_all().build()?;
     runtime.spawn(async {
         loop {
             tokio::time::sleep(TICK).await;
