@@ -33,6 +33,8 @@ struct State {
     unfinished_mains: usize,
     /// `None` until a main task starts.
     running_mains: Option<usize>,
+    /// Whether the shutdown of core 0 waits only for streams that have moved to other cores.
+    awaits_only_moved_streams: bool,
     /// The cores whose shutdown waits for the main tasks.
     waiting_cores: BTreeMap<CoreId, Waker>,
 }
@@ -139,6 +141,16 @@ impl Process {
             state.waiting_cores.entry(core).or_insert_with(waker);
         }
         have_ended
+    }
+
+    pub(super) fn set_awaits_only_moved_streams(&self, is_so: bool) {
+        if mem::replace(&mut self.state().awaits_only_moved_streams, is_so) != is_so {
+            self.wake_waiting_cores();
+        }
+    }
+
+    pub(super) fn awaits_only_moved_streams(&self) -> bool {
+        self.state().awaits_only_moved_streams
     }
 
     pub(super) fn cancel_mains(&self) {

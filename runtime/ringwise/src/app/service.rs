@@ -179,7 +179,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             cx.set_timer_at(WAKE_TIMER, wake_at);
         }
         let has_caught_up = !has_more || (self.polls_owed == 0 && self.budget.has_steps());
-        if self.is_draining && has_caught_up && self.is_idle(cx) {
+        if self.is_draining && has_caught_up && self.may_complete_shutdown(cx) {
             self.complete_shutdown(cx);
         }
     }
@@ -304,17 +304,26 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             .count()
     }
 
-    fn is_idle(&self, cx: &mut impl Context) -> bool {
+    fn is_idle(&self) -> bool {
         self.unfinished == 0
-            && self.sockets.moved_streams == 0
             && self.server.is_empty()
             && self.client.is_empty()
             && self.work.pending() == 0
             && self.calls.is_idle()
             && self.awaited_watchers() == 0
-            // Core 0 decides how long a main task runs, and that task may need the tasks of the other cores.
-            && (cx.core() == CoreId(0) || self.process().poll_mains(cx.core(), || cx.timer_waker(THREAD_TIMER)))
-            && self.core.file_queue().allows_shutdown()
+    }
+
+    /// Core 0 decides how long a main task runs. The other cores wait for that task, which may need their tasks and streams.
+    fn may_complete_shutdown(&self, cx: &impl Context) -> bool {
+        let process = self.process();
+        let mut is_done = self.is_idle();
+        if cx.core() == CoreId(0) {
+            process.set_awaits_only_moved_streams(is_done && self.sockets.moved_streams > 0);
+        } else if is_done && !process.poll_mains(cx.core(), || cx.timer_waker(THREAD_TIMER)) {
+            // The two cores would otherwise wait for each other.
+            is_done = process.awaits_only_moved_streams() && self.sockets.has_stream_from(CoreId(0));
+        }
+        is_done && self.sockets.moved_streams == 0 && self.core.file_queue().allows_shutdown()
     }
 
     fn complete_shutdown(&mut self, cx: &mut impl Context) {

@@ -130,3 +130,16 @@ fn background_task_of_a_busy_core_receives_the_signal() {
         save(&core)
     }));
 }
+
+#[test]
+fn moved_stream_of_a_local_task_does_not_prolong_a_cancelled_main() {
+    check_cleanup(App::with_state(|| true).main(async |core| {
+        let listener = core.listen("127.0.0.1:0").await?;
+        let stream = core.connect(listener.local_address()).await?;
+        core.move_stream(stream, CoreId(1), async |mut stream, _| {
+            spawn(async move { stream.next_chunk().await.is_ok() });
+            Ok(())
+        });
+        std::future::pending().await
+    }));
+}

@@ -103,6 +103,10 @@ impl Sockets {
         connection.borrow_mut().id.take().inspect(|id| self.connections[id.index()] = None)
     }
 
+    pub(in crate::app) fn has_stream_from(&self, home: CoreId) -> bool {
+        self.connections.iter().flatten().any(|connection| connection.borrow().home == Some(home))
+    }
+
     fn close(&mut self, connection: &SharedConnection, cx: &mut impl Context) {
         match self.remove(connection) {
             Some(id) if connection.borrow().linger == Some(Duration::ZERO) => {
