@@ -1,5 +1,7 @@
 //! The operations that a service can request from the runtime.
 
+mod emulated_sockets;
+
 use crate::blob::Blob;
 use crate::blob_store::BlobRequest;
 use crate::buffer_pressure::BufferPressure;
@@ -18,7 +20,7 @@ use crate::tls::{TlsRole, TlsSession};
 use crate::udp::{UdpId, UdpRequest};
 use crate::work::Work;
 use core::borrow::Borrow;
-use core::ops::Range;
+use core::ops::{DerefMut, Range};
 use core::task::Waker;
 use core::time::Duration;
 use std::fs::File;
@@ -313,8 +315,8 @@ pub trait Context {
 
     /// Returns the operations for the streams and listeners of tasks. `on_socket_event` reports their results.
     #[doc(hidden)]
-    fn task_sockets(&mut self) -> &mut dyn TaskSockets {
-        panic!("this context has no sockets for tasks");
+    fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_> {
+        Box::new(emulated_sockets::EmulatedSockets(self)) as Box<dyn TaskSockets>
     }
 
     /// Sends a message to a core of this node or of another node.

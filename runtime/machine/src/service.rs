@@ -131,10 +131,11 @@ pub trait Service: Sized + 'static {
     #[doc(hidden)]
     fn on_reset(&mut self, conn: ConnId, cx: &mut impl Context<Message = Self::Message>) {}
 
-    /// Called with the result of a request to `Context::task_sockets`.
+    /// Called with the result of a request to `Context::task_sockets`. By default the event becomes a parcel, so that it passes through a
+    /// service that wraps another and forwards only the documented methods.
     #[doc(hidden)]
-    fn on_socket_event(&mut self, event: SocketEvent<'_>, cx: &mut impl Context<Message = Self::Message>) {
-        missing::<Self>("on_socket_event", "it uses the sockets of tasks");
+    fn on_socket_event(&mut self, event: SocketEvent, cx: &mut impl Context<Message = Self::Message>) {
+        self.on_parcel(cx.core(), event.into(), cx);
     }
 
     /// Called when a connection has ended or a dial has failed. The id is not reused. This is not called for

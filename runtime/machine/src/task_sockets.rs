@@ -3,6 +3,7 @@
 
 use crate::event::Address;
 use crate::id::{ConnId, ListenerId};
+use crate::parcel::Parcel;
 use core::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
@@ -33,15 +34,25 @@ pub trait TaskSockets {
 }
 
 #[derive(Debug)]
-pub enum SocketEvent<'a> {
+pub enum SocketEvent {
     Bound(ListenerId, io::Result<Binding>),
     /// Another request to accept may now succeed. The last one need not have yielded a connection, because the backlog may have been empty,
     /// a TLS handshake may be in progress, or another core may have received the connection.
     AcceptEnded(ListenerId, io::Result<()>),
     /// The kernel has all output of these connections, including a FIN that was requested.
-    Flushed(&'a [ConnId]),
+    Flushed(Vec<ConnId>),
     /// For the first time on this connection, a flush has to wait for the peer.
     FlushBlocked(ConnId),
+    /// Replaces `on_reset` for the stream of a task.
+    Reset(ConnId),
+    /// The core exits, and the kernel has no room for this many bytes of output.
+    Discarded(usize),
+}
+
+impl From<SocketEvent> for Parcel {
+    fn from(event: SocketEvent) -> Self {
+        Self::new(event, size_of::<SocketEvent>())
+    }
 }
 
 #[derive(Debug)]
@@ -49,7 +60,7 @@ pub struct Binding {
     /// The address, with its actual port.
     pub address: Address,
     /// Dropping this guard frees a real port at once. `Context::close_listener` must still follow.
-    pub guard: Option<Box<dyn Debug>>,
+    pub guard: Option<Box<dyn Debug + Send>>,
 }
 
 /// Direct access to the socket of a stream. No method blocks. The descriptor stays open while the handle exists.

@@ -33,7 +33,7 @@ use socket2::SockRef;
 use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::net::{IpAddr, SocketAddr};
-use std::ops::Range;
+use std::ops::{DerefMut, Range};
 use std::time::Duration;
 
 /// The state of a core without its service. `M` is the type of the messages between cores.
@@ -87,7 +87,7 @@ pub(crate) enum PendingEvent {
     Reset(ConnId),
     Closed(ConnId, DisconnectReason),
     Listening(ListenerId, Listening),
-    Socket(Box<SocketEvent<'static>>),
+    Socket(Box<SocketEvent>),
     Storage(StorageEvent),
     BlobStore(BlobEvent),
     Child(ChildId, ChildEvent),
@@ -311,8 +311,8 @@ impl<M: Message> Context for CoreContext<M> {
         self.remove_listener(listener);
     }
 
-    fn task_sockets(&mut self) -> &mut dyn TaskSockets {
-        self
+    fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_> {
+        self as &mut dyn TaskSockets
     }
 
     fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId {

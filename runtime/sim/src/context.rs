@@ -79,7 +79,7 @@ pub(crate) enum CoreReport {
     Stored(StorageEvent),
     BlobStore(BlobEvent),
     Listening(ListenerId, Listening),
-    Socket(SocketEvent<'static>),
+    Socket(SocketEvent),
     /// A task has taken this connection from its listener's backlog.
     Accepted(ConnId),
     Drain(Instant),

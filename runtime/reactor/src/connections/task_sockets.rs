@@ -64,6 +64,10 @@ impl Connection {
 }
 
 impl Connections {
+    pub(crate) fn is_task_stream(&self, id: ConnId) -> bool {
+        self.table.get(id.0).is_some_and(Connection::is_task_stream)
+    }
+
     /// Finds the flushes that a batch of sends may have completed.
     pub(super) fn collect_flushed(&mut self, batch: &[ConnId], pending: &mut VecDeque<PendingEvent>) {
         for &id in batch {
@@ -80,6 +84,28 @@ impl Connections {
 }
 
 impl<S: Service> Core<S> {
+    /// Lets the next flush pass the remaining output of tasks to the kernel, which can deliver it after the process has exited.
+    pub(crate) fn leave_output_to_kernel(&mut self) {
+        for id in self.cx.connections.ids() {
+            let Some(conn) = self.cx.connections.table.get_mut(id.0) else { continue };
+            if conn.is_task_stream() && conn.has_sendable_output() {
+                conn.fd.iter().for_each(enlarge_send_queue);
+                if conn.send_room == SendRoom::Full {
+                    conn.send_room = SendRoom::FreeAndPolled;
+                }
+                self.cx.mark_dirty(id);
+            }
+        }
+    }
+
+    pub(crate) fn report_discarded_output(&mut self) {
+        let streams = self.cx.connections.table.iter().filter(|(_, conn)| conn.is_task_stream());
+        let bytes = streams.map(|(_, conn)| conn.unsent_bytes()).sum();
+        if bytes > 0 {
+            self.service.on_socket_event(SocketEvent::Discarded(bytes), &mut self.cx);
+        }
+    }
+
     /// Reports the completed flushes in one event, and executes the requests that result.
     #[inline(never)]
     pub(crate) fn deliver_flushed(&mut self) {
@@ -91,12 +117,10 @@ impl<S: Service> Core<S> {
             if flushed.is_empty() {
                 return;
             }
-            let mut flushed = take(flushed);
+            let flushed = replace(flushed, Vec::with_capacity(flushed.len()));
             deliver(&mut self.service, &mut self.cx, Event::Room, |service, cx| {
-                service.on_socket_event(SocketEvent::Flushed(&flushed), cx);
+                service.on_socket_event(SocketEvent::Flushed(flushed), cx);
             });
-            flushed.clear();
-            self.cx.connections.flushed = flushed;
             self.flush();
         }
     }

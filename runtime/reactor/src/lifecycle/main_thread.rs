@@ -21,6 +21,7 @@ use flume::{Receiver, Sender};
 use machine::CoreId;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// The margin by which the cores' deadline precedes the end of the shutdown timeout. Halfway through this margin, the
@@ -315,6 +316,7 @@ impl<C: Clone> MainThread<'_, C> {
             }
             Progress::Serving => {
                 state.upgrade.is_done = true;
+                self.config.listen.has_successor.store(true, Ordering::Relaxed);
                 self.signals.set_unfinished_job(false);
                 if state.ends_at.is_none() {
                     let timeout = self.config.upgrade_timeout.unwrap_or(self.config.shutdown_timeout);

@@ -54,11 +54,13 @@ impl<S: Service> Core<S> {
         let is_graceful = self.cx.lifecycle.exit != Exit::Abandoning;
         if is_graceful {
             self.cx.storage.begin_exit();
+            self.leave_output_to_kernel();
             self.run_while(|core| {
                 let is_sending = core.cx.connections.has_unsent() && clock::instant() < send_until;
                 let is_syncing = !core.cx.storage.is_done() && clock::instant() < sync_until;
                 is_sending || is_syncing
             });
+            self.report_discarded_output();
         }
         self.cx.stop_listening();
         self.cx.lifecycle.exit = Exit::Ending;

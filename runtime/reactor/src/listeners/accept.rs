@@ -77,7 +77,9 @@ impl<M> CoreContext<M> {
         if self.listeners.all.iter().any(|own| !own.is_removed && own.at.as_ref() == Some(&address)) {
             return Err(io::Error::from_raw_os_error(libc::EADDRINUSE));
         }
+        let mut claimed = None;
         if let Address::Ip(at) = &mut address {
+            let claim = |at| claim(at).inspect(|(found, _)| claimed = Some(*found));
             *at = self.listeners.addresses.reserve_with(*at, claim).map_err(|error| error.cause)?;
         }
         let at = address.clone();
@@ -86,6 +88,9 @@ impl<M> CoreContext<M> {
         } else {
             self.open_listeners(id, at, Acceptor::EachCore)
         };
+        if let (Err(_), Some(at)) = (&opened, claimed) {
+            self.listeners.addresses.release_if_unused(at);
+        }
         let (opened, _) = opened.map_err(|error| error.cause)?;
         let mut guards = Vec::new();
         for socket in opened.iter().filter_map(|listener| listener.fd.as_ref()).map(SockRef::from) {
@@ -235,10 +240,21 @@ impl<M> CoreContext<M> {
         self.listeners.all[index as usize].accepts = Accepts::OnRequest { is_polled: false };
         self.listeners.accepting -= 1;
         match self.listeners.closing.remove(&index) {
-            Some(fd) => self.listeners.release(index, fd.into()),
+            Some(fd) => self.close_listening_socket(index, fd.into()),
             None if result < 0 => self.stall(index),
             None => self.end_accept_request(index, Ok(())),
         }
+    }
+
+    /// Closes a socket that has no accept request. In a shutdown, a task first gets the backlog, unless a new process will serve it.
+    pub(super) fn close_listening_socket(&mut self, index: u32, socket: Socket) {
+        let listener = &self.listeners.all[index as usize];
+        let survives =
+            listener.unix_socket.is_none() && self.listeners.addresses.has_successor.load(Ordering::Relaxed);
+        if listener.accepts != Accepts::Always && !listener.is_removed && !survives {
+            self.accept_queued(index, &socket);
+        }
+        self.listeners.release(index, socket);
     }
 
     fn stall(&mut self, index: u32) {

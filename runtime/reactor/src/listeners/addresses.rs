@@ -38,6 +38,8 @@ pub struct ListenAddresses {
     /// existing programs that list all the fields of that struct.
     tls: Arc<OnceLock<Arc<dyn Provider>>>,
     encrypts_dials: bool,
+    /// Whether the new process of a hot upgrade serves the TCP sockets.
+    pub(crate) has_successor: Arc<AtomicBool>,
 }
 
 /// The sockets that a core gets when it joins an address, that is, when it starts to listen at an address that several
@@ -366,6 +368,10 @@ impl ListenAddresses {
         if address.listening.is_empty() {
             reserved.remove(&at);
         }
+    }
+
+    pub(super) fn release_if_unused(&self, at: SocketAddr) {
+        self.reserved().retain(|each, address| *each != at || !address.listening.is_empty());
     }
 
     fn join_tcp(

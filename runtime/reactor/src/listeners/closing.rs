@@ -38,7 +38,7 @@ impl<M> CoreContext<M> {
             || self.listeners.stalled.contains(&index)
         {
             self.listeners.stalled.retain(|stalled| *stalled != index);
-            self.listeners.release(index, fd.into());
+            self.close_listening_socket(index, fd.into());
         } else {
             self.ring.cancel(Tag::new(Op::Accept, index, 0));
             self.listeners.closing.insert(index, fd);

@@ -5,6 +5,7 @@ use super::Core;
 use crate::connections::Owner;
 use crate::context::{PendingEvent, report_timing};
 use crate::io_uring::COMPLETIONS_MAX;
+use machine::task_sockets::SocketEvent;
 use machine::{ConnId, Opened, Service};
 
 impl<S: Service> Core<S> {
@@ -29,6 +30,9 @@ impl<S: Service> Core<S> {
                 if cx.connections.owner(id) == Some(Owner::Service) {
                     service.on_writable(id, cx);
                 }
+            }
+            PendingEvent::Reset(id) if cx.connections.is_task_stream(id) => {
+                service.on_socket_event(SocketEvent::Reset(id), cx);
             }
             PendingEvent::Reset(id) => {
                 if cx.connections.owner(id) == Some(Owner::Service) {

@@ -3,12 +3,15 @@
 use super::entered::Entered;
 use machine::ConnId;
 use machine::id::Key;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
+
+/// One in this many wake-ups is denied its priority, so that the other tasks cannot starve.
+const PRIORITY_PERIOD: u32 = 128;
 
 thread_local! {
     static RUNNING: RefCell<Option<Rc<RunQueue>>> = const { RefCell::new(None) };
@@ -23,6 +26,8 @@ pub(super) enum Woken {
 
 pub(super) struct RunQueue {
     woken: RefCell<VecDeque<Woken>>,
+    /// The number of wake-ups with priority since the last denial.
+    prioritized: Cell<u32>,
     pub(super) inbox: Arc<Inbox>,
 }
 
@@ -38,7 +43,7 @@ pub(super) struct Inbox {
 impl RunQueue {
     pub(super) fn new(core: Waker) -> Rc<Self> {
         let inbox = Inbox { woken: Mutex::default(), has_woken: AtomicBool::new(false), core };
-        Rc::new(Self { woken: RefCell::default(), inbox: Arc::new(inbox) })
+        Rc::new(Self { woken: RefCell::default(), prioritized: Cell::new(0), inbox: Arc::new(inbox) })
     }
 
     /// Lets this thread's wake-ups bypass the inbox. They do not wake the core, so it must check the queue before it sleeps.
@@ -50,6 +55,19 @@ impl RunQueue {
     pub(super) fn push(&self, entry: Woken) {
         self.empty_inbox();
         self.woken.borrow_mut().push_back(entry);
+    }
+
+    /// Moves the tasks that `wake` queues to the front.
+    pub(super) fn prioritize(&self, wake: impl FnOnce()) {
+        self.empty_inbox();
+        let before = self.len();
+        wake();
+        self.empty_inbox();
+        let added = self.len() - before;
+        self.prioritized.set((self.prioritized.get() + u32::from(added > 0)) % PRIORITY_PERIOD);
+        if self.prioritized.get() > 0 {
+            self.woken.borrow_mut().rotate_right(added);
+        }
     }
 
     #[inline]

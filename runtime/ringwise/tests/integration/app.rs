@@ -17,6 +17,7 @@ mod streams;
 mod tables;
 mod tasks;
 mod uploads;
+mod wrappers;
 
 use ringwise::SimHttp;
 use ringwise::app::{App, AppService, ClientRequest};

@@ -3,7 +3,7 @@
 use super::{Conn, CoreReport, MessageBytes, Request, ResetState, SimContext};
 use crate::borrowed_output::Source;
 use crate::timer_waker::{TimerWaker, WokenTimer};
-use core::ops::Range;
+use core::ops::{DerefMut, Range};
 use core::time::Duration;
 use machine::blob::BLOB_MIN;
 use machine::buffer_budget::Buffers as _;
@@ -241,8 +241,8 @@ impl<M: Message> Context for SimContext<M> {
         self.requests.push(Request::CloseListener(listener));
     }
 
-    fn task_sockets(&mut self) -> &mut dyn TaskSockets {
-        self
+    fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_> {
+        self as &mut dyn TaskSockets
     }
 
     fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId {

@@ -68,6 +68,11 @@ impl<S: Service> Simulation<S> {
                 }
             }
             CoreReport::Drain(by) => {
+                let backlogs = self.core_mut(node, core).context.backlogs.values_mut();
+                let waiting: Vec<_> = backlogs.flat_map(|backlog| backlog.conns.drain(..)).collect();
+                for conn in waiting {
+                    self.deliver_report(node, core, CoreReport::Accepted(conn));
+                }
                 self.call(node, core, "on_order drain", (0, 0), |shard, out| shard.on_shutdown(by, out));
             }
             CoreReport::BlobStore(event) => {
@@ -166,7 +171,7 @@ impl<S: Service> Simulation<S> {
             .is_some_and(|found| core::mem::take(&mut found.flush_due))
         {
             self.call(node, core, "on_room flushed", ids, |shard, out| {
-                shard.on_socket_event(SocketEvent::Flushed(&[conn]), out)
+                shard.on_socket_event(SocketEvent::Flushed(vec![conn]), out)
             });
         }
         self.serve_reset(node, core, conn);

@@ -4,6 +4,7 @@
 use super::Simulation;
 use crate::context::{Ends, ResetState};
 use crate::net::Owner;
+use machine::task_sockets::SocketEvent;
 use machine::{ConnId, CoreId, DisconnectReason, NodeId, Service, errno};
 
 impl<S: Service> Simulation<S> {
@@ -54,8 +55,13 @@ impl<S: Service> Simulation<S> {
             && !found.is_in_transfer
         {
             found.reset = ResetState::Reported;
+            let is_task_stream = found.is_task_stream;
             self.call(node, core, "on_end reset", (conn.to_bits(), 0), |shard, out| {
-                shard.on_reset(conn, out)
+                if is_task_stream {
+                    shard.on_socket_event(SocketEvent::Reset(conn), out)
+                } else {
+                    shard.on_reset(conn, out)
+                }
             });
         }
     }

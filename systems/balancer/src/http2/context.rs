@@ -18,7 +18,7 @@ use machine::{
 use std::fmt::Display;
 use std::fs::File;
 use std::net::SocketAddr;
-use std::ops::Range;
+use std::ops::{DerefMut, Range};
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -283,7 +283,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId;
         fn set_accepting_cores(&mut self, cores: Range<u16>);
         fn close_listener(&mut self, listener: ListenerId);
-        fn task_sockets(&mut self) -> &mut dyn TaskSockets;
+        fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_>;
         fn set_node_address(&mut self, node: NodeId, address: Option<Address>);
         fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel);
         fn lease_children(&mut self, until: Instant);

@@ -187,7 +187,7 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
         fn on_udp_event(socket: UdpId, event: UdpEvent);
         fn on_child(child: ChildId, event: ChildEvent);
         fn on_listen(listener: ListenerId, event: Listening);
-        fn on_socket_event(event: SocketEvent<'_>);
+        fn on_socket_event(event: SocketEvent);
         fn on_metrics(ticket: Ticket, cores: &[Metrics]);
         fn on_resolved(ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>);
         fn on_reload_failed(why: &str);

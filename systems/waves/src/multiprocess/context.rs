@@ -15,7 +15,7 @@ use machine::{
 use std::fmt::Display;
 use std::fs::File;
 use std::net::SocketAddr;
-use std::ops::Range;
+use std::ops::{DerefMut, Range};
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -135,7 +135,7 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId;
         fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId;
         fn close_listener(&mut self, listener: ListenerId);
-        fn task_sockets(&mut self) -> &mut dyn TaskSockets;
+        fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_>;
         fn set_node_address(&mut self, node: NodeId, address: Option<Address>);
         fn forward_call(&mut self, call: ForwardedCall);
         fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall>;

@@ -5,8 +5,11 @@ use super::failure::Failure;
 use super::requests::{Request, Requests, SharedBacklog};
 use super::stream::TcpStream;
 use crate::app::oneshot::Sender;
-use machine::task_sockets::SocketEvent;
-use machine::{Address, ConnId, Context, CoreId, DisconnectReason, Input, ListenerId, Parcel, Ticket, errno};
+use crate::app::run_queue::RunQueue;
+use machine::task_sockets::{Binding, SocketEvent};
+use machine::{
+    Address, ConnId, Context, CoreId, DisconnectReason, Input, ListenerId, Listening, Parcel, Ticket, errno,
+};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -22,6 +25,8 @@ const BACKLOG_READ_MAX: usize = 16;
 /// Each method for an event returns false if the connection or listener belongs to another component.
 pub(in crate::app) struct Sockets {
     requests: Requests,
+    /// Each accept suspends its task. That task gets priority, or a busy core would accept one connection for each pass of this queue.
+    run_queue: Rc<RunQueue>,
     /// The open connections, by the index of their ids.
     connections: Vec<Option<SharedConnection>>,
     listeners: BTreeMap<ListenerId, SharedBacklog>,
@@ -38,9 +43,10 @@ pub(in crate::app) struct MovedStreamEnded;
 pub(in crate::app) struct Moving<T>(Connection, T);
 
 impl Sockets {
-    pub(in crate::app) fn new(requests: Requests) -> Self {
+    pub(in crate::app) fn new(requests: Requests, run_queue: Rc<RunQueue>) -> Self {
         Self {
             requests,
+            run_queue,
             connections: Vec::new(),
             listeners: BTreeMap::new(),
             lookups: BTreeMap::new(),
@@ -163,10 +169,10 @@ impl Sockets {
             connection.borrow_mut().pause(id, cx);
         }
         accepted.push_back(Ok(connection));
-        backlog.changed.wake_waiters();
+        self.run_queue.prioritize(|| backlog.changed.wake_waiters());
     }
 
-    pub(in crate::app) fn on_event(&self, event: SocketEvent<'_>, cx: &mut impl Context) {
+    pub(in crate::app) fn on_event(&self, event: SocketEvent, cx: &mut impl Context) {
         match event {
             SocketEvent::Bound(listener, result) => {
                 if let Some(bound) = self.listeners.get(&listener).and_then(|backlog| backlog.bound.take()) {
@@ -178,13 +184,31 @@ impl Sockets {
                 backlog.is_accepting.set(false);
                 backlog.accepted.borrow_mut().extend(result.err().map(Err));
                 self.requests.accept_ahead(backlog);
-                backlog.changed.wake_waiters();
+                self.run_queue.prioritize(|| backlog.changed.wake_waiters());
             }
             SocketEvent::Flushed(ids) => ids.iter().for_each(|id| _ = self.with(*id, Connection::on_flushed)),
             SocketEvent::FlushBlocked(id) => {
                 _ = self.with(id, |connection| connection.on_flush_blocked(id, cx))
             }
+            SocketEvent::Reset(id) => {
+                self.with(id, |connection| {
+                    connection.fail_output(Failure::of(id, DisconnectReason::Reset, cx))
+                });
+            }
+            SocketEvent::Discarded(bytes) => {
+                let message = format_args!("the exit discards {bytes} bytes that slow peers have not read");
+                crate::logger::report_failure(log::Level::Warn, module_path!(), message);
+            }
         }
+    }
+
+    /// Handles the result of a bind through a context that only emulates the sockets of tasks.
+    pub(in crate::app) fn on_listen(&self, listener: ListenerId, event: Listening, cx: &mut impl Context) {
+        let result = match event {
+            Listening::Bound(address) => Ok(Binding { address, guard: None }),
+            Listening::Failed(why) => Err(io::Error::other(&*why)),
+        };
+        self.on_event(SocketEvent::Bound(listener, result), cx);
     }
 
     pub(in crate::app) fn on_resolved(&mut self, ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>) {
@@ -210,10 +234,6 @@ impl Sockets {
 
     pub(in crate::app) fn on_read_closed(&self, id: ConnId, cx: &mut impl Context) -> bool {
         self.with(id, |connection| connection.on_read_closed(Failure::of(id, DisconnectReason::Closed, cx)))
-    }
-
-    pub(in crate::app) fn on_reset(&self, id: ConnId, cx: &mut impl Context) {
-        self.with(id, |connection| connection.fail_output(Failure::of(id, DisconnectReason::Reset, cx)));
     }
 
     pub(in crate::app) fn on_close(

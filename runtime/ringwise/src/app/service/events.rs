@@ -49,15 +49,16 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         crate::app::tokio_runtime::enter(app);
         app.link_nodes(cx);
         let core = Core::new(app.settings.process.clone(), app.data_info(), cx);
+        let tasks = Tasks::new(cx.timer_waker(THREAD_TIMER));
         let mut service = Self {
             app: app.clone().with_preparation(&core),
             hooks: Hooks::new(app, &core),
             stream_handlers: app.stream_handlers.iter().map(|factory| factory()).collect(),
             listeners,
-            sockets: Sockets::new(core.socket_requests().clone()),
+            sockets: Sockets::new(core.socket_requests().clone(), tasks.queue.clone()),
             files: StartedRequests::default(),
             udp: UdpSockets::default(),
-            tasks: Tasks::new(cx.timer_waker(THREAD_TIMER)),
+            tasks,
             unfinished: 0,
             server: app.settings.new_server().with_own_answers(!app.hooks.is_empty()),
             live: Live::default(),
@@ -96,8 +97,9 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         self.advance(cx);
     }
 
-    fn on_listen(&mut self, _: ListenerId, event: Listening, cx: &mut impl Context<Message = M>) {
+    fn on_listen(&mut self, listener: ListenerId, event: Listening, cx: &mut impl Context<Message = M>) {
         match event {
+            _ if !self.listeners.contains_key(&listener) => self.sockets.on_listen(listener, event, cx),
             Listening::Bound(address) if cx.core() == CoreId(0) => log::info!("listening at {address}"),
             Listening::Bound(_) => {}
             Listening::Failed(why) => cx.fail(&why),
@@ -151,12 +153,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         self.advance(cx);
     }
 
-    fn on_reset(&mut self, conn: ConnId, cx: &mut impl Context<Message = M>) {
-        self.sockets.on_reset(conn, cx);
-        self.advance(cx);
-    }
-
-    fn on_socket_event(&mut self, event: SocketEvent<'_>, cx: &mut impl Context<Message = M>) {
+    fn on_socket_event(&mut self, event: SocketEvent, cx: &mut impl Context<Message = M>) {
         self.sockets.on_event(event, cx);
         self.advance(cx);
     }
@@ -191,7 +188,10 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         match parcel.open().map_err(Parcel::open) {
             Ok(moving) => self.serve_moved(None, moving, cx),
             Err(Ok(MovedStreamEnded)) => self.sockets.moved_streams -= 1,
-            Err(Err(parcel)) => self.calls.on_parcel(from, parcel, cx),
+            Err(Err(parcel)) => match parcel.open() {
+                Ok(event) => self.sockets.on_event(event, cx),
+                Err(parcel) => self.calls.on_parcel(from, parcel, cx),
+            },
         }
         self.advance(cx);
     }

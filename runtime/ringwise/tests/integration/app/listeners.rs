@@ -112,3 +112,72 @@ fn accept_reports_a_lack_of_descriptors_and_recovers() {
     });
     real_cores::run(|| Runtime::new(app));
 }
+
+#[test]
+fn shutdown_leaves_the_backlog_to_the_task() {
+    const CLIENTS: u8 = 20;
+    // The end of the other main task begins the shutdown.
+    let app = App::with_state(|| false).main(async |core| {
+        let mut listener = core.listen(address(0)).await?;
+        for number in 0..CLIENTS {
+            core.connect(listener.local_address()).await?.write_all(&[number]).await?;
+        }
+        core.state(|has_clients| *has_clients = true);
+        core.until_shutdown(std::future::pending::<()>()).await;
+        for number in 0..CLIENTS {
+            let mut client = core.until_shutdown(listener.accept()).await.ok_or("a client was lost")?;
+            assert_eq!(client.next_bytes(1).await?, [number]);
+        }
+        Ok(())
+    });
+    check(app, async |core| {
+        while !core.state(|has_clients| *has_clients) {
+            core.sleep(Duration::from_millis(5)).await;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn failed_bind_frees_its_port() {
+    let app = App::new().listen(address(0)).main(async |core| {
+        assert!(core.listen_tls(address(4709)).await.unwrap_err().to_string().contains("certificate"));
+        std::net::TcpListener::bind(address(4709))?;
+        Ok(())
+    });
+    real_cores::run(|| Runtime::new(app));
+}
+
+/// Writes until the stream blocks. Returns the number of bytes that it has accepted.
+async fn fill(mut stream: TcpStream) -> u64 {
+    let mut sent = 0;
+    while let Ok(result) = timeout(Duration::from_millis(50), stream.write_all(&[0; 50_000])).await {
+        result.unwrap();
+        sent += 50_000;
+    }
+    sent
+}
+
+#[test]
+fn peer_can_read_all_output_after_the_exit() {
+    let peer = std::net::TcpListener::bind(address(0)).unwrap();
+    let at = peer.local_addr().unwrap();
+    let runtime = Runtime::new(App::new()).with(|settings| settings.must_complete = false);
+    let main = async move { fill(TcpStream::connect(at).await.unwrap()).await };
+    let sent = runtime.shutdown_timeout(Duration::from_millis(200)).block_on(main).unwrap();
+    assert_eq!(std::io::copy(&mut peer.accept().unwrap().0, &mut std::io::sink()).unwrap(), sent);
+}
+
+#[test]
+fn exit_reports_output_for_which_the_kernel_has_no_room() {
+    let peer = std::net::TcpListener::bind(address(0)).unwrap();
+    let at = peer.local_addr().unwrap();
+    let app = App::new().main(async move |_| {
+        let stream = TcpStream::connect(at).await?;
+        stream.set_send_buffer_size(4096)?;
+        fill(stream).await;
+        Ok(())
+    });
+    let runtime = Runtime::new(app).with(|settings| settings.must_complete = false);
+    real_cores::run_and_expect("the exit discards", || runtime.shutdown_timeout(Duration::from_millis(200)));
+}

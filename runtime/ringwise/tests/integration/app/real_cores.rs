@@ -12,6 +12,11 @@ pub(super) fn is_running() -> bool {
 }
 
 pub(super) fn run<S: 'static>(runtime: impl FnOnce() -> Runtime<App<S>>) {
+    run_and_expect("listening at", runtime);
+}
+
+/// Also asserts that the program logs `message`.
+pub(super) fn run_and_expect<S: 'static>(message: &str, runtime: impl FnOnce() -> Runtime<App<S>>) {
     if is_running() {
         runtime().serve().unwrap();
         process::exit(0);
@@ -30,11 +35,7 @@ pub(super) fn run<S: 'static>(runtime: impl FnOnce() -> Runtime<App<S>>) {
             .output()
             .unwrap();
         let log = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            output.status.success() && log.contains("listening at"),
-            "{driver:?}: {}\n{log}",
-            output.status
-        );
+        assert!(output.status.success() && log.contains(message), "{driver:?}: {}\n{log}", output.status);
     }
 }
 

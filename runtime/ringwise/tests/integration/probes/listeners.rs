@@ -8,7 +8,8 @@ use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -115,12 +116,34 @@ async fn client_that_resets_in_the_backlog_is_accepted() {
 #[allow(clippy::arc_with_non_send_sync, reason = "the tasks of tokio must be `Send`")]
 async fn several_tasks_accept_from_one_listener() {
     let (listener, address) = listen().await;
-    for listener in vec![std::sync::Arc::new(listener); 3] {
+    for listener in vec![Arc::new(listener); 3] {
         spawn(async move { listener.accept().await.unwrap().0.write_u8(7).await.unwrap() });
     }
     for _ in 0..3 {
         assert_eq!(TcpStream::connect(address).await.unwrap().read_u8().await.unwrap(), 7);
     }
+}
+
+async fn busy_tasks_do_not_run_between_all_accepts() {
+    const CLIENTS: usize = 40;
+    const TASKS: usize = 500;
+    let (listener, address) = listen().await;
+    for _ in 0..CLIENTS {
+        TcpStream::connect(address).await.unwrap();
+    }
+    let polls = Arc::new(AtomicUsize::new(0));
+    for polls in vec![Arc::downgrade(&polls); TASKS] {
+        spawn(async move {
+            while polls.upgrade().map(|polls| polls.fetch_add(1, Ordering::Relaxed)).is_some() {
+                super::rt::task::yield_now().await;
+            }
+        });
+    }
+    for _ in 0..CLIENTS {
+        listener.accept().await.unwrap();
+    }
+    let passes = polls.load(Ordering::Relaxed) / TASKS;
+    assert!(passes < CLIENTS / 2, "{passes}");
 }
 
 async fn all_forms_of_an_address_connect() {
@@ -195,6 +218,7 @@ probes![
     backlog_keeps_the_order_and_the_input_of_closed_clients,
     client_that_resets_in_the_backlog_is_accepted,
     several_tasks_accept_from_one_listener,
+    busy_tasks_do_not_run_between_all_accepts,
     all_forms_of_an_address_connect,
     malformed_address_is_invalid_input,
     ipv6_client_has_an_ipv6_address,
