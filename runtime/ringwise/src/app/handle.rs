@@ -117,7 +117,8 @@ impl Core {
     #[must_use]
     #[track_caller]
     pub fn current() -> Self {
-        Self::try_current().expect("this thread is not a core of Ringwise: make the call in a task of `#[ringwise::main]`, `block_on` or an `App`")
+        Self::try_current().expect("this thread is not a core of Ringwise: make the call in a task of `#[ringwise::main]`, `block_on` or an `App`. \
+             Within `tokio::spawn` or axum's `on_upgrade`, use tokio's functions")
     }
 
     #[inline]

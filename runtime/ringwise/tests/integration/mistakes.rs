@@ -84,7 +84,8 @@ impl Service for Mistaken {
     }
 
     fn on_work_done(&mut self, _: Ticket, result: Parcel, cx: &mut impl Context<Message = ()>) {
-        eprintln!("{:?}", self.1.on_work_done(result));
+        // One write keeps the panic message of the other thread out of this line.
+        reactor::fatal::print_line(&format!("{:?}", self.1.on_work_done(result)));
         if self.1.pending() == 0 {
             cx.shutdown_complete();
         }
