@@ -44,8 +44,14 @@ pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn()
         let timeout = sim.patience();
         let mut events = 0..EVENTS_MAX;
         sim.run_within(timeout, |_| handle.is_finished() || events.next().is_none());
-        assert!(handle.is_finished(),
-            "the test did not end within {timeout:?} of virtual time and {EVENTS_MAX} events. It is stuck, or it waits for a real thread"
+        let limit = if events.is_empty() {
+            format!("{EVENTS_MAX} events")
+        } else {
+            format!("{timeout:?} of virtual time")
+        };
+        assert!(
+            handle.is_finished(),
+            "the test did not end within {limit}. It is stuck, or it waits for a real thread"
         );
         match handle.take_result().expect("the test has ended") {
             Ok(status) => assert!(status == ExitCode::SUCCESS, "the test returned an error"),

@@ -116,7 +116,7 @@ async fn client_that_resets_in_the_backlog_is_accepted() {
 #[allow(clippy::arc_with_non_send_sync, reason = "the tasks of tokio must be `Send`")]
 async fn several_tasks_accept_from_one_listener() {
     let (listener, address) = listen().await;
-    for listener in vec![Arc::new(listener); 3] {
+    for listener in std::iter::repeat_n(Arc::new(listener), 3) {
         spawn(async move { listener.accept().await.unwrap().0.write_u8(7).await.unwrap() });
     }
     for _ in 0..3 {
@@ -132,7 +132,7 @@ async fn busy_tasks_do_not_run_between_all_accepts() {
         TcpStream::connect(address).await.unwrap();
     }
     let polls = Arc::new(AtomicUsize::new(0));
-    for polls in vec![Arc::downgrade(&polls); TASKS] {
+    for polls in std::iter::repeat_n(Arc::downgrade(&polls), TASKS) {
         spawn(async move {
             while polls.upgrade().map(|polls| polls.fetch_add(1, Ordering::Relaxed)).is_some() {
                 super::rt::task::yield_now().await;
