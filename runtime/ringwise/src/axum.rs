@@ -12,21 +12,23 @@ mod worker;
 
 pub use application::Application;
 
-use crate::app::Core;
+use crate::app::{self, Core};
 use crate::net::{TcpListener, ToSocketAddrs};
 use crate::signal;
 use std::future::pending;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::time::Duration;
 use std::{fmt, io};
 use worker::Workers;
 
-/// The same default as in hyper.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// Must exceed the 60 s for which load balancers commonly keep idle connections.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(75);
 
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Serves a router on every core, with HTTP/1, HTTP/2 and upgrades. `listener` is an address or a [`TcpListener`].
+/// At `[::]`, the server also binds `0.0.0.0`, and logs a warning if that fails.
 ///
 /// On SIGTERM or Ctrl-C, or when the runtime shuts down for another reason, the server stops accepting, closes its idle connections,
 /// lets its requests finish, and returns `Ok`. Responses that are unfinished shortly before the
@@ -61,7 +63,7 @@ impl<'a, A: Application> Serve<'a, A> {
         Self { signal: Box::pin(signal), ..self }
     }
 
-    /// Sets how long a connection may take to send the head of a request. The default is 30 s.
+    /// Sets how long a connection may take to send the head of a request. The default is 75 s.
     ///
     /// With HTTP/1, this also limits the idle time between requests, so it should exceed the idle timeout of a proxy in front of the
     /// server. With HTTP/2, it applies only to the first request.
@@ -73,13 +75,13 @@ impl<'a, A: Application> Serve<'a, A> {
         let core = Core::current();
         let mut signal = std::pin::pin!(core.until_shutdown(self.signal));
         // The signal is polled first, so that it has installed its handlers before a client can connect.
-        let listener = tokio::select! {
+        let listeners = tokio::select! {
             biased;
             _ = &mut signal => return Ok(()),
-            listener = self.listener => listener?,
+            listeners = async { with_ipv4(self.listener.await?).await } => listeners?,
         };
         let (workers, accepting) =
-            Workers::start(listener.0, self.application.into_factory(), self.head_timeout);
+            Workers::start(listeners, self.application.into_factory(), self.head_timeout);
         let drain = async {
             signal.await;
             drop(accepting);
@@ -93,6 +95,19 @@ impl<'a, A: Application> Serve<'a, A> {
             result = workers => result,
         }
     }
+}
+
+/// Adds a listener at `0.0.0.0` to a listener at `[::]`, which serves both IP versions with tokio.
+async fn with_ipv4(listener: TcpListener) -> io::Result<Vec<app::TcpListener>> {
+    let address = listener.local_addr()?;
+    let mut listeners = vec![listener.0];
+    if address.ip() == Ipv6Addr::UNSPECIFIED {
+        match TcpListener::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()))).await {
+            Ok(listener) => listeners.push(listener.0),
+            Err(error) => log::warn!("the server at {address} serves only IPv6: {error}"),
+        }
+    }
+    Ok(listeners)
 }
 
 impl<'a, A: Application> IntoFuture for Serve<'a, A> {

@@ -64,6 +64,8 @@ pub(super) enum Operation {
     /// Drops the local tasks unless another task may need them. The completion is dropped once the blocking closures have ended too.
     EndLocalTasks(Completion<()>),
     WriteFile(BoxFuture<Result<(), HttpError>>),
+    #[cfg_attr(not(feature = "axum"), allow(dead_code))]
+    Relay(BoxFuture<Result<(), HttpError>>),
     Move(TcpStream, CoreId, Continuation),
     /// Shuts down all cores.
     ShutDown,
@@ -249,6 +251,12 @@ impl<S: 'static> Core<S> {
     /// Starts a local task. Its panic is only logged.
     pub(crate) fn start_task(&self, task: impl Future<Output = ()> + 'static) {
         self.queue(Operation::SpawnLocal(Box::pin(task)));
+    }
+
+    /// Starts a task that does not delay a shutdown. It is dropped just before the streams close, so its destructor can still write.
+    #[cfg(feature = "axum")]
+    pub(crate) fn start_relay(&self, task: impl Future<Output = ()> + 'static) {
+        self.queue(Operation::Relay(Box::pin(futures_util::FutureExt::map(task, Ok))));
     }
 
     pub(crate) fn queue_blocking(&self, work: impl FnOnce() + Send + 'static) {

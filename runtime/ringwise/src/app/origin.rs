@@ -29,6 +29,8 @@ pub(super) enum Origin {
     Local,
     /// The background write of a file. It is never cancelled, and the file queue decides whether a shutdown waits for it.
     FileWrite,
+    /// A task from `Core::start_relay`.
+    Relay,
     /// The background task with this index.
     Background(usize),
 }
@@ -37,7 +39,7 @@ struct Name<'a>(&'a Origin, &'a [Endpoint]);
 
 impl Origin {
     pub(super) fn delays_shutdown(&self) -> bool {
-        !matches!(self, Self::Local | Self::FileWrite | Self::Background(_))
+        !matches!(self, Self::Local | Self::Relay | Self::FileWrite | Self::Background(_))
     }
 
     /// Returns a name such as `GET /users/{id}`.
@@ -51,9 +53,12 @@ impl Origin {
         let is_for_client = match self {
             Self::Request { .. } | Self::Hook => error.cause.is_none(),
             Self::Producer { .. } => error.status < 500,
-            Self::Stream | Self::Spawned | Self::Local | Self::FileWrite | Self::Background(_) => {
-                error.status == DISCONNECTED
-            }
+            Self::Stream
+            | Self::Spawned
+            | Self::Local
+            | Self::Relay
+            | Self::FileWrite
+            | Self::Background(_) => error.status == DISCONNECTED,
         };
         if !is_for_client {
             log_error(self.name(routes), error);
@@ -76,7 +81,7 @@ impl Display for Name<'_> {
             }
             Origin::FileWrite => f.write_str("a write to a file"),
             Origin::Hook => f.write_str("a hook"),
-            Origin::Stream => f.write_str("the handler of a stream"),
+            Origin::Stream | Origin::Relay => f.write_str("the handler of a stream"),
             Origin::Spawned | Origin::Local => f.write_str("a spawned task"),
             Origin::Background(_) => f.write_str("a background task"),
         }

@@ -244,6 +244,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
                 }),
             ),
             Operation::WriteFile(task) => self.spawn(Origin::FileWrite, without_response(task)),
+            Operation::Relay(task) => self.spawn(Origin::Relay, without_response(task)),
             Operation::EndLocalTasks(done) => {
                 let is_cleaning_up = self.process().handles_termination() && self.awaited_watchers() > 0;
                 if !is_cleaning_up
@@ -284,6 +285,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             | Origin::Spawned
             | Origin::Local
             | Origin::FileWrite
+            | Origin::Relay
             | Origin::Background(_) => {}
         }
     }
@@ -331,6 +333,8 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         self.process().cancel_mains();
         self.client.close_idle(cx);
         cx.cancel_timer(SHUTDOWN_TIMER);
+        self.tasks.cancel_if(|origin| matches!(origin, Origin::Relay));
+        self.sockets.execute_requests(cx);
         self.sockets.close_all(cx);
         cx.close_all();
         cx.shutdown_complete();

@@ -19,6 +19,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+/// A shutdown waits for the first request until a connection is this old, because clients do not retry on a new connection.
+const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(1);
+
 /// The settings of HTTP/1 and HTTP/2 for the connections of one core.
 pub(super) struct Protocols {
     builder: auto::Builder<TaskGroup>,
@@ -52,11 +55,16 @@ impl Protocols {
         let result = {
             let mut connection =
                 pin!(self.builder.serve_connection_with_upgrades(TokioIo::new(transport), service));
+            let mut grace = pin!(crate::sleep(FIRST_REQUEST_GRACE));
             let mut is_closing = false;
             poll_fn(|cx| {
                 let mut poll = socket.lend(|| connection.as_mut().poll(cx));
                 // The first poll has started any request that had already arrived.
-                if poll.is_pending() && !is_closing && self.tasks.is_draining() {
+                if poll.is_pending()
+                    && !is_closing
+                    && self.tasks.is_draining()
+                    && (first_head.borrow().is_none() || grace.as_mut().poll(cx).is_ready())
+                {
                     is_closing = true;
                     connection.as_mut().graceful_shutdown();
                     poll = socket.lend(|| connection.as_mut().poll(cx));

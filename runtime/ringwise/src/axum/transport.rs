@@ -2,21 +2,22 @@
 //!
 //! After an upgrade, hyper passes its stream to a handler, which may run on any thread. hyper therefore gets a [`Transport`], which
 //! does not contain the stream. While the connection's task polls hyper, it lends the stream through a thread-local variable, so
-//! HTTP needs no lock and no further copy. At any other time, the transport uses a bounded channel, which a task relays to the stream.
+//! HTTP needs no lock and no further copy. At any other time, the transport uses a bounded channel for each direction, which a task
+//! relays to the stream.
 
 use crate::app::{Core, ReadHalf, TcpStream, WriteHalf};
 use futures_util::FutureExt;
 use std::cell::RefCell;
 use std::future::pending;
 use std::io::{self, IoSlice};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
-use tokio::sync::oneshot;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, Join, ReadBuf};
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
-/// The channel holds this many bytes in each direction. Its writer then waits.
+/// A channel holds this many bytes. Its writer then waits.
 const CHANNEL_BYTES_MAX: usize = 64 * 1024;
 
 thread_local! {
@@ -32,15 +33,14 @@ struct Lent {
 /// The end that stays on the core.
 pub(super) struct Socket {
     lent: Rc<Lent>,
-    channel: DuplexStream,
-    /// Reports the error of the stream. It is closed once the transport has been dropped.
-    failure: oneshot::Sender<io::Error>,
+    input: Input,
+    from_handler: DuplexStream,
 }
 
 /// The end for hyper.
 pub(super) struct Transport {
     id: u64,
-    channel: DuplexStream,
+    channels: Join<DuplexStream, DuplexStream>,
     failure: oneshot::Receiver<io::Error>,
 }
 
@@ -51,10 +51,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 pub(super) fn new(stream: TcpStream) -> (Socket, Transport) {
     static NEXT_ID: AtomicU64 = AtomicU64::new(0);
     let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-    let (near, far) = tokio::io::duplex(CHANNEL_BYTES_MAX);
+    let (to_handler, reader) = tokio::io::duplex(CHANNEL_BYTES_MAX);
+    let (from_handler, writer) = tokio::io::duplex(CHANNEL_BYTES_MAX);
     let (sender, receiver) = oneshot::channel();
     let lent = Rc::new(Lent { id, stream: stream.into() });
-    (Socket { lent, channel: near, failure: sender }, Transport { id, channel: far, failure: receiver })
+    let socket = Socket { lent, input: Input { failure: sender, handler: to_handler }, from_handler };
+    (socket, Transport { id, channels: tokio::io::join(reader, writer), failure: receiver })
 }
 
 impl Socket {
@@ -73,93 +75,79 @@ impl Socket {
         poll()
     }
 
-    /// Starts a task that relays between the stream and the channel, until the transport has been dropped and its output has been passed
-    /// on. Call this when hyper has finished. Without an upgrade, the task only closes the stream. With one, it may outlive the server.
+    /// Starts a task that relays between the stream and the channels, until the transport is dropped or the runtime ends.
+    /// Call this when hyper has finished. Without an upgrade, the task only closes the stream. With one, it may outlive the server.
     pub(super) fn spawn_relay(self) {
-        let Self { lent, channel, mut failure } = self;
+        let Self { lent, input, from_handler } = self;
         let lent = Rc::into_inner(lent).expect("the loan has ended");
         let (from_client, to_client) = lent.stream.into_inner().into_split();
-        let (from_handler, to_handler) = tokio::io::split(channel);
-        let mut output = Output { handler: from_handler, client: Some(to_client) };
-        crate::spawn(async move {
-            let until_dropped = async {
-                output.relay().await?;
-                failure.closed().await;
-                Ok(())
-            };
-            let result = tokio::select! {
+        let output = Output { handler: from_handler, chunk: Vec::new(), client: to_client };
+        Core::current().start_relay(async move {
+            tokio::select! {
                 biased;
-                result = relay_input(from_client, to_handler) => result,
-                result = until_dropped => result,
-            };
-            // The error is sent before the channel closes, so that the handler cannot mistake it for the end of the input.
-            if let Err(error) = result {
-                let _ = failure.send(error);
+                () = input.relay(from_client) => {}
+                // The handler can still read after its output has ended or failed.
+                never = output.relay().then(|_| pending()) => never,
             }
         });
     }
 }
 
-/// Returns only if the stream fails.
-async fn relay_input(mut client: ReadHalf, mut handler: impl AsyncWrite + Unpin) -> io::Result<()> {
-    while let Some(chunk) = client.next_chunk().await? {
-        if handler.write_all(&chunk).await.is_err() {
-            break;
-        }
-    }
-    handler.shutdown().await?;
-    pending().await
+/// The direction from the client to the handler.
+struct Input {
+    /// This is used or dropped before the channel closes, so that the handler cannot mistake a failure for the end of the input.
+    failure: oneshot::Sender<io::Error>,
+    handler: DuplexStream,
 }
 
-/// The direction from the handler to the client. The handler regards the bytes in the channel as sent, so the end of the program must not
-/// discard them.
+impl Input {
+    /// Returns when the transport has been dropped, or a read has failed.
+    async fn relay(mut self, mut client: ReadHalf) {
+        let copy = async {
+            while let Some(chunk) = client.next_chunk().await? {
+                self.handler.write_all(&chunk).await?;
+            }
+            self.handler.shutdown().await
+        };
+        tokio::select! {
+            biased;
+            () = self.failure.closed() => {}
+            Err(error) = copy => drop(self.failure.send(error)),
+        }
+    }
+}
+
+/// The direction from the handler to the client. The handler regards the bytes in the channel as sent, so a drop passes them to the stream.
 struct Output {
-    handler: tokio::io::ReadHalf<DuplexStream>,
-    /// `None` once this direction has been shut down.
-    client: Option<WriteHalf>,
+    handler: DuplexStream,
+    /// The bytes that have left the channel and wait for the stream.
+    chunk: Vec<u8>,
+    client: WriteHalf,
 }
 
 impl Output {
-    async fn relay(&mut self) -> io::Result<()> {
-        while let Some(client) = &mut self.client {
-            // The first read is small, so that an idle connection holds no large buffer.
-            let mut chunk = Vec::new();
-            if self.handler.read_buf(&mut chunk).await? == 0 {
-                self.client = None;
-            } else {
-                read_available(&mut self.handler, &mut chunk);
-                delaying_shutdown(client.write_all(&chunk)).await?;
-            }
+    async fn relay(mut self) -> io::Result<()> {
+        // The first read is small, so that an idle connection holds no large buffer.
+        while self.handler.read_buf(&mut self.chunk).await? > 0 {
+            self.client.writable().await?;
+            self.write_available()?;
         }
         Ok(())
+    }
+
+    fn write_available(&mut self) -> io::Result<()> {
+        // A channel cannot fail, and an unfinished `read_to_end` keeps the bytes that it has read.
+        let mut available = (&mut self.handler).take(CHANNEL_BYTES_MAX as u64);
+        let _ = available.read_to_end(&mut self.chunk).now_or_never();
+        self.client.write_without_waiting(std::mem::take(&mut self.chunk))
     }
 }
 
 impl Drop for Output {
     fn drop(&mut self) {
-        let mut rest = Vec::new();
-        read_available(&mut self.handler, &mut rest);
-        if let Some(mut client) = self.client.take_if(|_| !rest.is_empty()) {
-            // An error means that the client has left.
-            Core::current().spawn(async move { client.write_all(&rest).await.or(Ok(())) });
-        }
+        // An error means that the client has left.
+        let _ = self.write_available();
     }
-}
-
-fn read_available(channel: impl AsyncRead + Unpin, into: &mut Vec<u8>) {
-    // A channel cannot fail, and an unfinished `read_to_end` keeps the bytes that it has read.
-    let _ = channel.take(CHANNEL_BYTES_MAX as u64).read_to_end(into).now_or_never();
-}
-
-/// Makes a shutdown of the runtime wait for a write.
-async fn delaying_shutdown<T>(write: impl Future<Output = T>) -> T {
-    let mut write = pin!(write);
-    if let Some(result) = write.as_mut().now_or_never() {
-        return result;
-    }
-    let (_writing, written) = oneshot::channel::<()>();
-    Core::current().spawn(written.map(|_| Ok(())));
-    write.await
 }
 
 impl Transport {
@@ -167,7 +155,7 @@ impl Transport {
     fn with_stream<R>(&mut self, access: impl FnOnce(Pin<&mut dyn Stream>) -> R) -> R {
         LENT.with_borrow(|lent| match lent {
             Some(lent) if lent.id == self.id => access(Pin::new(&mut *lent.stream.borrow_mut())),
-            Some(_) | None => access(Pin::new(&mut self.channel)),
+            Some(_) | None => access(Pin::new(&mut self.channels)),
         })
     }
 }
@@ -181,10 +169,11 @@ impl AsyncRead for Transport {
         let room = into.remaining();
         ready!(self.with_stream(|stream| stream.poll_read(cx, into)))?;
         let has_ended = room > 0 && into.remaining() == room;
-        if has_ended && let Ok(error) = self.failure.try_recv() {
-            return Poll::Ready(Err(error));
-        }
-        Poll::Ready(Ok(()))
+        Poll::Ready(match has_ended.then(|| self.failure.try_recv()) {
+            Some(Ok(error)) => Err(error),
+            Some(Err(TryRecvError::Closed)) => Err(io::ErrorKind::BrokenPipe.into()),
+            Some(Err(TryRecvError::Empty)) | None => Ok(()),
+        })
     }
 }
 

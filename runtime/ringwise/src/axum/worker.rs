@@ -18,6 +18,8 @@ use tokio::sync::oneshot;
 
 /// Requests get this share of the time until the deadline of a shutdown. The rest is for the code that follows the server.
 const REQUESTS_SHARE: f64 = 0.9;
+/// A listener outlives the turn in which its server stops, because connections from other cores arrive at the end of a turn.
+const HANDOVER_DELAY: Duration = Duration::from_millis(1);
 
 /// Completes when all workers have ended, or one has failed. Dropping it cancels them.
 pub(super) struct Workers(Vec<JoinHandle<io::Result<()>>>);
@@ -33,7 +35,7 @@ struct Worker<F> {
 
 impl Workers {
     pub(super) fn start(
-        listener: app::TcpListener,
+        listeners: Vec<app::TcpListener>,
         factory: impl Factory,
         head_timeout: Duration,
     ) -> (Self, Accepting) {
@@ -45,12 +47,14 @@ impl Workers {
         };
         let shard = Core::current().shard();
         let mut tasks = Vec::new();
-        for core in shard.all_cores().filter(|core| *core != shard.core) {
-            let worker = new_worker();
-            let address = listener.local_address().clone();
-            tasks.push(spawn_on(core, || worker.join(address)));
+        for listener in listeners {
+            for core in shard.all_cores().filter(|core| *core != shard.core) {
+                let worker = new_worker();
+                let address = listener.local_address().clone();
+                tasks.push(spawn_on(core, || worker.join(address)));
+            }
+            tasks.push(spawn(new_worker().run(listener)));
         }
-        tasks.push(spawn(new_worker().run(listener)));
         (Self(tasks), accepting)
     }
 }
@@ -87,20 +91,26 @@ impl<F: Factory> Worker<F> {
         let core = Core::current();
         let (tasks, _cancel_on_drop) = TaskGroup::new();
         let protocols = Protocols::new(tasks.clone(), self.head_timeout);
-        tokio::select! {
-            biased;
-            _ = core.until_shutdown(self.stop_accepting) => {}
-            never = accept(listener, self.factory, protocols.into()) => match never {},
-        }
-        let drain = async {
+        let stop = async {
+            core.until_shutdown(self.stop_accepting).await;
+            time::sleep(HANDOVER_DELAY).await;
+        };
+        let serve = async {
+            tokio::select! {
+                biased;
+                // This branch is first, because dropping the listener would reset the connections in its queue.
+                never = accept(listener, self.factory, protocols.into()) => match never {},
+                () = stop => {}
+            }
             // The core closes the listener meanwhile, so that the port is free when the server returns.
             core.yield_now().await;
             tasks.drain().await;
         };
-        // Every wait of this task must watch for the runtime's shutdown, which would otherwise not wait for the requests.
+        // The runtime's shutdown must wait for this task, even if a busy core has not polled it yet.
+        core.shutdown_watchers().record_shutdown_poll();
         tokio::select! {
             biased;
-            () = drain => {}
+            () = serve => {}
             () = cutoff(&core) => log::warn!("the shutdown is about to time out, so unfinished responses are cut off"),
         }
         Ok(())

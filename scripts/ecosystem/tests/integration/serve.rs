@@ -7,15 +7,15 @@ use axum::{Router, ServiceExt, routing::get};
 use futures_util::{FutureExt, future::join_all};
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
-use ringwise::app::Core;
+use ringwise::app::{App, Core};
 use ringwise::axum::{Application, serve};
 use ringwise::net::{TcpListener, TcpStream};
-use ringwise::task;
+use ringwise::{Runtime, task};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::future::{Ready, pending, ready};
-use std::io::ErrorKind;
-use std::net::SocketAddr;
+use std::io::{ErrorKind, Write, read_to_string};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -166,6 +166,34 @@ async fn service_is_called_only_when_it_is_ready() {
 
     let address = start(Slow(0).into_make_service()).await;
     assert_eq!(body(request(address).await).await.unwrap(), "3");
+}
+
+#[test]
+fn shutdown_serves_the_clients_in_the_backlog() {
+    // With a background task, the end of the main future begins a shutdown without cancelling the server.
+    let app = App::new().background(async |_| pending().await);
+    let clients = Runtime::new(app).block_on(async {
+        let address = start(get(async || "served")).await;
+        body(request(address).await).await.unwrap();
+        [(); 100].map(|()| {
+            let mut client = std::net::TcpStream::connect(address).unwrap();
+            client.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
+            client
+        })
+    });
+    for client in clients.unwrap() {
+        assert!(read_to_string(client).unwrap().ends_with("served"));
+    }
+}
+
+#[ringwise::test(cores = CORES)]
+async fn unspecified_address_of_ipv6_also_serves_ipv4() {
+    // This port is free for both versions.
+    let address = std::net::TcpListener::bind("[::]:0").unwrap().local_addr().unwrap();
+    ringwise::spawn(serve(TcpListener::bind(address).await.unwrap(), get(async || "served")).into_future());
+    for ip in [Ipv6Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into()] {
+        assert_eq!(body(request(SocketAddr::new(ip, address.port())).await).await.unwrap(), "served");
+    }
 }
 
 macro_rules! real_and_simulated {

@@ -161,3 +161,39 @@ fn shutdown_cuts_endless_responses_on_all_cores_just_before_its_deadline() {
         assert!(sim.received(clients[0]).ends_with(b"chunked\r\n\r\n"), "the body must not look complete");
     });
 }
+
+#[test]
+fn shutdown_waits_briefly_for_the_first_request_of_a_connection() {
+    sim::seeds(5).cores(CORES).run(server(), |sim: &mut Cluster| {
+        sim.run_for(PAUSE);
+        let [late, silent] = [sim.client(), sim.client()];
+        sim.run_for(PAUSE);
+        sim.drain_within(SERVER, Duration::from_secs(10));
+        sim.run_for(PAUSE);
+        sim.send(late, "GET /missing HTTP/1.1\r\n\r\n");
+        assert!(sim.run_within(TIMEOUT, |sim| sim.is_closed(late) && sim.is_closed(silent)));
+        assert!(sim.received(late).starts_with(b"HTTP/1.1 404"));
+    });
+}
+
+#[test]
+fn main_outlives_a_spawned_server_only_if_it_awaits_the_shutdown() {
+    for awaits_shutdown in [true, false] {
+        let app = App::with_state(|| false).main(async move |core| {
+            let server = ringwise::spawn(ringwise::axum::serve("0.0.0.0:80", Router::new()).into_future());
+            if awaits_shutdown {
+                ringwise::signal::shutdown().await;
+            }
+            server.await??;
+            core.sleep(TIMEOUT).await;
+            core.state(|has_cleaned_up| *has_cleaned_up = true);
+            Ok(())
+        });
+        sim::seeds(3).cores(CORES).run(app, |sim: &mut Simulation<AppService<bool>>| {
+            sim.run_for(PAUSE);
+            sim.drain_within(SERVER, Duration::from_secs(10));
+            sim.run_until(|sim| sim.drained(SERVER));
+            assert_eq!(sim.shard(SERVER, CoreId(0)).state(|has_cleaned_up| *has_cleaned_up), awaits_shutdown);
+        });
+    }
+}

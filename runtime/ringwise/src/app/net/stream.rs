@@ -97,6 +97,16 @@ impl TcpStream {
     }
 }
 
+#[cfg(feature = "axum")]
+impl WriteHalf {
+    /// Queues bytes regardless of back-pressure, so the caller must bound them.
+    pub(crate) fn write_without_waiting(&mut self, bytes: Vec<u8>) -> io::Result<()> {
+        let _ = self.0.poll_writable(&Context::from_waker(std::task::Waker::noop()))?;
+        self.0.change(|connection| connection.write(bytes));
+        Ok(())
+    }
+}
+
 macro_rules! splitting {
     ($($stream:ty),*) => {$(
         impl $stream {
