@@ -1,7 +1,8 @@
-"""Compares an echo server, an HTTP server on hyper and a TCP proxy on Ringwise and on other runtimes.
+"""Compares an echo server, hyper, large transfers and a TCP proxy on Ringwise and on other runtimes.
 
-Each measurement starts a new server on the first CPU. The client, and the echo server behind a proxy, use the upper
+Each measurement starts a new server on the first CPU. The client, and the server behind a proxy, use the upper
 half of the CPUs. Each connection has one request in flight, an echo has 64 bytes, and every reply is verified.
+A large transfer has 4 MiB, in reads and writes of 64 KiB, and runs on four connections.
 
 The table has medians. The ratio compares requests per CPU-second with the best runtime other than Ringwise. The memory
 of an idle connection is the growth of the resident set from 50 busy connections to all, after one request on each.
@@ -26,7 +27,11 @@ from benchmarks.testbed import CLIENT_CPUS, CPUS, LOG_BYTES_MAX, CpuTimer, Serve
 
 PEERS = ["tokio", "glommio", "monoio", "compio", "compio-multishot"]
 RUNTIMES = ["ringwise", *PEERS]
-WORKLOADS = ["echo", "http", "proxy"]
+BULK_WORKLOADS = ["receive", "send", "bulk-proxy"]
+WORKLOADS = ["echo", "http", "proxy", *BULK_WORKLOADS]
+# The server behind each proxy.
+UPSTREAMS = {"proxy": "echo", "bulk-proxy": "send"}
+BULK_CONNECTIONS = 4
 WARM_UP_CONNECTIONS = 50
 WARM_UP_SECONDS = 0.15
 # The allocator takes memory in huge pages, so the growth of the resident set is meaningless for fewer connections.
@@ -53,12 +58,12 @@ class Contestant:
 
 
 def exists(runtime: str, workload: str) -> bool:
-    # compio's adapter for poll-based I/O has no multishot mode.
-    return (runtime, workload) != ("compio-multishot", "http")
+    # compio's adapter for poll-based I/O has no multishot mode, and the pool of that mode suits only short messages.
+    return runtime != "compio-multishot" or workload in ("echo", "proxy")
 
 
 def built_in(program: str, runtime: str, workload: str) -> Contestant:
-    upstream = "127.0.0.1:{upstream}" if workload == "proxy" else ""
+    upstream = "127.0.0.1:{upstream}" if workload in UPSTREAMS else ""
     return Contestant(runtime, workload, f"{shlex.quote(program)} {runtime} {workload} 127.0.0.1:{{port}} {upstream}")
 
 
@@ -70,14 +75,14 @@ def replies(client: Process, command: str) -> int:
 
 
 def measure(bed: Testbed, program: str, contestant: Contestant, connections: int) -> dict[str, float]:
-    is_proxy = contestant.kind == "proxy"
-    upstream = built_in(program, "tokio", "echo").start(bed, CLIENT_CPUS).port if is_proxy else None
+    behind = UPSTREAMS.get(contestant.kind)
+    upstream = built_in(program, "tokio", behind).start(bed, CLIENT_CPUS).port if behind else None
     server = contestant.start(bed, bed.cpus, upstream)
     return apply_load(bed, program, server, contestant.kind, connections)
 
 
 def apply_load(bed: Testbed, program: str, server: Server, kind: str, connections: int) -> dict[str, float]:
-    words = [program, "client", "echo" if kind == "proxy" else kind, f"127.0.0.1:{server.port}"]
+    words = [program, "client", UPSTREAMS.get(kind, kind), f"127.0.0.1:{server.port}"]
     client = bed.spawn(words, CLIENT_CPUS, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     replies(client, f"open {min(connections, WARM_UP_CONNECTIONS)}")
     replies(client, f"load {WARM_UP_SECONDS}")
@@ -111,7 +116,7 @@ def print_table(results: dict[tuple[str, int], dict[str, list[dict]]]) -> None:
             ratio = f"{median[PER_CPU_SECOND] / best:.2f}" if best else ""
             idle = f"{median['idle']:,.0f}" if connections >= MEMORY_CONNECTIONS_MIN else ""
             print(
-                f"| {workload:5} | {connections:6,} | {name:16} | {median[PER_SECOND]:7,.0f} "
+                f"| {workload:10} | {connections:6,} | {name:16} | {median[PER_SECOND]:7,.0f} "
                 f"| {median[PER_CPU_SECOND]:7,.0f} "
                 f"| {min(rates):7,.0f} to {max(rates):7,.0f} | {ratio} | {idle:>6} | {median['resident'] / 2**20:3.0f} |"
             )
@@ -159,7 +164,11 @@ def main() -> None:
         for workload in WORKLOADS
         if exists(runtime, workload)
     ] + [Contestant(*words) for words in options.external]
-    rows = [(workload, fitted(workload, count)) for workload in options.servers for count in options.connections]
+    rows = [
+        (workload, fitted(workload, count))
+        for workload in options.servers
+        for count in ([BULK_CONNECTIONS] if workload in BULK_WORKLOADS else options.connections)
+    ]
     results: dict = {row: collections.defaultdict(list) for row in rows}
     failures = []
     for index in range(options.rounds):

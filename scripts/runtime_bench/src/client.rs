@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 const OPENING_MAX: usize = 128;
 const EVENTS_MAX: usize = 1024;
 const REPLY_BYTES_MAX: usize = 1024;
-const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
 enum Protocol {
@@ -37,14 +37,26 @@ struct Client {
     connections: Vec<Connection>,
 }
 
+/// The commands of a client. Each returns the number of replies.
+pub trait Load {
+    /// Adds connections until there are `total`, and makes one request on each new one.
+    fn open(&mut self, address: SocketAddr, total: usize) -> Result<u64>;
+    /// Sends requests on the connections from index `first` for this long, and then waits for the remaining replies.
+    fn load(&mut self, first: usize, duration: Duration) -> Result<u64>;
+}
+
 pub fn run(protocol: &str, address: SocketAddr) -> Result {
     let protocol = match protocol {
         "echo" => Protocol::Echo,
         "ping" => Protocol::Ping,
         "http" => Protocol::Http,
-        _ => return Err("the protocol must be echo, ping or http".into()),
+        _ => return Err("the protocol must be echo, ping, http, receive or send".into()),
     };
-    let mut client = Client { protocol, poll: Poll::new()?, connections: Vec::new() };
+    obey(Client { protocol, poll: Poll::new()?, connections: Vec::new() }, address)
+}
+
+/// Executes the commands on the standard input.
+pub fn obey(mut client: impl Load, address: SocketAddr) -> Result {
     for command in io::stdin().lines() {
         let replies = match command?.split_once(' ') {
             Some(("open", total)) => client.open(address, total.parse()?)?,
@@ -56,8 +68,7 @@ pub fn run(protocol: &str, address: SocketAddr) -> Result {
     Ok(())
 }
 
-impl Client {
-    /// Adds connections until there are `total`, and makes one request on each new one.
+impl Load for Client {
     fn open(&mut self, address: SocketAddr, total: usize) -> Result<u64> {
         let mut replies = 0;
         for first in (self.connections.len()..total).step_by(OPENING_MAX) {
@@ -80,7 +91,6 @@ impl Client {
         Ok(replies)
     }
 
-    /// Sends requests on the connections from index `first` for this long, and then waits for the remaining replies.
     fn load(&mut self, first: usize, duration: Duration) -> Result<u64> {
         let end = Instant::now() + duration;
         let mut events = Events::with_capacity(EVENTS_MAX);

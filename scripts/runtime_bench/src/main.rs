@@ -1,7 +1,9 @@
-//! An echo server, an HTTP server and a TCP proxy on five runtimes, and their client. The script `run` compares them.
+//! An echo server, an HTTP server, large transfers and a TCP proxy on five runtimes, and their client. The script `run` compares them.
 //!
 //! They are one program, so that all have the same allocator and compiler settings. A server uses every CPU of its affinity mask.
 
+mod bulk;
+mod bulk_client;
 mod client;
 mod http;
 mod on_compio;
@@ -11,24 +13,34 @@ mod on_ringwise;
 mod on_tokio;
 mod server;
 
-use server::{Workload, on_each_core};
+use bulk::{BLOCK_BYTES, Direction};
+use bulk_client::BulkClient;
+use server::{BUFFER_BYTES, Workload, on_each_core};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|proxy ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http ADDRESS";
+const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|receive|send|proxy|bulk-proxy ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http|receive|send ADDRESS";
 
 fn main() -> ringwise::Result {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let [role, protocol, address, rest @ ..] = &words[..] else { return Err(USAGE.into()) };
     let address = address.parse()?;
     if role == "client" {
-        return client::run(protocol, address);
+        let bulk = |direction| client::obey(BulkClient { direction, streams: Vec::new() }, address);
+        return match protocol.as_str() {
+            "receive" => bulk(Direction::Receive),
+            "send" => bulk(Direction::Send),
+            _ => client::run(protocol, address),
+        };
     }
     let workload = match (protocol.as_str(), rest) {
         ("echo", []) => Workload::Echo,
         ("http", []) => Workload::Http,
-        ("proxy", [upstream]) => Workload::Proxy(upstream.parse()?),
+        ("proxy", [upstream]) => Workload::Proxy(upstream.parse()?, BUFFER_BYTES),
+        ("bulk-proxy", [upstream]) => Workload::Proxy(upstream.parse()?, BLOCK_BYTES),
+        ("receive", []) => Workload::Bulk(Direction::Receive),
+        ("send", []) => Workload::Bulk(Direction::Send),
         _ => return Err(USAGE.into()),
     };
     let serve = match role.as_str() {

@@ -1,10 +1,12 @@
 //! The servers on compio. The echo server and the proxy either own their buffers, or use multishot receives with a buffer pool.
 
+use crate::bulk;
 use crate::http::{self, FuturesIo};
 use crate::server::{BUFFER_BYTES, COMPLETIONS, SUBMISSIONS, Workload, listen};
 use compio::driver::ProactorBuilder;
 use compio::io::{
-    AsyncReadMulti as _, AsyncWrite as _, AsyncWriteExt as _, compat::AsyncStream, util::copy_with_size,
+    AsyncRead as _, AsyncReadMulti as _, AsyncWrite as _, AsyncWriteExt as _, compat::AsyncStream,
+    util::copy_with_size,
 };
 use compio::net::{TcpListener, TcpStream};
 use compio::runtime::{Runtime, spawn};
@@ -26,30 +28,37 @@ pub fn serve<const IS_MULTISHOT: bool>(address: SocketAddr, workload: Workload) 
         loop {
             let (client, _) = listener.accept().await?;
             match workload {
-                Workload::Echo => spawn_copy::<IS_MULTISHOT>(client.clone(), client),
+                Workload::Echo => spawn_copy::<IS_MULTISHOT>(client.clone(), client, BUFFER_BYTES),
                 Workload::Http => {
                     let stream = AsyncStream::with_capacity(BUFFER_BYTES, client);
                     spawn(http::serve(FuturesIo(Box::pin(stream)))).detach();
                 }
-                Workload::Proxy(upstream) => spawn(proxy::<IS_MULTISHOT>(client, upstream)).detach(),
+                Workload::Bulk(direction) => spawn(bulk::serve(client, direction)).detach(),
+                Workload::Proxy(upstream, size) => {
+                    spawn(proxy::<IS_MULTISHOT>(client, upstream, size)).detach()
+                }
             }
         }
     })
 }
 
-async fn proxy<const IS_MULTISHOT: bool>(client: TcpStream, upstream: SocketAddr) -> io::Result<()> {
+async fn proxy<const IS_MULTISHOT: bool>(
+    client: TcpStream,
+    upstream: SocketAddr,
+    size: usize,
+) -> io::Result<()> {
     let server = TcpStream::connect(upstream).await?;
     server.set_nodelay(true)?;
-    spawn_copy::<IS_MULTISHOT>(client.clone(), server.clone());
-    spawn_copy::<IS_MULTISHOT>(server, client);
+    spawn_copy::<IS_MULTISHOT>(client.clone(), server.clone(), size);
+    spawn_copy::<IS_MULTISHOT>(server, client, size);
     Ok(())
 }
 
-fn spawn_copy<const IS_MULTISHOT: bool>(mut from: TcpStream, mut to: TcpStream) {
+fn spawn_copy<const IS_MULTISHOT: bool>(mut from: TcpStream, mut to: TcpStream, size: usize) {
     if IS_MULTISHOT {
         spawn(copy_multishot(from, to)).detach();
     } else {
-        spawn(async move { copy_with_size(&mut from, &mut to, BUFFER_BYTES).await }).detach();
+        spawn(async move { copy_with_size(&mut from, &mut to, size).await }).detach();
     }
 }
 
@@ -59,4 +68,14 @@ async fn copy_multishot(mut from: TcpStream, mut to: TcpStream) -> io::Result<()
         to.write_all(chunk?).await.0?;
     }
     to.shutdown().await
+}
+
+impl bulk::Stream for TcpStream {
+    async fn receive(&mut self, buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
+        self.read(buffer).await.into()
+    }
+
+    async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {
+        self.write_all(bytes).await.0
+    }
 }

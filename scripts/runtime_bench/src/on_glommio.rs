@@ -1,5 +1,6 @@
 //! The servers on glommio.
 
+use crate::bulk;
 use crate::http::{self, FuturesIo};
 use crate::server::{BUFFER_BYTES, SUBMISSIONS, Workload};
 use futures_lite::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, io::split};
@@ -16,7 +17,8 @@ pub fn serve(address: SocketAddr, workload: Workload) -> io::Result<()> {
             match workload {
                 Workload::Echo => drop(spawn_local(echo(client)).detach()),
                 Workload::Http => drop(spawn_local(http::serve(FuturesIo(Box::pin(client)))).detach()),
-                Workload::Proxy(upstream) => drop(spawn_local(proxy(client, upstream)).detach()),
+                Workload::Bulk(direction) => drop(spawn_local(bulk::serve(client, direction)).detach()),
+                Workload::Proxy(upstream, size) => drop(spawn_local(proxy(client, upstream, size)).detach()),
             }
         }
     })
@@ -30,20 +32,34 @@ async fn echo(mut client: TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-async fn proxy(client: TcpStream, upstream: SocketAddr) -> io::Result<()> {
+async fn proxy(client: TcpStream, upstream: SocketAddr, size: usize) -> io::Result<()> {
     let server = TcpStream::connect(upstream).await?;
     server.set_nodelay(true)?;
     let (from_client, to_client) = split(client);
     let (from_server, to_server) = split(server);
     // With a task for each direction, a message does not cause a poll of the other socket.
-    spawn_local(copy(from_client, to_server)).detach();
-    copy(from_server, to_client).await
+    spawn_local(copy(from_client, to_server, size)).detach();
+    copy(from_server, to_client, size).await
 }
 
-async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
-    let mut buffer = vec![0; BUFFER_BYTES];
+async fn copy(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    size: usize,
+) -> io::Result<()> {
+    let mut buffer = vec![0; size];
     while let count @ 1.. = from.read(&mut buffer).await? {
         to.write_all(&buffer[..count]).await?;
     }
     to.close().await
+}
+
+impl bulk::Stream for TcpStream {
+    async fn receive(&mut self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
+        (self.read(&mut buffer).await, buffer)
+    }
+
+    async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {
+        self.write_all(bytes).await
+    }
 }

@@ -1,10 +1,11 @@
 //! The servers on Ringwise, with its default settings.
 
+use crate::bulk;
 use crate::http;
 use crate::server::Workload;
 use hyper_util::rt::TokioIo;
-use ringwise::app::{App, copy_bidirectional};
-use std::net::SocketAddr;
+use ringwise::app::{App, TcpStream, copy_bidirectional};
+use std::{io, net::SocketAddr};
 
 pub fn serve(address: SocketAddr, workload: Workload) -> ringwise::Result {
     let app = match workload {
@@ -19,10 +20,23 @@ pub fn serve(address: SocketAddr, workload: Workload) -> ringwise::Result {
             let _ = http::serve(TokioIo::new(client)).await;
             Ok(())
         }),
-        Workload::Proxy(upstream) => App::new().accept(address, async move |mut client, core| {
+        Workload::Bulk(direction) => {
+            App::new().accept(address, async move |client, _| bulk::serve(client, direction).await)
+        }
+        Workload::Proxy(upstream, _) => App::new().accept(address, async move |mut client, core| {
             let mut server = core.connect(upstream).await?;
             copy_bidirectional(&mut client, &mut server).await.map(drop)
         }),
     };
     ringwise::Runtime::new(app).serve()
+}
+
+impl bulk::Stream for TcpStream {
+    async fn receive(&mut self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
+        (self.read(&mut buffer).await, buffer)
+    }
+
+    async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {
+        self.write_all(bytes).await
+    }
 }

@@ -1,5 +1,6 @@
 //! The servers on tokio, with one single-threaded runtime for each core.
 
+use crate::bulk;
 use crate::http;
 use crate::server::{BUFFER_BYTES, Workload, listen};
 use hyper_util::rt::TokioIo;
@@ -18,7 +19,8 @@ pub fn serve(address: SocketAddr, workload: Workload) -> io::Result<()> {
             match workload {
                 Workload::Echo => drop(spawn(echo(client))),
                 Workload::Http => drop(spawn(http::serve(TokioIo::new(client)))),
-                Workload::Proxy(upstream) => drop(spawn(proxy(client, upstream))),
+                Workload::Bulk(direction) => drop(spawn(bulk::serve(client, direction))),
+                Workload::Proxy(upstream, size) => drop(spawn(proxy(client, upstream, size))),
             }
         }
     })
@@ -33,8 +35,18 @@ async fn echo(mut client: TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-async fn proxy(mut client: TcpStream, upstream: SocketAddr) -> io::Result<()> {
+async fn proxy(mut client: TcpStream, upstream: SocketAddr, size: usize) -> io::Result<()> {
     let mut server = TcpStream::connect(upstream).await?;
     server.set_nodelay(true)?;
-    copy_bidirectional_with_sizes(&mut client, &mut server, BUFFER_BYTES, BUFFER_BYTES).await.map(drop)
+    copy_bidirectional_with_sizes(&mut client, &mut server, size, size).await.map(drop)
+}
+
+impl bulk::Stream for TcpStream {
+    async fn receive(&mut self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
+        (self.read(&mut buffer).await, buffer)
+    }
+
+    async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {
+        self.write_all(bytes).await
+    }
 }

@@ -1,5 +1,6 @@
 //! The settings and the start-up code that the servers share.
 
+use crate::bulk::Direction;
 use socket2::{Domain, Socket, Type};
 use std::net::{SocketAddr, TcpListener};
 use std::{io, sync::mpsc, thread};
@@ -15,7 +16,9 @@ const BACKLOG: i32 = 1024;
 pub enum Workload {
     Echo,
     Http,
-    Proxy(SocketAddr),
+    Bulk(Direction),
+    /// The upstream server, and the size of each buffer.
+    Proxy(SocketAddr, usize),
 }
 
 /// Runs a pinned thread on each CPU, and returns the first result.

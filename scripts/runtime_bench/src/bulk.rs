@@ -1,0 +1,48 @@
+//! The servers for large transfers, which are the same for all runtimes. One byte requests or confirms each transfer.
+
+use std::io;
+use std::sync::LazyLock;
+
+pub const TRANSFER_BYTES: usize = 4 << 20;
+/// The size of each read and write.
+pub const BLOCK_BYTES: usize = 64 * 1024;
+
+/// A transfer repeats this block.
+pub static BLOCK: LazyLock<Vec<u8>> =
+    LazyLock::new(|| (0..BLOCK_BYTES).map(|index| (index % 251) as u8).collect());
+
+/// The server's part in a transfer.
+#[derive(Clone, Copy)]
+pub enum Direction {
+    Receive,
+    Send,
+}
+
+/// The buffer is passed by value, because some runtimes lend it to the kernel.
+pub trait Stream {
+    async fn receive(&mut self, buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>);
+    async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()>;
+}
+
+pub async fn serve(mut client: impl Stream, direction: Direction) -> io::Result<()> {
+    let mut buffer = vec![0; BLOCK_BYTES];
+    let mut total: usize = 0;
+    loop {
+        let count;
+        (count, buffer) = client.receive(buffer).await;
+        match (count?, direction) {
+            (0, _) => return Ok(()),
+            (count, Direction::Receive) => {
+                total += count;
+                if total.is_multiple_of(TRANSFER_BYTES) {
+                    client.send(&BLOCK[..1]).await?;
+                }
+            }
+            (_, Direction::Send) => {
+                for _ in 0..TRANSFER_BYTES / BLOCK_BYTES {
+                    client.send(&BLOCK).await?;
+                }
+            }
+        }
+    }
+}
