@@ -36,6 +36,8 @@ pub mod child_options;
 pub mod closing;
 pub mod context;
 mod core_call;
+#[doc(hidden)]
+pub mod direct_io;
 mod disk_use;
 #[doc(hidden)]
 pub mod errno;

@@ -1,6 +1,7 @@
 //! The operations that the streams and listeners of tasks need beyond those of a service: flushes, error numbers, socket options, and
 //! listeners that accept on request.
 
+use crate::direct_io::{DirectIo, ReadMode, Report};
 use crate::event::Address;
 use crate::id::{ConnId, ListenerId};
 use crate::parcel::Parcel;
@@ -25,6 +26,17 @@ pub trait TaskSockets {
     /// Requests a [`SocketEvent::Flushed`]. The request must be repeated after further output, and after a transfer.
     fn report_flush(&mut self, conn: ConnId);
 
+    /// Reports the results of [direct calls](Socket::direct_io), and sets who reads next. The connection must not be paused while its task
+    /// reads. A transfer makes the runtime the reader again.
+    fn report_direct_io(&mut self, _conn: ConnId, _mode: ReadMode, _report: Report) {
+        unreachable!("the sockets of this context have no direct calls");
+    }
+
+    /// Returns true if the kernel is known to have all output.
+    fn is_flushed(&self, _conn: ConnId) -> bool {
+        false
+    }
+
     /// Sends as much output as the kernel accepts at once, and then resets the connection.
     fn send_and_reset(&mut self, conn: ConnId);
 
@@ -43,6 +55,8 @@ pub enum SocketEvent {
     Flushed(Vec<ConnId>),
     /// For the first time on this connection, a flush has to wait for the peer.
     FlushBlocked(ConnId),
+    /// The wait of a [`ReadMode::WaitingTask`] has ended.
+    Readable(ConnId),
     /// Replaces `on_reset` for the stream of a task.
     Reset(ConnId),
     /// The core exits, and the kernel has no room for this many bytes of output.
@@ -71,6 +85,10 @@ pub trait Socket: Send + Sync {
     fn set_option(&self, option: SocketOption, value: u32) -> io::Result<()>;
     /// Returns `None` in a simulation.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
+    /// Returns `None` in a simulation.
+    fn direct_io(&self) -> Option<&dyn DirectIo> {
+        None
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

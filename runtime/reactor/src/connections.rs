@@ -24,6 +24,7 @@ mod send;
 mod send_calls;
 mod socket;
 mod socket_file;
+mod splice;
 mod task_sockets;
 mod tls_handshakes;
 mod tls_layer;

@@ -82,7 +82,7 @@ impl Ring {
         accept(fd: RawFd, tag: Tag);
         accept_once(fd: RawFd, tag: Tag);
         connect(fd: RawFd, address: *const libc::sockaddr, len: u32, tag: Tag);
-        receive(fd: RawFd, tag: Tag);
+        receive(fd: RawFd, bytes_max: u32, tag: Tag);
         receive_once(fd: RawFd, tag: Tag);
         receive_timestamped(fd: RawFd, template: *const libc::msghdr, tag: Tag);
         receive_into(fd: RawFd, into: *mut u8, len: usize, tag: Tag);

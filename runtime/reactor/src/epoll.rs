@@ -117,7 +117,7 @@ impl Epoll {
         self.start_call(fd, Call::Connect { address, len }, false, tag);
     }
 
-    pub(crate) fn receive(&mut self, fd: RawFd, tag: Tag) {
+    pub(crate) fn receive(&mut self, fd: RawFd, _bytes_max: u32, tag: Tag) {
         self.start_call(fd, Call::Receive { bytes_max: usize::MAX }, true, tag);
     }
 

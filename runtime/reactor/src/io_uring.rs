@@ -43,7 +43,7 @@ const WORK_PER_CALL: usize = 20;
 /// A multishot receive ends after this many bytes and is then resubmitted. This bounds the input that a paused
 /// connection has to buffer. Without a bound, one `io_uring_enter` call can fill 32 buffers for one connection on Linux
 /// 6, and twenty times as many on Linux 7.3.
-const RECEIVE_BYTES_MAX: u32 = 512 * 1024;
+pub(crate) const RECEIVE_BYTES_MAX: u32 = 512 * 1024;
 /// Bounds a single receive, whatever the size of the buffers.
 pub(crate) const RECEIVE_ONCE_BYTES: u32 = 16 * 1024;
 /// The offset of the receive byte limit in a submission entry (`optlen` in linux/io_uring.h). The `io-uring` crate does
@@ -115,7 +115,7 @@ impl Uring {
     /// invalid descriptor. A kernel without support rejects the request before it checks the descriptor, so EBADF means
     /// that the bound is supported.
     fn supports_receive_bound(&mut self) -> io::Result<bool> {
-        self.receive(-1, Tag::new(Op::Receive, 0, 0));
+        self.receive(-1, RECEIVE_BYTES_MAX, Tag::new(Op::Receive, 0, 0));
         self.uring.submit_and_wait(1)?;
         Ok(self.uring.completion().next().is_some_and(|entry| entry.result() == -libc::EBADF))
     }
@@ -149,10 +149,15 @@ impl Uring {
         self.push(accept.flags(libc::SOCK_CLOEXEC).build(), tag);
     }
 
-    pub(crate) fn receive(&mut self, fd: RawFd, tag: Tag) {
+    pub(crate) fn receive(&mut self, fd: RawFd, bytes_max: u32, tag: Tag) {
         let mut entry = opcode::RecvMulti::new(types::Fd(fd), BUFFER_GROUP).build();
         // SAFETY: an entry is the kernel's 64-byte `repr(C)` struct, which has an aligned `u32` at this offset.
-        unsafe { (&raw mut entry).byte_add(RECEIVE_BOUND_OFFSET).cast::<u32>().write(self.receive_bound) };
+        unsafe {
+            (&raw mut entry)
+                .byte_add(RECEIVE_BOUND_OFFSET)
+                .cast::<u32>()
+                .write(bytes_max.min(self.receive_bound))
+        };
         self.push(entry, tag);
     }
 

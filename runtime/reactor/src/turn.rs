@@ -339,7 +339,7 @@ impl<S: Service> Core<S> {
             (Op::Cancel | Op::Send, _) => {}
             (Op::Receive, Some(id)) => self.received(id, completion),
             (Op::ReceiveLarge, Some(id)) => self.received_large(id, result),
-            (Op::Readable, Some(id)) => self.pipe_readable(id, result),
+            (Op::Readable, Some(id)) => self.readable(id, result),
             (Op::Writable, Some(id)) => self.cx.polled_send_room(id, result, more),
             (Op::Hangup, Some(id)) => self.cx.polled_hangup(id, result, more),
             (Op::Receive | Op::ReceiveLarge | Op::Readable | Op::Writable | Op::Hangup, None) => {

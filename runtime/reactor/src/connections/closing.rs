@@ -188,7 +188,7 @@ impl<M> CoreContext<M> {
         let requests = [
             match (&conn.receive, conn.kind) {
                 (Receive::Anything, Kind::Socket) => Some(Op::Receive),
-                (Receive::Anything, Kind::Pipe) => Some(Op::Readable),
+                (Receive::Anything, Kind::Pipe) | (Receive::Poll, _) => Some(Op::Readable),
                 (Receive::Large(_), _) => Some(Op::ReceiveLarge),
                 (Receive::Nothing | Receive::Cancelled, _) => None,
             },

@@ -8,6 +8,7 @@ use super::tls_layer::{Handshake, TlsLayer};
 use crate::listeners::policy::AddressPermit;
 use machine::address_race::AddressRace;
 use machine::buffer_budget::Charge;
+use machine::direct_io::ReadMode;
 use machine::id::Key;
 use machine::{Closing, ConnId, DisconnectReason, Instant, Progress};
 use socket2::SockAddr;
@@ -70,7 +71,9 @@ pub(super) enum Receive {
     Nothing,
     /// For a socket, a receive into the core's shared receive buffers. For a pipe, a poll for readability.
     Anything,
-    /// An `Anything` request that is being cancelled.
+    /// A poll for a task that reads the socket itself.
+    Poll,
+    /// An `Anything` or `Poll` request that is being cancelled.
     Cancelled,
     /// A receive of the rest of a large value. The kernel owns the buffer until the request completes.
     Large(Vec<u8>),
@@ -118,6 +121,7 @@ pub(super) struct Connection {
     pub(super) owner: Owner,
     pub(super) state: State,
     pub(super) receive: Receive,
+    pub(super) read_mode: ReadMode,
     /// Whether the latest receive found no buffer, so that input may be waiting in the socket.
     pub(super) was_starved: bool,
     /// An error of the socket, which is reported once the waiting input has been delivered.
@@ -161,6 +165,8 @@ pub(super) struct Connection {
     pub(super) has_long_queue: bool,
     /// Whether a task waits until the kernel has all output.
     pub(super) awaits_flush: bool,
+    /// Whether the next `on_writable` is due only when no output is left. This implies `is_over_high`.
+    pub(super) awaits_drain: bool,
     pub(super) sent_at: Option<Instant>,
     pub(super) sent_bytes: u64,
     /// The connect attempts that are in flight for this connection.
@@ -177,6 +183,7 @@ impl Connection {
             owner,
             state,
             receive: Receive::Nothing,
+            read_mode: ReadMode::Runtime,
             was_starved: false,
             failure: None,
             os_error: None,
@@ -201,6 +208,7 @@ impl Connection {
             has_short_queue: false,
             has_long_queue: false,
             awaits_flush: false,
+            awaits_drain: false,
             sent_at: None,
             sent_bytes: 0,
             attempts: Vec::new(),
@@ -286,6 +294,7 @@ impl Connection {
                 let handshake = self.tls.as_ref().and_then(|tls| tls.handshake.as_deref());
                 handshake.map_or(self.delivery != Delivery::Paused, Handshake::wants_input)
                     && self.read_half == ReadHalf::Open
+                    && self.read_mode == ReadMode::Runtime
             }
             // Keep reading and discard the input. Otherwise a client that sends its whole request before it reads would
             // block and never read our output.
@@ -294,6 +303,14 @@ impl Connection {
             }
             State::Connecting | State::Disconnected | State::Dead => false,
         }
+    }
+
+    pub(super) fn has_waiting_reader(&self) -> bool {
+        self.read_mode == ReadMode::WaitingTask
+            && matches!(
+                (&self.state, self.owner, self.read_half),
+                (State::Open, Owner::Service, ReadHalf::Open)
+            )
     }
 
     pub(super) fn can_send(&self) -> bool {

@@ -5,12 +5,17 @@ use super::input_buffer::InputBuffer;
 use super::socket::disconnect_reason;
 use super::tag;
 use crate::context::{CoreContext, deliver};
-use crate::io_uring::{Completion, Op};
+use crate::io_uring::{Completion, Op, RECEIVE_BYTES_MAX};
 use crate::timers::clock;
 use crate::tls::Status;
 use crate::turn::Core;
+use machine::direct_io::ReadMode;
+use machine::task_sockets::SocketEvent;
 use machine::{Blob, BufferPressure, ConnId, DisconnectReason, Event, Input, Instant, Service};
 use std::io;
+
+/// The bound of a multishot receive for a task, which reads bulk data itself. Little is then buffered for a task that has stalled.
+const STREAM_RECEIVE_BYTES_MAX: u32 = 64 * 1024;
 
 enum Arrived {
     /// The data is in one of the core's shared receive buffers, which io_uring calls provided buffers. The fields are
@@ -46,7 +51,12 @@ impl<M> CoreContext<M> {
                 {
                     self.ring.receive_timestamped(fd, timestamps.header(), tag(op, id));
                 } else if self.budget.pressure == BufferPressure::Low && conn.reset != ResetState::Received {
-                    self.ring.receive(fd, tag(op, id));
+                    let is_plain_stream = conn.is_task_stream() && conn.tls.is_none();
+                    self.ring.receive(
+                        fd,
+                        if is_plain_stream { STREAM_RECEIVE_BYTES_MAX } else { RECEIVE_BYTES_MAX },
+                        tag(op, id),
+                    );
                 } else {
                     self.ring.receive_once(fd, tag(op, id));
                 }
@@ -60,7 +70,15 @@ impl<M> CoreContext<M> {
                 conn.receive = Receive::Cancelled;
                 self.ring.cancel(tag(op, id));
             }
-            (Receive::Nothing, false) | (Receive::Cancelled | Receive::Large(_), _) => {}
+            (Receive::Nothing, false) if conn.has_waiting_reader() => {
+                conn.receive = Receive::Poll;
+                self.ring.poll_once(fd, libc::POLLIN, tag(Op::Readable, id));
+            }
+            (Receive::Poll, _) if !conn.has_waiting_reader() => {
+                conn.receive = Receive::Cancelled;
+                self.ring.cancel(tag(Op::Readable, id));
+            }
+            (Receive::Nothing, false) | (Receive::Poll | Receive::Cancelled | Receive::Large(_), _) => {}
         }
     }
 
@@ -161,11 +179,17 @@ impl<S: Service> Core<S> {
         self.cx.after_receive(id, true);
     }
 
-    pub(crate) fn pipe_readable(&mut self, id: ConnId, result: i32) {
+    /// Handles the completion of a poll for a pipe, or for a socket that its task reads.
+    pub(crate) fn readable(&mut self, id: ConnId, result: i32) {
         let conn =
             self.cx.connections.table.get_mut(id.0).expect("the caller has already looked up the connection");
         conn.receive = Receive::Nothing;
-        if result >= 0 && conn.wants_input() {
+        if conn.has_waiting_reader() {
+            conn.read_mode = ReadMode::Task;
+            deliver(&mut self.service, &mut self.cx, Event::Bytes, |service, cx| {
+                service.on_socket_event(SocketEvent::Readable(id), cx);
+            });
+        } else if conn.kind == Kind::Pipe && result >= 0 && conn.wants_input() {
             let bytes = &mut self.pipe_buffer;
             // SAFETY: `bytes` is valid for writes of its length.
             let count = unsafe { libc::read(conn.raw(), bytes.as_mut_ptr().cast(), bytes.len()) };

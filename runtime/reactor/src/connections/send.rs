@@ -304,10 +304,12 @@ impl<M> CoreContext<M> {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let low = if conn.is_throttled { THROTTLED_OUTPUT_MAX } else { self.limits.output_low };
         let waiting = conn.unsent_bytes();
+        let has_room = if conn.awaits_drain { waiting == 0 } else { waiting < low };
         // After a transfer, the target reports that the connection has become writable.
-        if conn.is_over_high && waiting < low && conn.owner != Owner::Transfer {
+        if conn.is_over_high && has_room && conn.owner != Owner::Transfer {
             conn.is_over_high = false;
             conn.is_throttled = false;
+            conn.awaits_drain = false;
             if conn.is_usable() && conn.owner == Owner::Service {
                 self.pending.push_back(PendingEvent::Writable(id));
             }

@@ -8,6 +8,7 @@ use super::connection::{Connection, Owner, SendRoom, State, WriteHalf};
 use super::socket::enlarge_send_queue;
 use crate::context::{CoreContext, PendingEvent, deliver};
 use crate::turn::Core;
+use machine::direct_io::{ReadMode, Report};
 use machine::task_sockets::{Socket, SocketEvent, TaskSockets};
 use machine::{Address, ConnId, Event, ListenerId, Service};
 use std::collections::VecDeque;
@@ -39,6 +40,31 @@ impl<M> TaskSockets for CoreContext<M> {
         conn.awaits_flush = true;
         self.connections.reports_flushes = true;
         self.mark_dirty(id);
+    }
+
+    fn report_direct_io(&mut self, id: ConnId, read_mode: ReadMode, report: Report) {
+        self.counters.bytes_in += u64::from(report.received);
+        self.counters.bytes_out += u64::from(report.sent);
+        self.counters.sends += u64::from(report.sends);
+        let Some(conn) = self.connections.usable(id) else { return };
+        if report.sent > 0 {
+            conn.sent_at = Some(self.now.at);
+        }
+        conn.sent_bytes += u64::from(report.sent);
+        conn.read_mode = read_mode;
+        if report.awaits_drain {
+            conn.awaits_drain = true;
+            conn.is_over_high = true;
+            self.mark_dirty(id);
+        }
+        if let Some(number) = report.error {
+            self.fail_socket(id, &std::io::Error::from_raw_os_error(number));
+        }
+        self.update_receive(id);
+    }
+
+    fn is_flushed(&self, id: ConnId) -> bool {
+        self.connections.table.get(id.0).is_some_and(Connection::is_flushed)
     }
 
     fn send_and_reset(&mut self, id: ConnId) {

@@ -64,7 +64,7 @@ fn tcp_pair() -> (TcpStream, TcpStream) {
 fn input_that_arrives_with_its_fin_is_read_to_the_end() {
     on_both_drivers(|tested| {
         let (near, mut far) = tcp_pair();
-        tested.ring.receive(near.as_raw_fd(), tag(Op::Receive));
+        tested.ring.receive(near.as_raw_fd(), u32::MAX, tag(Op::Receive));
         tested.expect_nothing();
         far.write_all(b"hello").unwrap();
         far.shutdown(Shutdown::Write).unwrap();
@@ -79,7 +79,7 @@ fn a_receive_ends_without_buffers_and_the_next_one_gets_the_rest() {
     on_both_drivers(|tested| {
         let (near, mut far) = tcp_pair();
         far.write_all(&[7; BUFFERS as usize * BUFFER_BYTES + 3]).unwrap();
-        tested.ring.receive(near.as_raw_fd(), tag(Op::Receive));
+        tested.ring.receive(near.as_raw_fd(), u32::MAX, tag(Op::Receive));
         let mut used: Vec<_> = (0..BUFFERS).map(|_| tested.next().buffer.unwrap()).collect();
         used.sort_unstable();
         assert!(used.into_iter().eq(0..BUFFERS));

@@ -12,6 +12,7 @@ mod listener;
 mod options;
 mod requests;
 mod sockets;
+mod spare;
 mod stream;
 mod traits;
 

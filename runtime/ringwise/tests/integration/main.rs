@@ -14,3 +14,5 @@ mod mistakes;
 mod probes;
 mod replies;
 mod signals;
+#[cfg(feature = "http")]
+mod transfers;

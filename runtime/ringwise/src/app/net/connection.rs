@@ -1,23 +1,28 @@
 //! The state of one connection, which its stream and the service share. It applies back-pressure in both directions.
 
+mod direct;
+
 use super::failure::Failure;
 use super::input::Unread;
+use super::spare;
+use direct::Direct;
 use machine::blob::BLOB_MIN;
+use machine::direct_io::ReadMode;
 use machine::task_sockets::Socket;
 use machine::{Address, ConnId, Context, CoreId, DisconnectReason, TlsSession, errno};
 use std::cell::RefCell;
-use std::io;
+use std::io::{self, IoSlice};
 use std::mem::take;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
+use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
 /// A connection is paused if it has this many unread bytes, unless its task waits for more.
 const UNREAD_HIGH: usize = 64 * 1024;
 /// Leaves room for the output buffer of a peer, beyond the 512 KiB that one receive can deliver.
 const UNREAD_HIGH_AFTER_BLOCKED_FLUSH: usize = 1024 * 1024;
-/// One write accepts at most this many bytes. A task that has written as many also yields to the other tasks.
+/// One write copies at most this many bytes. A task that has copied as many also yields to the other tasks.
 pub(super) const CHUNK_MAX: usize = 64 * 1024;
 
 pub(super) type SharedConnection = Rc<RefCell<Connection>>;
@@ -40,6 +45,7 @@ pub(super) struct Connection {
     reading: Reading,
     writing: Writing,
     flush: Flush,
+    direct: Direct,
     write_failure: Option<Failure>,
     reader: Option<Waker>,
     writer: Option<Waker>,
@@ -101,6 +107,7 @@ impl Connection {
             reading: Reading::Open,
             writing: Writing::Blocked,
             flush: Flush::Complete,
+            direct: Direct::new(false),
             write_failure: None,
             reader: None,
             writer: None,
@@ -111,6 +118,9 @@ impl Connection {
     /// Waits until `count` bytes are unread, or the peer has sent its last byte.
     #[inline]
     pub(super) fn poll_input(&mut self, count: usize, waker: &Waker) -> Poll<io::Result<&mut Unread>> {
+        if self.may_receive() {
+            self.receive_until(count);
+        }
         if self.input.bytes().len() >= count || self.reading == Reading::Closed {
             return Poll::Ready(Ok(&mut self.input));
         }
@@ -135,7 +145,41 @@ impl Connection {
     }
 
     #[inline]
+    pub(super) fn poll_write(&mut self, slices: &[IoSlice<'_>], waker: &Waker) -> Poll<io::Result<usize>> {
+        ready!(self.poll_writable(waker))?;
+        if self.may_send(slices) {
+            return self.poll_send(slices, waker);
+        }
+        Poll::Ready(Ok(self.copy_output(slices, 0, CHUNK_MAX)))
+    }
+
+    /// Queues up to `count_max` of the bytes after the first `skipped`, and returns their number.
+    #[inline]
+    pub(super) fn copy_output(
+        &mut self,
+        slices: &[IoSlice<'_>],
+        mut skipped: usize,
+        count_max: usize,
+    ) -> usize {
+        let count = (length_of(slices) - skipped).min(count_max);
+        if self.output.is_empty() && count > 0 {
+            self.output = spare::take(count);
+        }
+        self.flush.add_output();
+        let end = self.output.len() + count;
+        for slice in slices {
+            let rest = slice.get(skipped..).unwrap_or_default();
+            skipped = skipped.saturating_sub(slice.len());
+            self.output.extend_from_slice(&rest[..rest.len().min(end - self.output.len())]);
+        }
+        count
+    }
+
+    #[inline]
     pub(super) fn write(&mut self, chunk: Vec<u8>) {
+        if chunk.is_empty() {
+            return;
+        }
         self.flush.add_output();
         if self.output.is_empty() {
             self.output = chunk;
@@ -184,6 +228,7 @@ impl Connection {
             || self.reading == Reading::Resuming
             || self.writing == Writing::Closing
             || self.flush == Flush::Wanted
+            || self.direct.has_changed
     }
 }
 
@@ -198,9 +243,11 @@ impl Connection {
                 cx.write_blob(id, output.into());
             } else {
                 cx.write(id, &output);
+                spare::give_back(output);
             }
             if self.writing == Writing::Open && cx.writable_bytes(id) == 0 {
                 self.writing = Writing::Blocked;
+                self.direct.stop_reading();
             } else {
                 wake(&mut self.writer);
             }
@@ -212,6 +259,10 @@ impl Connection {
         if self.flush == Flush::Wanted {
             self.flush = Flush::Requested;
             cx.task_sockets().report_flush(id);
+            self.direct.stop_reading();
+        }
+        if self.direct.has_changed {
+            self.report_direct_io(id, cx);
         }
         if self.reading == Reading::Resuming {
             self.reading = Reading::Open;
@@ -222,6 +273,11 @@ impl Connection {
     pub(super) fn on_open(&mut self, id: ConnId, cx: &mut impl Context) {
         self.socket = Some(cx.task_sockets().adopt_stream(id));
         self.tls = cx.tls_session(id).map(Box::new);
+        // The kernel's queue of a Unix socket is too short to replace our buffers.
+        let is_plain_tcp = self.tls.is_none() && !matches!(self.peer, Address::Unix(_));
+        self.direct = Direct::new(
+            is_plain_tcp && self.socket.as_ref().is_some_and(|socket| socket.direct_io().is_some()),
+        );
         self.on_writable();
     }
 
@@ -229,13 +285,15 @@ impl Connection {
         if self.reader.is_none() && self.input.bytes().len() >= self.unread_high {
             self.pause(id, cx);
         }
+        self.notice_drain(id, cx);
+        self.notice_input(id, bytes.len(), cx);
         self.input.append(bytes);
         wake(&mut self.reader);
     }
 
     /// Stops reading until the task waits for input.
     pub(super) fn pause(&mut self, id: ConnId, cx: &mut impl Context) {
-        if self.reading == Reading::Open {
+        if self.reading == Reading::Open && self.direct.mode == ReadMode::Runtime {
             self.reading = Reading::Paused;
             cx.pause(id);
         }
@@ -302,8 +360,21 @@ impl Connection {
             Reading::Closed | Reading::Failed(_) => taken.reading,
         };
         let flush = if taken.flush == Flush::Complete { Flush::Complete } else { Flush::Unknown };
-        Self { reading, flush, reader: None, writer: None, flusher: None, ..taken }
+        Self {
+            reading,
+            flush,
+            direct: Direct::new(taken.direct.is_possible),
+            reader: None,
+            writer: None,
+            flusher: None,
+            ..taken
+        }
     }
+}
+
+#[inline]
+fn length_of(slices: &[IoSlice<'_>]) -> usize {
+    slices.iter().map(|slice| slice.len()).sum()
 }
 
 fn register<T>(slot: &mut Option<Waker>, waker: &Waker) -> Poll<T> {

@@ -1,5 +1,7 @@
-//! Relays between two streams. Each chunk moves from one connection to the other, so an idle relay has no buffer.
+//! Relays between two streams. Each chunk moves from one connection to the other, so an idle relay has no buffer. Bulk data
+//! does not leave the kernel.
 
+use super::connection::CHUNK_MAX;
 use super::stream::{Owner, TcpStream};
 use std::future::poll_fn;
 use std::io;
@@ -39,12 +41,18 @@ fn has_input(stream: &Owner) -> bool {
 /// Copies in one direction. After the copy has ended, each further call returns the same result.
 fn poll_copy(from: &Owner, to: &Owner, count: &mut u64, cx: &Context<'_>) -> Poll<io::Result<()>> {
     loop {
-        if has_input(from) {
-            ready!(to.poll_writable(cx))?;
+        if from.connection.borrow().may_receive() {
+            let spliced = ready!(from.change(|from| to.change(|to| from.poll_splice(to, cx.waker()))))?;
+            *count += spliced as u64;
+            if spliced > 0 {
+                continue;
+            }
         }
-        let Some(chunk) = ready!(from.poll_chunk(cx))? else {
+        if ready!(from.poll_input(1, cx, |input| input.bytes().is_empty()))? {
             return to.poll_shutdown(cx);
-        };
+        }
+        ready!(to.poll_writable(cx))?;
+        let chunk = from.connection.borrow_mut().input.take_buffer(CHUNK_MAX);
         *count += chunk.len() as u64;
         to.change(|connection| connection.write(chunk));
     }

@@ -187,6 +187,7 @@ impl Sockets {
                 self.run_queue.prioritize(|| backlog.changed.wake_waiters());
             }
             SocketEvent::Flushed(ids) => ids.iter().for_each(|id| _ = self.with(*id, Connection::on_flushed)),
+            SocketEvent::Readable(id) => _ = self.with(id, |connection| connection.on_readable(id, cx)),
             SocketEvent::FlushBlocked(id) => {
                 _ = self.with(id, |connection| connection.on_flush_blocked(id, cx))
             }
@@ -228,8 +229,11 @@ impl Sockets {
         })
     }
 
-    pub(in crate::app) fn on_writable(&self, id: ConnId) -> bool {
-        self.with(id, Connection::on_writable)
+    pub(in crate::app) fn on_writable(&self, id: ConnId, cx: &mut impl Context) -> bool {
+        self.with(id, |connection| {
+            connection.notice_drain(id, cx);
+            connection.on_writable();
+        })
     }
 
     pub(in crate::app) fn on_read_closed(&self, id: ConnId, cx: &mut impl Context) -> bool {

@@ -137,6 +137,7 @@ macro_rules! reading {
             pub async fn peek(&self, into: &mut [u8]) -> io::Result<usize> {
                 // A loop that peeks until a header is complete would otherwise never let more input arrive.
                 yield_once().await;
+                self.0.change(|connection| connection.receive_until(into.len()));
                 poll_fn(|cx| self.0.poll_input(into.len().min(1), cx, |input| io::Read::read(&mut input.bytes(), into))).await?
             }
 
@@ -209,7 +210,8 @@ macro_rules! writing {
             /// Queues up to 64 KiB for sending, and returns the number of bytes. Fails with `WouldBlock` instead of waiting.
             pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
                 let waker = self.0.connection.borrow().writer();
-                or_would_block(self.0.poll_write(&[IoSlice::new(bytes)], &Context::from_waker(&waker)))
+                or_would_block(self.0.poll_writable(&Context::from_waker(&waker)))?;
+                Ok(self.0.change(|connection| connection.copy_output(&[IoSlice::new(bytes)], 0, CHUNK_MAX)))
             }
 
             /// Ends the output after the queued bytes (a half-close), and waits until the kernel has it all. The output then survives
@@ -272,7 +274,21 @@ impl Owner {
         self.change(|connection| connection.poll_input(count, cx.waker()).map_ok(read))
     }
 
+    /// Tries to receive into the buffer that `prepare` returns for a length. After 0, the caller must read the buffered input.
+    #[inline]
+    pub(super) fn read_directly<'a>(
+        &self,
+        room: usize,
+        prepare: impl FnOnce(usize) -> &'a mut [u8],
+    ) -> usize {
+        let length = self.connection.borrow().direct_read_bytes(room);
+        length.map_or(0, |length| self.change(|connection| connection.read_directly(prepare(length))))
+    }
+
     pub(super) fn poll_read(&self, into: &mut [u8], cx: &Context<'_>) -> Poll<io::Result<usize>> {
+        if let count @ 1.. = self.read_directly(into.len(), |length| &mut into[..length]) {
+            return Poll::Ready(Ok(count));
+        }
         self.poll_input(into.len().min(1), cx, |input| {
             input.consume(into.len(), |bytes| {
                 into[..bytes.len()].copy_from_slice(bytes);
@@ -326,14 +342,7 @@ impl Owner {
     }
 
     pub(super) fn poll_write(&self, slices: &[IoSlice<'_>], cx: &Context<'_>) -> Poll<io::Result<usize>> {
-        ready!(self.poll_writable(cx))?;
-        let count = slices.iter().map(|slice| slice.len()).sum::<usize>().min(CHUNK_MAX);
-        let mut chunk = Vec::with_capacity(count);
-        for slice in slices {
-            chunk.extend_from_slice(&slice[..slice.len().min(count - chunk.len())]);
-        }
-        self.change(|connection| connection.write(chunk));
-        Poll::Ready(Ok(count))
+        self.change(|connection| connection.poll_write(slices, cx.waker()))
     }
 
     #[inline]

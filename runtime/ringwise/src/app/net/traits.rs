@@ -17,6 +17,10 @@ macro_rules! async_read {
         impl tokio::io::AsyncRead for $stream {
             fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut tokio::io::ReadBuf<'_>) -> Poll<Result<()>> {
                 let room = into.remaining();
+                if let count @ 1.. = self.0.read_directly(room, |length| into.initialize_unfilled_to(length)) {
+                    into.advance(count);
+                    return Poll::Ready(Ok(()));
+                }
                 self.0.poll_input(room.min(1), cx, |input| input.consume(room, |bytes| into.put_slice(bytes)))
             }
         }

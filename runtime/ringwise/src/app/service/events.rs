@@ -139,7 +139,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = M>) {
         if self.server.on_writable(conn, cx) {
             self.live.transfer(conn, &mut self.server, cx);
-        } else if !self.sockets.on_writable(conn) {
+        } else if !self.sockets.on_writable(conn, cx) {
             self.client.on_writable(conn, cx);
         }
         self.advance(cx);

@@ -1,0 +1,56 @@
+//! Lets a task move bulk data between its own buffers and the kernel, without the runtime's buffers in between.
+//!
+//! No call blocks, so the kernel never keeps a task's buffer, and a dropped future cannot leave a dangling one. Only real TCP connections
+//! without TLS offer this.
+
+use std::io::{self, IoSlice};
+use std::os::fd::BorrowedFd;
+
+/// Who reads the socket of a stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ReadMode {
+    /// The runtime receives, and calls `on_bytes`.
+    #[default]
+    Runtime,
+    /// The runtime delivers what it has already received, and reports `SocketEvent::Readable` when the socket has more.
+    WaitingTask,
+    /// That event has been reported, and the task may use [`DirectIo`].
+    Task,
+}
+
+/// The system calls on one socket. Receiving requires [`ReadMode::Task`], and sending requires that the runtime has no unsent output.
+pub trait DirectIo {
+    fn receive(&self, into: &mut [u8]) -> io::Result<usize>;
+
+    /// Appends up to `count_max` bytes, without initializing their memory first.
+    fn append(&self, to: &mut Vec<u8>, count_max: usize) -> io::Result<usize>;
+
+    fn send(&self, slices: &[IoSlice<'_>]) -> io::Result<usize>;
+
+    /// Moves up to `count_max` bytes to another socket within the kernel. Returns `None` if that is not possible. An error concerns this
+    /// socket.
+    fn splice(&self, to: &dyn DirectIo, count_max: usize) -> Option<io::Result<Spliced>>;
+
+    /// Returns the descriptor in non-blocking mode, which splice(2) needs.
+    fn nonblocking(&self) -> Option<BorrowedFd<'_>>;
+}
+
+#[derive(Debug)]
+pub struct Spliced {
+    pub received: usize,
+    pub sent: io::Result<usize>,
+    /// The received bytes that the other socket has not taken.
+    pub rest: Vec<u8>,
+}
+
+/// The results of direct calls that the runtime does not know yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    pub received: u32,
+    pub sent: u32,
+    pub sends: u16,
+    /// Requests `on_writable` for the time when the runtime has no output left.
+    pub awaits_drain: bool,
+    /// The kernel reports the error of a socket only once, so the runtime would not see it.
+    pub error: Option<i32>,
+}

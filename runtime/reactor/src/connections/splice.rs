@@ -1,0 +1,54 @@
+//! Moves bytes between two sockets through a pipe, which passes on references to the kernel's pages instead of copying them.
+//!
+//! All relays of a core share one pipe, so a relay needs no further descriptors. The pipe is always emptied before a call returns.
+
+use machine::direct_io::Spliced;
+use std::cell::Cell;
+use std::io::{self, PipeReader, PipeWriter, Read as _};
+use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
+use std::ptr::{null, null_mut};
+
+thread_local! {
+    static PIPE: Cell<Option<(PipeReader, PipeWriter)>> = const { Cell::new(None) };
+}
+
+/// Both sockets must be non-blocking. Returns `None` if there is no pipe, or if a sandbox forbids the call.
+pub(super) fn relay(
+    from: BorrowedFd<'_>,
+    to: BorrowedFd<'_>,
+    count_max: usize,
+) -> Option<io::Result<Spliced>> {
+    // A panic drops the pipe, so that its bytes cannot reach another connection.
+    let (mut reader, writer) = PIPE.take().or_else(new_pipe)?;
+    let result = splice(from, writer.as_fd(), count_max).map(|received| {
+        let sent = splice(reader.as_fd(), to, received);
+        let mut rest = vec![0; received - sent.as_ref().unwrap_or(&0)];
+        reader.read_exact(&mut rest).expect("the pipe holds the bytes that were not sent");
+        // A splice that has moved any bytes discards the socket's error. A reset would then look like the end of that socket's input.
+        let is_reset = sent.is_ok() && !rest.is_empty() && socket2::SockRef::from(&to).peer_addr().is_err();
+        let sent = if is_reset { Err(machine::errno::ECONNRESET.into()) } else { sent };
+        Spliced { received, sent, rest }
+    });
+    PIPE.set(Some((reader, writer)));
+    let number = result.as_ref().err().and_then(io::Error::raw_os_error);
+    (!matches!(number, Some(libc::ENOSYS | libc::EPERM | libc::EINVAL))).then_some(result)
+}
+
+/// splice(2) has no `MSG_NOSIGNAL`, so it is used only if SIGPIPE is ignored, which is Rust's default.
+fn new_pipe() -> Option<(PipeReader, PipeWriter)> {
+    // SAFETY: the structure is valid when zeroed, and the call only reads the signal's action.
+    let action = unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGPIPE, null(), &raw mut action);
+        action.sa_sigaction
+    };
+    if action == libc::SIG_IGN { io::pipe().ok() } else { None }
+}
+
+fn splice(from: BorrowedFd<'_>, to: BorrowedFd<'_>, count: usize) -> io::Result<usize> {
+    // SAFETY: no memory is passed.
+    let moved = unsafe {
+        libc::splice(from.as_raw_fd(), null_mut(), to.as_raw_fd(), null_mut(), count, libc::SPLICE_F_NONBLOCK)
+    };
+    usize::try_from(moved).map_err(|_| io::Error::last_os_error())
+}
