@@ -6,7 +6,7 @@
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 
-/// Who reads the socket of a stream.
+/// Whether the runtime or the task reads the socket of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadMode {
     /// The runtime receives, and calls `on_bytes`.

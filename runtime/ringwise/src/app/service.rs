@@ -34,6 +34,8 @@ use wire::http::Framing;
 /// A core answers new requests with status 503 while it has at least `connections_max * TASKS_PER_CONNECTION_MAX` unfinished handlers and
 /// spawned tasks.
 const TASKS_PER_CONNECTION_MAX: usize = 4;
+/// A shutdown allows this many polls for the tasks that the queued ones wake or spawn. Tasks that are always ready delay it no further.
+const SHUTDOWN_EXTRA_POLLS: usize = 256;
 const BACKGROUND_RESTART_DELAY: Duration = Duration::from_secs(1);
 /// When a turn has used its [`Budget`], a timer continues the remaining work after this delay. The delay must not be zero, because the timer
 /// would then fire in the same turn.
@@ -219,7 +221,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         });
         if let Some((origin, output)) = ended {
             if self.core.shutdown_watchers().remove(task) {
-                self.polls_owed = self.tasks.queue.len();
+                self.owe_polls();
             }
             let result = output.unwrap_or_else(|panic| Err(format!("it panicked: {panic}").into()));
             self.finish(origin, result, cx);
@@ -266,7 +268,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
     fn finish(&mut self, origin: Origin, result: Result<Response, HttpError>, cx: &mut impl Context) {
         if origin.delays_shutdown() {
             self.unfinished -= 1;
-            self.polls_owed = self.tasks.queue.len();
+            self.owe_polls();
         }
         origin.log_failure(&result, &self.app.settings.routes);
         match origin {
@@ -288,6 +290,11 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             | Origin::Relay
             | Origin::Background(_) => {}
         }
+    }
+
+    /// Keeps a shutdown from completing before the queued tasks have run.
+    fn owe_polls(&mut self) {
+        self.polls_owed = self.tasks.queue.len() + SHUTDOWN_EXTRA_POLLS;
     }
 
     fn with_storage(&mut self, handle: impl FnOnce(&mut M::Storage)) {

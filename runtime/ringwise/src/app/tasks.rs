@@ -67,6 +67,13 @@ impl<L, T> Tasks<L, T> {
         self.tasks.get_mut(key).map(|task| &mut task.label)
     }
 
+    /// Queues every woken task once more. Another thread may have marked a task as woken without having queued it yet.
+    pub(super) fn requeue_woken(&self) {
+        for (key, _) in self.tasks.iter().filter(|(_, task)| task.state.is_queued.load(Ordering::Acquire)) {
+            self.queue.push(Woken::Task(key));
+        }
+    }
+
     pub(super) fn cancel_if(&mut self, matches: impl Fn(&L) -> bool) {
         for key in self.tasks.keys() {
             if self.tasks.get(key).is_some_and(|task| matches(&task.label)) {

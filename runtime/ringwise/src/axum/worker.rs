@@ -106,8 +106,6 @@ impl<F: Factory> Worker<F> {
             core.yield_now().await;
             tasks.drain().await;
         };
-        // The runtime's shutdown must wait for this task, even if a busy core has not polled it yet.
-        core.shutdown_watchers().record_shutdown_poll();
         tokio::select! {
             biased;
             () = serve => {}

@@ -314,7 +314,8 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         self.tasks.cancel_if(|origin| matches!(origin, Origin::Background(_)));
         self.core.refuse_held();
         self.core.begin_shutdown(by);
-        self.polls_owed = self.tasks.queue.len();
+        self.tasks.requeue_woken();
+        self.owe_polls();
         self.server.drain(cx);
         self.advance(cx);
     }

@@ -152,3 +152,25 @@ fn states_and_calls_see_the_virtual_clock() {
         .cores(2)
         .run(app.listen("localhost:80"), |sim: &mut Sim<_>| assert_eq!(get(sim, "/"), "200 [20,20]"));
 }
+
+#[test]
+fn shutdown_waits_for_a_task_that_notices_it_only_after_a_chain_of_polls() {
+    let app = App::with_state(|| false).main(async |core| {
+        core.clone().spawn_local(async move {
+            core.until_shutdown(std::future::pending::<()>()).await;
+            core.clone().spawn_local(async move {
+                for _ in 0..100 {
+                    core.spawn_local(async {}).await.unwrap();
+                }
+                core.until_shutdown(std::future::pending::<()>()).await;
+                core.sleep(SECOND).await;
+                core.state(|is_saved| *is_saved = true);
+            });
+        });
+        Ok(())
+    });
+    sim::seeds(3).run(app, |sim: &mut Sim<bool>| {
+        sim.run_until(|sim| sim.drained(ringwise::NodeId(0)));
+        assert!(sim.shard(ringwise::NodeId(0), CoreId(0)).state(|is_saved| *is_saved));
+    });
+}
