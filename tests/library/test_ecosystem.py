@@ -43,7 +43,8 @@ class Server(Process):
         self.address = "127.0.0.1", claim()
         self.host = f"127.0.0.1:{self.address[1]}"
         super().__init__([program, self.host, *words], **options)
-        until(self.dial, program.name).close()
+        # A connection alone may have reached the short-lived socket with which Ringwise claims its port.
+        until(lambda: self.ask("GET", "/missing"), program.name)
 
     def dial(self):
         return socket.create_connection(self.address, WAIT_SECONDS_MAX)

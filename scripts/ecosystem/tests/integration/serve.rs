@@ -30,6 +30,13 @@ pub async fn bind() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
+/// Listens on a loopback host that no other process uses, so that the address stays free after the listener has closed.
+async fn bind_own_host(port: u16) -> (TcpListener, SocketAddr) {
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    let address = SocketAddr::from(([127, high | 0x80, middle, low], port));
+    (TcpListener::bind(address).await.unwrap(), address)
+}
+
 pub async fn start(application: impl Application) -> SocketAddr {
     let (listener, address) = bind().await;
     ringwise::spawn(serve(listener, application).into_future());
@@ -80,7 +87,7 @@ async fn address_in_use_is_an_error() {
 }
 
 async fn graceful_shutdown_stops_accepting_and_waits_for_a_request() {
-    let (listener, address) = bind().await;
+    let (listener, address) = bind_own_host(4711).await;
     let step = Arc::new(Barrier::new(2));
     let handler_step = step.clone();
     let route = get(|| async move {
@@ -103,7 +110,7 @@ async fn graceful_shutdown_stops_accepting_and_waits_for_a_request() {
 }
 
 async fn dropping_the_server_closes_listeners_and_connections() {
-    let (listener, address) = bind().await;
+    let (listener, address) = bind_own_host(4712).await;
     let step = Arc::new(Barrier::new(2));
     let handler_step = step.clone();
     let route = get(|| async move {
@@ -188,8 +195,11 @@ fn shutdown_serves_the_clients_in_the_backlog() {
 
 #[ringwise::test(cores = CORES)]
 async fn unspecified_address_of_ipv6_also_serves_ipv4() {
-    // This port is free for both versions.
-    let address = std::net::TcpListener::bind("[::]:0").unwrap().local_addr().unwrap();
+    // This socket keeps the kernel from assigning its port again, for both versions. It does not listen, so the server can bind.
+    let holder = tokio::net::TcpSocket::new_v6().unwrap();
+    holder.set_reuseaddr(true).unwrap();
+    holder.bind(SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0))).unwrap();
+    let address = holder.local_addr().unwrap();
     ringwise::spawn(serve(TcpListener::bind(address).await.unwrap(), get(async || "served")).into_future());
     for ip in [Ipv6Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into()] {
         assert_eq!(body(request(SocketAddr::new(ip, address.port())).await).await.unwrap(), "served");

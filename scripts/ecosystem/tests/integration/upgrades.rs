@@ -45,6 +45,14 @@ async fn fill(server: &mut TokioIo<Upgraded>) -> usize {
     written
 }
 
+/// Returns whether the kernel lists the client as established, with an empty send queue.
+fn has_delivered_all(client: &TcpStream) -> bool {
+    let [local, peer] = [client.local_addr(), client.peer_addr()].map(|address| address.unwrap().port());
+    let host = u32::from_ne_bytes([127, 0, 0, 1]);
+    let row = format!("{host:08X}:{local:04X} {host:08X}:{peer:04X} 01 00000000:");
+    std::fs::read_to_string("/proc/net/tcp").unwrap().contains(&row)
+}
+
 fn after_head(client: impl Read) -> String {
     read_to_string(client).unwrap().split_once("\r\n\r\n").unwrap().1.to_owned()
 }
@@ -134,7 +142,9 @@ async fn input_can_be_read_after_a_write_has_failed() {
     let (mut client, mut server) = upgraded().await;
     let client = spawn_blocking(move || client.write_all(&[7; BYTES]).map(|()| client)).await.unwrap();
     // The reset would discard any bytes that have not left the client.
-    sleep(3 * PAUSE).await;
+    while !has_delivered_all(client.as_ref().unwrap()) {
+        sleep(PAUSE).await;
+    }
     drop(client.unwrap());
     while server.write_all(b"reply").await.is_ok() {
         sleep(PAUSE).await;
