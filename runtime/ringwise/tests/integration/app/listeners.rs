@@ -43,19 +43,21 @@ fn unix_listener_is_exclusive_and_both_ends_can_shut_down_before_they_read() {
         let path = std::env::temp_dir().join(format!("ringwise-listeners-{}.sock", process::id()));
         let listener = UnixListener::bind(&path).await?;
         assert_eq!(UnixListener::bind(&path).await.unwrap_err().kind(), ErrorKind::AddrInUse);
-        let streams = [UnixStream::connect(&path).await?, listener.accept().await?.0];
+        let mut streams = [UnixStream::connect(&path).await?, listener.accept().await?.0];
+        let mut sent = 0;
+        for stream in &mut streams {
+            while timeout(Duration::from_millis(50), stream.write_all(&[0; 50_000])).await.is_ok() {
+                sent += 50_000;
+            }
+        }
         let tasks = streams.map(|mut stream| {
             spawn(async move {
-                let mut sent = 0;
-                while timeout(Duration::from_millis(50), stream.write_all(&[0; 50_000])).await.is_ok() {
-                    sent += 50_000;
-                }
                 stream.shutdown().await.unwrap();
-                sent - tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.unwrap().cast_signed()
+                tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.unwrap()
             })
         });
         let [one, other] = tasks;
-        assert_eq!(one.await? + other.await?, 0);
+        assert_eq!(one.await? + other.await?, sent);
         drop(listener);
         assert_eq!(UnixStream::connect(&path).await.unwrap_err().kind(), ErrorKind::ConnectionRefused);
         UnixListener::bind(&path).await?;
