@@ -148,7 +148,7 @@ def test_a_frozen_disk_is_reported_and_delays_only_writes():
     with loop_disk(64) as (place, _), Server("--data", place / "data", "--log-segment", "1mb") as server:
         reader, writer = redis.Redis(*server.resp), Wire(server.resp)
         # A core creates its files itself, so it would block if it still had to prepare the spare segment.
-        until(lambda: len(list((place / "data").rglob("core-0-*.log"))) == 2, "the spare segment")
+        until(lambda: sum(file.stat().st_size for file in place.rglob("core-0-*.log")) == 2 << 20, "the spare segment")
         command("fsfreeze", "--freeze", str(place))
         try:
             reader.set("key", "early")

@@ -2,13 +2,14 @@
 
 import contextlib
 import shutil
+from pathlib import Path
 
 import pytest
 import redis
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from dht.disks import memory_disk
+from dht.disks import command, loop_disk, memory_disk
 from dht.server import Server
 
 pytestmark = pytest.mark.usefixtures("own_network")
@@ -37,6 +38,20 @@ def test_the_log_never_fills_a_disk_of_three_times_the_data(keys, mode, tmp_path
                 until(lambda: client.role()[0] == b"master", "a leader")
                 overwrite(client, keys, 100)
                 assert (client.dbsize(), int(client.get("megabytes"))) == (keys + 1, 100 * run)
+
+
+def test_a_log_whose_syncs_no_reply_awaits_reserves_its_space_without_writing_it():
+    with loop_disk(600) as (place, device):
+        command("mount", "-o", "remount,noinit_itable", str(place))
+        statistics = Path("/sys/block", Path(device).name, "stat")
+        before = int(statistics.read_text().split()[6])
+        with Server("--data", place / "data") as server, redis.Redis(*server.resp) as client:
+            overwrite(client, 10, 10)
+            until(lambda: shutil.disk_usage(place).used >= 64 << 20, "two segments")
+        sectors = int(statistics.read_text().split()[6]) - before
+        assert 10_000_000 < sectors * 512 < 40_000_000
+        with Server("--data", place / "data") as server, redis.Redis(*server.resp) as client:
+            assert client.get("megabytes") == b"10"
 
 
 def test_the_preallocated_segment_makes_room_when_another_file_has_filled_the_disk():

@@ -36,9 +36,9 @@ use crate::supervisor::children::Children;
 use crate::timers::{RuntimeTimers, clock};
 use crate::turn::Core;
 use crate::udp::UdpSockets;
-use crate::wal::WalOptions;
 use crate::wal::generations::{Generations, RecoveryScope};
 use crate::wal::storage::Storage;
+use crate::wal::{Preparation, WalOptions};
 use flume::{Receiver, Sender};
 use machine::buffer_budget::{Budget, SharedTotal};
 use machine::{CoreId, Recovered, Seed, Service, ShardInfo, Timers};
@@ -389,6 +389,8 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
             // The log rounds this size up to one disk block.
             false => WalOptions { segment_bytes: 0, ..start.wal_options },
         };
+        let preparation =
+            if service.acknowledges_early() { Preparation::Allocate } else { Preparation::ZeroFill };
         let mut pace = start.recovery_pace;
         let mut on_recovered = |recovered: Recovered<'_>| {
             if shard.core.0 == 0 {
@@ -400,7 +402,8 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
                 pace.advance(recovered);
             }
         };
-        let (log, found) = generations.open_log(shard, name, version, &options, &mut on_recovered)?;
+        let (log, found) =
+            generations.open_log(shard, name, version, &options, preparation, &mut on_recovered)?;
         if found.is_torn {
             fatal::print_line(&format!(
                 "{name}: core {} kept {} snapshot parts and {} records, and discarded an unfinished \

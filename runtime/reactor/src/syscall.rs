@@ -1,7 +1,7 @@
 //! Helpers for system calls that several parts of the crate share.
 
 use std::io;
-use std::os::fd::{FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
 /// Converts the return value of a system call that returns -1 and sets `errno` on failure.
 pub(crate) fn check(result: libc::c_int) -> io::Result<libc::c_int> {
@@ -24,4 +24,46 @@ pub(crate) fn result_or_errno(result: isize) -> i32 {
 pub(crate) fn eventfd() -> io::Result<OwnedFd> {
     // SAFETY: the descriptor is new, is checked for errors, and has no other owner.
     unsafe { Ok(OwnedFd::from_raw_fd(check(libc::eventfd(0, libc::EFD_CLOEXEC))?)) }
+}
+
+/// Lets a system call append up to `count_max` bytes to a buffer, without initializing their memory first.
+///
+/// # Safety
+/// `call` must write at most `count_max` bytes to its argument, and return their number. After a failure, it must return -1 and set `errno`.
+pub(crate) unsafe fn append_from(
+    buffer: &mut Vec<u8>,
+    count_max: usize,
+    call: impl FnOnce(*mut libc::c_void) -> isize,
+) -> io::Result<usize> {
+    buffer.reserve(count_max);
+    let result = call(buffer.spare_capacity_mut().as_mut_ptr().cast());
+    let count = usize::try_from(result).map_err(|_| io::Error::last_os_error())?;
+    // SAFETY: `call` has initialised `count` bytes after the old length.
+    unsafe { buffer.set_len(buffer.len() + count) };
+    Ok(count)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FileSystem {
+    /// ext4, XFS, Btrfs, F2FS, ZFS or overlayfs, which open and close a cached file without waiting.
+    LocalDisk,
+    Memory,
+    /// Such as NFS, FUSE or procfs.
+    Other,
+}
+
+impl FileSystem {
+    pub(crate) fn of(file: &impl AsRawFd) -> Self {
+        // SAFETY: an all-zero `statfs` is valid, and the call writes only to it. After a failure, its type stays 0.
+        let magic = unsafe {
+            let mut found: libc::statfs = std::mem::zeroed();
+            libc::fstatfs(file.as_raw_fd(), &raw mut found);
+            found.f_type as u32
+        };
+        match magic {
+            0xef53 | 0x5846_5342 | 0x9123_683e | 0xf2f5_2010 | 0x2fc1_2fc1 | 0x794c_7630 => Self::LocalDisk,
+            0x0102_1994 => Self::Memory,
+            _ => Self::Other,
+        }
+    }
 }

@@ -35,6 +35,7 @@ mod sync_times;
 mod watermark;
 mod watermark_writer;
 
+pub(crate) use directory::Preparation;
 pub use directory::WalOptions;
 pub use disk_format::RECORD_MAX;
 pub use opening::Opening;

@@ -1,10 +1,10 @@
 //! The log's background work, done one step at a time. There are two tasks. The first is to prepare a *spare*, a file
-//! filled with zeros that takes over when the current segment (log file) is full. The second is to write snapshots. This work has its own
+//! of zeros that takes over when the current segment (log file) is full. The second is to write snapshots. This work has its own
 //! queue, so writes of log records are never queued behind it.
 
 use super::aligned_blocks::{AlignedBlocks, BLOCK};
 use super::calls::Call;
-use super::directory::{LogDirectory, LogFile};
+use super::directory::{LogDirectory, LogFile, Preparation};
 use super::disk_format::FileKind;
 use super::operation::{DiskError, Operation, WRITE_MAX, check_sync, check_write, file_error};
 use super::snapshot::Snapshot;
@@ -207,9 +207,13 @@ impl BackgroundTasks {
         if wants_spare && !self.has_no_spares && !self.is_spare_paused {
             let name = directory.new_name();
             match directory.create_file(&name) {
-                Ok(file) => {
-                    self.spare = Some(file);
+                Ok(mut file) => {
                     self.spare_bytes = directory.spare_bytes().max(BLOCK as u64);
+                    if directory.preparation == Preparation::Allocate {
+                        // Writing the last block shows whether the disk accepts direct writes.
+                        file.try_allocate(self.spare_bytes - BLOCK as u64);
+                    }
+                    self.spare = Some(file);
                     // All cores prepare their first spares at the same time, so a small spare gets a small buffer.
                     let write_bytes = (self.spare_bytes as usize / 16).clamp(16 * BLOCK, WRITE_MAX);
                     self.zeros = AlignedBlocks::zeros(write_bytes.next_multiple_of(BLOCK));

@@ -1,8 +1,7 @@
 //! The directory of one core's log, and the creation and removal of its files.
 //!
 //! - `core-N-SERIAL.log` is a *segment*, which holds a part of the log's records, or a *spare*. A spare is a file that is ready to become
-//!   the next segment. It has been filled with zeros in advance, which the code calls *prewritten*. Writing records to it therefore changes
-//!   no file metadata that a sync would have to wait for.
+//!   the next segment. It has been [given its size](Preparation) in advance, which the code calls *prewritten*.
 //! - `core-N.snapshot` is the last complete snapshot.
 //! - `core-N.snapshot.new` is a snapshot that is being written.
 //! - `core-N.watermark` records [how far the log is durable](super::watermark).
@@ -19,6 +18,7 @@ use super::operation::{DiskError, file_error};
 use super::recovery::Source;
 use crate::files::{create_private_folder, private_file, retry_lock};
 use crate::lifecycle::fatal::ExitError;
+use crate::syscall::FileSystem;
 use crate::thread_pool::SYSTEM_CALLS;
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -43,12 +43,22 @@ pub(super) struct LogDirectory {
     /// The number of logs that grow in this directory.
     pub(super) writers: u64,
     pub(super) has_watermark: bool,
+    pub(super) preparation: Preparation,
     calls: Option<RefCell<Calls>>,
     /// Set once the disk has refused a direct write.
     is_buffered: Cell<bool>,
     next_serial: u32,
     /// This lock is held while the log is open, because two writers would corrupt the log.
     _lock: File,
+}
+
+/// How a new spare gets its size. Either way, it occupies its disk space and reads as zeros.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Preparation {
+    /// Syncs are quickest, but the disk writes each block twice.
+    ZeroFill,
+    /// The blocks are only allocated, so each sync must also record which of them have been written.
+    Allocate,
 }
 
 /// A file of the log that is open for writing.
@@ -58,11 +68,21 @@ pub(super) struct LogFile {
     pub(super) descriptor: File,
     /// Whether writes bypass the page cache.
     pub(super) is_direct: bool,
-    /// The number of bytes that have already been written and synced. Overwriting them changes no metadata.
+    /// The number of bytes that have been [prepared](Preparation) and synced. Overwriting them does not change the file's size.
     pub(super) prewritten: u64,
 }
 
 impl LogFile {
+    /// Extends an empty file without writing it, if its disk can do that about as quickly as creating the file.
+    pub(super) fn try_allocate(&mut self, bytes: u64) {
+        if FileSystem::of(&self.descriptor) == FileSystem::LocalDisk
+            // SAFETY: the descriptor is open, and the other arguments are integers.
+            && unsafe { libc::fallocate(self.descriptor.as_raw_fd(), 0, 0, bytes.cast_signed()) } == 0
+        {
+            self.prewritten = bytes;
+        }
+    }
+
     /// Makes all further writes go through the page cache. No write may be in flight. If the kernel refuses, `is_direct` stays set.
     pub(super) fn use_page_cache(&mut self) {
         // SAFETY: the descriptor is open, and the other arguments are integers. `O_DIRECT` is its only status flag.
@@ -82,8 +102,8 @@ pub(super) struct Segment {
 /// Options for the write-ahead log.
 #[derive(Clone, Debug)]
 pub struct WalOptions {
-    /// The size of a segment in bytes. On first startup, each core creates two files of this size and fills them with
-    /// zeros. If a batch of records does not fit in the rest of a segment, that segment grows beyond this size. Segments are
+    /// The size of a segment in bytes. On first startup, each core creates two files of this size.
+    /// If a batch of records does not fit in the rest of a segment, that segment grows beyond this size. Segments are
     /// smaller if they would take more than an eighth of the free disk space, or if more than four cores append records.
     pub segment_bytes: u64,
     /// The path of a journal of disk operations, for tests.
@@ -116,6 +136,7 @@ impl LogDirectory {
             segment_bytes: options.segment_bytes.next_multiple_of(BLOCK as u64).max(BLOCK as u64),
             writers: 1,
             has_watermark: false,
+            preparation: Preparation::ZeroFill,
             calls: calls.map(RefCell::new),
             is_buffered: Cell::new(false),
             next_serial: 0,

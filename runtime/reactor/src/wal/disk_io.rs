@@ -12,10 +12,18 @@ const RETRY_AFTER: Duration = Duration::from_millis(RETRY_MS);
 
 impl<M> CoreContext<M> {
     /// Submits the log's next operations.
+    #[inline]
     pub(crate) fn flush_storage(&mut self) {
         if self.storage.take_refusal() {
             self.pending.push_back(PendingEvent::Storage(StorageEvent::DiskFailed));
         }
+        if self.storage.log.is_some() {
+            self.submit_log_operations();
+        }
+    }
+
+    #[inline(never)]
+    fn submit_log_operations(&mut self) {
         let Some(log) = &mut self.storage.log else { return };
         let is_exiting = self.storage.is_exiting;
         if is_exiting {

@@ -15,7 +15,7 @@ use super::disk_format::{FileKind, HEADER, Header, ReadHeader};
 use super::file_names::{damaged, segment_names, unusable};
 use super::recovery::{OnRecovered, Scans, Source};
 use super::watermark::Watermark;
-use super::{Log, Opening, Replayed, WalOptions};
+use super::{Log, Opening, Preparation, Replayed, WalOptions};
 use crate::cores::barrier::Barrier;
 use crate::files::{create_private_folder, make_files_private, retry_lock};
 use crate::lifecycle::fatal::ExitError;
@@ -121,6 +121,7 @@ impl Generations {
         system: &str,
         version: u32,
         options: &WalOptions,
+        preparation: Preparation,
         on_recovered: &mut dyn FnMut(Recovered<'_>),
     ) -> Result<(Log, Replayed), ExitError> {
         let mut on_recovered = |recovered: Recovered<'_>| {
@@ -135,6 +136,7 @@ impl Generations {
         let mut opening = self.all_have_read.pass(opening)?;
         let writers = self.writers.load(Ordering::Relaxed).max(1);
         opening.share(writers as u64, self.earlier.iter().map(Generation::bytes).sum());
+        opening.set_preparation(preparation);
         self.all_have_opened.pass(opening.finish())
     }
 

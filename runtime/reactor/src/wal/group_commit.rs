@@ -223,8 +223,8 @@ impl GroupCommit {
     }
 
     /// Whether a single synchronous write can make the group durable. The file must use direct I/O, so that the write's result comes from
-    /// the disk itself. The group must also lie within the part of the file that was written in advance, so that the write changes no file
-    /// metadata.
+    /// the disk itself. The group must also lie within the part of the file that was prepared in advance, so that the write needs no
+    /// further disk space.
     fn is_one_write(&self) -> bool {
         let end = self.segments.current.last_block() + self.group.whole().len() as u64;
         self.segments.current.file.is_direct

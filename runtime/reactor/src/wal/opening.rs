@@ -3,7 +3,7 @@
 use super::aligned_blocks::BLOCK;
 use super::background_tasks::{BackgroundTasks, Outcome};
 use super::current_segment::CurrentSegment;
-use super::directory::{LogDirectory, LogFile, Segment};
+use super::directory::{LogDirectory, LogFile, Preparation, Segment};
 use super::disk_format::HEADER;
 use super::group_commit::GroupCommit;
 use super::operation::{DiskError, file_error};
@@ -69,6 +69,10 @@ impl Opening {
         self.directory.segment_bytes = full.min(share.saturating_mul(SHARE_STEP));
         self.directory.writers = writers;
         self.earlier_bytes = earlier_bytes / writers;
+    }
+
+    pub(super) fn set_preparation(&mut self, preparation: Preparation) {
+        self.directory.preparation = preparation;
     }
 
     /// The second half of [`Log::open`]. It prepares the log for appending.
@@ -146,8 +150,8 @@ fn reopen_segment(directory: &LogDirectory, segment: &FoundSegment) -> io::Resul
     Ok(CurrentSegment::reopened(segment, file, last))
 }
 
-/// Creates a log's first file, blocking until the file is durable. If there is enough space, the file is prewritten
-/// with zeros. Otherwise it starts empty and grows with each write.
+/// Creates a log's first file, blocking until the file is durable. If there is enough space, the file gets its
+/// full size. Otherwise it starts empty and grows with each write.
 fn first_file(background: &mut BackgroundTasks, directory: &mut LogDirectory) -> io::Result<LogFile> {
     let has_room = directory.spare_bytes() > 0;
     while has_room && let Some(operation) = background.next_operation(true, directory) {
