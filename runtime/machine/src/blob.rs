@@ -6,7 +6,8 @@
 
 use core::fmt;
 use core::ops::{Deref, Range};
-use std::sync::Arc;
+use core::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::{Arc, OnceLock};
 
 /// A value of at least this many bytes is cheaper to share as a blob than to copy.
 pub const BLOB_MIN: usize = 16 * 1024;
@@ -14,9 +15,15 @@ pub const BLOB_MIN: usize = 16 * 1024;
 /// A range of shared, immutable bytes. Cloning increments a reference count and never copies the bytes.
 #[derive(Clone)]
 pub struct Blob {
-    buffer: Arc<Vec<u8>>,
+    buffer: Arc<Buffer>,
     start: usize,
     end: usize,
+}
+
+struct Buffer {
+    bytes: Vec<u8>,
+    /// Is dropped when no blob needs the bytes any more.
+    guard: OnceLock<Box<dyn Send + Sync + UnwindSafe + RefUnwindSafe>>,
 }
 
 impl Blob {
@@ -41,25 +48,73 @@ impl Blob {
     /// it.
     #[must_use]
     pub fn into_vec(self) -> Vec<u8> {
-        if self.start == 0 && self.end == self.buffer.len() {
-            Arc::try_unwrap(self.buffer).unwrap_or_else(|shared| shared.to_vec())
+        if self.start == 0 && self.end == self.buffer.bytes.len() {
+            Arc::try_unwrap(self.buffer).map_or_else(|shared| shared.bytes.clone(), |buffer| buffer.bytes)
         } else {
             self[..].to_vec()
         }
     }
 }
 
+/// The methods with which the runtime lends its buffers.
+#[doc(hidden)]
+impl Blob {
+    /// Returns the size of the allocation that this blob keeps alive.
+    #[must_use]
+    pub fn buffer_capacity(&self) -> usize {
+        self.buffer.bytes.capacity()
+    }
+
+    /// Returns the bytes that dropping this blob would free, unless a guard already accounts for them.
+    #[must_use]
+    pub fn unguarded_memory(&self) -> usize {
+        if self.is_shared() || self.buffer.guard.get().is_some() { 0 } else { self.buffer_capacity() }
+    }
+
+    /// Returns a blob for `part`, if that lies within this blob's memory.
+    #[must_use]
+    pub fn slice_of(&self, part: &[u8]) -> Option<Self> {
+        let start = part.as_ptr().addr().checked_sub(self.as_ptr().addr())?;
+        (start + part.len() <= self.len()).then(|| self.slice(start..start + part.len()))
+    }
+
+    /// Keeps `guard` for as long as any blob refers to these bytes. If the buffer already has a guard, the new one is dropped.
+    pub fn attach_guard(&self, guard: impl Send + Sync + UnwindSafe + RefUnwindSafe + 'static) {
+        drop(self.buffer.guard.set(Box::new(guard)));
+    }
+
+    /// Changes the buffer. The blob then covers all of it.
+    ///
+    /// # Panics
+    /// Panics if the buffer is shared.
+    pub fn edit_buffer<R>(&mut self, edit: impl FnOnce(&mut Vec<u8>) -> R) -> R {
+        let bytes = &mut Arc::get_mut(&mut self.buffer).expect("a shared buffer must not change").bytes;
+        let result = edit(bytes);
+        (self.start, self.end) = (0, bytes.len());
+        result
+    }
+
+    /// Empties the blob. It keeps its allocation, unless another blob still needs that.
+    pub fn recycle(&mut self) {
+        let Some(buffer) = Arc::get_mut(&mut self.buffer) else { return *self = Vec::new().into() };
+        buffer.bytes.clear();
+        buffer.guard.take();
+        (self.start, self.end) = (0, 0);
+    }
+}
+
 impl From<Vec<u8>> for Blob {
     fn from(bytes: Vec<u8>) -> Self {
         let end = bytes.len();
-        Self { buffer: Arc::new(bytes), start: 0, end }
+        Self { buffer: Arc::new(Buffer { bytes, guard: OnceLock::new() }), start: 0, end }
     }
 }
 
 impl Deref for Blob {
     type Target = [u8];
+    #[inline]
     fn deref(&self) -> &[u8] {
-        &self.buffer[self.start..self.end]
+        &self.buffer.bytes[self.start..self.end]
     }
 }
 
@@ -94,6 +149,22 @@ mod tests {
         assert_eq!(&world[..], b"world");
         assert_eq!(&world.slice(1..3)[..], b"or");
         assert_eq!(world.as_ptr(), blob[6..].as_ptr());
+    }
+
+    #[test]
+    fn buffer_is_reused_and_its_guard_is_dropped_only_after_its_last_slice() {
+        let guard = Arc::new(());
+        let mut blob = Blob::from(b"first".to_vec());
+        let kept = blob.slice_of(&blob[1..]).unwrap();
+        kept.attach_guard(guard.clone());
+        blob.recycle();
+        blob.edit_buffer(|buffer| buffer.extend(b"second"));
+        assert_eq!((&kept[..], blob.slice_of(&kept), Arc::strong_count(&guard)), (&b"irst"[..], None, 2));
+        drop(kept);
+        let address = blob.as_ptr();
+        blob.attach_guard(guard.clone());
+        blob.recycle();
+        assert_eq!((blob.as_ptr(), Arc::strong_count(&guard)), (address, 1));
     }
 
     #[test]

@@ -171,7 +171,7 @@ pub trait Buffers: Sized {
     /// Called when the pressure stops being low. From now on, a paused connection should receive little.
     fn on_pressure_begins(&mut self);
 
-    /// Returns the accepted connections that hold buffers, including closed ones with unsent output.
+    /// Returns the accepted connections and the streams of tasks that hold buffers, including closed ones with unsent output.
     fn holders(&self) -> Vec<Holder>;
 
     /// Ends a connection with `BufferLimit`, and releases its charge.

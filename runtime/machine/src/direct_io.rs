@@ -27,6 +27,9 @@ pub trait DirectIo {
 
     fn send(&self, slices: &[IoSlice<'_>]) -> io::Result<usize>;
 
+    /// Sets `TCP_CORK`, with which the kernel holds back an incomplete packet.
+    fn set_corked(&self, is_corked: bool);
+
     /// Moves up to `count_max` bytes to another socket within the kernel. Returns `None` if that is not possible. An error concerns this
     /// socket.
     fn splice(&self, to: &dyn DirectIo, count_max: usize) -> Option<io::Result<Spliced>>;

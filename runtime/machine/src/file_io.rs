@@ -3,8 +3,11 @@
 //! Every request has exactly one reply. Requests that are in flight together take effect in any order. The caller bounds their number
 //! and size, and uses a file only after it has been opened and before it closes it.
 
+use crate::blob::Blob;
+use core::fmt::Debug;
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 /// Identifies an open file within a core. The caller chooses it.
@@ -55,6 +58,11 @@ impl OpenFlags {
         }
     }
 
+    #[must_use]
+    pub fn is_read_only(self) -> bool {
+        self.read && !(self.write || self.append || self.changes_file())
+    }
+
     /// Returns whether opening may create or empty the file.
     #[must_use]
     pub fn changes_file(self) -> bool {
@@ -75,9 +83,19 @@ pub enum FileRequest {
 /// An operation on an open file. Reads and writes may be short. A FIFO or a character device ignores their offsets.
 #[derive(Debug)]
 pub enum FileAccess {
-    Read { offset: u64, length: usize },
-    Write { offset: u64, bytes: Vec<u8> },
-    Sync { is_data: bool },
+    /// Appends up to `length` bytes to `buffer`, which the reply returns.
+    Read {
+        offset: u64,
+        length: usize,
+        buffer: Vec<u8>,
+    },
+    Write {
+        offset: u64,
+        bytes: Blob,
+    },
+    Sync {
+        is_data: bool,
+    },
     Status,
     SetLength(u64),
 }
@@ -123,13 +141,22 @@ pub struct FileStatus {
     pub modified: SystemTime,
 }
 
+/// Reads the part of a real file that is in the page cache. No call waits for the disk, so the kernel never keeps a buffer. The result is 0
+/// only at the end of the file, and `None` if the caller must make a request instead.
+pub trait CachedReads: Debug + Send + Sync {
+    fn read(&self, into: &mut [u8], offset: u64) -> Option<usize>;
+
+    /// Appends up to `count_max` bytes, without initializing their memory first.
+    fn append(&self, to: &mut Vec<u8>, count_max: usize, offset: u64) -> Option<usize>;
+}
+
 /// The request determines the variant. Each accessor panics for the other variants.
 #[derive(Debug)]
 pub enum FileReply {
     Done,
     /// Precedes the reply to a request that would create or empty a file, but has found a FIFO or a device. That reply may never come.
     MayBlock,
-    Opened(FileKind),
+    Opened(FileKind, Option<Arc<dyn CachedReads>>),
     Written(usize),
     Bytes(Vec<u8>),
     Status(Box<FileStatus>),

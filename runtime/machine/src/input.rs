@@ -2,9 +2,10 @@
 //!
 //! Small input is a slice of the buffer that the kernel filled. Bytes that the service does not consume are delivered
 //! again when more arrive. For a large value, call [`require`](Input::require): the runtime then receives into a single
-//! buffer of that size, and [`take`](Input::take) returns that buffer without copying it.
+//! buffer of that size, and [`take`](Input::take) returns that buffer without copying it. For a stream of any length,
+//! [`take_all`](Input::take_all) returns each part as it arrives.
 
-use crate::blob::Blob;
+use crate::blob::{BLOB_MIN, Blob};
 use crate::time::Instant;
 
 /// The maximum length in bytes of a line that [`Input::line`] returns in one piece.
@@ -27,6 +28,8 @@ pub struct Input<'a> {
 enum Source<'a> {
     Borrowed(&'a [u8]),
     Shared(&'a Blob),
+    /// A buffer that the runtime reuses unless the service takes it. It may be much larger than its contents.
+    Reusable(&'a Blob),
 }
 
 impl<'a> Input<'a> {
@@ -43,11 +46,19 @@ impl<'a> Input<'a> {
         Self { source: Source::Shared(blob), consumed: 0, required: 0, received_at, sent_at }
     }
 
+    /// Creates input from a buffer that only `take_all` shares.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn reusable(blob: &'a Blob, received_at: Instant, sent_at: Option<Instant>) -> Self {
+        Self { source: Source::Reusable(blob), consumed: 0, required: 0, received_at, sent_at }
+    }
+
     #[inline]
     fn buffer(&self) -> &'a [u8] {
         match self.source {
             Source::Borrowed(bytes) => bytes,
-            Source::Shared(blob) => blob,
+            Source::Shared(blob) | Source::Reusable(blob) => blob,
         }
     }
 
@@ -122,9 +133,29 @@ impl<'a> Input<'a> {
         assert!(to <= self.buffer().len(), "cannot take more bytes than are available");
         self.consume(count);
         match self.source {
-            Source::Borrowed(bytes) => Blob::from(bytes[from..to].to_vec()),
+            Source::Borrowed(_) | Source::Reusable(_) => Blob::from(self.buffer()[from..to].to_vec()),
             Source::Shared(blob) => blob.slice(from..to),
         }
+    }
+
+    /// Consumes all bytes and returns them as a blob, which can go to `write_blob` or to another core.
+    ///
+    /// Bulk data is not copied: the blob is the buffer into which it was received or decrypted, and the runtime allocates another one. Such
+    /// a blob takes up to four times its length in memory, so use [`take`](Self::take) for values that you store.
+    pub fn take_all(&mut self) -> Blob {
+        let bytes = self.bytes();
+        let shared = self.shareable().and_then(|buffer| buffer.slice_of(bytes));
+        self.consume(bytes.len());
+        shared.unwrap_or_else(|| bytes.to_vec().into())
+    }
+
+    /// Returns the whole buffer, if the unconsumed bytes fill enough of it that sharing is better than copying.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn shareable(&self) -> Option<&'a Blob> {
+        let (Source::Shared(blob) | Source::Reusable(blob)) = self.source else { return None };
+        (self.bytes().len() >= BLOB_MIN.max(blob.buffer_capacity() / 4)).then_some(blob)
     }
 
     /// Returns the number of consumed bytes and the number of required bytes (0 if none). The runtime calls this after
@@ -162,6 +193,20 @@ mod tests {
         let mut input = Input::lent(b"\0\0\0\x01a\0\0\0\x02b", Instant::ZERO, None);
         assert_eq!([input.frame(2), input.frame(2)], [Ok(Some(&b"a"[..])), Ok(None)]);
         assert_eq!((input.frame(1), input.outcome()), (Err(2), (5, 6)));
+    }
+
+    #[test]
+    fn only_take_all_shares_a_reusable_buffer_and_only_if_it_is_well_filled() {
+        let blob = Blob::from(vec![7; 100_000]);
+        for (skipped, is_shared) in [(75_000, true), (75_001, false)] {
+            let mut input = Input::reusable(&blob, Instant::ZERO, None);
+            assert!(!input.take(skipped).is_shared());
+            let rest = input.take_all();
+            assert_eq!(
+                (rest.len(), rest.is_shared(), input.bytes()),
+                (100_000 - skipped, is_shared, &[][..])
+            );
+        }
     }
 
     #[test]

@@ -71,7 +71,8 @@ pub trait Service: Sized + 'static {
         true
     }
 
-    /// Whether this core acknowledges writes before they are durable. If so, an exit that may have lost records has status 6.
+    /// Whether this core acknowledges writes before they are durable. If so, an exit that may have lost records has status 6, and the
+    /// log prefers fewer written bytes to quicker syncs.
     #[doc(hidden)]
     fn acknowledges_early(&self) -> bool {
         false
@@ -137,6 +138,21 @@ pub trait Service: Sized + 'static {
     fn on_socket_event(&mut self, event: SocketEvent, cx: &mut impl Context<Message = Self::Message>) {
         self.on_parcel(cx.core(), event.into(), cx);
     }
+
+    /// Returns the connection to which the next input of `conn` would be written unchanged, and for how many bytes that holds. The runtime
+    /// may then move such bytes within the kernel, and call `on_relayed` instead of `on_bytes`.
+    #[doc(hidden)]
+    fn relay_target(
+        &self,
+        conn: ConnId,
+        cx: &impl Context<Message = Self::Message>,
+    ) -> Option<(ConnId, u64)> {
+        None
+    }
+
+    /// Called when `count` bytes have been written to the `relay_target`. It may be 0 if the target is not writable any more.
+    #[doc(hidden)]
+    fn on_relayed(&mut self, conn: ConnId, count: usize, cx: &mut impl Context<Message = Self::Message>) {}
 
     /// Called when a connection has ended or a dial has failed. The id is not reused. This is not called for
     /// connections that the service itself has closed.

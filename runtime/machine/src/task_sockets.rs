@@ -32,6 +32,9 @@ pub trait TaskSockets {
         unreachable!("the sockets of this context have no direct calls");
     }
 
+    /// Queues `bytes` without a copy, and replaces them with an empty buffer. It leaves them alone if that is not possible.
+    fn try_write_buffer(&mut self, _conn: ConnId, _bytes: &mut Vec<u8>) {}
+
     /// Returns true if the kernel is known to have all output.
     fn is_flushed(&self, _conn: ConnId) -> bool {
         false

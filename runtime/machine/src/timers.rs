@@ -53,7 +53,9 @@ impl Timers {
     }
 
     /// Removes and returns the next timer that has expired at `now`.
+    #[inline]
     pub fn due(&mut self, now: Instant) -> Option<TimerId> {
+        self.heap.peek().filter(|Reverse((at, _))| *at <= now)?;
         self.refresh_top();
         let Reverse((at, timer)) = *self.heap.peek()?;
         if at > now {
@@ -65,7 +67,9 @@ impl Timers {
     }
 
     /// Returns the earliest deadline.
+    #[inline]
     pub fn earliest(&mut self) -> Option<Instant> {
+        self.heap.peek()?;
         self.refresh_top();
         self.heap.peek().map(|Reverse((at, _))| *at)
     }

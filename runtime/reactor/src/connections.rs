@@ -17,6 +17,7 @@ mod input_buffer;
 mod known_hosts;
 mod output_buffer;
 mod peer_user;
+mod polled_input;
 mod receive;
 mod resets;
 mod rx_timestamps;
@@ -25,6 +26,7 @@ mod send_calls;
 mod socket;
 mod socket_file;
 mod splice;
+mod streaming;
 mod task_sockets;
 mod tls_handshakes;
 mod tls_layer;
@@ -62,10 +64,12 @@ pub(crate) struct Connections {
     last_closed: Option<(ConnId, Option<i32>)>,
     /// Connections whose receive request ended because no buffer was free.
     starved: Vec<ConnId>,
-    /// The connection that took the latest receive buffer in this turn.
+    /// The connection that received the latest input in this turn.
     last_served: Option<ConnId>,
-    /// Connections whose receive request ended after it had taken buffers in this turn.
+    /// Connections whose receive request ended after it had brought input in this turn.
     served: Vec<ConnId>,
+    /// The bytes that the core has read itself in this turn.
+    polled_bytes: usize,
     /// The connections that go to another core once their requests have completed.
     transfers: Vec<(ConnId, CoreId, Arrival)>,
     /// The time at which the current batch of sends was started. The batch's results are collected in `send_results`.

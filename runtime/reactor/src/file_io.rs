@@ -1,31 +1,53 @@
 //! Executes a service's [requests for files](machine::file_io). Reads, writes and syncs go through the ring. The other calls run on
-//! threads, including `close`, which frees the blocks of a removed file.
+//! threads, unless they are [known](known_paths) not to wait.
 //!
 //! Each request owns its buffer and a reference to its file until it completes, whatever the service does meanwhile.
 
+mod known_paths;
+pub(crate) mod open_file;
 mod paths;
 mod requests;
 
 use crate::io_uring::{Op, Tag};
+use known_paths::KnownPaths;
 use machine::file_io::FileId;
-use machine::{Slab, Ticket};
+use machine::{Blob, Slab, Ticket};
+use open_file::OpenFile;
 use std::collections::BTreeMap;
-use std::fs::{File, FileType};
 use std::sync::Arc;
 
 #[derive(Default)]
 pub(crate) struct Files {
-    open: BTreeMap<FileId, (Arc<File>, FileType)>,
+    open: BTreeMap<FileId, Arc<OpenFile>>,
     in_ring: Slab<RingRequest>,
+    known_paths: KnownPaths,
+    own_calls: OwnCalls,
     /// A thread holds a clone while it rewrites a whole file. The core awaits these calls, because an exit would leave the file truncated.
     rewrites: Arc<()>,
 }
 
+/// The calls that the core has made itself in one turn, and the bytes that they have read.
+#[derive(Default)]
+struct OwnCalls {
+    turn: u64,
+    count: u32,
+    bytes: usize,
+}
+
 struct RingRequest {
     ticket: Ticket,
-    buffer: Vec<u8>,
-    is_read: bool,
-    _file: Arc<File>,
+    memory: Memory,
+    _file: Arc<OpenFile>,
+}
+
+/// The memory that the kernel uses until a request completes.
+enum Memory {
+    None,
+    /// The kernel writes to the spare capacity.
+    Read(Vec<u8>),
+    Write {
+        _bytes: Blob,
+    },
 }
 
 impl Files {
@@ -33,19 +55,24 @@ impl Files {
         !self.in_ring.is_empty() || Arc::strong_count(&self.rewrites) > 1
     }
 
-    /// Keeps a request's resources until its completion. Returns its tag and its buffer.
-    fn hold(&mut self, ticket: Ticket, file: Arc<File>, buffer: Vec<u8>, is_read: bool) -> (Tag, &mut [u8]) {
-        let key = self.in_ring.insert(RingRequest { ticket, buffer, is_read, _file: file });
-        let request = self.in_ring.get_mut(key).expect("the request was just inserted");
-        (Tag::new(Op::File, key.index, 0), &mut request.buffer)
+    /// Keeps a request's resources until its completion, and returns its tag.
+    fn hold(&mut self, ticket: Ticket, file: Arc<OpenFile>, memory: Memory) -> Tag {
+        Tag::new(Op::File, self.in_ring.insert(RingRequest { ticket, memory, _file: file }).index, 0)
+    }
+
+    fn own_calls(&mut self, turn: u64) -> &mut OwnCalls {
+        if self.own_calls.turn != turn {
+            self.own_calls = OwnCalls { turn, count: 0, bytes: 0 };
+        }
+        &mut self.own_calls
     }
 }
 
 impl Drop for Files {
     /// A core awaits its requests before it exits, unless it panics. The kernel may then still use the buffers, even without the ring.
     fn drop(&mut self) {
-        self.in_ring
-            .iter_mut()
-            .for_each(|(_, request)| std::mem::forget(std::mem::take(&mut request.buffer)));
+        for (_, request) in self.in_ring.iter_mut() {
+            std::mem::forget(std::mem::replace(&mut request.memory, Memory::None));
+        }
     }
 }

@@ -326,7 +326,9 @@ impl Uring {
     pub(crate) fn take_completions(&mut self, into: &mut Vec<Completion>, most: usize) {
         let before = into.len();
         let first = self.aside.len().min(most);
-        into.extend(self.aside.drain(..first));
+        if first > 0 {
+            into.extend(self.aside.drain(..first));
+        }
         into.extend(self.uring.completion().take(most - first).filter_map(|entry| completion(&entry)));
         if self.log_requests > 0 {
             self.log_requests -=

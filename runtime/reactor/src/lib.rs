@@ -76,7 +76,7 @@ pub use driver::driver_name;
 pub use files::create_private_folder;
 pub use hot_upgrade::{PROTOCOL, UpgradeHandover};
 #[doc(hidden)]
-pub use lend::{Lent, lend};
+pub use lend::{Lent, consume_lent_bytes, lend, lend_bytes};
 pub use lifecycle::fatal::{self, ExitError};
 #[doc(hidden)]
 pub use lifecycle::hangup::{end_on_hangup, set_hangup_blocked};

@@ -33,7 +33,7 @@ pub struct Limits {
     /// another period of this length, the client is disconnected. The minimum is one second, and zero disables the
     /// probes.
     pub keepalive: Duration,
-    /// The number of receive buffers, a power of two. While all are in use, sockets are not read.
+    /// The number of receive buffers, a power of two. While all are in use, only sockets with bulk data are read.
     pub buffers: u16,
     /// The size of each receive buffer in bytes.
     pub buffer_bytes: usize,

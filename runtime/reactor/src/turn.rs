@@ -18,7 +18,7 @@ use crate::timers::{RuntimeTimer, clock};
 use flume::{Receiver, Sender};
 use machine::buffer_budget::Buffers as _;
 use machine::forward::ForwardedCall;
-use machine::{Archived, Event, Instant, Peer, Service};
+use machine::{Archived, Blob, Event, Instant, Peer, Service};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -27,7 +27,6 @@ const PREFETCHED_MAX: usize = 32;
 /// The maximum number of message batches that are handled in one turn.
 const DELIVERIES_MAX: usize = 64;
 const TIMERS_MAX: usize = 256;
-const PIPE_READ: usize = 64 * 1024;
 
 /// A core: its service and the runtime's state for it.
 pub(crate) struct Core<S: Service> {
@@ -35,9 +34,10 @@ pub(crate) struct Core<S: Service> {
     // Declared before the buffers, so that the ring is dropped before the memory that it receives into.
     pub(crate) cx: CoreContext<S::Message>,
     pub(crate) buffers: ReceiveBuffers,
-    pub(crate) pipe_buffer: Vec<u8>,
+    /// The input that the core has read itself, from a pipe or a streaming socket.
+    pub(crate) own_buffer: Blob,
     /// The plaintext of the TLS records that are being delivered.
-    pub(crate) decrypted: Vec<u8>,
+    pub(crate) decrypted: Blob,
     completions: Vec<Completion>,
     /// Completions whose input is held back from the service as backpressure. They wait here while too much is queued
     /// for another core, for the disk or for the thread pool.
@@ -65,8 +65,8 @@ impl<S: Service> Core<S> {
             service,
             cx,
             buffers,
-            pipe_buffer: vec![0; PIPE_READ],
-            decrypted: Vec::new(),
+            own_buffer: Vec::new().into(),
+            decrypted: Vec::new().into(),
             completions: Vec::with_capacity(COMPLETIONS_MAX),
             held: VecDeque::new(),
             commands,
@@ -105,7 +105,7 @@ impl<S: Service> Core<S> {
         self.cx.counters.turns += 1;
         // Take the completions before reading the clock, so that the time that the service sees for an input is never
         // earlier than the input's arrival. Handle them only after the messages from other cores, so that input cannot
-        // overtake a message that was sent earlier.
+        // overtake a message that was sent earlier. Without causal delivery, bulk data is exempt from that order.
         self.take_completions();
         self.cx.now = clock::now();
         self.turn_began = self.cx.now.at;
@@ -118,7 +118,7 @@ impl<S: Service> Core<S> {
         busy |= self.step(Step::Commands, Self::handle_commands);
         busy |= !S::CAUSAL_DELIVERY && self.receive_messages();
         busy |= self.step(Step::Completions, Self::handle_completions);
-        busy |= self.step(Step::TlsHandshakes, Self::advance_handshakes);
+        busy |= self.cx.handshakes.has_work() && self.step(Step::TlsHandshakes, Self::advance_handshakes);
         self.deliver_pending();
         self.flush();
         if busy {
@@ -181,7 +181,8 @@ impl<S: Service> Core<S> {
     }
 
     fn receive_messages(&mut self) -> bool {
-        let is_busy = self.receive_deliveries(DELIVERIES_MAX);
+        let is_busy =
+            self.cx.channels.own_state().may_have_deliveries() && self.receive_deliveries(DELIVERIES_MAX);
         if is_busy && S::CAUSAL_DELIVERY {
             // Causal delivery requires handling all waiting message batches before any input. Backpressure between cores
             // bounds their number.
@@ -190,6 +191,7 @@ impl<S: Service> Core<S> {
         is_busy
     }
 
+    #[inline(never)]
     fn receive_deliveries(&mut self, count_max: usize) -> bool {
         for received in 0..count_max {
             let Some(delivery) = self.cx.channels.receive() else { return received > 0 };
@@ -286,7 +288,7 @@ impl<S: Service> Core<S> {
             self.complete(completion);
         }
         for some in completions.chunks(PREFETCHED_MAX) {
-            if !must_hold {
+            if !must_hold && some.len() > 1 {
                 self.prefetch(some);
             }
             for completion in some {
@@ -362,7 +364,7 @@ impl<S: Service> Core<S> {
     /// Whether no work is waiting for this core.
     pub(crate) fn is_quiet(&mut self) -> bool {
         self.cx.channels.is_empty()
-            && self.commands.is_empty()
+            && (!self.cx.channels.own_state().may_have_commands() || self.commands.is_empty())
             && self.cx.pending.is_empty()
             && self.cx.connections.dirty.is_empty()
             && self.cx.connections.flushed.is_empty()

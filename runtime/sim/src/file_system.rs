@@ -43,7 +43,7 @@ impl FileSystem {
             FileRequest::Open(id, path, flags) => {
                 let entry = self.open(&path, flags, time)?;
                 self.open.insert((core, id), (entry, flags));
-                return Ok(FileReply::Opened(kind_of(entry)));
+                return Ok(FileReply::Opened(kind_of(entry), None));
             }
             FileRequest::Access(id, access) => return self.access(self.open[&(core, id)], access, time),
             FileRequest::Close(id) => _ = self.open.remove(&(core, id)),
@@ -89,8 +89,9 @@ impl FileSystem {
         let is_writable = flags.write || flags.append;
         match (access, entry) {
             (FileAccess::Status, _) => return Ok(self.status(entry)),
-            (FileAccess::Read { offset, length }, Entry::File(inode)) if flags.read => {
-                return Ok(FileReply::Bytes(self.contents(inode).read(offset, length)));
+            (FileAccess::Read { offset, length, mut buffer }, Entry::File(inode)) if flags.read => {
+                buffer.extend(self.contents(inode).read(offset, length));
+                return Ok(FileReply::Bytes(buffer));
             }
             (FileAccess::Write { offset, bytes }, Entry::File(inode)) if is_writable => {
                 let contents = self.contents(inode);

@@ -88,6 +88,8 @@ impl<M> CoreContext<M> {
         } else if is_broken && let Some(fd) = &conn.fd {
             match socket2::SockRef::from(fd).take_error() {
                 Ok(Some(error)) => self.fail_socket(id, &error),
+                // A send has taken the error, which takes effect after the waiting input.
+                Ok(None) if conn.failure.is_some() => {}
                 Ok(None) if self.survive_reset(id) => {}
                 Ok(None) | Err(_) => self.disconnect(id, DisconnectReason::Reset),
             }
@@ -97,7 +99,7 @@ impl<M> CoreContext<M> {
 
 impl<S: Service> Core<S> {
     /// Whether input must be held back because too much data is queued for another core, the disk or the thread pool.
-    /// Held input stays in the receive buffers, so the kernel stops receiving once all those buffers are in use.
+    /// Held input stays in its socket or in the receive buffers. The kernel stops receiving once all those buffers are in use.
     pub(crate) fn must_hold_input(&mut self) -> bool {
         self.cx.channels.is_full() || self.cx.storage.is_full() || self.cx.has_too_much_work()
     }

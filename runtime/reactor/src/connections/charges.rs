@@ -1,6 +1,6 @@
 //! Charges the buffers of each connection to the [budget](machine::buffer_budget), and resets clients when the budget is exceeded.
 
-use super::connection::{Connection, Kind, Receive, SendRoom, State};
+use super::connection::{Connection, Receive, SendRoom, State};
 use super::socket::limit_unsent;
 use super::tag;
 use crate::context::CoreContext;
@@ -89,7 +89,6 @@ impl<M> Buffers for CoreContext<M> {
     fn on_pressure_begins(&mut self) {
         for id in self.connections.ids() {
             if let Some(conn) = self.connections.usable(id)
-                && conn.kind == Kind::Socket
                 && matches!(conn.receive, Receive::Anything)
             {
                 conn.receive = Receive::Cancelled;
@@ -99,7 +98,8 @@ impl<M> Buffers for CoreContext<M> {
     }
 
     fn holders(&self) -> Vec<Holder> {
-        let clients = self.connections.table.iter().filter(|(_, conn)| conn.is_accepted);
+        let clients =
+            self.connections.table.iter().filter(|(_, conn)| conn.is_accepted || conn.is_task_stream());
         clients
             .filter_map(|(key, conn)| conn.charge?.holder(ConnId(key), conn.sent_at, self.now.at))
             .collect()

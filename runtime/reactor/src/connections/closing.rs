@@ -99,7 +99,7 @@ impl<M> CoreContext<M> {
     }
 
     /// Disconnects after an error. If the peer has reset the connection, input that has only waited for a receive buffer, or for its
-    /// turn with epoll, is delivered first, because it may say why.
+    /// turn to be read, is delivered first, because it may say why.
     /// After other errors, the receive might never complete.
     pub(super) fn fail_socket(&mut self, id: ConnId, error: &io::Error) {
         self.connections.record_error(id, error);
@@ -112,7 +112,8 @@ impl<M> CoreContext<M> {
             Some(conn)
                 if is_reset
                     && conn.wants_input()
-                    && (conn.was_starved || (self.ring.is_epoll() && has_input(conn.raw()))) =>
+                    && (conn.was_starved
+                        || ((self.ring.is_epoll() || conn.streaming.is_active) && has_input(conn.raw()))) =>
             {
                 conn.failure.get_or_insert(reason);
                 conn.output.clear();
@@ -186,11 +187,11 @@ impl<M> CoreContext<M> {
         conn.output.clear();
         conn.input = UnconsumedInput::default();
         let requests = [
-            match (&conn.receive, conn.kind) {
-                (Receive::Anything, Kind::Socket) => Some(Op::Receive),
-                (Receive::Anything, Kind::Pipe) | (Receive::Poll, _) => Some(Op::Readable),
-                (Receive::Large(_), _) => Some(Op::ReceiveLarge),
-                (Receive::Nothing | Receive::Cancelled, _) => None,
+            match conn.receive {
+                Receive::Anything => Some(Op::Receive),
+                Receive::Poll => Some(Op::Readable),
+                Receive::Large(_) => Some(Op::ReceiveLarge),
+                Receive::Nothing | Receive::Cancelled => None,
             },
             (conn.send_room != SendRoom::Free).then_some(Op::Writable),
             conn.is_hangup_polled.then_some(Op::Hangup),

@@ -4,13 +4,14 @@ use super::descriptor::Descriptor;
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
 use super::socket::tcp_info;
+use super::streaming::Streaming;
 use super::tls_layer::{Handshake, TlsLayer};
 use crate::listeners::policy::AddressPermit;
 use machine::address_race::AddressRace;
 use machine::buffer_budget::Charge;
 use machine::direct_io::ReadMode;
 use machine::id::Key;
-use machine::{Closing, ConnId, DisconnectReason, Instant, Progress};
+use machine::{BufferPressure, Closing, ConnId, DisconnectReason, Instant, Progress};
 use socket2::SockAddr;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
@@ -69,9 +70,9 @@ pub(super) enum State {
 /// The receive request that is in flight.
 pub(super) enum Receive {
     Nothing,
-    /// For a socket, a receive into the core's shared receive buffers. For a pipe, a poll for readability.
+    /// A receive into the core's shared receive buffers.
     Anything,
-    /// A poll for a task that reads the socket itself.
+    /// A poll for readability, after which the core or a task reads.
     Poll,
     /// An `Anything` or `Poll` request that is being cancelled.
     Cancelled,
@@ -122,6 +123,7 @@ pub(super) struct Connection {
     pub(super) state: State,
     pub(super) receive: Receive,
     pub(super) read_mode: ReadMode,
+    pub(super) streaming: Streaming,
     /// Whether the latest receive found no buffer, so that input may be waiting in the socket.
     pub(super) was_starved: bool,
     /// An error of the socket, which is reported once the waiting input has been delivered.
@@ -147,7 +149,8 @@ pub(super) struct Connection {
     /// Whether the unsent output has reached the high-water mark. If so, the service must be notified when the output
     /// has drained.
     pub(super) is_over_high: bool,
-    /// Whether the connection is not writable because of pressure on the buffer budget. This implies `is_over_high`.
+    /// Whether the connection is not writable because of pressure on the buffer budget, or because a relay waits for it. This
+    /// implies `is_over_high`.
     pub(super) is_throttled: bool,
     /// Whether the peer is a client, which may be reset to keep the buffer budget.
     pub(super) is_accepted: bool,
@@ -159,6 +162,8 @@ pub(super) struct Connection {
     pub(super) has_rx_timestamps: bool,
     /// Whether the socket has been prepared for sendfile(2).
     pub(super) sends_files: bool,
+    /// Whether the socket has been prepared for splice(2).
+    pub(super) is_nonblocking: bool,
     /// Whether the kernel's limit on unsent bytes has been lowered, because of pressure on the buffer budget.
     pub(super) has_short_queue: bool,
     /// Whether that limit has been lifted, because a flush had to wait.
@@ -184,6 +189,7 @@ impl Connection {
             state,
             receive: Receive::Nothing,
             read_mode: ReadMode::Runtime,
+            streaming: Streaming::default(),
             was_starved: false,
             failure: None,
             os_error: None,
@@ -205,6 +211,7 @@ impl Connection {
             is_hangup_polled: false,
             has_rx_timestamps: false,
             sends_files: false,
+            is_nonblocking: false,
             has_short_queue: false,
             has_long_queue: false,
             awaits_flush: false,
@@ -303,6 +310,13 @@ impl Connection {
             }
             State::Connecting | State::Disconnected | State::Dead => false,
         }
+    }
+
+    /// Whether the core polls for input and reads it itself.
+    #[inline]
+    pub(super) fn is_polled(&self, pressure: BufferPressure) -> bool {
+        self.kind == Kind::Pipe
+            || (self.streaming.is_active && self.input.large.is_none() && pressure == BufferPressure::Low)
     }
 
     pub(super) fn has_waiting_reader(&self) -> bool {

@@ -1,6 +1,7 @@
 //! The descriptor of a connection. A task's stream shares it, so that the task can make system calls without waiting for an event.
 
 use crate::keepalive::set_keepalive;
+use crate::syscall::append_from;
 use machine::direct_io::{DirectIo, Spliced};
 use machine::task_sockets::{Socket, SocketOption, no_ip_address};
 use std::io::{self, IoSlice};
@@ -112,12 +113,14 @@ impl DirectIo for SharedSocket {
     }
 
     fn append(&self, to: &mut Vec<u8>, count_max: usize) -> io::Result<usize> {
-        to.reserve(count_max);
-        let count =
-            self.socket.recv_with_flags(&mut to.spare_capacity_mut()[..count_max], libc::MSG_DONTWAIT)?;
-        // SAFETY: the kernel has initialised `count` bytes after the old length.
-        unsafe { to.set_len(to.len() + count) };
-        Ok(count)
+        let fd = self.socket.as_raw_fd();
+        // SAFETY: the call writes at most `count_max` bytes, and returns their number.
+        unsafe { append_from(to, count_max, |into| libc::recv(fd, into, count_max, libc::MSG_DONTWAIT)) }
+    }
+
+    fn set_corked(&self, is_corked: bool) {
+        // The next send or receive reports a failed connection.
+        let _ = self.socket.set_tcp_cork(is_corked);
     }
 
     fn send(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {

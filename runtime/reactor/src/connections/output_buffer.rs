@@ -58,9 +58,11 @@ impl OutputBuffer {
         if self.waiting == 0 {
             return 0;
         }
-        let owned =
-            self.chunks.iter().filter(|chunk| !matches!(chunk, Chunk::Blob(blob) if blob.is_shared()));
-        self.tail.capacity() + owned.map(|chunk| chunk.bytes().len()).sum::<usize>()
+        let memory = |chunk: &Chunk| match chunk {
+            Chunk::Blob(blob) => blob.unguarded_memory(),
+            Chunk::Bytes(_) | Chunk::File(..) => chunk.bytes().len(),
+        };
+        self.tail.capacity() + self.chunks.iter().map(memory).sum::<usize>()
     }
 
     fn has_capacity(&self) -> bool {
@@ -93,6 +95,14 @@ impl OutputBuffer {
         }
         self.tail.extend_from_slice(bytes);
         self.waiting += bytes.len();
+    }
+
+    #[inline]
+    pub(super) fn swap_if_empty(&mut self, bytes: &mut Vec<u8>) {
+        if self.waiting == 0 {
+            self.waiting = bytes.len();
+            std::mem::swap(&mut self.tail, bytes);
+        }
     }
 
     /// Lets `write` append bytes directly to the buffer.

@@ -6,22 +6,20 @@ use super::socket::disconnect_reason;
 use super::tag;
 use crate::context::{CoreContext, deliver};
 use crate::io_uring::{Completion, Op, RECEIVE_BYTES_MAX};
-use crate::timers::clock;
 use crate::tls::Status;
 use crate::turn::Core;
-use machine::direct_io::ReadMode;
-use machine::task_sockets::SocketEvent;
 use machine::{Blob, BufferPressure, ConnId, DisconnectReason, Event, Input, Instant, Service};
 use std::io;
 
 /// The bound of a multishot receive for a task, which reads bulk data itself. Little is then buffered for a task that has stalled.
 const STREAM_RECEIVE_BYTES_MAX: u32 = 64 * 1024;
 
-enum Arrived {
+#[derive(Clone, Copy)]
+pub(super) enum Arrived {
     /// The data is in one of the core's shared receive buffers, which io_uring calls provided buffers. The fields are
     /// the buffer's ID, and the offset and length of the data.
     InBuffer(u16, usize, usize),
-    InPipeBuffer(usize),
+    InOwnBuffer,
     Decrypted,
 }
 
@@ -30,16 +28,20 @@ impl<M> CoreContext<M> {
     pub(crate) fn update_receive(&mut self, id: ConnId) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let fd = conn.raw();
-        let op = if conn.kind == Kind::Pipe { Op::Readable } else { Op::Receive };
+        let is_polled = conn.is_polled(self.budget.pressure);
         match (&conn.receive, conn.wants_input()) {
             (Receive::Nothing, true) if self.connections.last_served == Some(id) => {
                 self.connections.served.push(id)
             }
+            (Receive::Nothing, wants_input)
+                if (wants_input && is_polled) || (!wants_input && conn.has_waiting_reader()) =>
+            {
+                conn.receive = Receive::Poll;
+                self.ring.poll_once(fd, libc::POLLIN, tag(Op::Readable, id));
+            }
             (Receive::Nothing, true) => {
                 conn.receive = Receive::Anything;
-                if conn.kind == Kind::Pipe {
-                    self.ring.poll_once(fd, libc::POLLIN, tag(op, id));
-                } else if conn.tls.is_none()
+                if conn.tls.is_none()
                     && let Some(mut large) = conn.input.take_incomplete()
                 {
                     let missing = conn.input.required - large.len();
@@ -49,32 +51,27 @@ impl<M> CoreContext<M> {
                 } else if let Some(timestamps) = &self.connections.rx_timestamps
                     && conn.has_rx_timestamps
                 {
-                    self.ring.receive_timestamped(fd, timestamps.header(), tag(op, id));
+                    self.ring.receive_timestamped(fd, timestamps.header(), tag(Op::Receive, id));
                 } else if self.budget.pressure == BufferPressure::Low && conn.reset != ResetState::Received {
                     let is_plain_stream = conn.is_task_stream() && conn.tls.is_none();
                     self.ring.receive(
                         fd,
                         if is_plain_stream { STREAM_RECEIVE_BYTES_MAX } else { RECEIVE_BYTES_MAX },
-                        tag(op, id),
+                        tag(Op::Receive, id),
                     );
                 } else {
-                    self.ring.receive_once(fd, tag(op, id));
+                    self.ring.receive_once(fd, tag(Op::Receive, id));
                 }
             }
-            // Keep the multishot receive, which uses small shared buffers. The only reason to cancel it here is to let
-            // the kernel receive a large value directly into the value's own buffer. Input from a pipe and encrypted
-            // input are never received in that way.
+            // The multishot receive stays, unless the connection streams, or the kernel can receive a large value into the value's own
+            // buffer. Encrypted input is never received in that way.
             (Receive::Anything, true)
-                if !conn.input.wants_direct_receive() || conn.kind == Kind::Pipe || conn.tls.is_some() => {}
+                if !is_polled && (!conn.input.wants_direct_receive() || conn.tls.is_some()) => {}
             (Receive::Anything, _) => {
                 conn.receive = Receive::Cancelled;
-                self.ring.cancel(tag(op, id));
+                self.ring.cancel(tag(Op::Receive, id));
             }
-            (Receive::Nothing, false) if conn.has_waiting_reader() => {
-                conn.receive = Receive::Poll;
-                self.ring.poll_once(fd, libc::POLLIN, tag(Op::Readable, id));
-            }
-            (Receive::Poll, _) if !conn.has_waiting_reader() => {
+            (Receive::Poll, false) if !conn.has_waiting_reader() => {
                 conn.receive = Receive::Cancelled;
                 self.ring.cancel(tag(Op::Readable, id));
             }
@@ -88,13 +85,34 @@ impl<M> CoreContext<M> {
         self.connections.received_at.unwrap_or(self.now.at)
     }
 
-    /// Runs after each receive completion. If the connection is dead, releases it. Otherwise, if the receive request has ended and the
-    /// connection still wants input, starts a new request.
-    fn after_receive(&mut self, id: ConnId, has_ended: bool) {
+    /// Fills the empty blob `plaintext`, unless the input belongs to a handshake or to a closed connection.
+    fn decrypt(&mut self, id: ConnId, bytes: &mut [u8], plaintext: &mut Blob) -> Result<Status, String> {
+        let Some(conn) = self.connections.usable(id) else {
+            self.drop_input(id, bytes.len());
+            return Ok(Status::Open);
+        };
+        let Some(tls) = conn.tls.as_mut().filter(|tls| tls.handshake.is_none()) else {
+            self.queue_handshake_input(id, bytes);
+            return Ok(Status::Handshaking);
+        };
+        let status = plaintext.edit_buffer(|plaintext| {
+            plaintext.reserve_exact(tls.stream.buffered_bytes() + bytes.len());
+            conn.output.append_with(|records| tls.stream.decrypt(bytes, plaintext, records))
+        });
+        tls.awaits_request &= plaintext.is_empty();
+        if conn.output.waiting() > 0 {
+            self.mark_dirty(id);
+        }
+        status
+    }
+
+    /// Runs after each receive completion. If the connection is dead, releases it. Otherwise, `must_update` replaces a request that
+    /// has ended or no longer suits the connection.
+    pub(super) fn after_receive(&mut self, id: ConnId, must_update: bool) {
         self.recount(id, true);
         if self.connections.table.get(id.0).is_none_or(super::Connection::is_dead) {
             self.release(id);
-        } else if has_ended {
+        } else if must_update {
             self.update_receive(id);
         }
     }
@@ -107,10 +125,14 @@ impl<S: Service> Core<S> {
         let connections = &mut self.cx.connections;
         self.buffers.publish(connections.starved.len());
         connections.last_served = None;
-        connections.starved.append(&mut connections.served);
-        for id in std::mem::take(&mut connections.starved) {
-            self.cx.update_receive(id);
+        connections.polled_bytes = 0;
+        if connections.starved.is_empty() && connections.served.is_empty() {
+            return;
         }
+        let mut ended = std::mem::take(&mut connections.starved);
+        ended.append(&mut connections.served);
+        ended.drain(..).for_each(|id| self.cx.update_receive(id));
+        self.cx.connections.starved = ended;
     }
 
     /// Handles one completion of a multishot receive into provided buffers.
@@ -123,6 +145,7 @@ impl<S: Service> Core<S> {
         }
         conn.was_starved = result == -libc::ENOBUFS;
         let must_wait = conn.was_starved && connections.last_served != Some(id);
+        let mut must_update = !more && !must_wait;
         if let Some(buffer) = buffer {
             connections.last_served = Some(id);
             let mut from = 0;
@@ -135,9 +158,15 @@ impl<S: Service> Core<S> {
             }
             if result > 0 {
                 self.cx.counters.bytes_in += result as u64;
+                // Input that the core reads itself can overtake the messages of other cores, and has no timestamp.
+                if !S::CAUSAL_DELIVERY && !conn.has_rx_timestamps {
+                    conn.streaming.count_receive(result as usize);
+                    must_update |= conn.streaming.is_active;
+                }
+                let arrived = Arrived::InBuffer(buffer, from, result as usize);
                 match conn.tls {
-                    Some(_) => self.arrived_encrypted(id, buffer, from, result as usize),
-                    None => self.arrived(id, Arrived::InBuffer(buffer, from, result as usize)),
+                    Some(_) => self.arrived_encrypted(id, arrived),
+                    None => self.arrived(id, arrived),
                 }
             }
             self.cx.connections.received_at = None;
@@ -151,7 +180,7 @@ impl<S: Service> Core<S> {
         } else if result <= 0 {
             self.received_no_bytes(id, result);
         }
-        self.cx.after_receive(id, !more && !must_wait);
+        self.cx.after_receive(id, must_update);
     }
 
     pub(crate) fn received_large(&mut self, id: ConnId, result: i32) {
@@ -179,44 +208,14 @@ impl<S: Service> Core<S> {
         self.cx.after_receive(id, true);
     }
 
-    /// Handles the completion of a poll for a pipe, or for a socket that its task reads.
-    pub(crate) fn readable(&mut self, id: ConnId, result: i32) {
-        let conn =
-            self.cx.connections.table.get_mut(id.0).expect("the caller has already looked up the connection");
-        conn.receive = Receive::Nothing;
-        if conn.has_waiting_reader() {
-            conn.read_mode = ReadMode::Task;
-            deliver(&mut self.service, &mut self.cx, Event::Bytes, |service, cx| {
-                service.on_socket_event(SocketEvent::Readable(id), cx);
-            });
-        } else if conn.kind == Kind::Pipe && result >= 0 && conn.wants_input() {
-            let bytes = &mut self.pipe_buffer;
-            // SAFETY: `bytes` is valid for writes of its length.
-            let count = unsafe { libc::read(conn.raw(), bytes.as_mut_ptr().cast(), bytes.len()) };
-            match count {
-                0 => self.cx.disconnect(id, DisconnectReason::Closed),
-                1.. => {
-                    // Read the clock again, because these bytes may have arrived after the turn began.
-                    self.cx.now = clock::now();
-                    self.cx.counters.bytes_in += count as u64;
-                    self.arrived(id, Arrived::InPipeBuffer(count as usize));
-                }
-                _ => {
-                    let error = io::Error::last_os_error();
-                    if error.kind() != io::ErrorKind::WouldBlock {
-                        self.cx.disconnect(id, disconnect_reason(&error));
-                    }
-                }
-            }
-        }
-        self.cx.after_receive(id, true);
-    }
-
     /// Handles a receive that returned no data: the peer's FIN, an interruption or an error.
-    fn received_no_bytes(&mut self, id: ConnId, result: i32) {
-        let failure = self.cx.connections.table.get(id.0).and_then(|conn| conn.failure);
-        match (-result, failure) {
+    pub(super) fn received_no_bytes(&mut self, id: ConnId, result: i32) {
+        let Some(conn) = self.cx.connections.table.get(id.0) else { return };
+        match (-result, conn.failure) {
+            // Another request takes over, and finds the input that precedes the failure.
+            (libc::ECANCELED, _) if conn.wants_input() && conn.streaming.is_active => {}
             (_, Some(reason)) => self.cx.disconnect(id, reason),
+            (0, None) if conn.kind == Kind::Pipe => self.cx.disconnect(id, DisconnectReason::Closed),
             (0, None) => self.read_closed(id),
             (libc::ECANCELED | libc::EINTR | libc::EAGAIN, None) => {}
             (number, None) => {
@@ -277,22 +276,19 @@ impl<S: Service> Core<S> {
         }
     }
 
-    /// Handles new input on a TLS connection. The input is the `len` bytes at offset `from` of a provided buffer.
-    fn arrived_encrypted(&mut self, id: ConnId, buffer: u16, from: usize, len: usize) {
-        let bytes = &mut self.buffers.bytes_mut(buffer, from + len)[from..];
-        let Some(conn) = self.cx.connections.usable(id) else { return self.cx.drop_input(id, len) };
-        let Some(tls) = conn.tls.as_mut().filter(|tls| tls.handshake.is_none()) else {
-            return self.cx.queue_handshake_input(id, bytes);
+    /// Handles new input on a TLS connection.
+    pub(super) fn arrived_encrypted(&mut self, id: ConnId, arrived: Arrived) {
+        let mut decrypt = |bytes: &mut [u8]| self.cx.decrypt(id, bytes, &mut self.decrypted);
+        let status = match arrived {
+            Arrived::InBuffer(buffer, from, len) => {
+                decrypt(&mut self.buffers.bytes_mut(buffer, from + len)[from..])
+            }
+            Arrived::InOwnBuffer => self.own_buffer.edit_buffer(|bytes| decrypt(bytes)),
+            Arrived::Decrypted => unreachable!("input is decrypted once"),
         };
-        self.decrypted.clear();
-        let status =
-            conn.output.append_with(|records| tls.stream.decrypt(bytes, &mut self.decrypted, records));
-        tls.awaits_request &= self.decrypted.is_empty();
-        if conn.output.waiting() > 0 {
-            self.cx.mark_dirty(id);
-        }
         if !self.decrypted.is_empty() {
             self.arrived(id, Arrived::Decrypted);
+            self.decrypted.recycle();
         }
         match status {
             Ok(Status::Open | Status::Handshaking) => {}
@@ -305,13 +301,16 @@ impl<S: Service> Core<S> {
     }
 
     /// Handles new input. It is delivered without copying if no earlier input is buffered.
-    fn arrived(&mut self, id: ConnId, arrived: Arrived) {
-        let bytes = match arrived {
-            Arrived::InBuffer(buffer, from, len) => &self.buffers.bytes(buffer, from + len)[from..],
-            Arrived::InPipeBuffer(len) => &self.pipe_buffer[..len],
-            Arrived::Decrypted => &self.decrypted,
+    pub(super) fn arrived(&mut self, id: ConnId, arrived: Arrived) {
+        let at = self.cx.received_at();
+        let mut input = match arrived {
+            Arrived::InBuffer(buffer, from, len) => {
+                Input::lent(&self.buffers.bytes(buffer, from + len)[from..], at, None)
+            }
+            Arrived::InOwnBuffer => Input::reusable(&self.own_buffer, at, None),
+            Arrived::Decrypted => Input::reusable(&self.decrypted, at, None),
         };
-        let received_at = self.cx.received_at();
+        let bytes = input.bytes();
         let Some(conn) = self.cx.connections.usable(id) else { return self.cx.drop_input(id, bytes.len()) };
         if conn.owner == Owner::Cluster || conn.holds_input() || !conn.input.is_empty() {
             conn.input.keep(bytes);
@@ -326,7 +325,7 @@ impl<S: Service> Core<S> {
         if S::COALESCE_WAKEUPS {
             self.coalescing.on_input(self.cx.now.at, conn.sent_at);
         }
-        let input = Input::lent(bytes, received_at, conn.sent_at);
+        input.sent_at = conn.sent_at;
         let (consumed, required) = deliver_input(&mut self.service, &mut self.cx, id, input);
         if let Some(conn) = self.cx.connections.usable(id) {
             conn.input.require(required, &bytes[consumed..]);

@@ -39,6 +39,14 @@ impl<M> CoreContext<M> {
         });
     }
 
+    /// Exchanges `bytes` for a spare buffer, unless earlier output waits.
+    pub(super) fn queue_buffer(&mut self, id: ConnId, bytes: &mut Vec<u8>) {
+        self.queue(id, |output, spare_buffers| {
+            output.reuse_buffer(spare_buffers);
+            output.swap_if_empty(bytes);
+        });
+    }
+
     pub(crate) fn queue_blob(&mut self, id: ConnId, blob: Blob) {
         self.queue(id, |output, _| output.push_blob(blob));
     }
@@ -110,7 +118,7 @@ impl<M> CoreContext<M> {
     }
 
     /// Handles the result of trying to send `offered` bytes before the flush.
-    fn after_early_send(&mut self, id: ConnId, offered: usize, result: io::Result<usize>) {
+    pub(super) fn after_early_send(&mut self, id: ConnId, offered: usize, result: io::Result<usize>) {
         self.counters.sends += 1;
         let sent = match result {
             Ok(sent) => sent,

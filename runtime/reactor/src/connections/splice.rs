@@ -8,6 +8,9 @@ use std::io::{self, PipeReader, PipeWriter, Read as _};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
 use std::ptr::{null, null_mut};
 
+/// A pipe holds one fragment for each page of its size, however short the fragment is.
+const PIPE_BYTES: libc::c_int = 256 * 1024;
+
 thread_local! {
     static PIPE: Cell<Option<(PipeReader, PipeWriter)>> = const { Cell::new(None) };
 }
@@ -42,7 +45,10 @@ fn new_pipe() -> Option<(PipeReader, PipeWriter)> {
         libc::sigaction(libc::SIGPIPE, null(), &raw mut action);
         action.sa_sigaction
     };
-    if action == libc::SIG_IGN { io::pipe().ok() } else { None }
+    let (reader, writer) = if action == libc::SIG_IGN { io::pipe().ok()? } else { return None };
+    // SAFETY: no memory is passed. If the user's pipes have reached their limit, the default size stays.
+    unsafe { libc::fcntl(writer.as_raw_fd(), libc::F_SETPIPE_SZ, PIPE_BYTES) };
+    Some((reader, writer))
 }
 
 fn splice(from: BorrowedFd<'_>, to: BorrowedFd<'_>, count: usize) -> io::Result<usize> {

@@ -63,6 +63,10 @@ impl<M> TaskSockets for CoreContext<M> {
         self.update_receive(id);
     }
 
+    fn try_write_buffer(&mut self, id: ConnId, bytes: &mut Vec<u8>) {
+        self.queue_buffer(id, bytes);
+    }
+
     fn is_flushed(&self, id: ConnId) -> bool {
         self.connections.table.get(id.0).is_some_and(Connection::is_flushed)
     }

@@ -178,10 +178,8 @@ impl<M> CoreContext<M> {
 
 impl<S: Service> Core<S> {
     /// Advances waiting handshakes for at most [`TURN_BUDGET`]. Returns whether any handshake was waiting.
+    #[inline(never)]
     pub(crate) fn advance_handshakes(&mut self) -> bool {
-        if !self.cx.handshakes.has_work() {
-            return false;
-        }
         let until = clock::instant() + TURN_BUDGET;
         while let Some(id) = self.cx.handshakes.next() {
             self.cx.step_handshake(id);

@@ -58,13 +58,31 @@ pub(crate) enum Moved {
 #[repr(align(128))]
 pub(crate) struct SharedState {
     pub(crate) wakeup: Wakeup,
-    /// The bytes queued for this core.
+    /// The bytes queued for this core. A sender adds at least one before it sends, so a core that reads 0 need not lock its channel.
     queued_bytes: AtomicUsize,
+    /// Likewise, the number of queued commands.
+    queued_commands: AtomicUsize,
     /// For causal delivery, this core increments the counter after it has queued all deliveries of a flush. The
     /// increment publishes those deliveries: their receivers may then process them.
     published: AtomicU64,
     /// The number of connections on this core, which is used to balance accepted connections.
     pub(crate) connections: AtomicUsize,
+}
+
+impl SharedState {
+    #[inline]
+    pub(crate) fn may_have_commands(&self) -> bool {
+        self.queued_commands.load(Ordering::SeqCst) > 0
+    }
+
+    pub(crate) fn count_received_command(&self) {
+        self.queued_commands.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn may_have_deliveries(&self) -> bool {
+        self.queued_bytes.load(Ordering::SeqCst) > 0
+    }
 }
 
 /// Handles through which any thread can reach every core.
@@ -99,6 +117,7 @@ impl CoreHandles {
             let state = SharedState {
                 wakeup: Wakeup::new()?,
                 queued_bytes: AtomicUsize::new(0),
+                queued_commands: AtomicUsize::new(0),
                 published: AtomicU64::new(0),
                 connections: AtomicUsize::new(0),
             };
@@ -114,6 +133,7 @@ impl CoreHandles {
         self.all.len()
     }
 
+    #[inline]
     pub(crate) fn state(&self, core: CoreId) -> &SharedState {
         &self.all[core.index()].state
     }
@@ -124,6 +144,7 @@ impl CoreHandles {
 
     pub(crate) fn command(&self, core: CoreId, command: CoreCommand) {
         let handle = &self.all[core.index()];
+        handle.state.queued_commands.fetch_add(1, Ordering::SeqCst);
         // The send fails only if the core has exited.
         let _ = handle.commands.send(command);
         handle.state.wakeup.wake();
@@ -205,6 +226,7 @@ impl CoreChannels {
         &self.cores
     }
 
+    #[inline]
     pub(crate) fn own_state(&self) -> &SharedState {
         self.cores.state(self.core)
     }
@@ -255,10 +277,15 @@ impl CoreChannels {
 
     /// Sends this turn's messages as one delivery per core. If `is_causal` is set, the deliveries are published
     /// together.
+    #[inline]
     pub(crate) fn flush(&mut self, is_causal: bool) {
-        if self.touched.is_empty() {
-            return;
+        if !self.touched.is_empty() {
+            self.send_deliveries(is_causal);
         }
+    }
+
+    #[inline(never)]
+    fn send_deliveries(&mut self, is_causal: bool) {
         let from = Peer::Core(self.core);
         let now = clock::instant();
         let mut touched = std::mem::take(&mut self.touched);
@@ -308,9 +335,10 @@ impl CoreChannels {
     }
 
     /// Queues a delivery without waking its receiver. Returns the total bytes that are now queued for `to`.
-    fn enqueue(&self, to: CoreId, delivery: CoreDelivery) -> usize {
+    fn enqueue(&self, to: CoreId, mut delivery: CoreDelivery) -> usize {
+        delivery.bytes = delivery.bytes.max(1);
         let handle = &self.cores.all[to.index()];
-        let before = handle.state.queued_bytes.fetch_add(delivery.bytes, Ordering::Relaxed);
+        let before = handle.state.queued_bytes.fetch_add(delivery.bytes, Ordering::SeqCst);
         let after = before + delivery.bytes;
         if (before..after).contains(&self.low) {
             self.cores.long_queues.fetch_add(1, Ordering::Relaxed);
@@ -351,8 +379,9 @@ impl CoreChannels {
         }
     }
 
+    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.arriving.is_empty()
+        !self.own_state().may_have_deliveries() || self.arriving.is_empty()
     }
 
     /// Whether some core's queue is so long that this core must stop reading from sockets.

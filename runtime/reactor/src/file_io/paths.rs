@@ -1,14 +1,15 @@
 //! The blocking calls that take a path.
 
+use super::open_file::{OpenFile, Volume};
 use crate::syscall::check;
-use machine::file_io::{FileKind, FileReply, FileStatus, OpenFlags, PathChange, PathQuery};
+use machine::file_io::{FileKind, FileReply, FileStatus, OpenFlags, PathChange};
 use std::fs::{self, DirEntry, File, FileType, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-pub(super) fn open(path: &Path, flags: OpenFlags) -> io::Result<(File, FileType)> {
+pub(super) fn open(path: &Path, flags: OpenFlags) -> io::Result<OpenFile> {
     let file = File::options()
         .read(flags.read)
         .write(flags.write)
@@ -19,22 +20,25 @@ pub(super) fn open(path: &Path, flags: OpenFlags) -> io::Result<(File, FileType)
         // Without O_NONBLOCK, opening a FIFO waits for its other end.
         .custom_flags(libc::O_NOCTTY | if flags.regular_only { libc::O_NONBLOCK } else { 0 })
         .open(path)?;
-    let kind = file.metadata()?.file_type();
-    if !flags.regular_only {
-        return Ok((file, kind));
+    let found = file.metadata()?;
+    let kind = found.file_type();
+    if flags.regular_only {
+        if kind.is_dir() {
+            return Err(io::Error::from_raw_os_error(libc::EISDIR));
+        }
+        if !kind.is_file() {
+            return Err(io::Error::new(ErrorKind::InvalidInput, "not a regular file"));
+        }
+        set_status_flags(&file, if flags.append { libc::O_APPEND } else { 0 })?;
     }
-    if kind.is_dir() {
-        return Err(io::Error::from_raw_os_error(libc::EISDIR));
-    }
-    if !kind.is_file() {
-        return Err(io::Error::new(ErrorKind::InvalidInput, "not a regular file"));
-    }
-    // With O_NONBLOCK, io_uring may fail instead of waiting for the disk.
+    let volume = kind.is_file().then(|| Volume::of(&file, found.dev())).flatten();
+    Ok(OpenFile::new(file, kind, volume, flags.is_read_only()))
+}
+
+/// Replaces `O_NONBLOCK`, with which io_uring may fail instead of waiting for the disk.
+pub(super) fn set_status_flags(file: &File, flags: libc::c_int) -> io::Result<()> {
     // SAFETY: the descriptor is open, and no memory is passed.
-    check(unsafe {
-        libc::fcntl(file.as_raw_fd(), libc::F_SETFL, if flags.append { libc::O_APPEND } else { 0 })
-    })?;
-    Ok((file, kind))
+    check(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETFL, flags) }).map(drop)
 }
 
 /// Returns whether opening or writing this file may wait for another program.
@@ -42,21 +46,10 @@ pub(super) fn may_block(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|found| found.file_type().is_fifo() || found.file_type().is_char_device())
 }
 
-pub(super) fn query(path: &Path, query: PathQuery) -> io::Result<FileReply> {
-    match query {
-        PathQuery::Contents => fs::read(path).map(FileReply::Bytes),
-        PathQuery::Status { follows_link: true } => status(&fs::metadata(path)?),
-        PathQuery::Status { follows_link: false } => status(&fs::symlink_metadata(path)?),
-        PathQuery::Listing => {
-            // Some file systems need another call for the type, which fails if the entry has been removed meanwhile.
-            let describe =
-                |entry: DirEntry| (entry.file_name(), entry.file_type().map_or(FileKind::Other, kind_of));
-            fs::read_dir(path)?
-                .map(|entry| entry.map(describe))
-                .collect::<Result<_, _>>()
-                .map(FileReply::Listing)
-        }
-    }
+pub(super) fn list(path: &Path) -> io::Result<FileReply> {
+    // Some file systems need another call for the type, which fails if the entry has been removed meanwhile.
+    let describe = |entry: DirEntry| (entry.file_name(), entry.file_type().map_or(FileKind::Other, kind_of));
+    fs::read_dir(path)?.map(|entry| entry.map(describe)).collect::<Result<_, _>>().map(FileReply::Listing)
 }
 
 pub(super) fn change(path: &Path, change: PathChange) -> io::Result<()> {

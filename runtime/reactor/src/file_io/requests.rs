@@ -1,39 +1,59 @@
 //! Starts the requests for files, and queues their replies for the service.
 
-use super::paths;
+use super::open_file::OpenFile;
+use super::{Memory, known_paths, paths};
 use crate::context::{CoreContext, PendingEvent};
 use crate::lifecycle::commands::{CoreCommand, FileOutcome};
 use crate::thread_pool::SYSTEM_CALLS;
 use machine::Ticket;
-use machine::file_io::{FileAccess, FileId, FileReply, FileRequest, PathChange};
+use machine::file_io::{CachedReads, FileAccess, FileId, FileReply, FileRequest, PathChange, PathQuery};
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileTypeExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// A core replies to its own calls within their turn until they reach either bound. A task that reads files in a loop then lets the sockets run.
+const OWN_CALLS_MAX: u32 = 32;
+const OWN_BYTES_MAX: usize = 1024 * 1024;
 
 impl<M> CoreContext<M> {
     pub(crate) fn start_file_request(&mut self, ticket: Ticket, request: FileRequest) {
         match request {
             FileRequest::Open(id, path, flags) => {
+                if flags.is_read_only()
+                    && let Some((file, _)) = self.files.known_paths.open(&path, self.now.at)
+                {
+                    let reply = self.add_file(id, file);
+                    return self.reply_from_core(ticket, reply);
+                }
                 let report_blocking = self.blocking_reporter(ticket);
                 self.call_on_thread(ticket, move || {
                     if flags.changes_file() && !flags.regular_only {
                         report_blocking(&path);
                     }
-                    paths::open(&path, flags).map(|(file, kind)| FileOutcome::Opened(id, file, kind))
+                    paths::open(&path, flags).map(|file| FileOutcome::Opened(id, path, file))
                 });
             }
             FileRequest::Access(id, access) => self.access_file(ticket, id, access),
             FileRequest::Close(id) => {
                 let file = self.files.open.remove(&id);
+                if file.as_ref().is_none_or(|file| file.closes_quickly(self.now.at)) {
+                    return self.pending.push_back(PendingEvent::File(ticket, Ok(FileReply::Done)));
+                }
                 self.change_on_thread(ticket, || {
                     drop(file);
                     Ok(())
                 });
             }
-            FileRequest::Query(path, query) => {
-                self.reply_from_thread(ticket, move || paths::query(&path, query))
+            FileRequest::Query(path, PathQuery::Contents) => self.read_whole_file(ticket, path),
+            FileRequest::Query(path, PathQuery::Status { follows_link }) => self
+                .reply_from_thread(ticket, move || {
+                    paths::status(&if follows_link { path.metadata() } else { path.symlink_metadata() }?)
+                }),
+            FileRequest::Query(path, PathQuery::Listing) => {
+                self.reply_from_thread(ticket, move || paths::list(&path))
             }
             FileRequest::Change(path, change) => {
                 let rewrite = matches!(change, PathChange::Write(_)).then(|| self.files.rewrites.clone());
@@ -59,51 +79,104 @@ impl<M> CoreContext<M> {
         })
     }
 
+    fn read_whole_file(&mut self, ticket: Ticket, path: PathBuf) {
+        if self.files.own_calls(self.counters.turns).bytes < OWN_BYTES_MAX
+            && let Some(bytes) = self.files.known_paths.read(&path, self.now.at)
+        {
+            self.files.own_calls.bytes += bytes.len();
+            return self.reply_from_core(ticket, FileReply::Bytes(bytes));
+        }
+        self.call_on_thread(ticket, move || {
+            known_paths::read_blocking(&path)
+                .map(|(bytes, volume)| FileOutcome::Contents(bytes, path, volume))
+        });
+    }
+
+    fn add_file(&mut self, id: FileId, file: OpenFile) -> FileReply {
+        let file = Arc::new(file);
+        let reads = file.volume.map(|_| file.clone() as Arc<dyn CachedReads>);
+        let reply = FileReply::Opened(paths::kind_of(file.kind), reads);
+        self.files.open.insert(id, file);
+        reply
+    }
+
     fn access_file(&mut self, ticket: Ticket, id: FileId, access: FileAccess) {
-        let (mut file, kind) = self.files.open.get(&id).expect("a service accesses only open files").clone();
-        let fd = file.as_raw_fd();
+        let open = self.files.open.get(&id).expect("a service accesses only open files").clone();
+        let fd = open.file.as_raw_fd();
         // A request for a FIFO or a terminal might never complete. In the ring, it would keep the core from exiting.
-        let has_offsets = kind.is_file() || kind.is_block_device();
+        let has_offsets = open.kind.is_file() || open.kind.is_block_device();
         match access {
-            FileAccess::Read { length, .. } if !has_offsets => self.reply_from_thread(ticket, move || {
-                let mut bytes = vec![0; length];
-                let length = retry_interrupted(|| file.read(&mut bytes))?;
-                bytes.truncate(length);
-                Ok(FileReply::Bytes(bytes))
-            }),
+            FileAccess::Read { length, mut buffer, .. } if !has_offsets => {
+                self.reply_from_thread(ticket, move || {
+                    let start = buffer.len();
+                    buffer.resize(start + length, 0);
+                    let count = retry_interrupted(|| (&open.file).read(&mut buffer[start..]))?;
+                    buffer.truncate(start + count);
+                    Ok(FileReply::Bytes(buffer))
+                })
+            }
             FileAccess::Write { bytes, .. } if !has_offsets => self.reply_from_thread(ticket, move || {
-                file.write_all(&bytes).map(|()| FileReply::Written(bytes.len()))
+                (&open.file).write_all(&bytes).map(|()| FileReply::Written(bytes.len()))
             }),
-            FileAccess::Read { offset, length } => {
-                let (tag, buffer) = self.files.hold(ticket, file, vec![0; length], true);
-                self.ring.read_at(fd, buffer.as_mut_ptr(), length, offset, tag);
+            FileAccess::Read { offset, length, mut buffer } => {
+                if open.is_nonblocking.swap(false, Ordering::Relaxed)
+                    && let Err(error) = paths::set_status_flags(&open.file, 0)
+                {
+                    return self.file_call_returned(ticket, Err(error));
+                }
+                buffer.reserve(length);
+                let into = buffer.spare_capacity_mut().as_mut_ptr().cast();
+                let tag = self.files.hold(ticket, open, Memory::Read(buffer));
+                self.ring.read_at(fd, into, length, offset, tag);
             }
             FileAccess::Write { offset, bytes } => {
-                let (tag, bytes) = self.files.hold(ticket, file, bytes, false);
-                self.ring.write_at(fd, bytes, offset, false, tag);
+                let tag = self.files.hold(ticket, open, Memory::Write { _bytes: bytes.clone() });
+                self.ring.write_at(fd, &bytes, offset, false, tag);
             }
             FileAccess::Sync { is_data } => {
-                let (tag, _) = self.files.hold(ticket, file, Vec::new(), false);
+                let tag = self.files.hold(ticket, open, Memory::None);
                 self.ring.sync(fd, is_data, tag);
             }
-            FileAccess::Status => self.reply_from_thread(ticket, move || paths::status(&file.metadata()?)),
-            FileAccess::SetLength(length) => self.change_on_thread(ticket, move || file.set_len(length)),
+            FileAccess::Status => match open.volume.map(|_| paths::status(&open.file.metadata()?)) {
+                Some(Ok(reply)) => self.reply_from_core(ticket, reply),
+                Some(Err(_)) | None => {
+                    self.reply_from_thread(ticket, move || paths::status(&open.file.metadata()?))
+                }
+            },
+            FileAccess::SetLength(length) => self.change_on_thread(ticket, move || open.file.set_len(length)),
         }
     }
 
     pub(crate) fn file_request_completed(&mut self, index: u32, result: i32) {
         let requests = &mut self.files.in_ring;
-        let mut request =
+        let request =
             requests.key_at(index).and_then(|key| requests.remove(key)).expect("a request completes once");
-        let reply = match usize::try_from(result) {
-            Ok(length) if request.is_read => {
-                request.buffer.truncate(length);
-                Ok(FileReply::Bytes(request.buffer))
+        let reply = match (usize::try_from(result), request.memory) {
+            (Ok(count), Memory::Read(mut buffer)) => {
+                assert!(
+                    count <= buffer.capacity() - buffer.len(),
+                    "the kernel wrote past the end of the buffer"
+                );
+                // SAFETY: the kernel has initialised `count` bytes after the old length.
+                unsafe { buffer.set_len(buffer.len() + count) };
+                Ok(FileReply::Bytes(buffer))
             }
-            Ok(length) => Ok(FileReply::Written(length)),
-            Err(_) => Err(io::Error::from_raw_os_error(-result)),
+            (Ok(count), Memory::Write { .. } | Memory::None) => Ok(FileReply::Written(count)),
+            (Err(_), _) => Err(io::Error::from_raw_os_error(-result)),
         };
         self.pending.push_back(PendingEvent::File(request.ticket, reply));
+    }
+
+    fn reply_from_core(&mut self, ticket: Ticket, reply: FileReply) {
+        let calls = self.files.own_calls(self.counters.turns);
+        calls.count += 1;
+        if calls.count <= OWN_CALLS_MAX && calls.bytes < OWN_BYTES_MAX {
+            self.pending.push_back(PendingEvent::File(ticket, Ok(reply)));
+        } else {
+            self.channels
+                .handles()
+                .command(self.shard.core, CoreCommand::File(ticket, Ok(FileOutcome::Reply(reply))));
+        }
     }
 
     fn change_on_thread(&mut self, ticket: Ticket, call: impl FnOnce() -> io::Result<()> + Send + 'static) {
@@ -134,9 +207,15 @@ impl<M> CoreContext<M> {
 
     pub(crate) fn file_call_returned(&mut self, ticket: Ticket, outcome: io::Result<FileOutcome>) {
         let reply = outcome.map(|outcome| match outcome {
-            FileOutcome::Opened(id, file, kind) => {
-                self.files.open.insert(id, (Arc::new(file), kind));
-                FileReply::Opened(paths::kind_of(kind))
+            FileOutcome::Opened(id, path, file) => {
+                if file.is_read_only {
+                    self.files.known_paths.update(path, file.volume);
+                }
+                self.add_file(id, file)
+            }
+            FileOutcome::Contents(bytes, path, volume) => {
+                self.files.known_paths.update(path, volume);
+                FileReply::Bytes(bytes)
             }
             FileOutcome::Reply(reply) => reply,
         });

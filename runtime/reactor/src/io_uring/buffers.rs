@@ -67,7 +67,7 @@ impl ReceiveBuffers {
 
     /// Whether the pool is smaller than it could be, in order to stay in the CPU's cache.
     pub(crate) fn is_kept_small(&self) -> bool {
-        self.wanted.has_bulk_data() && !self.spare.is_empty()
+        self.wanted.is_kept_small() && !self.spare.is_empty()
     }
 
     /// Whether [`last_free`](Self::last_free) finds a buffer.

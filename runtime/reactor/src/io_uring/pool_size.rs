@@ -2,20 +2,22 @@
 //!
 //! The kernel uses the buffers in turn, so all of them become resident, and only a small pool stays in the CPU's cache. However, a receive
 //! that finds no buffer is starved, and must be submitted again. For short input that is the larger cost, so the pool grows early. For bulk
-//! data the cache matters more, so the pool shrinks and the connections take turns.
+//! data the cache matters more, so the pool shrinks and the connections take turns. In between, the pool is just large enough.
 
 /// The number of buffers with which a pool starts.
 const BUFFERS_AT_START: u16 = 32;
 /// Four buffers of 128 KiB fit into an L2 cache of 1 MiB, together with the kernel's copies of their data.
 const BUFFERS_MIN: u16 = 4;
-/// The input counts as bulk data if the average buffer holds this many bytes. A pool of smaller buffers never shrinks.
+/// The input counts as bulk data if the average buffer holds this many bytes.
 const BULK_BYTES: usize = 32 * 1024;
+/// From this average on, the pool keeps no reserve.
+const MEDIUM_BYTES: usize = 6 * 1024;
 /// The average reflects about this many recent buffers.
 const AVERAGED_BUFFERS: usize = 32;
 /// A pool with bulk data grows if one turn has more starved receives than this for each buffer. Submitting that many again costs much
 /// less than forwarding one buffer.
 const STARVED_PER_BUFFER_MAX: usize = 8;
-/// A pool with bulk data is halved after it has received into this many buffers without changing its size.
+/// A pool is halved after it has received into this many buffers without a sign that it needs its size.
 const USES_BEFORE_SHRINKING: usize = 256;
 
 pub(super) struct PoolSize {
@@ -37,8 +39,8 @@ impl PoolSize {
     }
 
     /// Whether the pool is kept small on purpose, so that starved receives are expected.
-    pub(super) fn has_bulk_data(&self) -> bool {
-        self.average_bytes >= BULK_BYTES
+    pub(super) fn is_kept_small(&self) -> bool {
+        self.average_bytes >= MEDIUM_BYTES
     }
 
     /// Records that the kernel has received `bytes` into a buffer.
@@ -51,12 +53,16 @@ impl PoolSize {
     pub(super) fn end_turn(&mut self, starved: usize) {
         let (uses, buffers) = (std::mem::take(&mut self.uses_in_turn), usize::from(self.buffers));
         self.uses_at_this_size = self.uses_at_this_size.saturating_add(uses);
-        let is_bulk = self.has_bulk_data();
-        let is_too_small =
-            if is_bulk { starved > buffers * STARVED_PER_BUFFER_MAX } else { uses * 2 > buffers };
+        let (is_too_small, may_shrink) = match self.average_bytes {
+            BULK_BYTES.. => (starved > buffers * STARVED_PER_BUFFER_MAX, true),
+            MEDIUM_BYTES.. => (starved > 0, uses * 2 <= buffers),
+            _ => (uses * 2 > buffers, false),
+        };
         if is_too_small {
             self.resize(self.buffers.saturating_mul(2));
-        } else if is_bulk && self.uses_at_this_size >= USES_BEFORE_SHRINKING {
+        } else if !may_shrink {
+            self.uses_at_this_size = 0;
+        } else if self.uses_at_this_size >= USES_BEFORE_SHRINKING {
             self.resize(self.buffers / 2);
         }
     }
@@ -84,7 +90,14 @@ mod tests {
     #[test]
     fn short_input_leaves_half_of_the_buffers_free() {
         for (connections, buffers) in [(1, 32), (16, 32), (17, 64), (200, 512), (10_000, 1024)] {
-            assert_eq!(settle(&mut PoolSize::new(1024), connections, 16 * 1024), buffers, "{connections}");
+            assert_eq!(settle(&mut PoolSize::new(1024), connections, 4096), buffers, "{connections}");
+        }
+    }
+
+    #[test]
+    fn medium_input_gets_just_enough_buffers() {
+        for (connections, buffers) in [(1, 4), (8, 8), (9, 16), (200, 256)] {
+            assert_eq!(settle(&mut PoolSize::new(1024), connections, 20_000), buffers, "{connections}");
         }
     }
 

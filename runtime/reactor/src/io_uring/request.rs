@@ -10,7 +10,7 @@ pub(crate) enum Op {
     Receive,
     /// Receives into the connection's own buffer.
     ReceiveLarge,
-    /// Polls a pipe for readability.
+    /// Polls a pipe or a socket for readability.
     Readable,
     UdpReadable,
     UdpWritable,

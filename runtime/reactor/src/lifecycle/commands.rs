@@ -1,12 +1,14 @@
 //! The commands that a core receives, and the reports that it sends to the main thread.
 
 use super::fatal::ExitError;
+use crate::file_io::open_file::{OpenFile, Volume};
 use flume::Sender;
 use machine::file_io::{FileId, FileReply};
 use machine::{Address, BlobEvent, ConnId, CoreId, Instant, Metrics, Parcel, Ticket, TimerId};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,7 +52,8 @@ pub(crate) enum CoreCommand {
 }
 
 pub(crate) enum FileOutcome {
-    Opened(FileId, std::fs::File, std::fs::FileType),
+    Opened(FileId, PathBuf, OpenFile),
+    Contents(Vec<u8>, PathBuf, Option<Volume>),
     Reply(FileReply),
 }
 

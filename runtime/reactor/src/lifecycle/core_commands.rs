@@ -62,13 +62,17 @@ impl<S: Service> Core<S> {
     /// Executes all queued commands. Returns whether there were any.
     pub(crate) fn handle_commands(&mut self) -> bool {
         let mut busy = false;
-        while let Ok(command) = self.commands.try_recv() {
+        while self.cx.channels.own_state().may_have_commands()
+            && let Ok(command) = self.commands.try_recv()
+        {
+            self.cx.channels.own_state().count_received_command();
             busy = true;
             self.handle(command);
         }
         busy
     }
 
+    #[inline(never)]
     fn handle(&mut self, command: CoreCommand) {
         let (service, cx) = (&mut self.service, &mut self.cx);
         match command {
@@ -131,9 +135,11 @@ impl<S: Service> Core<S> {
     fn stop(&mut self) {
         let lifecycle = &mut self.cx.lifecycle;
         lifecycle.exit = Exit::Stopping;
-        // `StoppingAccept` also counts as shutting down. The shutdown timeout may expire while a busy core is still in
-        // that phase, and its service is then unfinished too.
-        let was_shutting_down = matches!(lifecycle.phase, Phase::StoppingAccept(_) | Phase::ShuttingDown(_));
+        // The shutdown timeout may expire before `on_shutdown`, if a core or the main thread is slow. The service is then unfinished too.
+        let was_shutting_down = matches!(
+            lifecycle.phase,
+            Phase::StoppingAccept(_) | Phase::NotAccepting | Phase::ShuttingDown(_)
+        );
         if was_shutting_down && lifecycle.work == Work::Unfinished {
             let _ = self.reports.send(CoreReport::Unfinished(self.cx.shard.core));
         }

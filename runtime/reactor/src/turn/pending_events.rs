@@ -11,6 +11,7 @@ use machine::{ConnId, Opened, Service};
 impl<S: Service> Core<S> {
     /// Delivers pending events, including those that are queued during the delivery. The number of events per call is
     /// limited.
+    #[inline]
     pub(crate) fn deliver_pending(&mut self) {
         for _ in 0..COMPLETIONS_MAX * 4 {
             let Some(event) = self.cx.pending.pop_front() else { return };
@@ -18,6 +19,7 @@ impl<S: Service> Core<S> {
         }
     }
 
+    #[inline(never)]
     fn deliver_event(&mut self, event: PendingEvent) {
         self.cx.stall_heartbeats.begin_event(self.cx.now.at);
         let timed = event.event();

@@ -7,6 +7,7 @@ mod messages;
 mod names;
 mod stalls;
 mod starved_receives;
+mod streaming;
 mod work;
 
 use reactor::RuntimeConfig;

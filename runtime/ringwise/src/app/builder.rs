@@ -55,6 +55,7 @@ pub(super) struct Settings {
     trusted_origins: Vec<String>,
     pub(super) is_simulated: bool,
     pub(super) has_disk: bool,
+    pub(super) buffer_budget: Option<usize>,
     /// The process of an app on real cores.
     pub(super) process: Option<Process>,
     pub(super) main_tasks: usize,
@@ -143,6 +144,7 @@ impl<S: 'static> App<S> {
             trusted_origins: Vec::new(),
             is_simulated: true,
             has_disk: true,
+            buffer_budget: None,
             process: None,
             main_tasks: 0,
             #[cfg(feature = "tokio-runtime")]

@@ -6,7 +6,7 @@ use machine::file_io::{FileId, FileReply, FileRequest, OpenFlags, OpenMode, Path
 use std::io;
 use std::path::Path;
 
-/// `read_file` begins with a read of this size, and then doubles the size of its result with each read.
+/// `read_file` begins with a read of this size, and then doubles its buffer whenever that is full.
 const FIRST_READ_BYTES: usize = 16 * 1024;
 
 impl<S: 'static> Core<S> {
@@ -33,11 +33,16 @@ impl<S: 'static> Core<S> {
         let file = self.open_file(path).await?;
         let mut bytes = Vec::new();
         loop {
-            let part = file.read_part(bytes.len() as u64, bytes.len().max(FIRST_READ_BYTES)).await?;
-            if part.is_empty() {
+            let length = bytes.len();
+            if length == bytes.capacity() {
+                bytes.reserve(FIRST_READ_BYTES);
+            }
+            let room = bytes.capacity() - length;
+            bytes = file.read_part(bytes, length as u64, room).await?;
+            if bytes.len() == length {
+                bytes.shrink_to(length + length / 2);
                 return Ok(bytes);
             }
-            bytes.extend_from_slice(&part);
         }
     }
 

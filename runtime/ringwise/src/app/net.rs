@@ -4,12 +4,14 @@
 //! when that state needs I/O. The service executes the requests right after the task's poll, and passes its events to [`Sockets`].
 
 mod address;
+mod charge;
 mod connection;
 mod copy;
 mod failure;
 mod input;
 mod listener;
 mod options;
+mod output;
 mod requests;
 mod sockets;
 mod spare;

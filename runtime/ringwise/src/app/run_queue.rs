@@ -5,10 +5,11 @@ use machine::ConnId;
 use machine::id::Key;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::Waker;
+use std::task::{Poll, Waker};
 
 /// One in this many wake-ups is denied its priority, so that the other tasks cannot starve.
 const PRIORITY_PERIOD: u32 = 128;
@@ -22,6 +23,8 @@ pub(super) enum Woken {
     Task(Key),
     /// A task has queued output for this connection, or has made room for its input.
     Connection(ConnId),
+    /// A blob that counted towards the buffers of this stream has been dropped.
+    Buffers(ConnId),
 }
 
 pub(super) struct RunQueue {
@@ -91,6 +94,19 @@ impl RunQueue {
     }
 }
 
+/// Moves the current task to the end of its queue.
+pub(super) async fn yield_once() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
 impl Inbox {
     /// Queues an entry from any thread.
     #[inline]
@@ -105,8 +121,8 @@ impl Inbox {
         }
     }
 
-    /// Only the first entry wakes the core, so a burst costs at most one system call.
-    fn send(&self, entry: Woken) {
+    /// Queues an entry, and causes an event on the core. A burst costs at most one system call.
+    pub(super) fn send(&self, entry: Woken) {
         let mut woken = self.lock();
         woken.push(entry);
         let is_first = !self.has_woken.swap(true, Ordering::Release);

@@ -128,7 +128,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         }
     }
 
-    fn serve_moved(&mut self, conn: Option<ConnId>, moving: Moving<Continuation>, cx: &impl Context) {
+    fn serve_moved(&mut self, conn: Option<ConnId>, moving: Moving<Continuation>, cx: &mut impl Context) {
         let (stream, serve) = self.sockets.receive(conn, moving, cx);
         self.continue_stream(stream, serve);
     }
@@ -198,6 +198,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         } else if !self.calls.release_durable(cx) {
             match self.budget.has_polls().then(|| self.tasks.queue.pop()).flatten() {
                 Some(Woken::Task(task)) => self.poll(task, cx),
+                Some(Woken::Buffers(conn)) => self.sockets.recount(conn, cx),
                 Some(Woken::Connection(conn)) => self.live.transfer(conn, &mut self.server, cx),
                 None => return false,
             }

@@ -29,6 +29,17 @@ impl<S: 'static> App<S> {
         self.add_stream_handler(&address.to_string(), true, handler)
     }
 
+    /// Limits the memory for the buffers of all streams and accepted HTTP connections, on all cores together. By default, only each single
+    /// stream has limits. A blob from [`read_owned`](TcpStream::read_owned), or an unshared one that is passed to
+    /// [`write_owned`](TcpStream::write_owned), counts for its stream until it is dropped or the stream is closed.
+    ///
+    /// Above a quarter of the budget, all connections use smaller buffers. Above all of it, connections fail and lose their unread input,
+    /// starting with those that have held the most bytes for the longest time. Each core reports its use in steps of 512 KiB.
+    pub fn buffer_budget(mut self, bytes: usize) -> Self {
+        self.settings.buffer_budget = Some(bytes);
+        self
+    }
+
     /// Adds a background task, such as a loop that removes expired entries. Core 0 starts it after the stored data is loaded. In a
     /// cluster, every node runs it; see [`background_on_leader`](Self::background_on_leader).
     ///

@@ -22,7 +22,7 @@ type Pending<T> = Option<Pin<Box<dyn Future<Output = io::Result<T>>>>>;
 /// tokio. It belongs to its core, so it is not `Send`. [`app::File`] reads and writes at offsets instead.
 ///
 /// A write accepts up to 256 KiB and completes in the background, even if the file is dropped or the main task ends. The next write, flush
-/// or sync returns its error; if there is no such call, the error is logged. Each read and write is a request to the kernel, so buffer
+/// or sync returns its error; if there is no such call, the error is logged. Each read and write enters the kernel, so buffer
 /// small ones. A FIFO or a character device has no cursor, so a seek fails with ESPIPE.
 pub struct File {
     shared: Rc<Shared>,
@@ -93,6 +93,17 @@ impl File {
     /// Like [`sync_data`](Self::sync_data), but includes the metadata. For a directory, it makes the names in it durable.
     pub async fn sync_all(&self) -> io::Result<()> {
         self.shared.flushed().await?.sync_all().await
+    }
+
+    /// Reads from the page cache, unless another operation is unfinished. After `None`, the caller must use `poll_read_bytes`.
+    pub(super) fn read_cached(&mut self, into: &mut [u8]) -> Option<usize> {
+        let is_idle =
+            self.seeking.is_none() && self.reading.get_mut().is_none() && !self.shared.is_writing.get();
+        let offset = self.shared.cursor.get().filter(|_| is_idle && !into.is_empty())?;
+        self.shared
+            .file
+            .read_cached(into, offset)
+            .inspect(|count| self.shared.cursor.set(Some(offset + *count as u64)))
     }
 
     pub(super) fn poll_read_bytes(
@@ -190,14 +201,14 @@ impl Shared {
     async fn read(self: Rc<Self>, length_max: usize) -> io::Result<Vec<u8>> {
         // The background write to a FIFO may be waiting for this read.
         let offset = if self.has_offsets { self.position().await? } else { 0 };
-        self.file.read_part(offset, length_max).await
+        self.file.read_part(Vec::new(), offset, length_max).await
     }
 
     async fn write(self: Rc<Self>, bytes: Vec<u8>) {
         // An append ignores its offset.
         let offset = self.cursor.get().unwrap_or(0);
-        match self.file.write_all_at(&bytes, offset).await {
-            Ok(()) => self.cursor.set((!self.is_appending).then_some(offset + bytes.len() as u64)),
+        match self.file.write_owned_at(bytes, offset).await {
+            Ok(bytes) => self.cursor.set((!self.is_appending).then_some(offset + bytes.len() as u64)),
             Err(error) => self.write_error.set(Some(error)),
         }
         self.is_writing.set(false);

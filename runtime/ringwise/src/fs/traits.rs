@@ -7,6 +7,9 @@ use std::task::{Context, Poll};
 
 impl futures_io::AsyncRead for File {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut [u8]) -> Poll<Result<usize>> {
+        if let Some(count) = self.read_cached(into) {
+            return Poll::Ready(Ok(count));
+        }
         self.poll_read_bytes(into.len(), cx).map_ok(|bytes| {
             into[..bytes.len()].copy_from_slice(&bytes);
             bytes.len()
@@ -42,6 +45,13 @@ impl tokio::io::AsyncRead for File {
         cx: &mut Context<'_>,
         into: &mut tokio::io::ReadBuf<'_>,
     ) -> Poll<Result<()>> {
+        // Zeroing a whole buffer could cost more than copying the bytes that the file has.
+        if into.initialized().len() == into.capacity()
+            && let Some(count) = self.read_cached(into.initialize_unfilled())
+        {
+            into.advance(count);
+            return Poll::Ready(Ok(()));
+        }
         self.poll_read_bytes(into.remaining(), cx).map_ok(|bytes| into.put_slice(&bytes))
     }
 }

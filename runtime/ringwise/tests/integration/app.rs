@@ -10,7 +10,7 @@ mod listeners;
 mod live;
 mod origins;
 mod process;
-mod real_cores;
+pub(crate) mod real_cores;
 mod requests;
 mod sockets;
 mod streams;

@@ -1,7 +1,11 @@
 //! Tests of the library's public interface, most of them in the simulator.
 
 #[cfg(feature = "http")]
+mod allocator;
+#[cfg(feature = "http")]
 mod app;
+#[cfg(feature = "http")]
+mod buffers;
 mod durable_map;
 #[cfg(feature = "http")]
 mod entry;

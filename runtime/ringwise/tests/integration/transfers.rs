@@ -1,17 +1,19 @@
 //! Compares every byte of concurrent transfers through a proxy and an echo server, under cancellations, stalls, resets and moves between
-//! cores. The sizes vary, so streams keep changing between the runtime's buffers and direct calls.
+//! cores. The sizes vary, so streams keep changing between the runtime's buffers and direct calls. Freed buffers are
+//! [poisoned](crate::allocator).
 
-use ringwise::app::{Core, ReadHalf, WriteHalf, copy_bidirectional};
-use ringwise::net::{TcpListener, TcpStream};
-use ringwise::{CoreId, Rng, Seed, sleep, spawn, timeout};
+use crate::allocator::{POISON, empty_quarantine};
+use ringwise::app::{App, Core, ReadHalf, WriteHalf, copy_bidirectional};
+use ringwise::net::{TcpListener, TcpStream, UnixListener};
+use ringwise::{Blob, CoreId, Rng, Seed, sleep, spawn, timeout};
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::SocketAddr;
+use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const CLIENTS: u64 = 12;
-const POISON: u8 = 0xDD;
 
 /// Returns a size from 1 byte to 1 MiB.
 fn size(rng: &mut Rng) -> usize {
@@ -30,6 +32,11 @@ async fn disturbed<F: Future>(rng: &mut Rng, future: F) -> Option<F::Output> {
 async fn send(mut to: WriteHalf, mut rest: &[u8], mut rng: Rng) -> io::Result<()> {
     while !rest.is_empty() {
         let mut buffer = rest[..size(&mut rng).min(rest.len())].to_vec();
+        if rng.below(4) == 0 {
+            rest = &rest[buffer.len()..];
+            to.write_owned(buffer).await?;
+            continue;
+        }
         let (head, body) = buffer.split_at(rng.below(buffer.len() as u64) as usize);
         let count =
             disturbed(&mut rng, to.write_vectored(&[head, body].map(IoSlice::new))).await.unwrap_or(Ok(0))?;
@@ -41,14 +48,22 @@ async fn send(mut to: WriteHalf, mut rest: &[u8], mut rng: Rng) -> io::Result<()
 }
 
 async fn receive(mut from: ReadHalf, mut expected: &[u8], mut rng: Rng) -> io::Result<()> {
+    // A blob must stay intact while further input arrives.
+    let mut kept = (Blob::from(Vec::new()), expected);
     while !expected.is_empty() {
+        assert!(kept.1.starts_with(&kept.0), "a blob has changed");
         let mut buffer = vec![POISON; size(&mut rng).min(expected.len())];
-        let method = rng.below(4);
+        let method = rng.below(5);
         let read = async {
             match method {
                 0 => from.read(&mut buffer).await,
                 1 => AsyncReadExt::read(&mut from, &mut buffer).await,
                 2 => from.read_exact(&mut buffer).await,
+                3 => {
+                    kept = (from.read_owned().await?.expect("the input has ended early"), expected);
+                    buffer = kept.0.to_vec();
+                    Ok(buffer.len())
+                }
                 _ => {
                     buffer = from.next_chunk().await?.unwrap_or_default();
                     Ok(buffer.len())
@@ -69,13 +84,21 @@ fn echo(stream: TcpStream, mut bytes_left: usize, mut rng: Rng) {
     Core::current().move_stream(stream, CoreId(rng.below(2) as u16), async move |mut stream, _| {
         while rng.below(20) > 0 {
             let mut buffer = vec![POISON; size(&mut rng)];
-            match disturbed(&mut rng, stream.read(&mut buffer)).await.transpose()? {
+            let is_owned = rng.below(2) == 0;
+            let read = async {
+                if is_owned {
+                    return stream.read_owned().await;
+                }
+                let count = stream.read(&mut buffer).await?;
+                Ok((count > 0).then(|| Blob::from(buffer).slice(0..count)))
+            };
+            match disturbed(&mut rng, read).await.transpose()? {
                 None => {}
-                Some(0) => return Ok(()),
-                Some(count) if count > bytes_left => return stream.set_linger(Some(Duration::ZERO)),
-                Some(count) => {
-                    stream.write_all(&buffer[..count]).await?;
-                    bytes_left -= count;
+                Some(None) => return Ok(()),
+                Some(Some(blob)) if blob.len() > bytes_left => return stream.set_zero_linger(),
+                Some(Some(blob)) => {
+                    bytes_left -= blob.len();
+                    if is_owned { stream.write_owned(blob).await } else { stream.write_all(&blob).await }?;
                 }
             }
         }
@@ -105,7 +128,46 @@ async fn pair(listener: &TcpListener, address: SocketAddr, rng: &mut Rng) -> io:
     Ok(ends)
 }
 
-async fn run(seed: u64, length: usize) -> io::Result<()> {
+/// Sends data over a Unix socket, which the runtime reads even if it carries bulk data.
+async fn through_unix_socket(data: Rc<[u8]>, seed: Seed) -> io::Result<()> {
+    let path = std::env::temp_dir().join(format!("ringwise-transfers-{}.sock", Core::current().random()));
+    let listener = UnixListener::bind(&path).await?;
+    let (_, writer) = ringwise::net::UnixStream::connect(&path).await?.into_split();
+    let (reader, _writer) = listener.accept().await?.0.into_split();
+    let _ = std::fs::remove_file(path);
+    let output = data.clone();
+    spawn(async move { send(writer, &output, seed.stream("send")).await });
+    receive(reader, &data, seed.stream("receive")).await
+}
+
+/// Writes and reads random parts of a file. The kernel may still be using the buffers of cancelled calls.
+async fn through_file(data: Rc<[u8]>, mut rng: Rng) -> io::Result<()> {
+    let core = Core::current();
+    core.create_dir_all(std::env::temp_dir()).await?;
+    let path = std::env::temp_dir().join(format!("ringwise-transfers-{}", core.random()));
+    let file = core.create_file(&path).await?;
+    file.write_all_at(&data, 0).await?;
+    for round in 0..60 {
+        if round % 20 == 0 && path.exists() {
+            // A real file leaves the page cache, so that its reads go to the driver.
+            file.sync_data().await?;
+            let input = format!("if={}", path.display());
+            assert!(Command::new("dd").args([&input, "iflag=nocache", "count=0"]).output()?.status.success());
+        }
+        let offset = rng.below(data.len() as u64);
+        let part = &data[offset as usize..data.len().min(offset as usize + size(&mut rng))];
+        if rng.below(2) == 0 {
+            disturbed(&mut rng, file.write_owned_at(part.to_vec(), offset)).await.transpose()?;
+        }
+        let read =
+            disturbed(&mut rng, file.read_owned_at(Vec::new(), part.len(), offset)).await.transpose()?;
+        assert!(read.is_none_or(|bytes| bytes == part), "the file has wrong bytes");
+    }
+    core.remove_file(path).await
+}
+
+/// With `is_over_budget`, the runtime may reset any stream.
+async fn run(seed: u64, length: usize, is_over_budget: bool) -> io::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     let mut data = vec![0; length];
@@ -124,6 +186,9 @@ async fn run(seed: u64, length: usize) -> io::Result<()> {
             let output = data.clone();
             let sender = spawn(async move { send(writer, &output, seed.stream("send")).await });
             let outcome = receive(reader, &data, seed.stream("receive")).await;
+            if is_over_budget && outcome.is_err() {
+                return;
+            }
             assert_eq!(
                 outcome.err().map(|error| error.kind()),
                 is_reset.then_some(ErrorKind::ConnectionReset)
@@ -131,6 +196,12 @@ async fn run(seed: u64, length: usize) -> io::Result<()> {
             assert!(sender.await.unwrap().is_ok() || is_reset);
         }));
     }
+    let data = Rc::<[u8]>::from(data);
+    let file = spawn(through_file(data.clone(), Seed::new(seed).stream("file")));
+    through_unix_socket(data, Seed::new(seed))
+        .await
+        .or_else(|error| is_over_budget.then_some(()).ok_or(error))?;
+    file.await??;
     for client in clients {
         timeout(Duration::from_secs(120), client).await??;
     }
@@ -140,20 +211,24 @@ async fn run(seed: u64, length: usize) -> io::Result<()> {
 /// `probes::all_hold_on_epoll` repeats the tests with this name on epoll.
 #[test]
 fn on_a_real_core() {
-    ringwise::sim::for_seeds(3, |seed| {
-        let runtime = ringwise::Runtime::new(ringwise::app::App::new())
-            .cores([reactor::allowed_cores()[0]; 2])
-            .with(|settings| {
-                settings.pinned = false;
-                settings.limits.buffers = if seed % 2 == 0 { 4 } else { 1024 };
-            });
-        runtime.block_on(run(seed, 4 << 20)).unwrap().unwrap();
+    ringwise::sim::for_seeds(4, |seed| {
+        // The larger budget slows the streams down, and the smaller one resets some.
+        let budget = [None, None, Some(48 << 20), Some(3 << 20)][seed as usize % 4];
+        let runtime =
+            ringwise::Runtime::new(budget.map_or_else(App::new, |bytes| App::new().buffer_budget(bytes)))
+                .cores([reactor::allowed_cores()[0]; 2])
+                .with(|settings| {
+                    settings.pinned = false;
+                    settings.limits.buffers = if seed % 2 == 0 { 4 } else { 1024 };
+                });
+        runtime.block_on(run(seed, 4 << 20, seed % 4 == 3)).unwrap().unwrap();
+        empty_quarantine();
     });
 }
 
 #[ringwise::test(seeds = 3, cores = 2)]
 async fn simulated() -> io::Result<()> {
-    run(Core::current().random(), 500_000).await
+    run(Core::current().random(), 500_000, false).await
 }
 
 #[ringwise::test]

@@ -154,7 +154,7 @@ impl<M> Buffers for SimContext<M> {
     fn holders(&self) -> Vec<Holder> {
         let open = self.conns.iter().map(|(key, found)| (ConnId(key), found));
         let all = open.chain(self.flushing.iter().map(|(conn, found)| (*conn, found)));
-        let clients = all.filter(|(_, found)| found.origin == Origin::Accepted);
+        let clients = all.filter(|(_, found)| found.origin == Origin::Accepted || found.is_task_stream);
         clients.filter_map(|(conn, found)| found.charge?.holder(conn, found.sent_at, self.now.at)).collect()
     }
 

@@ -265,7 +265,7 @@ impl<S: Service> Simulation<S> {
     fn deliver_input(&mut self, node: NodeId, core: CoreId, conn: ConnId) {
         let hold = self.inject_fault(self.setup.faults.hold, "fault: held input");
         let Some(found) = self.core_mut(node, core).context.conn(conn) else { return };
-        let kept = core::mem::take(&mut found.kept);
+        let kept = Blob::from(core::mem::take(&mut found.kept));
         let (need, received_at, sent_at) =
             (core::mem::take(&mut found.need), found.received_at, found.sent_at);
         let held = need >= machine::blob::BLOB_MIN || (need > 0 && hold);
@@ -279,7 +279,7 @@ impl<S: Service> Simulation<S> {
             let (used, need) = input.outcome();
             (blob[used..].to_vec(), need)
         } else {
-            let mut input = Input::lent(&kept, received_at, sent_at);
+            let mut input = Input::reusable(&kept, received_at, sent_at);
             self.call(node, core, "on_bytes", ids, |shard, out| shard.on_bytes(conn, &mut input, out));
             let (used, need) = input.outcome();
             (kept[used..].to_vec(), need)

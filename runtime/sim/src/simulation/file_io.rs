@@ -95,8 +95,8 @@ impl<S: Service> Simulation<S> {
 
 fn written_bytes(request: &FileRequest) -> Option<&[u8]> {
     match request {
-        FileRequest::Access(_, FileAccess::Write { bytes, .. })
-        | FileRequest::Change(_, PathChange::Write(bytes)) => Some(bytes),
+        FileRequest::Access(_, FileAccess::Write { bytes, .. }) => Some(bytes),
+        FileRequest::Change(_, PathChange::Write(bytes)) => Some(bytes),
         _ => None,
     }
 }

@@ -102,6 +102,24 @@ impl Body {
         }
     }
 
+    /// Returns the number of bytes that a body of a known length still lacks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn missing_length(&self) -> Option<u64> {
+        if let State::Length(left) = self.state { Some(left) } else { None }
+    }
+
+    /// Accounts for bytes that have bypassed the parser.
+    ///
+    /// # Panics
+    /// Panics if they exceed [`missing_length`](Self::missing_length).
+    #[doc(hidden)]
+    pub fn skip(&mut self, count: u64) {
+        let left = self.missing_length().and_then(|left| left.checked_sub(count));
+        let left = left.expect("only the payload of a body with a length can be skipped");
+        self.state = if left == 0 { State::Done } else { State::Length(left) };
+    }
+
     /// Notifies the parser that the connection has closed.
     ///
     /// # Errors

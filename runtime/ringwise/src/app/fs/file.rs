@@ -2,12 +2,17 @@
 
 use super::background_writes::BackgroundWrite;
 use super::requests::{FileQueue, Target};
+use crate::app::run_queue::yield_once;
+use machine::Blob;
 use machine::errno::{EINVAL, EIO};
-use machine::file_io::{FileAccess, FileId, FileKind, FileReply, FileRequest, FileStatus, OpenFlags};
+use machine::file_io::{
+    CachedReads, FileAccess, FileId, FileKind, FileReply, FileRequest, FileStatus, OpenFlags,
+};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// An open [file](crate::guide::files_and_udp). It has no cursor and no buffer, so the tasks of a core can share it in an `Rc`.
 ///
@@ -19,6 +24,7 @@ pub struct File {
     is_regular: bool,
     /// Whether EIO becomes the kind `Other`, which the methods of `Core` return for a failed simulated disk.
     pub(in crate::app) hides_eio: bool,
+    cached_reads: Option<Arc<dyn CachedReads>>,
     target: Rc<Target>,
     queue: FileQueue,
 }
@@ -35,8 +41,11 @@ impl File {
     ) -> io::Result<Self> {
         let target = queue.new_target(id);
         let reply = queue.execute(FileRequest::Open(id, path.into(), flags), target.clone()).await?;
-        let is_regular = matches!(reply, FileReply::Opened(FileKind::Regular));
-        Ok(Self { id, is_regular, hides_eio: false, target, queue: queue.clone() })
+        let FileReply::Opened(kind, cached_reads) = reply else {
+            panic!("the reply does not match its request")
+        };
+        let is_regular = kind == FileKind::Regular;
+        Ok(Self { id, is_regular, hides_eio: false, cached_reads, target, queue: queue.clone() })
     }
 
     /// Reads from an offset, and returns the number of bytes. It fills the buffer unless the file ends first.
@@ -44,14 +53,40 @@ impl File {
         check_range(offset, buffer.len())?;
         let mut filled = 0;
         while filled < buffer.len() {
-            let part = self.read_part(offset + filled as u64, buffer.len() - filled).await?;
-            if part.is_empty() {
+            let (rest, at) = (&mut buffer[filled..], offset + filled as u64);
+            self.yield_after_burst().await;
+            let count = match self.read_cached(rest, at) {
+                Some(count) => count,
+                None => io::Read::read(&mut &self.request_part(Vec::new(), at, rest.len()).await?[..], rest)?,
+            };
+            if count == 0 {
                 break;
             }
-            buffer[filled..][..part.len()].copy_from_slice(&part);
-            filled += part.len();
+            filled += count;
         }
         Ok(filled)
+    }
+
+    /// Returns `length` bytes from an offset, or fewer if the file ends first. They replace the contents of `buffer`, which grows if necessary.
+    ///
+    /// The kernel writes straight to the buffer, even if it has to wait for the disk. Pass the result to the next call, and no call allocates one.
+    pub async fn read_owned_at(
+        &self,
+        mut buffer: Vec<u8>,
+        length: usize,
+        offset: u64,
+    ) -> io::Result<Vec<u8>> {
+        check_range(offset, length)?;
+        buffer.clear();
+        while let filled = buffer.len()
+            && filled < length
+        {
+            buffer = self.read_part(buffer, offset + filled as u64, length - filled).await?;
+            if buffer.len() == filled {
+                break;
+            }
+        }
+        Ok(buffer)
     }
 
     /// Like [`read_at`](Self::read_at), but fails with `UnexpectedEof` if the file ends first.
@@ -66,18 +101,33 @@ impl File {
     ///
     /// # Errors
     /// After an error, such as `StorageFull`, a part of the bytes may have been written.
-    pub async fn write_all_at(&self, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
+    pub async fn write_all_at(&self, bytes: &[u8], mut offset: u64) -> io::Result<()> {
         check_range(offset, bytes.len())?;
-        while !bytes.is_empty() {
-            let part = bytes[..bytes.len().min(Self::REQUEST_BYTES_MAX)].to_vec();
-            let written = self.access(FileAccess::Write { offset, bytes: part }).await?.into_written();
-            if written == 0 {
-                return Err(ErrorKind::WriteZero.into());
-            }
-            bytes = &bytes[written..];
-            offset += written as u64;
+        for part in bytes.chunks(Self::REQUEST_BYTES_MAX) {
+            self.write_owned_at(part.to_vec(), offset).await?;
+            offset += part.len() as u64;
         }
         Ok(())
+    }
+
+    /// Like [`write_all_at`](Self::write_all_at), but takes a `Vec<u8>` or a [`Blob`], and does not copy it. Returns the bytes, whose
+    /// buffer [`Blob::into_vec`] can recover. To keep them after an error too, pass a clone of a blob.
+    pub async fn write_owned_at(&self, bytes: impl Into<Blob>, offset: u64) -> io::Result<Blob> {
+        let blob: Blob = bytes.into();
+        check_range(offset, blob.len())?;
+        let mut written = 0;
+        while written < blob.len() {
+            let bytes = blob.slice(written..blob.len().min(written + Self::REQUEST_BYTES_MAX));
+            match self
+                .access(FileAccess::Write { offset: offset + written as u64, bytes })
+                .await?
+                .into_written()
+            {
+                0 => return Err(ErrorKind::WriteZero.into()),
+                count => written += count,
+            }
+        }
+        Ok(blob)
     }
 
     /// Makes the completed writes and the length durable (`fdatasync`). The file's name needs
@@ -106,12 +156,43 @@ impl File {
         self.access(FileAccess::SetLength(length)).await.map(drop)
     }
 
-    /// Makes one request. The result is empty at the end of the file.
-    pub(crate) async fn read_part(&self, offset: u64, length_max: usize) -> io::Result<Vec<u8>> {
-        Ok(self
-            .access(FileAccess::Read { offset, length: length_max.min(Self::REQUEST_BYTES_MAX) })
-            .await?
-            .into_bytes())
+    /// Appends the result of one read to `buffer`. That is nothing at the end of the file.
+    pub(crate) async fn read_part(
+        &self,
+        mut buffer: Vec<u8>,
+        offset: u64,
+        length_max: usize,
+    ) -> io::Result<Vec<u8>> {
+        self.yield_after_burst().await;
+        match self
+            .with_cache(|reads| reads.append(&mut buffer, length_max.min(Self::REQUEST_BYTES_MAX), offset))
+        {
+            Some(_) => Ok(buffer),
+            None => self.request_part(buffer, offset, length_max).await,
+        }
+    }
+
+    /// Reads once from the page cache. Returns `None` if the caller must use [`read_part`](Self::read_part).
+    pub(crate) fn read_cached(&self, into: &mut [u8], offset: u64) -> Option<usize> {
+        let length = into.len().min(Self::REQUEST_BYTES_MAX);
+        self.with_cache(|reads| reads.read(&mut into[..length], offset))
+    }
+
+    fn with_cache(&self, read: impl FnOnce(&dyn CachedReads) -> Option<usize>) -> Option<usize> {
+        let reads = self.cached_reads.as_deref().filter(|_| self.queue.allows_cached_read(self.id))?;
+        read(reads).inspect(|count| self.queue.count_cached_read(*count))
+    }
+
+    async fn yield_after_burst(&self) {
+        if self.queue.is_burst_over() {
+            yield_once().await;
+            self.queue.begin_burst();
+        }
+    }
+
+    async fn request_part(&self, buffer: Vec<u8>, offset: u64, length_max: usize) -> io::Result<Vec<u8>> {
+        let length = length_max.min(Self::REQUEST_BYTES_MAX);
+        self.access(FileAccess::Read { offset, length, buffer }).await.map(FileReply::into_bytes)
     }
 
     /// Returns whether this is a regular file or a block device.

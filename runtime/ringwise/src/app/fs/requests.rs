@@ -14,6 +14,9 @@ use std::rc::Rc;
 
 /// Further requests of a core wait in their futures. This bounds the buffers and threads that a slow disk can occupy.
 const IN_FLIGHT_MAX: usize = 64;
+/// A task yields when its core has read this many bytes from the page cache. A short read counts as [`CACHED_READ_BYTES_MIN`].
+const BURST_BYTES_MAX: usize = 512 * 1024;
+const CACHED_READ_BYTES_MIN: usize = 8 * 1024;
 
 type ReplySender = Sender<io::Result<FileReply>>;
 
@@ -25,6 +28,7 @@ struct Requests {
     waiting: WaitList<Waiting>,
     in_flight: RefCell<BTreeMap<Ticket, InFlight>>,
     background_writes: Rc<BackgroundWrites>,
+    burst_bytes: Cell<usize>,
 }
 
 struct Waiting {
@@ -84,15 +88,28 @@ impl FileQueue {
         Rc::new(Target { file: Some((id, self.clone())), sync_failure: Cell::new(None) })
     }
 
+    /// Returns whether a read may bypass the queue.
+    pub(super) fn allows_cached_read(&self, file: FileId) -> bool {
+        let must_precede = |other: &InFlight| other.file == Some(file) && other.is_abandoned_change();
+        !self.is_burst_over() && !self.0.in_flight.borrow().values().any(must_precede)
+    }
+
+    pub(super) fn count_cached_read(&self, count: usize) {
+        self.0.burst_bytes.update(|bytes| bytes + count.max(CACHED_READ_BYTES_MIN));
+    }
+
+    pub(super) fn is_burst_over(&self) -> bool {
+        self.0.burst_bytes.get() >= BURST_BYTES_MAX
+    }
+
+    pub(super) fn begin_burst(&self) {
+        self.0.burst_bytes.set(0);
+    }
+
     pub(super) async fn execute(&self, request: FileRequest, target: Rc<Target>) -> io::Result<FileReply> {
         // A change whose future was dropped must not undo a later one. A path can lead to any file.
         let has_path = !matches!(request, FileRequest::Access(..));
-        self.wait_for(|other| {
-            other.effect == Effect::Change
-                && !other.reply.is_awaited()
-                && (has_path || other.file == target.id())
-        })
-        .await;
+        self.wait_for(|other| other.is_abandoned_change() && (has_path || other.file == target.id())).await;
         if has_path {
             self.wait_for_background_writes().await;
         }
@@ -121,6 +138,12 @@ impl FileQueue {
         for replied in signals {
             replied.wait().await;
         }
+    }
+}
+
+impl InFlight {
+    fn is_abandoned_change(&self) -> bool {
+        self.effect == Effect::Change && !self.reply.is_awaited()
     }
 }
 

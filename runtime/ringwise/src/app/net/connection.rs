@@ -1,15 +1,18 @@
 //! The state of one connection, which its stream and the service share. It applies back-pressure in both directions.
 
+mod arrival;
 mod direct;
 
+use super::charge::Charge;
 use super::failure::Failure;
 use super::input::Unread;
-use super::spare;
+use super::output::Output;
+pub(super) use arrival::Recipient;
 use direct::Direct;
 use machine::blob::BLOB_MIN;
 use machine::direct_io::ReadMode;
 use machine::task_sockets::Socket;
-use machine::{Address, ConnId, Context, CoreId, DisconnectReason, TlsSession, errno};
+use machine::{Address, Blob, ConnId, Context, CoreId, DisconnectReason, TlsSession, errno};
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::mem::take;
@@ -37,11 +40,15 @@ pub(super) struct Connection {
     /// `None` until the connection is established.
     pub(super) socket: Option<Arc<dyn Socket>>,
     /// The value of `SO_LINGER`. The kernel does not get it, because closing the socket could then block the core.
-    pub(super) linger: Option<Duration>,
+    pub(super) linger: Option<Box<Duration>>,
     pub(super) input: Unread,
-    unread_high: usize,
-    /// The output of the current poll.
-    output: Vec<u8>,
+    /// Whether the [lent bytes](arrival) of this thread are this stream's input. `input` is then empty.
+    has_lent_input: bool,
+    /// Whether a flush has ever had to wait for the peer.
+    has_blocked_flush: bool,
+    output: Output,
+    /// `None` if the app has no buffer budget.
+    pub(super) charge: Option<Box<Charge>>,
     reading: Reading,
     writing: Writing,
     flush: Flush,
@@ -75,6 +82,8 @@ enum Writing {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Flush {
     Complete,
+    /// Only the output of the current poll is unsent.
+    InStream,
     Unknown,
     /// A task waits, and the service has yet to request the report.
     Wanted,
@@ -85,7 +94,8 @@ impl Flush {
     #[inline]
     fn add_output(&mut self) {
         *self = match self {
-            Self::Complete | Self::Unknown => Self::Unknown,
+            Self::Complete | Self::InStream => Self::InStream,
+            Self::Unknown => Self::Unknown,
             Self::Wanted | Self::Requested => Self::Wanted,
         };
     }
@@ -102,8 +112,10 @@ impl Connection {
             socket: None,
             linger: None,
             input: Unread::default(),
-            unread_high: UNREAD_HIGH,
-            output: Vec::new(),
+            has_lent_input: false,
+            has_blocked_flush: false,
+            output: Output::default(),
+            charge: None,
             reading: Reading::Open,
             writing: Writing::Blocked,
             flush: Flush::Complete,
@@ -118,6 +130,7 @@ impl Connection {
     /// Waits until `count` bytes are unread, or the peer has sent its last byte.
     #[inline]
     pub(super) fn poll_input(&mut self, count: usize, waker: &Waker) -> Poll<io::Result<&mut Unread>> {
+        self.keep_lent_input();
         if self.may_receive() {
             self.receive_until(count);
         }
@@ -139,7 +152,7 @@ impl Connection {
         match (self.write_failure, self.writing) {
             (Some(failure), _) => Poll::Ready(Err(failure.into())),
             (None, Writing::Closing | Writing::Closed) => Poll::Ready(Err(errno::EPIPE.into())),
-            (None, Writing::Open) if self.output.len() < CHUNK_MAX => Poll::Ready(Ok(())),
+            (None, Writing::Open) if self.output.has_room(CHUNK_MAX) => Poll::Ready(Ok(())),
             (None, Writing::Open | Writing::Blocked) => register(&mut self.writer, waker),
         }
     }
@@ -147,10 +160,38 @@ impl Connection {
     #[inline]
     pub(super) fn poll_write(&mut self, slices: &[IoSlice<'_>], waker: &Waker) -> Poll<io::Result<usize>> {
         ready!(self.poll_writable(waker))?;
-        if self.may_send(slices) {
-            return self.poll_send(slices, waker);
+        let rest = ready!(self.poll_send(slices, waker));
+        self.copy_output(slices, rest.start, rest.len());
+        Poll::Ready(Ok(rest.end))
+    }
+
+    /// Like [`poll_write`](Self::poll_write) for the bytes of `blob` from `start`. It copies them only if they are few.
+    pub(super) fn poll_write_blob(
+        &mut self,
+        blob: &Blob,
+        start: usize,
+        waker: &Waker,
+    ) -> Poll<io::Result<usize>> {
+        let slices = &[IoSlice::new(&blob[start..])];
+        if blob.len() < BLOB_MIN {
+            return self.poll_write(slices, waker);
         }
-        Poll::Ready(Ok(self.copy_output(slices, 0, CHUNK_MAX)))
+        ready!(self.poll_writable(waker))?;
+        if !self.output.is_empty() {
+            return register(&mut self.writer, waker);
+        }
+        // The runtime does not count slices that share a buffer.
+        if let Some(charge) = &mut self.charge
+            && blob.unguarded_memory() > 0
+        {
+            charge.add_blob(blob);
+        }
+        let rest = ready!(self.poll_send(slices, waker));
+        if !rest.is_empty() {
+            self.flush.add_output();
+            self.output = Output::Owned(blob.slice(start + rest.start..start + rest.end).into());
+        }
+        Poll::Ready(Ok(rest.end))
     }
 
     /// Queues up to `count_max` of the bytes after the first `skipped`, and returns their number.
@@ -162,15 +203,16 @@ impl Connection {
         count_max: usize,
     ) -> usize {
         let count = (length_of(slices) - skipped).min(count_max);
-        if self.output.is_empty() && count > 0 {
-            self.output = spare::take(count);
+        if count == 0 {
+            return 0;
         }
         self.flush.add_output();
-        let end = self.output.len() + count;
+        let output = self.output.buffer_for(count);
+        let end = output.len() + count;
         for slice in slices {
             let rest = slice.get(skipped..).unwrap_or_default();
             skipped = skipped.saturating_sub(slice.len());
-            self.output.extend_from_slice(&rest[..rest.len().min(end - self.output.len())]);
+            output.extend_from_slice(&rest[..rest.len().min(end - output.len())]);
         }
         count
     }
@@ -182,9 +224,9 @@ impl Connection {
         }
         self.flush.add_output();
         if self.output.is_empty() {
-            self.output = chunk;
+            self.output = Output::Copied(chunk);
         } else {
-            self.output.extend_from_slice(&chunk);
+            self.output.buffer_for(chunk.len()).extend_from_slice(&chunk);
         }
     }
 
@@ -198,10 +240,11 @@ impl Connection {
     /// Waits until the kernel has all output.
     #[inline]
     pub(super) fn poll_flush(&mut self, waker: &Waker) -> Poll<io::Result<()>> {
+        self.flush_directly();
         match (self.flush, self.write_failure) {
             (Flush::Complete, _) => return Poll::Ready(Ok(())),
             (_, Some(failure)) => return Poll::Ready(Err(failure.into())),
-            (Flush::Unknown, None) => self.flush = Flush::Wanted,
+            (Flush::InStream | Flush::Unknown, None) => self.flush = Flush::Wanted,
             (Flush::Wanted | Flush::Requested, None) => {}
         }
         register(&mut self.flusher, waker)
@@ -229,6 +272,7 @@ impl Connection {
             || self.writing == Writing::Closing
             || self.flush == Flush::Wanted
             || self.direct.has_changed
+            || self.charge.as_ref().is_some_and(|charge| charge.is_outdated(self.input.memory()))
     }
 }
 
@@ -237,14 +281,13 @@ impl Connection {
     /// Passes the stream's changes to the runtime.
     pub(super) fn apply_changes(&mut self, cx: &mut impl Context) {
         let output = take(&mut self.output);
+        if self.flush == Flush::InStream {
+            self.flush = Flush::Unknown;
+        }
         let Some(id) = self.id else { return };
+        self.recount(cx);
         if !output.is_empty() {
-            if output.len() >= BLOB_MIN {
-                cx.write_blob(id, output.into());
-            } else {
-                cx.write(id, &output);
-                spare::give_back(output);
-            }
+            output.write_to(id, cx);
             if self.writing == Writing::Open && cx.writable_bytes(id) == 0 {
                 self.writing = Writing::Blocked;
                 self.direct.stop_reading();
@@ -281,14 +324,12 @@ impl Connection {
         self.on_writable();
     }
 
-    pub(super) fn on_bytes(&mut self, id: ConnId, bytes: &[u8], cx: &mut impl Context) {
-        if self.reader.is_none() && self.input.bytes().len() >= self.unread_high {
-            self.pause(id, cx);
+    /// Reports the stream's buffers to the app's budget, if there is one.
+    #[inline]
+    pub(super) fn recount(&mut self, cx: &mut impl Context) {
+        if let (Some(charge), Some(id)) = (&mut self.charge, self.id) {
+            charge.report(id, self.input.memory(), cx);
         }
-        self.notice_drain(id, cx);
-        self.notice_input(id, bytes.len(), cx);
-        self.input.append(bytes);
-        wake(&mut self.reader);
     }
 
     /// Stops reading until the task waits for input.
@@ -315,7 +356,7 @@ impl Connection {
 
     /// Reads further ahead, because the peer may also be flushing before it reads.
     pub(super) fn on_flush_blocked(&mut self, id: ConnId, cx: &mut impl Context) {
-        self.unread_high = UNREAD_HIGH_AFTER_BLOCKED_FLUSH;
+        self.has_blocked_flush = true;
         if self.reading == Reading::Paused {
             self.reading = Reading::Open;
             cx.resume(id);
@@ -334,6 +375,9 @@ impl Connection {
         self.id = None;
         if cause == Failure::Runtime(DisconnectReason::Closed) {
             self.flush = Flush::Complete;
+        }
+        if cause == Failure::Runtime(DisconnectReason::BufferLimit) && self.charge.is_some() {
+            self.input = Unread::default();
         }
         self.fail(cause);
     }
@@ -354,6 +398,7 @@ impl Connection {
 
     /// Takes the state for a move to another core, where the runtime resumes reading.
     pub(super) fn detach(&mut self) -> Self {
+        self.keep_lent_input();
         let taken = std::mem::replace(self, Self::new(self.peer.clone()));
         let reading = match taken.reading {
             Reading::Open | Reading::Paused | Reading::Resuming => Reading::Open,

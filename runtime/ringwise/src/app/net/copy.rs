@@ -31,11 +31,8 @@ pub async fn copy_bidirectional(a: &mut TcpStream, b: &mut TcpStream) -> io::Res
 }
 
 fn is_drained(stream: &Owner) -> bool {
-    !has_input(stream) && !stream.connection.borrow().is_draining()
-}
-
-fn has_input(stream: &Owner) -> bool {
-    !stream.connection.borrow().input.bytes().is_empty()
+    let connection = stream.connection.borrow();
+    !connection.has_input() && !connection.is_draining()
 }
 
 /// Copies in one direction. After the copy has ended, each further call returns the same result.
@@ -52,7 +49,7 @@ fn poll_copy(from: &Owner, to: &Owner, count: &mut u64, cx: &Context<'_>) -> Pol
             return to.poll_shutdown(cx);
         }
         ready!(to.poll_writable(cx))?;
-        let chunk = from.connection.borrow_mut().input.take_buffer(CHUNK_MAX);
+        let chunk = from.change(|connection| connection.input.take_buffer(CHUNK_MAX));
         *count += chunk.len() as u64;
         to.change(|connection| connection.write(chunk));
     }

@@ -14,6 +14,10 @@ impl Unread {
         &self.buffer[self.consumed..]
     }
 
+    pub(super) fn memory(&self) -> usize {
+        self.buffer.capacity()
+    }
+
     #[inline]
     pub(super) fn append(&mut self, bytes: &[u8]) {
         if self.buffer.is_empty() {

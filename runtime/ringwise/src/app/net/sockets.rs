@@ -1,6 +1,6 @@
 //! The service's side of all streams and listeners of a core.
 
-use super::connection::{Connection, SharedConnection};
+use super::connection::{Connection, Recipient, SharedConnection};
 use super::failure::Failure;
 use super::requests::{Request, Requests, SharedBacklog};
 use super::stream::TcpStream;
@@ -8,7 +8,7 @@ use crate::app::oneshot::Sender;
 use crate::app::run_queue::RunQueue;
 use machine::task_sockets::{Binding, SocketEvent};
 use machine::{
-    Address, ConnId, Context, CoreId, DisconnectReason, Input, ListenerId, Listening, Parcel, Ticket, errno,
+    Address, ConnId, Context, CoreId, DisconnectReason, ListenerId, Listening, Parcel, Ticket, errno,
 };
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -34,6 +34,10 @@ pub(in crate::app) struct Sockets {
     lookups: BTreeMap<u64, Sender<io::Result<Vec<IpAddr>>>>,
     /// The number of streams whose [home](Connection::home) is this core.
     pub(in crate::app) moved_streams: usize,
+    has_budget: bool,
+    /// How often input has arrived for a stream in this turn, and in the last turn that had any.
+    inputs: usize,
+    previous_inputs: usize,
 }
 
 /// A parcel for the home of a stream that has been dropped.
@@ -43,7 +47,7 @@ pub(in crate::app) struct MovedStreamEnded;
 pub(in crate::app) struct Moving<T>(Connection, T);
 
 impl Sockets {
-    pub(in crate::app) fn new(requests: Requests, run_queue: Rc<RunQueue>) -> Self {
+    pub(in crate::app) fn new(requests: Requests, run_queue: Rc<RunQueue>, has_budget: bool) -> Self {
         Self {
             requests,
             run_queue,
@@ -51,6 +55,9 @@ impl Sockets {
             listeners: BTreeMap::new(),
             lookups: BTreeMap::new(),
             moved_streams: 0,
+            has_budget,
+            inputs: 0,
+            previous_inputs: 0,
         }
     }
 
@@ -68,7 +75,7 @@ impl Sockets {
 
     fn execute(&mut self, request: Request, cx: &mut impl Context) {
         match request {
-            Request::Dial(connection, dial) => self.insert(cx.dial(*dial), connection),
+            Request::Dial(connection, dial) => self.insert(cx.dial(*dial), connection, cx),
             Request::ApplyChanges(connection) => connection.borrow_mut().apply_changes(cx),
             Request::Abort(connection) => self.remove(&connection).into_iter().for_each(|id| cx.abort(id)),
             Request::Close(connection) => self.close(&connection, cx),
@@ -97,8 +104,13 @@ impl Sockets {
         }
     }
 
-    fn insert(&mut self, id: ConnId, connection: SharedConnection) {
+    fn insert(&mut self, id: ConnId, connection: SharedConnection, cx: &mut impl Context) {
         connection.borrow_mut().id = Some(id);
+        if self.has_budget {
+            let mut connection = connection.borrow_mut();
+            connection.charge.get_or_insert_default().bind(self.run_queue.inbox.clone(), id);
+            connection.recount(cx);
+        }
         if self.connections.len() <= id.index() {
             self.connections.resize(id.index() + 1, None);
         }
@@ -115,7 +127,7 @@ impl Sockets {
 
     fn close(&mut self, connection: &SharedConnection, cx: &mut impl Context) {
         match self.remove(connection) {
-            Some(id) if connection.borrow().linger == Some(Duration::ZERO) => {
+            Some(id) if connection.borrow().linger.as_deref() == Some(&Duration::ZERO) => {
                 cx.task_sockets().send_and_reset(id)
             }
             Some(id) => cx.close(id),
@@ -143,7 +155,7 @@ impl Sockets {
     fn add_accepted(&mut self, id: ConnId, from: Address, cx: &mut impl Context) -> SharedConnection {
         let connection = Rc::new(RefCell::new(Connection::new(from)));
         connection.borrow_mut().on_open(id, cx);
-        self.insert(id, connection.clone());
+        self.insert(id, connection.clone(), cx);
         connection
     }
 
@@ -222,11 +234,24 @@ impl Sockets {
         self.with(id, |connection| connection.on_open(id, cx))
     }
 
-    pub(in crate::app) fn on_bytes(&self, id: ConnId, input: &mut Input<'_>, cx: &mut impl Context) -> bool {
-        self.with(id, |connection| {
-            connection.on_bytes(id, input.bytes(), cx);
-            input.consume(input.bytes().len());
-        })
+    /// Returns the stream for new input.
+    #[inline]
+    pub(in crate::app) fn recipient(&mut self, id: ConnId) -> Option<Recipient> {
+        let connection = self.connections.get(id.index())?.clone()?;
+        self.inputs += 1;
+        Some(Recipient { connection, is_alone: self.inputs == 1 && self.previous_inputs <= 1 })
+    }
+
+    #[inline]
+    pub(in crate::app) fn end_turn(&mut self) {
+        if self.inputs > 0 {
+            self.previous_inputs = std::mem::take(&mut self.inputs);
+        }
+    }
+
+    #[cold]
+    pub(in crate::app) fn recount(&self, id: ConnId, cx: &mut impl Context) {
+        self.with(id, |connection| connection.recount(cx));
     }
 
     pub(in crate::app) fn on_writable(&self, id: ConnId, cx: &mut impl Context) -> bool {
@@ -275,7 +300,7 @@ impl Sockets {
         &mut self,
         id: Option<ConnId>,
         Moving(connection, task): Moving<T>,
-        cx: &impl Context,
+        cx: &mut impl Context,
     ) -> (TcpStream, T) {
         let connection = Rc::new(RefCell::new(connection));
         // An `on_writable` event may have been lost on the way.
@@ -283,7 +308,7 @@ impl Sockets {
             connection.borrow_mut().on_writable();
         }
         match id {
-            Some(id) => self.insert(id, connection.clone()),
+            Some(id) => self.insert(id, connection.clone(), cx),
             None => connection.borrow_mut().on_close(Failure::RESET),
         }
         (TcpStream::new(connection, &self.requests), task)

@@ -3,8 +3,9 @@
 use super::connection::{CHUNK_MAX, Connection, SharedConnection};
 use super::input::Unread;
 use super::requests::{Request, Requests};
+use crate::app::run_queue::yield_once;
 use machine::task_sockets::Socket;
-use machine::{Address, Dial, TlsSession};
+use machine::{Address, Blob, Dial, TlsSession};
 use std::cell::{OnceCell, RefCell};
 use std::fmt;
 use std::future::poll_fn;
@@ -157,6 +158,14 @@ macro_rules! reading {
                 poll_fn(|cx| self.0.poll_chunk(cx))
             }
 
+            /// Waits for input, and returns all that has arrived, or `None` at the end of the input.
+            ///
+            /// [Bulk data](crate::guide::streams#bulk-data) is not copied, and can go to another stream, a file or another core. The blob
+            /// counts towards the [buffer budget](crate::app::App::buffer_budget) until it is dropped or this stream is closed.
+            pub fn read_owned(&mut self) -> impl Future<Output = io::Result<Option<Blob>>> + Unpin {
+                poll_fn(|cx| self.0.change(|connection| connection.poll_blob(cx.waker())))
+            }
+
             /// Waits for exactly `count` bytes. They are buffered meanwhile, so check a count from the peer against a limit.
             ///
             /// # Errors
@@ -167,11 +176,7 @@ macro_rules! reading {
 
             /// Like [`next_bytes`](Self::next_bytes), but fills a buffer. Returns its length.
             pub fn read_exact(&mut self, into: &mut [u8]) -> impl Future<Output = io::Result<usize>> + Unpin {
-                poll_fn(|cx| {
-                    let bytes = ready!(self.0.poll_exact(into.len(), cx))?;
-                    into.copy_from_slice(&bytes);
-                    Poll::Ready(Ok(bytes.len()))
-                })
+                poll_fn(|cx| self.0.poll_fill(into, cx))
             }
 
             /// Waits for a line, and returns it without its `\n` or `\r\n`. Returns `None` at the end of the input.
@@ -202,6 +207,19 @@ macro_rules! writing {
                 })
             }
 
+            /// Like [`write_all`](Self::write_all), but takes a `Vec<u8>` or a [`Blob`]. From 16 KiB on, bytes that must wait for the peer are
+            /// not copied, so many streams can share the clones of one blob.
+            pub fn write_owned(&mut self, bytes: impl Into<Blob>) -> impl Future<Output = io::Result<()>> + Unpin {
+                let blob = bytes.into();
+                let mut written = 0;
+                poll_fn(move |cx| {
+                    while written < blob.len() {
+                        written += ready!(self.0.change(|connection| connection.poll_write_blob(&blob, written, cx.waker())))?;
+                    }
+                    Poll::Ready(Ok(()))
+                })
+            }
+
             /// Waits until [`try_write`](Self::try_write) has a result. Only one task at a time may wait to write.
             pub async fn writable(&self) -> io::Result<()> {
                 poll_fn(|cx| self.0.poll_writable(cx).map(|_| Ok(()))).await
@@ -226,18 +244,6 @@ macro_rules! writing {
 splitting!(TcpStream, UnixStream);
 reading!(TcpStream, UnixStream, ReadHalf, BorrowedReadHalf<'_>);
 writing!(TcpStream, UnixStream, WriteHalf, BorrowedWriteHalf<'_>);
-
-async fn yield_once() {
-    let mut has_yielded = false;
-    poll_fn(|cx| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
-}
 
 fn or_would_block<T>(poll: Poll<io::Result<T>>) -> io::Result<T> {
     match poll {
@@ -289,8 +295,8 @@ impl Owner {
         if let count @ 1.. = self.read_directly(into.len(), |length| &mut into[..length]) {
             return Poll::Ready(Ok(count));
         }
-        self.poll_input(into.len().min(1), cx, |input| {
-            input.consume(into.len(), |bytes| {
+        self.change(|connection| {
+            connection.poll_consume(into.len(), cx.waker(), |bytes| {
                 into[..bytes.len()].copy_from_slice(bytes);
                 bytes.len()
             })
@@ -298,7 +304,16 @@ impl Owner {
     }
 
     pub(super) fn poll_chunk(&self, cx: &Context<'_>) -> Poll<io::Result<Option<Vec<u8>>>> {
-        self.poll_input(1, cx, |input| (!input.bytes().is_empty()).then(|| input.take(CHUNK_MAX)))
+        self.change(|connection| connection.poll_take(CHUNK_MAX, cx.waker()))
+            .map_ok(|chunk| (!chunk.is_empty()).then_some(chunk))
+    }
+
+    fn poll_fill(&self, into: &mut [u8], cx: &Context<'_>) -> Poll<io::Result<usize>> {
+        let count = into.len();
+        let filled = self.poll_input(count, cx, |input| {
+            (input.bytes().len() >= count).then(|| input.consume(count, |bytes| into.copy_from_slice(bytes)))
+        });
+        Poll::Ready(ready!(filled)?.map(|()| count).ok_or_else(|| ErrorKind::UnexpectedEof.into()))
     }
 
     fn poll_exact(&self, count: usize, cx: &Context<'_>) -> Poll<io::Result<Vec<u8>>> {

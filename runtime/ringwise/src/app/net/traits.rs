@@ -21,7 +21,7 @@ macro_rules! async_read {
                     into.advance(count);
                     return Poll::Ready(Ok(()));
                 }
-                self.0.poll_input(room.min(1), cx, |input| input.consume(room, |bytes| into.put_slice(bytes)))
+                self.0.change(|connection| connection.poll_consume(room, cx.waker(), |bytes| into.put_slice(bytes)))
             }
         }
     )*};

@@ -48,6 +48,9 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         #[cfg(feature = "tokio-runtime")]
         crate::app::tokio_runtime::enter(app);
         app.link_nodes(cx);
+        if let Some(bytes) = app.settings.buffer_budget {
+            cx.set_buffer_budget(bytes);
+        }
         let core = Core::new(app.settings.process.clone(), app.data_info(), cx);
         let tasks = Tasks::new(cx.timer_waker(THREAD_TIMER));
         let mut service = Self {
@@ -55,7 +58,11 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             hooks: Hooks::new(app, &core),
             stream_handlers: app.stream_handlers.iter().map(|factory| factory()).collect(),
             listeners,
-            sockets: Sockets::new(core.socket_requests().clone(), tasks.queue.clone()),
+            sockets: Sockets::new(
+                core.socket_requests().clone(),
+                tasks.queue.clone(),
+                app.settings.buffer_budget.is_some(),
+            ),
             files: StartedRequests::default(),
             udp: UdpSockets::default(),
             tasks,
@@ -118,22 +125,10 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = M>) {
         let _scope = self.enter();
-        if self.sockets.on_bytes(conn, input, cx) {
-            return self.advance(cx);
+        match self.sockets.recipient(conn) {
+            Some(stream) => stream.deliver(conn, input, cx, |cx| self.advance(cx)),
+            None => self.on_http_bytes(conn, input, cx),
         }
-        if !self.server.owns(conn) {
-            self.client.on_bytes(conn, input, cx);
-        }
-        while let Some(event) = self.server.on_bytes(conn, input, cx) {
-            match event {
-                HttpEvent::Request(request) => self.start_handler(request, cx),
-                HttpEvent::BodyPart(_, part) => self.live.on_part(conn, part, &mut self.server),
-                HttpEvent::BodyEnd(_) => self.live.on_body_end(conn),
-                HttpEvent::Message(_, message) => self.live.on_message(conn, message, &mut self.server),
-            }
-            self.advance(cx);
-        }
-        self.advance(cx);
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = M>) {
@@ -255,6 +250,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             self.core.set_led_term(storage.led_term());
             self.advance(cx);
         }
+        self.sockets.end_turn();
         self.turn_began = None;
         self.budget = Budget::FULL;
     }
@@ -327,5 +323,24 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         self.client.metrics(into);
         self.calls.storage.iter().for_each(|storage| storage.metrics(into));
         self.state(|state| (self.app.metrics)(state, into));
+    }
+}
+
+impl<S: 'static, M: Mode> AppService<S, M> {
+    #[inline(never)]
+    fn on_http_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
+        if !self.server.owns(conn) {
+            self.client.on_bytes(conn, input, cx);
+        }
+        while let Some(event) = self.server.on_bytes(conn, input, cx) {
+            match event {
+                HttpEvent::Request(request) => self.start_handler(request, cx),
+                HttpEvent::BodyPart(_, part) => self.live.on_part(conn, part, &mut self.server),
+                HttpEvent::BodyEnd(_) => self.live.on_body_end(conn),
+                HttpEvent::Message(_, message) => self.live.on_message(conn, message, &mut self.server),
+            }
+            self.advance(cx);
+        }
+        self.advance(cx);
     }
 }

@@ -16,7 +16,7 @@ pub(super) fn run<S: 'static>(runtime: impl FnOnce() -> Runtime<App<S>>) {
 }
 
 /// Also asserts that the program logs `message`.
-pub(super) fn run_and_expect<S: 'static>(message: &str, runtime: impl FnOnce() -> Runtime<App<S>>) {
+pub(crate) fn run_and_expect<S: 'static>(message: &str, runtime: impl FnOnce() -> Runtime<App<S>>) {
     if is_running() {
         runtime().serve().unwrap();
         process::exit(0);

@@ -4,11 +4,14 @@
 //! changes between the two ways, separately for each direction. Only the runtime reports the end of the input and errors.
 
 use super::{CHUNK_MAX, Connection, Flush, Reading, Writing, length_of, register, wake};
+use crate::app::net::output::Output;
+use crate::app::net::spare;
 use machine::direct_io::{DirectIo, ReadMode, Report};
 use machine::task_sockets::Socket;
 use machine::{ConnId, Context};
 use std::io::{self, ErrorKind, IoSlice};
-use std::mem::take;
+use std::mem::{replace, take};
+use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Poll, Waker, ready};
 
@@ -16,6 +19,8 @@ use std::task::{Poll, Waker, ready};
 const BULK_INPUT_MIN: usize = 16 * 1024;
 /// After this many shorter receives in a row, the runtime reads again. Single ones are common within a transfer.
 const SHORT_RECEIVES_MAX: u8 = 4;
+/// If a receive finds the socket empty, the task keeps up with its peer. For this many receives, it then assumes that no more input waits.
+const CAUTIOUS_RECEIVES: u8 = 16;
 /// A shorter read is served from the stream's buffer, because a system call costs more than the copy.
 const READ_MIN: usize = 16 * 1024;
 /// This bounds the part of an uninitialized buffer that one read has to zero.
@@ -37,6 +42,12 @@ pub(super) struct Direct {
     pub(super) has_changed: bool,
     /// Whether the task has ever written bulk data. Other streams need not know whether their output has left.
     writes_bulk: bool,
+    /// Whether the kernel may be holding back the end of the latest write.
+    is_corked: bool,
+    /// Whether the stream's input is being delivered, in a turn that is unlikely to have other output.
+    pub(super) is_alone: bool,
+    /// The number of full receives after which the task waits instead of trying another.
+    cautious_receives: u8,
     /// The number of receives since the last one with bulk data.
     short_receives: u8,
     /// The bytes that have been received since the runtime reported the socket as readable.
@@ -62,9 +73,11 @@ impl Direct {
         self.report.received += count as u32;
         self.burst += count as u32;
         self.short_receives = if count >= BULK_INPUT_MIN { 0 } else { self.short_receives + 1 };
+        self.cautious_receives =
+            if count == 0 { CAUTIOUS_RECEIVES } else { self.cautious_receives.saturating_sub(1) };
         if has_ended || self.short_receives == SHORT_RECEIVES_MAX {
             self.mode = ReadMode::Runtime;
-        } else if count < wanted || self.burst as usize >= BURST_MAX {
+        } else if count < wanted || self.cautious_receives > 0 || self.burst as usize >= BURST_MAX {
             // The runtime withholds its report while too much is queued for another core or for the disk.
             self.mode = ReadMode::WaitingTask;
         }
@@ -99,7 +112,7 @@ impl Connection {
     /// Returns how many bytes of a reader's `room` are worth a [direct read](Self::read_directly).
     #[inline]
     pub(in crate::app::net) fn direct_read_bytes(&self, room: usize) -> Option<usize> {
-        (self.may_receive() && room >= READ_MIN && self.input.bytes().is_empty()).then(|| room.min(READ_MAX))
+        (self.may_receive() && room >= READ_MIN && !self.has_input()).then(|| room.min(READ_MAX))
     }
 
     /// Returns 0 if the reader must wait for input as usual.
@@ -109,6 +122,7 @@ impl Connection {
 
     /// Receives into the stream's buffer, which a task can then take without a copy.
     pub(in crate::app::net) fn receive_until(&mut self, count: usize) {
+        self.keep_lent_input();
         while self.input.bytes().len() < count && self.may_receive() {
             let result = self.input.append_with(|buffer| {
                 let result = calls(&self.socket).append(buffer, CHUNK_MAX);
@@ -121,16 +135,21 @@ impl Connection {
         }
     }
 
-    /// Returns whether a write is long enough to be [sent directly](Self::poll_send), and would overtake no earlier output.
+    /// Sends from the task's memory, if the write is long and would overtake no earlier output. Returns the range that the caller must queue,
+    /// and whose end it reports as written. A write thus ends only between chunks.
     #[inline]
-    pub(super) fn may_send(&mut self, slices: &[IoSlice<'_>]) -> bool {
-        let is_bulk = length_of(slices) >= WRITE_MIN && slices.len() <= SLICES_MAX && self.direct.is_possible;
+    pub(super) fn poll_send(&mut self, slices: &[IoSlice<'_>], waker: &Waker) -> Poll<Range<usize>> {
+        let length = length_of(slices);
+        let is_bulk = length >= WRITE_MIN && slices.len() <= SLICES_MAX && self.direct.is_possible;
         self.direct.writes_bulk |= is_bulk;
-        is_bulk && self.flush == Flush::Complete
+        if is_bulk && self.flush == Flush::Complete {
+            self.poll_send_bulk(slices, waker)
+        } else {
+            Poll::Ready(0..length.min(CHUNK_MAX))
+        }
     }
 
-    /// Sends from the task's memory. If the socket fills up, the rest of the current chunk is copied, so a write ends only between chunks.
-    pub(super) fn poll_send(&mut self, slices: &[IoSlice<'_>], waker: &Waker) -> Poll<io::Result<usize>> {
+    fn poll_send_bulk(&mut self, slices: &[IoSlice<'_>], waker: &Waker) -> Poll<Range<usize>> {
         let room = BURST_MAX.saturating_sub(self.direct.report.sent as usize) / CHUNK_MAX * CHUNK_MAX;
         if room == 0 {
             return register(&mut self.writer, waker);
@@ -141,10 +160,41 @@ impl Connection {
             *part = IoSlice::new(&slice[..slice.len().min(room - total)]);
             total += part.len();
         }
+        // A second write in one poll suggests more. Each would otherwise end with a short packet.
+        if self.direct.report.sends > 0 && !replace(&mut self.direct.is_corked, true) {
+            calls(&self.socket).set_corked(true);
+        }
         let sent = self.direct.after_send(calls(&self.socket).send(&offered[..slices.len()]));
-        let copied =
-            if sent < total { self.copy_output(slices, sent, CHUNK_MAX - sent % CHUNK_MAX) } else { 0 };
-        Poll::Ready(Ok(sent + copied))
+        Poll::Ready(sent..total.min((sent + 1).next_multiple_of(CHUNK_MAX)))
+    }
+
+    /// Completes a flush at once, unless it could share a system call with other streams. That saves the task a second poll.
+    #[inline]
+    pub(super) fn flush_directly(&mut self) {
+        self.uncork();
+        if take(&mut self.direct.is_alone)
+            && self.direct.is_possible
+            && matches!(
+                (self.flush, self.writing, self.write_failure),
+                (Flush::InStream, Writing::Open, None)
+            )
+            && let Output::Copied(bytes) = &mut self.output
+        {
+            let sent = self.direct.after_send(calls(&self.socket).send(&[IoSlice::new(bytes)]));
+            if sent < bytes.len() {
+                bytes.drain(..sent);
+            } else {
+                spare::give_back(take(bytes));
+                self.flush = Flush::Complete;
+            }
+        }
+    }
+
+    #[inline]
+    fn uncork(&mut self) {
+        if take(&mut self.direct.is_corked) {
+            calls(&self.socket).set_corked(false);
+        }
     }
 
     /// Passes input to another connection within the kernel, and returns its length. After 0, the caller must read as usual.
@@ -153,7 +203,7 @@ impl Connection {
         to: &mut Self,
         waker: &Waker,
     ) -> Poll<io::Result<usize>> {
-        if !(self.may_receive() && self.input.bytes().is_empty() && to.direct.is_possible) {
+        if !(self.may_receive() && !self.has_input() && to.direct.is_possible) {
             return Poll::Ready(Ok(0));
         }
         to.direct.writes_bulk = true;
@@ -171,7 +221,7 @@ impl Connection {
             to.write(spliced.rest);
             spliced.received
         });
-        // A short splice does not show that the socket is empty, because the pipe holds only 16 fragments.
+        // A short splice does not show that the socket is empty, because the pipe holds a limited number of fragments.
         Poll::Ready(Ok(self.direct.after_receive(received, BULK_INPUT_MIN)))
     }
 }
@@ -214,6 +264,7 @@ impl Connection {
     /// Passes the results of a poll to the runtime, and wakes a writer that has only yielded.
     pub(super) fn report_direct_io(&mut self, id: ConnId, cx: &mut impl Context) {
         self.direct.has_changed = false;
+        self.uncork();
         cx.task_sockets().report_direct_io(id, self.direct.mode, take(&mut self.direct.report));
         if self.writing == Writing::Open {
             wake(&mut self.writer);
