@@ -131,6 +131,15 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         self.after_event(cx);
     }
 
+    fn relay_target(&self, conn: ConnId, cx: &impl Context) -> Option<(ConnId, u64)> {
+        self.proxy.relay_target(conn, cx)
+    }
+
+    fn on_relayed(&mut self, conn: ConnId, count: usize, cx: &mut impl Context) {
+        self.proxy.on_relayed(conn, count as u64, cx);
+        self.after_event(cx);
+    }
+
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
         self.proxy.on_writable(conn, cx);
         self.after_event(cx);

@@ -154,8 +154,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
         Reloader::new(args, &settings, certificates.clone(), &state, traffic, admin, count).with_pages(pages);
     let mut plan = common.runtime("balancer", settings, ports.into_addresses());
     plan.shutdown_timeout = args.shutdown_timeout();
-    // The proxy sends a body on straight from the receive buffer, so each buffer costs one system call. With 16 KiB, large bodies need 1.5
-    // times as much CPU time.
+    // The proxy sends a body on straight from the receive buffer, so each buffer costs one system call.
     (plan.limits.buffers, plan.limits.buffer_bytes) = (128, 128 << 10);
     plan.handover = handover;
     plan.upgrade_timeout = args.of_each_application().map(Serve::websocket_drain).max();

@@ -50,7 +50,13 @@ impl Incoming {
     pub(super) fn receive(&mut self, task: &mut Context<'_>) -> Result<(), h2::Error> {
         let Some(body) = &mut self.body else { return Ok(()) };
         // Growing the buffer for each frame would copy the earlier frames again.
-        self.buffer.reserve(body.flow_control().used_capacity().saturating_sub(self.unreleased));
+        let arrived = body.flow_control().used_capacity().saturating_sub(self.unreleased);
+        // With few sizes, the allocator is likely to return a buffer that is still in the CPU's cache.
+        self.buffer.reserve(if self.buffer.is_empty() && arrived > 0 {
+            arrived.next_power_of_two()
+        } else {
+            arrived
+        });
         loop {
             let data = match body.poll_data(task)? {
                 Poll::Ready(Some(data)) => data,

@@ -97,6 +97,11 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
         }
     }
 
+    /// Only real connections are relayed, so the service needs no context that knows streams.
+    fn relay_target(&self, conn: ConnId, cx: &impl Context) -> Option<(ConnId, u64)> {
+        self.service.relay_target(conn, cx)
+    }
+
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
         if self.multiplexer.is_session(conn) {
             return self.multiplexer.on_writable(conn, cx);
@@ -174,6 +179,7 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
 
     delegate! {
         fn on_ready();
+        fn on_relayed(conn: ConnId, count: usize);
         fn on_message(from: Peer, message: &ArchivedMessage);
         fn on_message_with_blob(from: Peer, message: &ArchivedMessage, blob: Blob);
         fn on_parcel(from: CoreId, parcel: Parcel);

@@ -10,8 +10,8 @@ use crate::config::{Settings, Timeouts};
 use crate::connection_table::ConnectionTable;
 use h2::Reason;
 use machine::{
-    Address, BufferPressure, ConnId, Context, DisconnectReason, Input, Instant, Metrics, Opened, ShardInfo,
-    TimerId,
+    Address, Blob, BufferPressure, ConnId, Context, DisconnectReason, Input, Instant, Metrics, Opened,
+    ShardInfo, TimerId,
 };
 use std::collections::BTreeMap;
 use std::task::Poll;
@@ -101,13 +101,14 @@ impl Multiplexer {
     pub(super) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         let Some(session) = self.sessions.get_mut(conn) else { return };
         session.received_at = cx.now();
+        let buffer = input.shareable();
         let has_read_all = if let Some(mut escaper) = session.escaper {
-            let has_read_all = escaper.feed(input, |bytes| self.poll_session(conn, bytes, cx));
+            let has_read_all = escaper.feed(input, |bytes| self.read_frames(conn, bytes, buffer, cx));
             let Some(session) = self.sessions.get_mut(conn) else { return };
             session.escaper = Some(escaper);
             has_read_all
         } else {
-            input.consume(self.poll_session(conn, input.bytes(), cx));
+            input.consume(self.read_frames(conn, input.bytes(), buffer, cx));
             input.bytes().is_empty()
         };
         // `h2` leaves input unread when it cannot write an acknowledgement. Pausing the connection then limits the
@@ -115,6 +116,21 @@ impl Multiplexer {
         if !has_read_all {
             cx.pause(conn);
         }
+    }
+
+    /// Like [`poll_session`](Self::poll_session), but saves a copy if `input` lies within `buffer`.
+    fn read_frames(
+        &mut self,
+        conn: ConnId,
+        input: &[u8],
+        buffer: Option<&Blob>,
+        cx: &mut impl Context,
+    ) -> usize {
+        let Some(shared) = buffer.and_then(|buffer| buffer.slice_of(input)) else {
+            return self.poll_session(conn, input, cx);
+        };
+        self.transport.share_input(shared);
+        self.poll_session(conn, &[], cx)
     }
 
     pub(super) fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {

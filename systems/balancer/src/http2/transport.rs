@@ -4,7 +4,7 @@
 //! The transport stores no waker, because a session is polled whenever its connection has input or becomes writable.
 //! Its mutex is never contended, and exists because a service must be `Send`.
 
-use machine::ConnId;
+use machine::{Blob, ConnId};
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,6 +20,8 @@ pub(super) struct Transport(Arc<Mutex<Buffers>>);
 #[derive(Debug, Default)]
 struct Buffers {
     input: Vec<u8>,
+    /// Replaces `input` for bulk data, which stays in the runtime's buffer.
+    shared_input: Option<Blob>,
     consumed: usize,
     output: Vec<u8>,
     writable: usize,
@@ -36,6 +38,11 @@ impl Transport {
         let mut buffers = self.lock();
         buffers.input.extend_from_slice(input);
         buffers.writable = writable;
+    }
+
+    /// Lets `h2` read `input` during the next poll, which must have no other input.
+    pub(super) fn share_input(&self, input: Blob) {
+        self.lock().shared_input = Some(input);
     }
 
     /// Passes on the output if it has reached its limit, and returns whether it did. The caller must then poll again, because no
@@ -82,6 +89,7 @@ impl Transport {
         }
         buffers.output.clear();
         buffers.input.clear();
+        buffers.shared_input = None;
         std::mem::take(&mut buffers.consumed)
     }
 }
@@ -89,7 +97,7 @@ impl Transport {
 impl AsyncRead for Transport {
     fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let mut buffers = self.lock();
-        let unread = &buffers.input[buffers.consumed..];
+        let unread = &buffers.shared_input.as_deref().unwrap_or(&buffers.input)[buffers.consumed..];
         if unread.is_empty() {
             return Poll::Pending;
         }

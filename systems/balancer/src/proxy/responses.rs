@@ -295,6 +295,28 @@ impl Proxy {
         true
     }
 
+    /// Returns the client of a response whose body passes unchanged, and the number of bytes that the kernel may relay.
+    pub(crate) fn relay_target(&self, conn: ConnId, cx: &impl Context) -> Option<(ConnId, u64)> {
+        let upstream =
+            self.upstreams.get(conn).filter(|upstream| upstream.fastcgi.is_none() && !upstream.is_chunked)?;
+        let to = upstream.client.filter(|to| !is_stream(*to) && cx.writable_bytes(*to) > 0)?;
+        self.clients.get(to).filter(|client| client.compressor().is_none() && !client.output.is_behind())?;
+        // The last byte is read as usual, which also reveals any stray bytes after the body.
+        Some((to, upstream.body.as_ref()?.missing_length()? - 1))
+    }
+
+    /// Accounts for a part of a body that the kernel has passed to the [client](Self::relay_target).
+    pub(crate) fn on_relayed(&mut self, conn: ConnId, count: u64, cx: &mut impl Context) {
+        let Some(upstream) = self.upstreams.get_mut(conn) else { return };
+        let (Some(to), Some(body)) = (upstream.client, &mut upstream.body) else { return };
+        let Some(client) = self.clients.get_mut(to) else { return };
+        body.skip(count);
+        client.log.iter_mut().for_each(|entry| entry.bytes += count);
+        client.output.add_credit(count, cx);
+        self.await_more(to, false, cx);
+        self.continue_response(to, cx);
+    }
+
     /// Completes a forwarded response. The client's connection and the replica's connection are each either kept for
     /// another request or closed.
     pub(super) fn finish_response(&mut self, conn: ConnId, to: ConnId, cx: &mut impl Context) {

@@ -156,11 +156,12 @@ impl LimitOptions {
     }
 
     /// A large `--max-value` raises the size limits on requests and replies. This function enlarges the runtime's buffers by the same
-    /// amounts.
+    /// amounts. It also lets a request of up to 32 KiB arrive in one receive.
     pub(super) fn enlarge_buffers(&self, runtime: &mut reactor::Limits) {
         let (limits, default) = (self.limits(), Limits::default());
         runtime.input_max += limits.request_max - default.request_max;
         runtime.output_max += limits.reply_max - default.reply_max;
+        (runtime.buffers, runtime.buffer_bytes) = (512, 32 << 10);
     }
 
     /// Returns the users that may connect. The list is empty if no authentication is required.

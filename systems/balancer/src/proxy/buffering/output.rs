@@ -108,8 +108,14 @@ impl Output {
     #[inline]
     fn send(&mut self, conn: ConnId, payload: &[u8], trailers: Option<&[u8]>, cx: &mut impl Context) {
         write_body_piece(conn, payload, self.is_chunked, trailers, cx);
+        self.add_credit(payload.len() as u64, cx);
+    }
+
+    /// Records that the client's connection has accepted this many bytes.
+    #[inline]
+    pub(crate) fn add_credit(&mut self, bytes: u64, cx: &impl Context) {
         if let Some(at) = &mut self.slow_at {
-            let earned = Duration::from_nanos(payload.len() as u64 * CREDIT_NS_PER_BYTE);
+            let earned = Duration::from_nanos(bytes * CREDIT_NS_PER_BYTE);
             *at = (cx.now().max(*at) + earned).min(cx.now() + CREDIT_MAX);
         }
     }
