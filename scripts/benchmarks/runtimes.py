@@ -1,8 +1,9 @@
-"""Compares an echo server, hyper, large transfers and a TCP proxy on Ringwise and on other runtimes.
+"""Compares an echo server, hyper, large transfers, a file server and a TCP proxy on Ringwise and on other runtimes.
 
 Each measurement starts a new server on the first CPU. The client, and the server behind a proxy, use the upper
 half of the CPUs. Each connection has one request in flight, an echo has 64 bytes, and every reply is verified.
-A large transfer has 4 MiB, in reads and writes of 64 KiB, and runs on four connections.
+A large transfer has 4 MiB, in reads and writes of 64 KiB, and runs on four connections. The file server opens,
+reads and sends a cached file of 4 KiB or 4 MiB for each request, likewise on four connections.
 
 The table has medians. The ratio compares requests per CPU-second with the best runtime other than Ringwise. The memory
 of an idle connection is the growth of the resident set from 50 busy connections to all, after one request on each.
@@ -27,7 +28,7 @@ from benchmarks.testbed import CLIENT_CPUS, CPUS, LOG_BYTES_MAX, CpuTimer, Serve
 
 PEERS = ["tokio", "glommio", "monoio", "compio", "compio-multishot"]
 RUNTIMES = ["ringwise", *PEERS]
-BULK_WORKLOADS = ["receive", "send", "bulk-proxy"]
+BULK_WORKLOADS = ["receive", "send", "bulk-proxy", "small-file", "large-file"]
 WORKLOADS = ["echo", "http", "proxy", *BULK_WORKLOADS]
 # The server behind each proxy.
 UPSTREAMS = {"proxy": "echo", "bulk-proxy": "send"}

@@ -17,6 +17,8 @@ TITLES = {
     "receive": "receiving 4 MiB",
     "send": "sending 4 MiB",
     "bulk-proxy": "TCP proxy of 4 MiB",
+    "small-file": "sending a file of 4 KiB",
+    "large-file": "sending a file of 4 MiB",
 }
 
 

@@ -1,6 +1,6 @@
 //! The client for large transfers, with a thread for each connection. It compares every byte that it receives.
 
-use crate::bulk::{BLOCK, BLOCK_BYTES, Direction, TRANSFER_BYTES};
+use crate::bulk::{BLOCK, BLOCK_BYTES};
 use crate::client::{Load, REPLY_TIMEOUT};
 use ringwise::Result;
 use std::io::{self, Read as _, Write as _};
@@ -9,7 +9,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 pub struct BulkClient {
-    pub direction: Direction,
+    /// The bytes of each request and of each reply.
+    pub sizes: (usize, usize),
     pub streams: Vec<TcpStream>,
 }
 
@@ -28,9 +29,9 @@ impl Load for BulkClient {
 
     fn load(&mut self, first: usize, duration: Duration) -> Result<u64> {
         let end = Instant::now() + duration;
-        let direction = self.direction;
+        let sizes = self.sizes;
         thread::scope(|scope| {
-            let start = |stream| scope.spawn(move || transfer_until(stream, direction, end));
+            let start = |stream| scope.spawn(move || transfer_until(stream, sizes, end));
             let threads: Vec<_> = self.streams[first..].iter().map(start).collect();
             threads.into_iter().map(|thread| Ok(thread.join().expect("a transfer has panicked")?)).sum()
         })
@@ -38,11 +39,11 @@ impl Load for BulkClient {
 }
 
 /// Returns the number of transfers, which is at least one.
-fn transfer_until(mut stream: &TcpStream, direction: Direction, end: Instant) -> io::Result<u64> {
-    let (request_bytes, reply_bytes) = match direction {
-        Direction::Receive => (TRANSFER_BYTES, 1),
-        Direction::Send => (1, TRANSFER_BYTES),
-    };
+fn transfer_until(
+    mut stream: &TcpStream,
+    (request_bytes, reply_bytes): (usize, usize),
+    end: Instant,
+) -> io::Result<u64> {
     let blocks =
         |bytes: usize| std::iter::repeat_n(&BLOCK[..bytes.min(BLOCK_BYTES)], bytes.div_ceil(BLOCK_BYTES));
     let mut buffer = vec![0; BLOCK_BYTES];

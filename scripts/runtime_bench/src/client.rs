@@ -50,7 +50,11 @@ pub fn run(protocol: &str, address: SocketAddr) -> Result {
         "echo" => Protocol::Echo,
         "ping" => Protocol::Ping,
         "http" => Protocol::Http,
-        _ => return Err("the protocol must be echo, ping, http, receive or send".into()),
+        _ => {
+            return Err(
+                "the protocol must be echo, ping, http, receive, send, small-file or large-file".into()
+            );
+        }
     };
     obey(Client { protocol, poll: Poll::new()?, connections: Vec::new() }, address)
 }

@@ -1,10 +1,11 @@
-//! An echo server, an HTTP server, large transfers and a TCP proxy on five runtimes, and their client. The script `run` compares them.
+//! An echo server, an HTTP server, large transfers, a file server and a TCP proxy on five runtimes, and their client. The script `run` compares them.
 //!
 //! They are one program, so that all have the same allocator and compiler settings. A server uses every CPU of its affinity mask.
 
 mod bulk;
 mod bulk_client;
 mod client;
+mod files;
 mod http;
 mod on_compio;
 mod on_glommio;
@@ -13,24 +14,26 @@ mod on_ringwise;
 mod on_tokio;
 mod server;
 
-use bulk::{BLOCK_BYTES, Direction};
+use bulk::{BLOCK_BYTES, Direction, TRANSFER_BYTES};
 use bulk_client::BulkClient;
+use files::{SMALL_FILE_BYTES, TestFile};
 use server::{BUFFER_BYTES, Workload, on_each_core};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|receive|send|proxy|bulk-proxy ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http|receive|send ADDRESS";
+const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|receive|send|small-file|large-file|proxy|bulk-proxy ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http|receive|send|small-file|large-file ADDRESS";
 
 fn main() -> ringwise::Result {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let [role, protocol, address, rest @ ..] = &words[..] else { return Err(USAGE.into()) };
     let address = address.parse()?;
     if role == "client" {
-        let bulk = |direction| client::obey(BulkClient { direction, streams: Vec::new() }, address);
+        let bulk = |sizes| client::obey(BulkClient { sizes, streams: Vec::new() }, address);
         return match protocol.as_str() {
-            "receive" => bulk(Direction::Receive),
-            "send" => bulk(Direction::Send),
+            "receive" => bulk((TRANSFER_BYTES, 1)),
+            "send" | "large-file" => bulk((1, TRANSFER_BYTES)),
+            "small-file" => bulk((1, SMALL_FILE_BYTES)),
             _ => client::run(protocol, address),
         };
     }
@@ -40,6 +43,8 @@ fn main() -> ringwise::Result {
         ("proxy", [upstream]) => Workload::Proxy(upstream.parse()?, BUFFER_BYTES),
         ("bulk-proxy", [upstream]) => Workload::Proxy(upstream.parse()?, BLOCK_BYTES),
         ("receive", []) => Workload::Bulk(Direction::Receive),
+        ("small-file", []) => Workload::File(TestFile::create(SMALL_FILE_BYTES)?),
+        ("large-file", []) => Workload::File(TestFile::create(TRANSFER_BYTES)?),
         ("send", []) => Workload::Bulk(Direction::Send),
         _ => return Err(USAGE.into()),
     };

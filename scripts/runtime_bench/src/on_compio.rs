@@ -1,12 +1,13 @@
 //! The servers on compio. The echo server and the proxy either own their buffers, or use multishot receives with a buffer pool.
 
 use crate::bulk;
+use crate::files::{self, FileSender, TestFile};
 use crate::http::{self, FuturesIo};
 use crate::server::{BUFFER_BYTES, COMPLETIONS, SUBMISSIONS, Workload, listen};
 use compio::driver::ProactorBuilder;
 use compio::io::{
-    AsyncRead as _, AsyncReadMulti as _, AsyncWrite as _, AsyncWriteExt as _, compat::AsyncStream,
-    util::copy_with_size,
+    AsyncRead as _, AsyncReadAtExt as _, AsyncReadMulti as _, AsyncWrite as _, AsyncWriteExt as _,
+    compat::AsyncStream, util::copy_with_size,
 };
 use compio::net::{TcpListener, TcpStream};
 use compio::runtime::{Runtime, spawn};
@@ -33,6 +34,7 @@ pub fn serve<const IS_MULTISHOT: bool>(address: SocketAddr, workload: Workload) 
                     let stream = AsyncStream::with_capacity(BUFFER_BYTES, client);
                     spawn(http::serve(FuturesIo(Box::pin(stream)))).detach();
                 }
+                Workload::File(file) => spawn(files::serve(client, file)).detach(),
                 Workload::Bulk(direction) => spawn(bulk::serve(client, direction)).detach(),
                 Workload::Proxy(upstream, size) => {
                     spawn(proxy::<IS_MULTISHOT>(client, upstream, size)).detach()
@@ -77,5 +79,18 @@ impl bulk::Stream for TcpStream {
 
     async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {
         self.write_all(bytes).await.0
+    }
+}
+
+impl FileSender for TcpStream {
+    async fn send_file(&mut self, file: TestFile, mut buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+        let opened = compio::fs::File::open(file.path).await?;
+        for offset in file.offsets() {
+            let (result, filled) = opened.read_exact_at(buffer, offset).await.into();
+            result?;
+            let (result, sent) = self.write_all(filled).await.into();
+            buffer = result.and(Ok(sent))?;
+        }
+        Ok(buffer)
     }
 }

@@ -1,6 +1,7 @@
 //! The servers on glommio.
 
 use crate::bulk;
+use crate::files::{self, FileSender, TestFile};
 use crate::http::{self, FuturesIo};
 use crate::server::{BUFFER_BYTES, SUBMISSIONS, Workload};
 use futures_lite::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, io::split};
@@ -17,6 +18,7 @@ pub fn serve(address: SocketAddr, workload: Workload) -> io::Result<()> {
             match workload {
                 Workload::Echo => drop(spawn_local(echo(client)).detach()),
                 Workload::Http => drop(spawn_local(http::serve(FuturesIo(Box::pin(client)))).detach()),
+                Workload::File(file) => drop(spawn_local(files::serve(client, file)).detach()),
                 Workload::Bulk(direction) => drop(spawn_local(bulk::serve(client, direction)).detach()),
                 Workload::Proxy(upstream, size) => drop(spawn_local(proxy(client, upstream, size)).detach()),
             }
@@ -61,5 +63,16 @@ impl bulk::Stream for TcpStream {
 
     async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {
         self.write_all(bytes).await
+    }
+}
+
+impl FileSender for TcpStream {
+    async fn send_file(&mut self, file: TestFile, buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+        let opened = glommio::io::BufferedFile::open(file.path).await?;
+        for offset in file.offsets() {
+            self.write_all(&opened.read_at(offset, buffer.len()).await?).await?;
+        }
+        opened.close().await?;
+        Ok(buffer)
     }
 }

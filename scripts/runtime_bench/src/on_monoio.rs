@@ -1,6 +1,7 @@
 //! The servers on monoio's io_uring driver. hyper uses the streams of its feature `poll-io`.
 
 use crate::bulk;
+use crate::files::{self, FileSender, TestFile};
 use crate::http;
 use crate::server::{BUFFER_BYTES, COMPLETIONS, SUBMISSIONS, Workload, listen};
 use hyper_util::rt::TokioIo;
@@ -23,6 +24,7 @@ pub fn serve(address: SocketAddr, workload: Workload) -> io::Result<()> {
                     spawn(copy(from, to, BUFFER_BYTES));
                 }
                 Workload::Http => drop(spawn(http::serve(TokioIo::new(client.into_poll_io()?)))),
+                Workload::File(file) => drop(spawn(files::serve(client, file))),
                 Workload::Bulk(direction) => drop(spawn(bulk::serve(client, direction))),
                 Workload::Proxy(upstream, size) => drop(spawn(proxy(client, upstream, size))),
             }
@@ -58,5 +60,18 @@ impl bulk::Stream for TcpStream {
 
     async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {
         self.write_all(bytes).await.0.map(drop)
+    }
+}
+
+impl FileSender for TcpStream {
+    async fn send_file(&mut self, file: TestFile, mut buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+        let opened = monoio::fs::File::open(file.path).await?;
+        for offset in file.offsets() {
+            let (result, filled) = opened.read_exact_at(buffer, offset).await;
+            result?;
+            let (result, sent) = self.write_all(filled).await;
+            buffer = result.and(Ok(sent))?;
+        }
+        Ok(buffer)
     }
 }

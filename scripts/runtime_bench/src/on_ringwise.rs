@@ -1,10 +1,11 @@
 //! The servers on Ringwise, with its default settings.
 
 use crate::bulk;
+use crate::files::{self, FileSender, TestFile};
 use crate::http;
 use crate::server::Workload;
 use hyper_util::rt::TokioIo;
-use ringwise::app::{App, TcpStream, copy_bidirectional};
+use ringwise::app::{App, Core, TcpStream, copy_bidirectional};
 use std::{io, net::SocketAddr};
 
 pub fn serve(address: SocketAddr, workload: Workload) -> ringwise::Result {
@@ -20,6 +21,9 @@ pub fn serve(address: SocketAddr, workload: Workload) -> ringwise::Result {
             let _ = http::serve(TokioIo::new(client)).await;
             Ok(())
         }),
+        Workload::File(file) => {
+            App::new().accept(address, async move |client, _| files::serve(client, file).await)
+        }
         Workload::Bulk(direction) => {
             App::new().accept(address, async move |client, _| bulk::serve(client, direction).await)
         }
@@ -38,5 +42,16 @@ impl bulk::Stream for TcpStream {
 
     async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {
         self.write_all(bytes).await
+    }
+}
+
+impl FileSender for TcpStream {
+    async fn send_file(&mut self, file: TestFile, mut buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+        let opened = Core::current().open_file(file.path).await?;
+        for offset in file.offsets() {
+            opened.read_exact_at(&mut buffer, offset).await?;
+            self.write_all(&buffer).await?;
+        }
+        Ok(buffer)
     }
 }

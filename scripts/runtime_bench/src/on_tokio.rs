@@ -1,6 +1,7 @@
 //! The servers on tokio, with one single-threaded runtime for each core.
 
 use crate::bulk;
+use crate::files::{self, FileSender, TestFile};
 use crate::http;
 use crate::server::{BUFFER_BYTES, Workload, listen};
 use hyper_util::rt::TokioIo;
@@ -19,6 +20,7 @@ pub fn serve(address: SocketAddr, workload: Workload) -> io::Result<()> {
             match workload {
                 Workload::Echo => drop(spawn(echo(client))),
                 Workload::Http => drop(spawn(http::serve(TokioIo::new(client)))),
+                Workload::File(file) => drop(spawn(files::serve(client, file))),
                 Workload::Bulk(direction) => drop(spawn(bulk::serve(client, direction))),
                 Workload::Proxy(upstream, size) => drop(spawn(proxy(client, upstream, size))),
             }
@@ -48,5 +50,12 @@ impl bulk::Stream for TcpStream {
 
     async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {
         self.write_all(bytes).await
+    }
+}
+
+impl FileSender for TcpStream {
+    /// Each call of `tokio::fs` visits another thread, so one call reads the whole file.
+    async fn send_file(&mut self, file: TestFile, buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+        self.write_all(&tokio::fs::read(file.path).await?).await.and(Ok(buffer))
     }
 }

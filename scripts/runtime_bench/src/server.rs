@@ -1,6 +1,7 @@
 //! The settings and the start-up code that the servers share.
 
 use crate::bulk::Direction;
+use crate::files::TestFile;
 use socket2::{Domain, Socket, Type};
 use std::net::{SocketAddr, TcpListener};
 use std::{io, sync::mpsc, thread};
@@ -17,6 +18,7 @@ pub enum Workload {
     Echo,
     Http,
     Bulk(Direction),
+    File(TestFile),
     /// The upstream server, and the size of each buffer.
     Proxy(SocketAddr, usize),
 }

@@ -40,6 +40,7 @@ const PARTS: &[(&[Tier], Part)] = &[
     (&[Ci, System, All], Part::new("doctests", Compiler, |root, _| doctests(root))),
     (&[Ci, System, All], Part::new("clippy", Compiler, |root, _| clippy(root))),
     (&[System, All], Part::new("ecosystem", Compiler, ecosystem)),
+    (&[All], Part::new("sanitizer", Compiler, |root, _| sanitizer(root))),
     (&[All], Part::new("new system", Compiler, |root, _| new_system::check(root))),
     (&[Ci, System, All], Part::new("documents", Compiler, |root, _| released::documents(root))),
     (&[Ci, System, All], Part::new("released api", Compiler, |root, _| released::api(root))),
@@ -123,6 +124,26 @@ fn ecosystem(root: &Path, selection: &Selection) -> Result<(), String> {
     let library =
         ["clippy", "-p", "ringwise", "--features=axum", "--locked", "--quiet", "--", "-D", "warnings"];
     combined(commands.into_iter().chain([cargo(root, &library)]).map(run_captured))
+}
+
+/// Runs the tests of the reactor and the library under AddressSanitizer.
+fn sanitizer(root: &Path) -> Result<(), String> {
+    let runs = [("uring", "reactor"), ("epoll", "reactor"), ("uring", "ringwise")];
+    combined(runs.into_iter().map(|(driver, package)| {
+        let mut command = cargo(
+            root,
+            &["test", "--locked", "--quiet", "--no-fail-fast", "-p", package, "--lib", "--test=integration"],
+        );
+        command.args((package == "reactor").then_some("--test=processes"));
+        command.env("RUSTC_WORKSPACE_WRAPPER", root.join("scripts/xtask/sanitizing-rustc"));
+        // The library's tests repeat themselves on epoll. Programs that exit with live threads would seem to leak.
+        command.envs([
+            ("RINGWISE_IO", driver),
+            ("RINGWISE_TEST_SANITIZER", "1"),
+            ("ASAN_OPTIONS", "detect_leaks=0"),
+        ]);
+        run_captured(command)
+    }))
 }
 
 /// Lints and tests the tool for scaling runs, which is a workspace of its own.
