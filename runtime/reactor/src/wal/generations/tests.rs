@@ -37,7 +37,7 @@ impl Data {
                 Recovered::SnapshotPart(bytes) | Recovered::Record(bytes) => recovered.push(bytes.to_vec()),
             };
             let (mut log, _) = generations
-                .open_log(shard, "tally", version, &options, Preparation::Allocate, &mut on_recovered)
+                .open_log(shard, "tally", version, &options, Preparation::ZeroFill, &mut on_recovered)
                 .expect("cannot open the log");
             work(core as u8, &mut log);
             while !log.is_idle() {
