@@ -518,10 +518,9 @@ fn slow_core() {
     }
     assert_eq!(run_to_end(&mut quick, &shell("echo through")).0, "through\n");
     let mut updates = Updates::default();
-    until("the slow one's answers", || {
-        updates.receive_all(&mut slow);
-        (updates.ends.len() == asked.len()).then_some(())
-    });
+    for child in asked {
+        updates.wait_end(&mut slow, child);
+    }
 }
 
 fn adopted_is_reaped() {
