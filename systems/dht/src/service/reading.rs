@@ -88,7 +88,10 @@ impl DhtCore {
         if self.must_postpone(session, command, &words) {
             return;
         }
-        self.engine.stats.slow_request.weigh(used, &input.bytes()[..used]);
+        self.engine
+            .stats
+            .slow_request
+            .weigh_with_last_word(&input.bytes()[..used], words.last().copied().unwrap_or_default());
         let blob = consume(input, used, request.blob());
         if !words.is_empty() {
             let (slot, located) = locate(command, &words, 0, &self.engine);

@@ -90,6 +90,14 @@ impl SlowRequest {
         self.bytes.extend_from_slice(&bytes[..bytes.len().min(LONG_COPY_MAX)]);
     }
 
+    /// Like `weigh`, but leaves out the part of the last word that the slow log would not show.
+    #[inline]
+    pub(crate) fn weigh_with_last_word(&mut self, request: &[u8], last_word: &[u8]) {
+        let hidden =
+            if request.starts_with(b"*") { last_word.len().saturating_sub(WORD_BYTES_MAX) } else { 0 };
+        self.weigh(request.len(), &request[..request.len() - hidden]);
+    }
+
     /// Considers a request that another core has forwarded.
     #[inline]
     pub(super) fn weigh_work(&mut self, command: &str, arguments: &[&[u8]], from: CoreId, weight: usize) {
