@@ -62,6 +62,10 @@ impl SnapshotPoint {
         snapshots: &mut Snapshots,
         cx: &mut impl DhtContext,
     ) -> Option<(u64, bool)> {
+        assert!(
+            !(self.awaits_commit() && snapshots.is_committing()),
+            "a snapshot with uncommitted writes must not replace the log"
+        );
         match *self {
             Self::Wanted { number, is_urgent } => {
                 if snapshots.current() != Some(number) {
@@ -88,6 +92,11 @@ impl SnapshotPoint {
 
 /// Starts the snapshot's file. All pending output of the Raft group must have been handled.
 pub(super) fn write_point(number: u64, raft: &mut Raft, snapshots: &mut Snapshots, cx: &mut impl DhtContext) {
+    assert_eq!(snapshots.current(), Some(number), "a point must belong to the snapshot in progress");
+    assert!(
+        raft.leadership().is_none_or(|leadership| leadership.has_proposed_all()),
+        "every write in a snapshot must have a log index, or it would be applied twice"
+    );
     let position = cx.append_record(record::EMPTY);
     snapshots.on_point(number, Ok(position), cx);
     raft.entries.incomplete_pieces(PIECE_MAX).iter().for_each(|piece| cx.write_snapshot(piece));

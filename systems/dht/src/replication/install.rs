@@ -99,6 +99,7 @@ impl Install {
         directives: &mut Directives,
         cx: &mut impl DhtContext,
     ) -> Option<()> {
+        assert_eq!(self.stage, Stage::Receiving, "a complete snapshot must not grow");
         match bytes {
             [record::PLACEMENT, placement @ ..] => self.placement = Some(archive::decode(placement)?),
             [record::MEMBERSHIP, ..] => self.history = History::of_record(bytes).unwrap_or_default(),
@@ -136,6 +137,7 @@ impl Install {
 
     /// Ends the snapshot's file. Returns false if the Raft group no longer needs the snapshot.
     pub(super) fn complete(&mut self, raft: &Raft, cx: &mut impl DhtContext) -> bool {
+        assert_eq!(self.term, raft.group.term(), "a new term must abort an incomplete snapshot");
         let Some(restoration) = raft.group.restoration(&self.position) else { return false };
         let membership = Membership { checkpoint: self.checkpoint.clone(), ..raft.entries.membership };
         cx.write_snapshot(&self.history.insert_into(membership.record(self.placement.as_ref())));
@@ -162,6 +164,7 @@ impl Install {
 
     /// Replaces the replicated state with that of the durable snapshot. Returns the position of which the Raft group has yet to learn.
     pub(super) fn finish(self, entries: &mut EntryReader) -> SnapshotPosition {
+        assert_eq!(self.stage, Stage::Committing, "a snapshot must be stored before it takes effect");
         let membership = Membership { checkpoint: self.checkpoint, ..entries.membership };
         *entries = EntryReader::new(membership, self.placement, self.records);
         entries.history = self.history;

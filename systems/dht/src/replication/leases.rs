@@ -65,7 +65,7 @@ impl Leases {
         directives: &mut Directives,
         cx: &mut impl DhtContext,
     ) {
-        let Some((at, term)) = self.requested.take() else { return };
+        let (at, term) = self.requested.take().expect("each read index belongs to one request for a lease");
         if term != leading_term(raft) || !may_serve {
             return self.request(may_serve, raft, cx.now());
         }
@@ -74,6 +74,12 @@ impl Leases {
         self.granted_until = self.granted_until.max(until);
         match term {
             Some(_) => {
+                // A successor is elected without waiting for the lease to end.
+                assert!(!raft.group.is_transferring(), "a leader must not grant a lease during a transfer");
+                assert!(
+                    until <= at + self.own_election_timeout,
+                    "a lease must not outlast an election timeout"
+                );
                 let lease = Message::FromSequencer(FromSequencer::Lease { until: until.nanos() });
                 (0..cores).for_each(|core| cx.send_to_core(CoreId(core), &lease));
             }

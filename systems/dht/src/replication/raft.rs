@@ -25,6 +25,8 @@ pub(super) struct Raft {
     /// The state that this node keeps as the leader. It is set once the node has been elected and has applied all entries of earlier
     /// leaders, and is cleared when the node stops being the leader.
     leadership: Option<Leadership>,
+    /// The number of the last batch that each core has sent.
+    last_batches: Box<[u64]>,
     /// The ID that a cluster gets if this run of the process creates it.
     pub(super) new_cluster_id: u64,
     has_ended: bool,
@@ -38,7 +40,15 @@ impl Raft {
             entries.membership.disk = random_id("disk");
         }
         let group = start_group(entries.membership.node, group, config, cx);
-        Self { group, entries, leadership: None, new_cluster_id: random_id("cluster"), has_ended: false }
+        let last_batches = vec![0; usize::from(cx.shard().cores)].into_boxed_slice();
+        Self {
+            group,
+            entries,
+            leadership: None,
+            last_batches,
+            new_cluster_id: random_id("cluster"),
+            has_ended: false,
+        }
     }
 
     pub(super) fn me(&self) -> u16 {
@@ -85,6 +95,7 @@ impl Raft {
         config: &Replication,
         cx: &mut impl DhtContext,
     ) {
+        assert!(self.member_list().is_empty(), "a member must restart before it enters another group");
         cx.append_record(&membership.record(placement.as_ref()));
         self.group = start_group(membership.node, membership.initial_group(), config, cx);
         self.entries = EntryReader::new(membership, placement, RecordReader::default());
@@ -129,6 +140,7 @@ impl Raft {
     }
 
     pub(super) fn begin_leadership(&mut self, term: u64, directives: &mut Directives, cx: &impl DhtContext) {
+        assert!(self.leadership.is_none(), "the previous leadership must end before term {term} begins");
         self.leadership.insert(Leadership::new(term, cx.shard().cores)).let_cores_lead(directives);
         // The time in this empty entry identifies the term in the log's history. If the previous leader replicated only some pieces of a
         // split record, the entry also lets all nodes discard those pieces.
@@ -150,6 +162,10 @@ impl Raft {
         term: u64,
         cx: &mut impl DhtContext,
     ) -> Result<(), Exit> {
+        // Acknowledging a batch also acknowledges all earlier batches of its core.
+        let previous = core::mem::replace(&mut self.last_batches[from.index()], number);
+        assert_eq!(number, previous + 1, "the batches of {from:?} must arrive in order, without gaps");
+        assert!(term <= self.group.term(), "{from:?} leads in term {term}, which has not begun");
         match &mut self.leadership {
             _ if self.has_ended => {}
             Some(leadership) if leadership.term == term || effects.is_empty() => {
@@ -173,7 +189,11 @@ impl Raft {
 
     pub(super) fn acknowledge_committed(&mut self, cx: &mut impl DhtContext) {
         if let Some(leadership) = self.leadership.as_mut().filter(|_| !self.has_ended) {
-            acknowledge(leadership.take_committed(self.group.applied()), cx);
+            // In a later term, the applied indexes could belong to another leader's entries.
+            assert_eq!(leadership.term, self.group.term(), "a deposed leader must not acknowledge writes");
+            let applied = self.group.applied();
+            assert!(applied <= self.group.committed(), "entry {applied} is applied, but not committed");
+            acknowledge(leadership.take_committed(applied), cx);
         }
     }
 
@@ -185,12 +205,16 @@ impl Raft {
     }
 
     pub(super) fn propose_member_list(&mut self, mut member_list: MemberList, cx: &impl DhtContext) -> bool {
+        let current = self.member_list();
+        assert_eq!(member_list.version, current.version, "a change must start from the current member list");
+        assert!(member_list.last_node >= current.last_node, "a member's number must not be used again");
         member_list.version += 1;
         self.propose_configuration(replicated::member_list_entry(cx.wall_time(), &member_list), cx)
     }
 
     /// Proposes a member list or a shard map. Returns false if the group has refused the entry.
     pub(super) fn propose_configuration(&mut self, entry: Vec<u8>, cx: &impl DhtContext) -> bool {
+        assert!(self.may_reconfigure(), "only the leader may change the configuration, one step at a time");
         let is_proposed = self.group.propose(cx.now(), entry).is_ok();
         if let Some(leadership) = &mut self.leadership {
             leadership.configuration_index = self.group.last_index();

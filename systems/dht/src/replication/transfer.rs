@@ -197,6 +197,10 @@ impl Transfers {
             match (transfer.stage, transfer.queue.is_empty()) {
                 (Stage::Copying, false) => is_throttled = true,
                 (Stage::Copied, true) => {
+                    assert!(
+                        transfer.sent >= transfer.queued && transfer.incomplete.is_empty(),
+                        "all records of a snapshot must be sent before its end"
+                    );
                     transfer.send(SnapshotPart::End, links, cx);
                     transfer.end(cx.now() + COMPLETION_MAX);
                 }

@@ -7,7 +7,7 @@ use crate::message::DhtContext;
 use crate::replication::{Directive, Directives, Exit, PIECE_MAX};
 use consensus::Group;
 use machine::{CoreId, Instant};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Once this many bytes have been proposed in one turn, the rest waits for the next turn, so that a large record does not delay heartbeats.
 const TURN_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -86,12 +86,17 @@ impl Leadership {
 
     /// Lets the cores execute commands, at the start of the term or after an abandoned handover.
     pub(crate) fn let_cores_lead(&mut self, directives: &mut Directives) {
+        assert!(
+            !matches!(self.handover, Some(Handover::Transferring)),
+            "the cores must not lead again after a successor was asked to take over"
+        );
         self.handover = None;
         (self.round, self.settled) = (directives.next_round(), 0);
         directives.push(Directive::Lead { term: self.term, round: self.round });
     }
 
     pub(super) fn pause_cores(&mut self, handover: Handover, directives: &mut Directives) {
+        assert!(self.handover.is_none(), "only one handover may be in progress");
         self.handover = Some(handover);
         (self.round, self.settled) = (directives.next_round(), 0);
         directives.push(Directive::Pause { round: self.round });
@@ -99,6 +104,7 @@ impl Leadership {
 
     pub(crate) fn on_settled(&mut self, round: u64) {
         self.settled += u16::from(self.round == round);
+        assert!(self.settled <= self.cores, "a core has answered round {round} twice");
     }
 
     pub(super) fn add(&mut self, core: CoreId, number: u64, effects: &[u8], cx: &mut impl DhtContext) {
@@ -114,11 +120,15 @@ impl Leadership {
                 batches.retain(|(other, _)| *other != core);
                 batches.push((core, number));
             }
-            None => acknowledge(vec![(core, number)], cx),
+            None => {
+                assert_eq!(self.bytes, 0, "a batch must wait for all earlier effects");
+                acknowledge(vec![(core, number)], cx);
+            }
         }
     }
 
     fn close_record(&mut self, cx: &impl DhtContext) {
+        assert!(!self.batches.is_empty(), "the effects of a record must belong to a batch");
         self.record.finish_in_pieces(PIECE_MAX, |piece| {
             let entry = replicated::entry(cx.wall_time(), piece);
             self.bytes += entry.len();
@@ -156,6 +166,11 @@ impl Leadership {
                 return Err(Exit::Reload(why.to_owned()));
             }
             let index = group.last_index();
+            assert_eq!(group.last_term(), self.term, "effects must be logged in the term of their execution");
+            assert!(
+                self.proposed.back().is_none_or(|last| last.index < index),
+                "entry {index} has replaced an earlier proposal"
+            );
             checkpoint.data_index = index;
             self.proposed.push_back(Proposed { index, bytes, batches });
             turn_bytes += bytes;
@@ -165,11 +180,30 @@ impl Leadership {
 
     /// Removes the proposals up to the index `applied`, and returns their batches.
     pub(super) fn take_committed(&mut self, applied: u64) -> Batches {
+        debug_assert!(self.are_batches_in_order(), "a batch has overtaken an earlier batch of its core");
+        debug_assert_eq!(self.bytes, self.count_bytes(), "the uncommitted bytes are miscounted");
         let mut batches = Vec::new();
         while let Some(entry) = self.proposed.pop_front_if(|entry| entry.index <= applied) {
             self.bytes -= entry.bytes;
             batches.extend(entry.batches);
         }
+        // The count decides whether a deposed leader may keep its data.
+        let has_entries = !self.queued.is_empty() || !self.proposed.is_empty();
+        assert_eq!(self.bytes > 0, has_entries, "exactly the uncommitted entries must be counted");
         batches
+    }
+
+    fn count_bytes(&self) -> usize {
+        let queued = self.queued.iter().map(|(entry, _)| entry.len());
+        queued.chain(self.proposed.iter().map(|entry| entry.bytes)).sum()
+    }
+
+    /// Whether the batch numbers of each core increase from the oldest uncommitted entry to the next record.
+    fn are_batches_in_order(&self) -> bool {
+        let proposed = self.proposed.iter().flat_map(|entry| &entry.batches);
+        let queued = self.queued.iter().flat_map(|(_, batches)| batches);
+        let mut last: BTreeMap<CoreId, u64> = BTreeMap::new();
+        let mut batches = proposed.chain(queued).chain(&self.batches);
+        batches.all(|&(core, number)| last.insert(core, number).is_none_or(|previous| previous < number))
     }
 }

@@ -5,6 +5,7 @@ use super::Replica;
 use crate::log::replicated::{self, Committed};
 use crate::log::sequencer::CONGESTED_BYTES;
 use crate::message::{DhtContext, FromSequencer, LogState, Message};
+use crate::replication::install::Install;
 use crate::replication::{Directive, Exit};
 use consensus::{ArchivedMessage, Effect, ParseError, Role};
 use dht_data::protocol::archive;
@@ -38,6 +39,11 @@ impl Replica {
     /// Logs the group's records and handles its effects, until it has no more.
     pub(super) fn drive(&mut self, cx: &mut impl DhtContext) {
         while !self.raft.has_ended() {
+            // The snapshot holds the group's term and vote, so they must not change until it is durable.
+            assert!(
+                !self.install.as_ref().is_some_and(Install::is_complete),
+                "the group must not run while a snapshot replaces its log"
+            );
             let effects = self.raft.effects(&mut self.snapshots.log_bytes, cx);
             if effects.is_empty() {
                 break;
@@ -57,6 +63,7 @@ impl Replica {
             Effect::Committed { index, term, bytes, .. } => self.on_committed(index, term, &bytes, cx),
             Effect::Role { role, leader, term } => self.on_role(role, leader, term, cx),
             Effect::Leads { term } => {
+                assert!(self.install.is_none(), "a node must not lead with a part of a snapshot");
                 self.publish_view(cx);
                 self.raft.begin_leadership(term, &mut self.directives, cx);
             }
@@ -79,6 +86,7 @@ impl Replica {
         match self.raft.entries.read(index, term, entry) {
             Some(Committed::Effects(effects)) => {
                 let effects = effects.into();
+                assert!(self.raft.leadership().is_none(), "the leader would apply entry {index} twice");
                 self.apply_effects(effects);
             }
             Some(Committed::Check { cutoff }) => {

@@ -31,6 +31,7 @@ impl Replica {
     }
 
     fn write_point(&mut self, number: u64, cx: &mut impl DhtContext) {
+        assert!(self.install.is_none(), "a node must not take a snapshot while it receives one");
         checkpoints::write_point(number, &mut self.raft, &mut self.snapshots, cx);
         self.transfers.begin(number, &mut self.raft, &mut self.links, &self.reporter, cx);
     }
@@ -91,8 +92,10 @@ impl Replica {
     ) {
         match (part, self.install.as_mut().filter(|install| install.is_receiving(link, number))) {
             (SnapshotPart::Begin { term, position, checkpoint }, _) => {
-                let leader = self.links.node_of(link).unwrap_or(0);
-                if !self.begin_install(Install::new(leader, link, term, number, position, checkpoint), cx) {
+                let leader = self.links.node_of(link);
+                let install =
+                    leader.map(|leader| Install::new(leader, link, term, number, position, checkpoint));
+                if !install.is_some_and(|install| self.begin_install(install, cx)) {
                     self.links.send(link, &Control::SnapshotDeclined { number }, cx);
                 }
             }
@@ -126,7 +129,9 @@ impl Replica {
         {
             return false;
         }
+        assert!(self.raft.leadership().is_none(), "a snapshot must not replace the leader's data");
         self.snapshots.interrupt(cx);
+        assert!(self.snapshots.current().is_none(), "two snapshots must not be written at the same time");
         cx.abort_snapshot();
         cx.write_snapshot(&record::snapshot_start(self.snapshots.take_number()));
         self.inform(&format!("receiving a snapshot from node {}", install.leader));
