@@ -144,14 +144,23 @@ impl Raft {
         self.leadership.insert(Leadership::new(term, cx.shard().cores)).let_cores_lead(directives);
         // The time in this empty entry identifies the term in the log's history. If the previous leader replicated only some pieces of a
         // split record, the entry also lets all nodes discard those pieces.
-        if self.group.propose(cx.now(), replicated::entry(cx.wall_time(), record::EMPTY)).is_ok() {
-            self.entries.membership.checkpoint.data_index = self.group.last_index();
-        }
+        let _ = self.group.propose(cx.now(), replicated::entry(cx.wall_time(), record::EMPTY));
+        // The data must not count as including that entry yet. A leader without writes keeps its data when it is deposed, and would then
+        // skip the next leader's entries up to that index.
+        self.entries.membership.checkpoint.data_index = self.group.applied();
     }
 
     /// Returns the leadership that a change of the role or the term has ended.
     pub(super) fn on_role(&mut self, role: consensus::Role, term: u64) -> Option<Leadership> {
-        self.leadership.take_if(|leadership| role != consensus::Role::Leader || leadership.term != term)
+        let ended = self
+            .leadership
+            .take_if(|leadership| role != consensus::Role::Leader || leadership.term != term)?;
+        let data_index = self.entries.membership.checkpoint.data_index;
+        assert!(
+            ended.uncommitted_bytes() > 0 || data_index <= self.group.applied(),
+            "a deposed leader would keep its data, and skip the entries up to {data_index}"
+        );
+        Some(ended)
     }
 
     pub(super) fn on_batch(

@@ -83,10 +83,14 @@ impl Replica {
             return;
         }
         let begins_term = !self.raft.entries.history.ends_in(term);
+        let is_leading = self.raft.leadership().is_some();
         match self.raft.entries.read(index, term, entry) {
+            // The leader's data include all its entries, except for the empty one that begins its term.
+            Some(Committed::Effects(effects)) if is_leading => {
+                assert!(effects.is_empty(), "the leader has no record of executing entry {index}");
+            }
             Some(Committed::Effects(effects)) => {
                 let effects = effects.into();
-                assert!(self.raft.leadership().is_none(), "the leader would apply entry {index} twice");
                 self.apply_effects(effects);
             }
             Some(Committed::Check { cutoff }) => {
