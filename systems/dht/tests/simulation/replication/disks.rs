@@ -215,6 +215,43 @@ fn an_idle_leader_with_a_hung_disk_steps_down_only_if_a_majority_can_store_entri
     });
 }
 
+/// A leader with a slow disk logs a probe every five seconds, even before its first commit. The empty entry with which it begins to lead
+/// follows those probes. If they are all lost, the next leader's first writes get their indexes.
+#[test]
+fn a_deposed_idle_leader_applies_the_writes_that_replace_its_uncommitted_entries() {
+    for_clusters(2, delays(), |cluster| {
+        cluster.use_realistic_settings();
+        cluster.form(3);
+        let (first, _) = cluster.roles();
+        cluster.members().into_iter().for_each(|host| cluster.sim.set_disk_delay(host, 300 * MS));
+        cluster.submit(first, "REPLICATION TRANSFER");
+        cluster
+            .run_until("another node is elected", |cluster| cluster.leader().is_some_and(|it| it != first));
+        let (idle, others) = cluster.roles();
+        others.iter().for_each(|host| cluster.sim.set_disk_hung(*host, true));
+        cluster.run_for(30_000 * MS);
+        assert_eq!(cluster.leader(), Some(idle));
+
+        // The leader learns that the followers have stored the entry of its election, but can send them nothing more.
+        let committed = cluster.view(idle).committed;
+        let snapshots = cluster.count_events("receiving a snapshot");
+        for host in &others {
+            cluster.sim.cut_link(idle, *host, false);
+            cluster.sim.set_disk_delay(*host, Duration::ZERO);
+            cluster.sim.set_disk_hung(*host, false);
+        }
+        cluster.run_until("the leader is replaced", |cluster| cluster.leader_among(&others).is_some());
+        assert!(cluster.view(idle).committed > committed, "the idle node has never begun to lead");
+        write("key", &others, cluster);
+
+        cluster.repair();
+        cluster.common_data();
+        // A restart or a snapshot would have restored a skipped write.
+        assert_eq!(cluster.sim.counts().of("restart requested"), 0);
+        assert_eq!(cluster.count_events("receiving a snapshot"), snapshots);
+    });
+}
+
 /// Until the cluster is complete, the loss of its first node's disk would lose an acknowledged write.
 #[test]
 fn a_new_cluster_acknowledges_no_write_before_all_its_nodes_vote() {
