@@ -293,6 +293,17 @@ def test_closed_exports_free_their_slots_and_open_exports_do_not_delay_shutdown(
         reader.socket.close()
 
 
+def test_writes_to_one_slot_may_fill_the_whole_backlog(monkeypatch):
+    monkeypatch.setenv("RINGWISE_TEST_CPUS", "8")
+    with Server() as source, Wire(source.resp) as wire:
+        writes = [["SET", f"{{tag}}{number}", b"x" * 30_000] for number in range(900)]
+        ask_all(wire, [["CONFIG", "SET", "client-output-buffer-limit", "replica 64mb 0 0"], *writes])
+        reader, mark = begin_sync(source)
+        ask_all(wire, writes)
+        with reader:
+            assert reader.until_closed().endswith(mark)
+
+
 def test_a_reader_that_falls_too_far_behind_the_writes_is_closed():
     core = str(min(os.sched_getaffinity(0)))
     with Server("--cores", core) as source, Wire(source.resp) as wire:

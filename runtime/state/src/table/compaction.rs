@@ -43,6 +43,8 @@ pub struct Compactor {
     peaks: ByClass,
     /// The number of free bytes in partly used pages, as estimated by the last survey.
     waste: usize,
+    /// The part of `waste` that arose before this compactor was created.
+    inherited: usize,
     threshold: usize,
     pass: Option<Pass>,
 }
@@ -66,11 +68,27 @@ struct Cursor {
 
 impl Default for Compactor {
     fn default() -> Self {
-        Self { turnover: 0, peaks: [0; CLASSES], waste: 0, threshold: WASTE_MIN, pass: None }
+        Self { turnover: 0, peaks: [0; CLASSES], waste: 0, inherited: 0, threshold: WASTE_MIN, pass: None }
     }
 }
 
 impl Compactor {
+    /// Takes over tables from other compactors, which estimated their [`waste`](Self::waste).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn inherit<'a>(tables: impl Iterator<Item = &'a Table>, waste: usize) -> Self {
+        let mut compactor = Self { inherited: waste, ..Self::default() };
+        compactor.survey(tables);
+        compactor
+    }
+
+    /// Estimates the free bytes in partly used pages. The estimate ignores the work of a pass until the pass has ended.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn waste(&self) -> usize {
+        self.waste
+    }
+
     /// Returns the index of the table that needs the next [`step`](Self::step), or `None` if there is nothing to do.
     ///
     /// Call this method after each batch of changes, so that the compactor observes the peaks in memory use. A call is
@@ -82,8 +100,9 @@ impl Compactor {
         let finished = self.pass.take_if(|pass| pass.table >= tables.len());
         if let Some(pass) = &finished {
             self.peaks = pass.peaks;
+            self.inherited = 0;
         }
-        let turnover = tables.clone().fold(0, |sum: usize, table| sum.wrapping_add(table.sizes.turnover()));
+        let turnover = tables.clone().fold(0, |sum: usize, table| sum.wrapping_add(table.turnover()));
         if finished.is_some() || turnover.abs_diff(self.turnover) >= SURVEY_TURNOVER {
             self.turnover = turnover;
             self.survey(tables);
@@ -115,7 +134,7 @@ impl Compactor {
             peaks.iter_mut().zip(live).for_each(|(peak, bytes)| *peak = bytes.max(*peak));
         }
         let total: usize = live.iter().sum();
-        self.waste = self.peaks.iter().sum::<usize>() - total;
+        self.waste = self.inherited + self.peaks.iter().sum::<usize>() - total;
         self.threshold = WASTE_MIN + total / WASTE_SHARE;
         if self.pass.is_none() && self.waste > self.threshold {
             let relocator = Relocator::new();
@@ -125,6 +144,14 @@ impl Compactor {
 }
 
 impl Table {
+    /// The sum of all growth and shrinkage of the table, in bytes. It wraps around.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub const fn turnover(&self) -> usize {
+        self.sizes.turnover()
+    }
+
     /// Relocates entries from `cursor` on until the step's work budget is used up. Returns true at the end of the table.
     fn relocate(&mut self, cursor: &mut Cursor, relocator: &mut Relocator) -> bool {
         while cursor.segment.index() < self.segments.len() {

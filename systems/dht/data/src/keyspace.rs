@@ -9,6 +9,7 @@ mod blocking;
 pub mod checksum;
 mod collections;
 pub mod common;
+pub mod compaction;
 pub mod databases;
 pub mod definitions;
 pub mod directory;
@@ -45,6 +46,8 @@ pub mod store;
 pub mod stores;
 pub(crate) mod streams;
 mod strings;
+#[cfg(test)]
+mod tests;
 pub(crate) mod tracked_keys;
 mod tracking;
 mod undo;

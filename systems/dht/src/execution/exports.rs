@@ -19,6 +19,7 @@ use dht_data::keyspace::store::Store;
 use dht_data::keyspace::stores::Stores;
 use dht_data::rdb::write::file::version_for;
 use dht_data::rdb::write::{LargeKeyWriter, encode_libraries, write_entry};
+use std::sync::Arc;
 
 /// The maximum number of exports that run at once. Each running export must copy a key before the first write to that key.
 const EXPORTS_MAX: usize = 4;
@@ -28,8 +29,8 @@ const STEP_BYTES: usize = 64 * 1024;
 /// The maximum number of backlog bytes in one part. Sending a part is cheap for this core, but the client's core must compute the part's
 /// checksum.
 const PART_BYTES: usize = 512 * 1024;
-/// A store's backlog is limited to its share of the hard `client-output-buffer-limit` for the client class `replica`, but may always hold
-/// this many bytes. The value must be high enough that the scan alone, without concurrent writes, never fills the backlog.
+/// The backlogs of a download share the hard `client-output-buffer-limit` for the client class `replica`, but may always hold this many
+/// bytes for each store. The value must be high enough that the scan alone, without concurrent writes, never fills the backlogs.
 const BACKLOG_LIMIT_MIN: usize = 8 * 1024 * 1024;
 /// Clients wait while the backlogs of a dump exceed this fraction of `maxmemory`, or `DUMP_BACKLOG` bytes without a limit. Each store may
 /// hold at least `DUMP_BACKLOG_MIN` bytes.
@@ -66,7 +67,7 @@ impl Exports {
         }
         let limits = backlog_limits(id, limits, stores.len());
         for store in &mut stores {
-            store.exports.push(Snapshot::new(Backlog::new(id, write_entry, limits)));
+            store.exports.push(Snapshot::new(Backlog::new(id, write_entry, limits.clone())));
         }
         ExportPart::Began {
             version: version_for(stores.iter().map(|store| &**store)),
@@ -169,11 +170,11 @@ fn backlog_limits(id: ExportId, limits: &Limits, stores: usize) -> BacklogLimits
         };
         let soft = (total / stores).max(DUMP_BACKLOG_MIN);
         // Scripts, a leader and a primary can go on changing keys while the clients wait.
-        return BacklogLimits { soft, hard: soft + DUMP_BACKLOG };
+        return BacklogLimits { soft, hard: soft + DUMP_BACKLOG, total: None };
     }
     let hard = match limits.output.replica.hard {
         0 => usize::MAX,
-        limit => (limit as usize / stores).max(BACKLOG_LIMIT_MIN),
+        limit => (limit as usize).max(BACKLOG_LIMIT_MIN * stores),
     };
-    BacklogLimits { soft: usize::MAX, hard }
+    BacklogLimits { soft: usize::MAX, hard, total: Some(Arc::default()) }
 }

@@ -4,6 +4,7 @@ use crate::execution::dataset::Dataset;
 use crate::message::DhtContext;
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::keyspace::compaction;
 use dht_data::keyspace::stores::Stores;
 use machine::{Instant, WallTime};
 use state::table::purge_free_pages;
@@ -37,7 +38,7 @@ impl Maintenance {
         let had_garbage = stores.iter().any(|store| store.has_garbage());
         let has_garbage = stores.iter_mut().any(|store| store.free_some());
         // Compaction waits until all removed data is freed. Until then, that data occupies pages that compaction could not empty.
-        let has_compacted = !has_garbage && stores.iter_mut().any(|store| store.compact_some());
+        let has_compacted = !has_garbage && compaction::step(stores);
         if had_garbage || has_compacted {
             self.freed_at = Some(now);
         }
@@ -53,12 +54,10 @@ impl Maintenance {
     /// Sets the timer if there is work, or moves it to an earlier time. Stores that have not changed have had their effect on the timer.
     #[inline]
     pub(super) fn schedule(&mut self, data: &mut Dataset, must_evict: bool, cx: &mut impl DhtContext) {
-        let mut is_busy = self.has_backlog || must_evict;
-        for index in data.stores.touched_indexes() {
-            let store = &mut data.stores[index];
-            is_busy |=
-                store.next_to_compact().is_some() || store.has_garbage() || store.tracked.is_sweeping();
-        }
+        let is_busy = compaction::is_due(&mut data.stores)
+            || self.has_backlog
+            || must_evict
+            || data.stores.touched().any(|store| store.has_garbage() || store.tracked.is_sweeping());
         let wait = if is_busy {
             BUSY_INTERVAL
         } else {

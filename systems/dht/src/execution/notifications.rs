@@ -9,6 +9,7 @@ use dht_data::commands::request::Request;
 use dht_data::config::Limits;
 use dht_data::keyspace::directory::{TopicChange, TopicKind};
 use dht_data::keyspace::events::Event;
+use dht_data::keyspace::store::Store;
 use machine::CoreId;
 use std::sync::Arc;
 
@@ -70,17 +71,24 @@ impl Notifications<'_> {
         Arc::make_mut(&mut self.data.journal.invalidations.prefixes).set(prefix, core, is_registered);
     }
 
-    /// If a store tracks more keys than its share of `node_max`, invalidates keys until it is within that share.
+    /// Invalidates keys until this core is within its share of `node_max`. A store may use the room that the core's other stores leave.
     #[inline]
     pub(crate) fn limit_tracked_keys(&mut self, node_max: usize) {
-        let stores = self.data.journal.invalidations.cores;
-        for index in self.data.stores.touched_indexes() {
-            if self.data.stores[index].tracked.len() == 0 || node_max == 0 {
-                continue;
-            }
-            let store = &mut self.data.stores[index];
-            let share = node_max.saturating_sub(store.id.0.into()).div_ceil(stores.into());
-            store.tracked.shrink_to(share, &mut self.data.journal.invalidations);
+        let Dataset { stores, journal, .. } = &mut *self.data;
+        if node_max == 0 || stores.touched().all(|store| store.tracked.len() == 0) {
+            return;
+        }
+        let node_stores = usize::from(journal.invalidations.cores);
+        let (each, rest) = (node_max / node_stores, node_max % node_stores);
+        let share = |store: &Store| each + usize::from(usize::from(store.id.0) < rest);
+        let tracked: usize = stores.iter().map(|store| store.tracked.len()).sum();
+        let mut excess = tracked.saturating_sub(stores.iter().map(share).sum());
+        while excess > 0
+            && let Some(store) = stores.find_mut(|store| store.tracked.len() > share(store))
+        {
+            let removed = excess.min(store.tracked.len() - share(store));
+            store.tracked.shrink_to(store.tracked.len() - removed, &mut journal.invalidations);
+            excess -= removed;
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Applies logged effects to stores, through the same methods that produced them.
 
 use super::{Key, Keyspace};
+use crate::keyspace::compaction;
 use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
 use crate::keyspace::effect::sets::SetEffect;
 use crate::keyspace::effect::sorted_sets::SortedSetEffect;
@@ -37,7 +38,7 @@ pub fn apply(effects: &[u8], stores: &mut Stores) -> Option<()> {
     // once for every batch of slots that has left the shard.
     stores.iter_mut().for_each(|store| while store.free_some_data() {});
     // No maintenance timer runs yet. Without compaction, the pages of evicted and replaced values would stay resident.
-    stores.iter_mut().for_each(|store| while store.compact_some() {});
+    while compaction::step(stores) {}
     Some(())
 }
 

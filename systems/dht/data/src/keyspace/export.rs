@@ -11,6 +11,8 @@ use machine::{CoreId, WallTime};
 use state::table::Object;
 use state::{Entry, Slot};
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// A chunk is closed once it has this many bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -40,10 +42,12 @@ impl ExportId {
 }
 
 /// The sizes in bytes at which a backlog is congested, and at which it overflows.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct BacklogLimits {
     pub soft: usize,
     pub hard: usize,
+    /// If present, `hard` applies to this sum of the backlogs of all stores.
+    pub total: Option<Arc<AtomicUsize>>,
 }
 
 /// Encoded keys of one database.
@@ -124,6 +128,9 @@ impl Backlog {
             && let Some(chunk) = self.closed.pop_front()
         {
             self.bytes -= chunk.bytes.len();
+            if let Some(total) = &self.limits.total {
+                total.fetch_sub(chunk.bytes.len(), Relaxed);
+            }
             chunks.push(chunk);
         }
         chunks
@@ -154,11 +161,13 @@ impl Output for Backlog {
         let open = &mut self.open[usize::from(database)];
         let before = open.len();
         (self.encode)(entry, open);
-        self.bytes += open.len() - before;
+        let added = open.len() - before;
+        self.bytes += added;
         if open.len() >= CHUNK_BYTES {
             self.close(database);
         }
-        if self.bytes > self.limits.hard {
+        let total = self.limits.total.as_ref().map(|total| total.fetch_add(added, Relaxed) + added);
+        if total.unwrap_or(self.bytes) > self.limits.hard {
             self.has_overflowed = true;
             self.take(usize::MAX);
         }

@@ -1,4 +1,4 @@
-//! Work that no client asks for: active expiry, which is logged as a deletion, and the compaction of memory.
+//! Work that no client asks for: active expiry, which is logged as a deletion.
 
 use super::{EXPIRY_MAX_MS, Keyspace};
 use crate::config::keyspace_events::Class;
@@ -31,19 +31,6 @@ impl Store {
         !self.garbage.is_empty()
             || self.moving.staging.as_ref().is_some_and(|staging| !staging.garbage.is_empty())
     }
-
-    /// Returns the database whose table needs the next step of a compaction. It must be called after each batch of changes.
-    #[inline]
-    pub fn next_to_compact(&mut self) -> Option<u8> {
-        let tables = self.databases.numbers().map(|database| self.databases.table(database));
-        self.compactor.next_table(tables).map(|database| database as u8)
-    }
-
-    /// Runs one step of a compaction, and returns whether one was needed.
-    pub fn compact_some(&mut self) -> bool {
-        let database = self.next_to_compact();
-        database.inspect(|database| self.compactor.step(self.databases.table_mut(*database))).is_some()
-    }
 }
 
 impl Keyspace<'_> {
@@ -54,7 +41,9 @@ impl Keyspace<'_> {
         }
         for database in 0..self.stores.iter().map(|store| store.databases.numbers().end).max().unwrap_or(0) {
             self.expire_keys(database);
-            (0..self.stores.len()).for_each(|store| self.expire_fields(store, database));
+            let budget =
+                self.share(EXPIRY_SEGMENTS, |store| store.may_have_due_fields(database, self.now.millis()));
+            (0..self.stores.len()).for_each(|store| self.expire_fields(store, database, budget));
         }
     }
 
@@ -79,7 +68,9 @@ impl Keyspace<'_> {
             // The current changes may still be rolled back, and a rollback could not restore the keys that are removed here.
             return;
         }
-        let budget = EXPIRY_ENTRIES / self.stores.len();
+        let budget = self.share(EXPIRY_ENTRIES, |store| {
+            store.databases.table(database).next_expiry().is_some_and(|expiry| expiry <= self.now)
+        });
         for store in self.stores.iter_mut().filter(|store| store.databases.table(database).expiring() > 0) {
             let Store { databases, field_expiries, watches, waiters, tracked, garbage, .. } = store;
             databases.table_mut(database).take_expired(self.now, budget, |slot, key, object| {
@@ -98,8 +89,13 @@ impl Keyspace<'_> {
         }
     }
 
-    fn expire_fields(&mut self, store: usize, database: u8) {
-        for _ in 0..EXPIRY_SEGMENTS.div_ceil(self.stores.len()) {
+    /// Divides the budget of a step among the stores that have work.
+    fn share(&self, budget: usize, has_work: impl Fn(&Store) -> bool) -> usize {
+        budget.div_ceil(self.stores.iter().filter(|store| has_work(store)).count().max(1))
+    }
+
+    fn expire_fields(&mut self, store: usize, database: u8, segments: usize) {
+        for _ in 0..segments {
             let first = self.stores[store].field_expiries[usize::from(database)].first();
             let Some((_, name)) = first.filter(|(due, _)| *due <= self.now.millis()).cloned() else { return };
             let key = self.key(&name).in_database(database);

@@ -79,7 +79,7 @@ pub struct Store {
     /// The size at the last call of [`Stores::measure`](super::stores::Stores::measure), and the most bytes that any call has found.
     pub(super) measured: Size,
     pub bytes_peak: u64,
-    pub(super) compactor: Compactor,
+    pub(super) compaction: Compaction,
     pub(super) random: Rng,
     /// The hash seed for the tables of large hashes.
     pub(super) hash_seed: u64,
@@ -90,6 +90,28 @@ pub struct Store {
     /// The window of new streams. It is `None` while another node runs a release that cannot apply the effects of idempotent producers.
     pub message_window: Option<MessageWindow>,
     pub(super) garbage: Garbage,
+}
+
+/// The state that one store keeps for the [compaction](super::compaction) of its core's memory.
+#[derive(Debug, Default)]
+pub(super) struct Compaction {
+    /// The turnover of the store's tables when it was last read.
+    pub(super) turnover: usize,
+    /// The store's share of the wasted bytes, which it takes along to another core.
+    pub(super) waste: usize,
+    /// Only the first store of a core has this.
+    pub(super) of_core: Option<Box<CoreCompaction>>,
+}
+
+#[derive(Debug)]
+pub(super) struct CoreCompaction {
+    pub(super) compactor: Compactor,
+    /// The number of stores for which the compactor was created.
+    pub(super) stores: usize,
+    /// The turnover of those stores since the compactor last saw their tables.
+    pub(super) unseen: usize,
+    /// The index of the store, and the database, that need the next step.
+    pub(super) next: Option<(usize, u8)>,
 }
 
 /// The state that one store keeps for [slots that are moving](super::moving_slots) between shards.
@@ -179,7 +201,7 @@ impl Store {
             check: None,
             measured: Size::default(),
             bytes_peak: 0,
-            compactor: Compactor::default(),
+            compaction: Compaction::default(),
             random: seed.stream("samples"),
             hash_seed: seed.stream("fields").next_u64(),
             hll_sparse_max: EncodingParameters::default().hll_sparse_max(),

@@ -5,7 +5,7 @@
 //! to evict a key.
 
 use crate::keyspace::store::StoreId;
-use crate::keyspace::store::{Size, Store};
+use crate::keyspace::store::{CoreCompaction, Size, Store};
 use core::ops::{Index, IndexMut};
 use machine::WallTime;
 use state::table::EntryLocation;
@@ -96,6 +96,12 @@ impl Stores {
     #[inline]
     pub fn first(&self) -> Option<&Store> {
         self.all.first().map(|store| &**store)
+    }
+
+    /// Returns the place of the state that compacts all stores, without marking the store that keeps it.
+    #[inline]
+    pub(super) fn compaction_mut(&mut self) -> Option<&mut Option<Box<CoreCompaction>>> {
+        self.all.first_mut().map(|store| &mut store.compaction.of_core)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Store> + Clone {
