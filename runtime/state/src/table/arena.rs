@@ -21,6 +21,11 @@ impl Arena {
         self.pages.last().map_or(0, |last| (self.pages.len() - 1) * PAGE_SEGMENTS + last.len())
     }
 
+    #[inline]
+    pub(super) fn get(&self, id: SegmentId) -> Option<&Segment> {
+        self.pages.get(id.index() / PAGE_SEGMENTS)?.get(id.index() % PAGE_SEGMENTS)
+    }
+
     pub(super) fn last_id(&self) -> Option<SegmentId> {
         self.len().checked_sub(1).map(|last| SegmentId(last as u32))
     }

@@ -7,15 +7,11 @@
 
 use super::Table;
 use super::entry::Entry;
-use super::segment::{Segment, bits};
+use super::segment::bits;
 use super::segment_index::{Scope, SegmentId};
+use super::usage::{Tracking, Usage};
 use crate::slot::Slot;
 use machine::{Rng, WallTime};
-
-/// Sampling picks a random position in a random segment. If that position holds no entry, sampling retries up to this many times. After
-/// the last retry, it returns an existing entry from the segment that it picked last. More than a quarter of the positions that can be
-/// picked hold an entry, so fewer than one sample in a million reaches this limit.
-const REDRAWS_MAX: usize = 48;
 
 /// Selects the entries to evict when memory is full. The names in parentheses are those of the Redis configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,18 +54,40 @@ impl Policy {
     #[doc(hidden)]
     #[must_use]
     pub fn score(self, entry: &Entry<'_>, now: WallTime) -> Option<u64> {
-        let idle = || u64::from(entry.usage.staleness(entry.track, now));
+        self.score_of(entry.usage, entry.track, entry.expiry, now)
+    }
+
+    #[inline]
+    pub(super) fn score_of(
+        self,
+        usage: Usage,
+        track: Tracking,
+        expiry: Option<WallTime>,
+        now: WallTime,
+    ) -> Option<u64> {
+        let idle = || u64::from(usage.staleness(track, now));
         // Among entries with the same access count, the one that has been idle longest is evicted.
-        let rarity = || u64::from(u8::MAX - entry.usage.count(now)) << 32 | idle();
+        let rarity = || u64::from(u8::MAX - usage.count(now)) << 32 | idle();
         match self {
             Self::NoEviction => None,
             Self::AllKeysRandom => Some(0),
             Self::AllKeysLru => Some(idle()),
             Self::AllKeysLfu => Some(rarity()),
-            Self::VolatileRandom => entry.expiry.map(|_| 0),
-            Self::VolatileLru => entry.expiry.map(|_| idle()),
-            Self::VolatileLfu => entry.expiry.map(|_| rarity()),
-            Self::VolatileTtl => entry.expiry.map(|expiry| !expiry.micros()),
+            Self::VolatileRandom => expiry.map(|_| 0),
+            Self::VolatileLru => expiry.map(|_| idle()),
+            Self::VolatileLfu => expiry.map(|_| rarity()),
+            Self::VolatileTtl => expiry.map(|expiry| !expiry.micros()),
+        }
+    }
+
+    /// Returns the entries that the policy may evict.
+    pub(super) fn scope(self) -> Option<Scope> {
+        match self {
+            Self::NoEviction => None,
+            Self::AllKeysRandom | Self::AllKeysLru | Self::AllKeysLfu => Some(Scope::All),
+            Self::VolatileRandom | Self::VolatileLru | Self::VolatileLfu | Self::VolatileTtl => {
+                Some(Scope::Expiring)
+            }
         }
     }
 }
@@ -108,26 +126,7 @@ impl Table {
     /// Returns a uniformly random entry among those that the policy may evict.
     #[doc(hidden)]
     pub fn sample_for(&self, policy: Policy, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {
-        match policy {
-            Policy::NoEviction => None,
-            Policy::AllKeysRandom | Policy::AllKeysLru | Policy::AllKeysLfu => self.sample(rng),
-            Policy::VolatileRandom | Policy::VolatileLru | Policy::VolatileLfu | Policy::VolatileTtl => {
-                self.sample_expiring(rng)
-            }
-        }
-    }
-
-    fn draw(&self, scope: Scope, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {
-        let mut redraws = 0;
-        loop {
-            let (id, nth) = self.indexes[scope as usize].draw(rng)?;
-            let segment = &self.segments[id];
-            let count = segment.count(scope);
-            if nth < count || redraws == REDRAWS_MAX {
-                return Some(self.entry(id, place(scope, segment, nth % count)));
-            }
-            redraws += 1;
-        }
+        self.draw(policy.scope()?, rng)
     }
 
     /// Takes the segment with the earliest hint, and returns the entry in it that expires first. No entry in the table
@@ -139,18 +138,8 @@ impl Table {
         Some(self.entry(id, at))
     }
 
-    fn entry(&self, id: SegmentId, at: usize) -> (Slot, Entry<'_>) {
+    pub(super) fn entry(&self, id: SegmentId, at: usize) -> (Slot, Entry<'_>) {
         (self.segments[id].slot(at), self.segments[id].entry(at, self.track, WallTime::default()))
-    }
-}
-
-/// Returns the position of a segment's `nth` entry of this scope.
-fn place(scope: Scope, segment: &Segment, nth: usize) -> usize {
-    match scope {
-        Scope::All => nth,
-        Scope::Expiring => {
-            bits(segment.expiring).nth(nth).expect("the segment has that many expiring entries")
-        }
     }
 }
 

@@ -44,6 +44,37 @@ fn sampling_is_uniform_across_slots_of_different_sizes() {
 }
 
 #[test]
+fn a_batch_samples_each_table_uniformly() {
+    let tables = [table(&[(1, 1), (2, 99), (9_000, 300)], 4), table(&[(1, 10)], 0)];
+    let mut rng = Seed::new(1).stream("samples");
+    let chosen = tables.iter().enumerate().cycle().take(40_000).collect();
+    let mut seen: BTreeMap<(Slot, &[u8]), u32> = BTreeMap::new();
+    for (label, table, sample) in Table::sample_each(chosen, Policy::VolatileTtl, &mut rng) {
+        let (slot, entry) = table.sampled_entry(sample).unwrap();
+        assert!(label == 0 && entry.expiry.is_some());
+        assert_eq!(
+            table.score_sample(sample, Policy::VolatileTtl, START),
+            Policy::VolatileTtl.score(&entry, START)
+        );
+        *seen.entry((slot, entry.key)).or_default() += 1;
+    }
+    assert_eq!(seen.len(), tables[0].expiring());
+    assert!(seen.values().all(|times| (130..270).contains(times)), "{seen:?}");
+}
+
+#[test]
+fn a_sample_of_a_removed_entry_is_empty() {
+    let mut table = table(&[(1, 1_000)], 0);
+    let drawn =
+        Table::sample_each(vec![((), &table); 100], Policy::AllKeysLru, &mut Seed::new(1).stream("samples"));
+    let samples: Vec<_> = drawn.into_iter().map(|(.., sample)| sample).collect();
+    assert_eq!(samples.len(), 100);
+    (0..1_000u32).for_each(|number| assert!(table.remove(slot(1), &number.to_le_bytes(), START)));
+    Table::prefetch_samples(samples.iter().map(|sample| (&table, *sample)));
+    assert!(samples.iter().all(|sample| table.sampled_entry(*sample).is_none()));
+}
+
+#[test]
 fn sampling_terminates_on_empty_and_sparse_tables() {
     let mut rng = Seed::new(1).stream("samples");
     assert!(table(&[], 0).sample(&mut rng).is_none());

@@ -2,6 +2,7 @@
 //! least [`BLOB_MIN`] bytes is stored as a reference-counted blob. The record holds an index into the segment's list of large entries, and
 //! usually the key. Free indexes are reused, so the list never needs more elements than a segment has records.
 
+use super::cache_line::prefetch_line;
 use super::content::Body;
 use super::entry::{Object, Value, View};
 use super::record;
@@ -25,6 +26,8 @@ pub(super) struct LargeEntries {
     /// The entries by index. A free index holds a [vacant](Large::is_vacant) placeholder instead of `None`, because `Option<Large>` would
     /// be larger than `Large`.
     places: Vec<Large>,
+    /// A bitmap of the indexes that are in use. Searching `places` instead would read up to 16 cache lines.
+    occupied: u64,
     /// The memory allocated by the entries in bytes, excluding `places` itself.
     bytes: usize,
 }
@@ -95,6 +98,14 @@ impl Large {
     /// Whether this is the placeholder for a free index.
     fn is_vacant(&self) -> bool {
         matches!(self, Self::Bytes(bytes) if bytes.is_empty())
+    }
+
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        match self {
+            Self::Bytes(bytes) => prefetch_line(&bytes[0]),
+            Self::Indirect(entry) => prefetch_line(&**entry),
+        }
     }
 
     #[inline]
@@ -268,15 +279,14 @@ impl LargeEntries {
     /// Stores an entry and returns its index.
     pub(super) fn put(&mut self, large: Large) -> usize {
         self.bytes += large.cost();
-        let place = match self.places.iter().position(Large::is_vacant) {
-            Some(place) => place,
-            None => {
-                make_room(&mut self.places);
-                self.places.push(Large::vacant());
-                self.places.len() - 1
-            }
-        };
-        self.places[place] = large;
+        let place = self.occupied.trailing_ones() as usize;
+        self.occupied |= 1 << place;
+        if let Some(vacant) = self.places.get_mut(place) {
+            *vacant = large;
+        } else {
+            make_room(&mut self.places);
+            self.places.push(large);
+        }
         place
     }
 
@@ -285,9 +295,8 @@ impl LargeEntries {
         let large = core::mem::replace(&mut self.places[place], Large::vacant());
         assert!(!large.is_vacant(), "a record refers to a vacant index");
         self.bytes -= large.cost();
-        while self.places.last().is_some_and(Large::is_vacant) {
-            self.places.pop();
-        }
+        self.occupied &= !(1 << place);
+        self.places.truncate((u64::BITS - self.occupied.leading_zeros()) as usize);
         large
     }
 

@@ -25,6 +25,7 @@ mod prefetch;
 mod record;
 mod relocation;
 mod room;
+mod sampling;
 mod segment;
 mod segment_index;
 mod size_classes;
@@ -43,6 +44,8 @@ pub use evict::Policy;
 pub use place::Place;
 pub use prefetch::{PREFETCH_MAX, Warming};
 pub use relocation::{Relocator, purge_free_pages};
+#[doc(hidden)]
+pub use sampling::Sample;
 pub use usage::{Track, Tracking};
 pub use walk::Expired;
 

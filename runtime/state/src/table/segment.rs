@@ -8,12 +8,13 @@
 //! at the end, the last record takes its space if it fits. Otherwise the record leaves a hole. Once too much memory is unused, the segment
 //! is compacted by rewriting its records.
 
+mod prefetch;
 mod records;
 mod reshape;
 
+pub(super) use prefetch::LARGE_LEVELS;
 pub(super) use reshape::SegmentCursor;
 
-use super::cache_line::prefetch_line;
 use super::chunks::Chunks;
 use super::content::{Body, Content};
 use super::directory::SlotTotals;
@@ -174,35 +175,6 @@ impl Segment {
         let rows =
             self.tags.as_chunks().0.iter().map(|tags| u8x16::from_array(*tags).simd_eq(wanted).to_bitmask());
         bits(rows.rfold(0, |matches, row| matches << 16 | u64::from(row)) & self.positions())
-    }
-
-    /// Prefetches the parts of the segment that a lookup reads.
-    #[inline]
-    pub(super) fn prefetch(&self) {
-        prefetch_line(&self.tags);
-        prefetch_line(&self.offsets[0]);
-        prefetch_line(&self.offsets[SEGMENT_ENTRIES_MAX / 2]);
-        prefetch_line(&self.len);
-        prefetch_line(&self.span);
-    }
-
-    /// Prefetches the records whose tag matches `hash`.
-    #[inline]
-    pub(super) fn prefetch_record(&self, hash: u32) {
-        for at in self.tagged(hash) {
-            let bytes = self.chunks.at(self.offsets[at]);
-            prefetch_line(&bytes[0]);
-            prefetch_line(&bytes[bytes.len().min(LINE + 1) - 1]);
-            if self.chunks.allocated() > self.len() * (LINE + LINE / 2) {
-                prefetch_line(&bytes[bytes.len().min(2 * LINE + 1) - 1]);
-            }
-            self.slots.iter().for_each(|slots| prefetch_line(&slots[at]));
-        }
-    }
-
-    /// Prefetches the start of every record.
-    pub(super) fn prefetch_keys(&self) {
-        self.offsets[..self.len()].iter().for_each(|offset| prefetch_line(&self.chunks.at(*offset)[0]));
     }
 
     /// Returns the record at a position.
@@ -455,9 +427,6 @@ impl Segment {
         self.large_entries.as_ref().expect("the record refers to a large entry").get(place)
     }
 }
-
-/// The size of a cache line in bytes.
-const LINE: usize = 64;
 
 /// Returns the tag of a hash. The tag is the lowest byte, because the hashes in a segment can have the same leading bits.
 const fn tag(hash: u32) -> u8 {

@@ -86,7 +86,7 @@ impl MemoryLimit {
             has_changed && age >= RANKS_INTERVAL && self.is_near_limit(data) && self.own_evictable(data) > 0;
     }
 
-    pub(super) fn measure(&mut self, stores: &mut Stores, now: WallTime) -> MemoryUse {
+    pub(super) fn measure(&mut self, stores: &Stores, now: WallTime) -> MemoryUse {
         let size = stores.size();
         let ranks = sample_ranks(stores, self.policy, &mut self.random, now);
         MemoryUse { bytes: size.bytes, evictable: size.evictable(self.policy), ranks }
@@ -105,7 +105,7 @@ impl MemoryLimit {
 
     /// Reports this core's memory use to the other active cores, if a report is due.
     #[inline]
-    pub(super) fn publish(&mut self, data: &mut Dataset, arrangement: Arrangement, cx: &mut impl DhtContext) {
+    pub(super) fn publish(&mut self, data: &Dataset, arrangement: Arrangement, cx: &mut impl DhtContext) {
         if self.max == 0 || arrangement.is_gathered() {
             return;
         }
@@ -125,11 +125,11 @@ impl MemoryLimit {
         }
     }
 
-    fn own_ranks(&mut self, data: &mut Dataset) -> Ranks {
+    fn own_ranks(&mut self, data: &Dataset) -> Ranks {
         if data.stores.is_empty() {
             return self.shares.own().ranks;
         }
-        sample_ranks(&mut data.stores, self.policy, &mut self.random, data.clock.now())
+        sample_ranks(&data.stores, self.policy, &mut self.random, data.clock.now())
     }
 
     fn step_bytes(&self) -> u64 {

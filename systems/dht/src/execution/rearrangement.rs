@@ -83,7 +83,7 @@ impl Rearrangement {
         let mut shares: Vec<Stores> =
             plan.to.holders().rev().map(|core| stores.split_off(plan.to.first_store(core))).collect();
         let memory: Arc<[MemoryUse]> =
-            shares.iter_mut().rev().map(|stores| limit.measure(stores, now.wall)).collect();
+            shares.iter().rev().map(|stores| limit.measure(stores, now.wall)).collect();
         for core in (0..plan.to.cores).map(CoreId) {
             let resumption = Resumption {
                 plan,

@@ -2,7 +2,10 @@
 //!
 //! As in Redis, each eviction samples a few keys, and the best samples of recent evictions are kept as candidates. The samples come from
 //! all stores and databases, each in proportion to its number of evictable keys. Unlike in Redis, a candidate is scored again before it is
-//! evicted, because it may have been used since it was sampled.
+//! evicted, because it may have been used since it was sampled. A candidate is only a position in a table. If another key has taken that
+//! position, the second score decides about that key.
+//!
+//! A large cache draws the samples for several evictions together, so that their cache misses overlap.
 //!
 //! `volatile-ttl` samples too, although the tables know which key expires first. An exact choice would evict every new key with a short
 //! expiry at once, and halved the hit rate when keys had mixed expiry times.
@@ -10,57 +13,77 @@
 use super::Keyspace;
 use crate::config::eviction_policy::{EvictionPolicy, SAMPLES};
 use crate::config::keyspace_events::Class;
-use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
 use crate::keyspace::saved_keys::Name;
 use crate::keyspace::stores::Stores;
+use core::cmp::Reverse;
 use machine::{Rng, WallTime};
-use state::{Entry, Policy, Slot};
+use state::table::Sample;
+use state::{Entry, Policy, Slot, Table};
 
-const CANDIDATES_MAX: usize = 16;
-/// An eviction gives up after this many rounds of sampling in which it has found only locked keys.
-const ROUNDS_MAX: usize = 16;
+/// New samples are drawn when at most this many candidates are left.
+const CANDIDATES_KEPT: usize = 15;
+/// The most evictions for which samples are drawn together.
+const BATCH_MAX: usize = 8;
+/// A batch evicts at most one in this many keys, because it cannot choose the keys that are written after it began.
+const BATCH_SHARE: usize = 1024;
+/// An eviction gives up after this many candidates. All earlier candidates may be outdated, and 16 more may be locked.
+const ATTEMPTS_MAX: usize = CANDIDATES_KEPT + BATCH_MAX + 16;
 
 /// The [ranks](rank) of some random keys of a core, from which other cores estimate how much the policy wants to evict its keys.
 pub type Ranks = [u8; 16];
 
-/// The best samples of recent evictions, in ascending order of their scores.
+/// The best samples of recent evictions, in descending order of their scores.
 #[derive(Debug, Default)]
 pub struct Candidates(Vec<Candidate>);
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Candidate {
     score: u64,
-    database: u8,
-    slot: Slot,
-    name: Name,
+    table: TableId,
+    sample: Sample,
 }
 
-/// A key with its database and its slot.
-type Sample<'a> = (u8, Slot, Entry<'a>);
+#[derive(Clone, Copy, Debug)]
+struct TableId {
+    /// An index into the stores of this core.
+    store: u16,
+    database: u8,
+}
+
+impl TableId {
+    /// Returns `None` if the core now has fewer stores.
+    fn find(self, stores: &Stores) -> Option<&Table> {
+        let store = usize::from(self.store);
+        (store < stores.len()).then(|| stores[store].databases.table(self.database))
+    }
+}
 
 impl Candidates {
-    fn offer(&mut self, (database, slot, entry): Sample<'_>, policy: Policy, now: WallTime) {
-        let Some(score) = policy.score(&entry, now) else { return };
-        let mut position = self.0.partition_point(|other| other.score < score);
-        if self.0.len() == CANDIDATES_MAX {
-            let Some(after_first) = position.checked_sub(1) else { return };
-            self.0.remove(0);
-            position = after_first;
+    /// Draws the samples for the next batch of evictions, and prefetches its likely victims.
+    fn refill(&mut self, stores: &Stores, policy: EvictionPolicy, random: &mut Rng, now: WallTime) {
+        let batch = (stores.size().evictable(policy) as usize / BATCH_SHARE).clamp(1, BATCH_MAX);
+        let of_table = policy.of_table();
+        let samples = sample(stores, policy, batch * of_table.samples(SAMPLES), random);
+        self.0.extend(samples.into_iter().filter_map(|(id, table, sample)| {
+            Some(Candidate { score: table.score_sample(sample, of_table, now)?, table: id, sample })
+        }));
+        self.0.sort_by_key(|candidate| Reverse(candidate.score));
+        self.0.truncate(CANDIDATES_KEPT + batch);
+        if batch > 1 {
+            let victims = self.0.iter().take(batch);
+            Table::prefetch_samples(victims.filter_map(|each| Some((each.table.find(stores)?, each.sample))));
         }
-        self.0.insert(position, Candidate { score, database, slot, name: Name::from_slice(entry.key) });
     }
 
-    /// Removes and returns the best candidate that still deserves its score.
-    fn take_best(&mut self, stores: &Stores, policy: Policy, now: WallTime) -> Option<Candidate> {
-        while let Some(best) = self.0.pop() {
-            let table = stores.of_slot(best.slot).databases.table(best.database);
-            let Some(entry) = table.peek(best.slot, &best.name, BEFORE_ANY_EXPIRY) else { continue };
-            if policy.score(&entry, now) >= Some(best.score) {
-                return Some(best);
-            }
-            self.offer((best.database, best.slot, entry), policy, now);
+    /// Removes the best candidate. If it still deserves its score, returns its database, slot and name.
+    fn take_best(&mut self, stores: &Stores, policy: Policy, now: WallTime) -> Option<(u8, Slot, Name)> {
+        let best = (!self.0.is_empty()).then(|| self.0.remove(0))?;
+        let table = best.table.find(stores)?;
+        if table.score_sample(best.sample, policy, now)? < best.score {
+            return None;
         }
-        None
+        let (slot, entry) = table.sampled_entry(best.sample)?;
+        Some((best.table.database, slot, Name::from_slice(entry.key)))
     }
 }
 
@@ -74,13 +97,18 @@ impl Keyspace<'_> {
         is_locked: impl Fn(Slot) -> bool,
     ) -> bool {
         self.stores.measure();
-        let (of_table, now) = (policy.of_table(), self.now);
-        let victim = (0..ROUNDS_MAX).find_map(|_| {
-            let samples = (0..of_table.samples(SAMPLES)).filter_map(|_| sample(self.stores, policy, random));
-            samples.for_each(|sample| candidates.offer(sample, of_table, now));
-            candidates.take_best(self.stores, of_table, now).filter(|best| !is_locked(best.slot))
+        if self.stores.size().evictable(policy) == 0 {
+            return false;
+        }
+        let victim = (0..ATTEMPTS_MAX).find_map(|_| {
+            if candidates.0.len() <= CANDIDATES_KEPT {
+                candidates.refill(self.stores, policy, random, self.now);
+            }
+            candidates
+                .take_best(self.stores, policy.of_table(), self.now)
+                .filter(|(_, slot, _)| !is_locked(*slot))
         });
-        let Some(Candidate { database, slot, name, .. }) = victim else { return false };
+        let Some((database, slot, name)) = victim else { return false };
         // A victim that had already expired is counted as expired, not as evicted.
         let key = self.key_in_slot(&name, slot).in_database(database);
         if self.remove(key) {
@@ -92,11 +120,13 @@ impl Keyspace<'_> {
 }
 
 /// Returns the ranks of random evictable keys.
-pub fn sample_ranks(stores: &mut Stores, policy: EvictionPolicy, random: &mut Rng, now: WallTime) -> Ranks {
-    stores.measure();
-    core::array::from_fn(|_| {
-        sample(stores, policy, random).map_or(0, |(.., entry)| rank(&entry, policy, now))
-    })
+pub fn sample_ranks(stores: &Stores, policy: EvictionPolicy, random: &mut Rng, now: WallTime) -> Ranks {
+    let mut ranks = Ranks::default();
+    for ((_, table, sample), into) in sample(stores, policy, ranks.len(), random).into_iter().zip(&mut ranks)
+    {
+        *into = table.sampled_entry(sample).map_or(0, |(_, entry)| rank(&entry, policy, now));
+    }
+    ranks
 }
 
 /// Returns a coarse score that fits into a byte. Times are on a logarithmic scale, with steps of about a tenth.
@@ -112,21 +142,28 @@ fn rank(entry: &Entry<'_>, policy: EvictionPolicy, now: WallTime) -> u8 {
     }
 }
 
-/// Returns a uniformly random evictable key. The stores must have been measured.
-fn sample<'a>(stores: &'a Stores, policy: EvictionPolicy, random: &mut Rng) -> Option<Sample<'a>> {
-    let drawn = random.below(stores.size().evictable(policy).max(1));
-    let (store, drawn) = pick(stores.iter().map(|store| (store, store.measured.evictable(policy))), drawn)?;
-    let tables = store.databases.iter().map(|(database, table)| {
-        ((database, table), policy.evictable(table.len() as u64, table.expiring() as u64))
+/// Returns `count` independent, uniformly random evictable keys, unless there is no such key.
+fn sample<'a>(
+    stores: &'a Stores,
+    policy: EvictionPolicy,
+    count: usize,
+    random: &mut Rng,
+) -> Vec<(TableId, &'a Table, Sample)> {
+    // Each table is listed with the number of evictable keys in it and in all earlier tables.
+    let mut tables = Vec::with_capacity(stores.len());
+    let mut total = 0;
+    for (index, store) in (0..).zip(stores.iter()) {
+        for (database, table) in store.databases.iter() {
+            total += policy.evictable(table.len() as u64, table.expiring() as u64);
+            tables.push((total, (TableId { store: index, database }, table)));
+        }
+    }
+    if total == 0 {
+        return Vec::new();
+    }
+    let chosen = (0..count).map(|_| {
+        let drawn = random.below(total);
+        tables[tables.partition_point(|(end, _)| *end <= drawn)].1
     });
-    let ((database, table), _) = pick(tables, drawn)?;
-    let (slot, entry) = table.sample_for(policy.of_table(), random)?;
-    Some((database, slot, entry))
-}
-
-/// Returns the item at the position `drawn`, where each item takes up as many positions as its weight, and the offset within that item.
-pub fn pick<T>(mut items: impl Iterator<Item = (T, u64)>, mut drawn: u64) -> Option<(T, u64)> {
-    let (item, _) =
-        items.find(|(_, weight)| drawn.checked_sub(*weight).map(|rest| drawn = rest).is_none())?;
-    Some((item, drawn))
+    Table::sample_each(chosen.collect(), policy.of_table(), random)
 }

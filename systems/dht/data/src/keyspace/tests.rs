@@ -1,9 +1,11 @@
 //! Tests the background work of a core that holds many stores.
 
+use super::eviction::Candidates;
 use super::journal::Journal;
 use super::store::{Store, StoreId};
 use super::stores::Stores;
 use super::{Keyspace, compaction};
+use crate::config::eviction_policy::EvictionPolicy::AllKeysLru;
 use core::ops::Range;
 use machine::{Seed, WallTime};
 use state::{Expiry, Slot, Value};
@@ -70,4 +72,28 @@ fn keys_of_one_slot_expire_as_fast_among_many_stores_as_in_one() {
     };
     assert!((1..1_000).contains(&left_after_step(1)));
     assert_eq!(left_after_step(16), left_after_step(1));
+}
+
+#[test]
+fn batched_eviction_spares_hot_keys_and_survives_the_loss_of_stores() {
+    let mut stores = gathered(4);
+    write(&mut stores, "cold", 0..8_000, &[0; 300], Expiry::Never, START);
+    write(&mut stores, "{hot}", 0..4_000, b"", Expiry::At(WallTime::from_millis(9_000_000)), LATER);
+    let mut candidates = Candidates::default();
+    let mut random = Seed::new(1).stream("evictions");
+    let mut evict = |stores: &mut Stores| {
+        Keyspace::new(stores, &mut Journal::default(), LATER).evict(
+            AllKeysLru,
+            &mut candidates,
+            &mut random,
+            |_| false,
+        )
+    };
+    assert!((0..3_001).all(|_| evict(&mut stores)));
+    let hot: usize = stores.iter().map(|store| store.databases.table(0).expiring()).sum();
+    assert_eq!((count_keys(&stores), hot), (8_999, 4_000));
+
+    stores.split_off(StoreId(1));
+    while evict(&mut stores) {}
+    assert_eq!(count_keys(&stores), 0);
 }

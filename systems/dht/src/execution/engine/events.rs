@@ -233,7 +233,7 @@ impl Engine {
         self.outbox.flush(cx);
         // A report that is sent during a change could arrive after the numbers of the new arrangement.
         if !self.rearrangement.is_parking() {
-            self.memory.publish(&mut self.data, self.cluster.arrangement(), cx);
+            self.memory.publish(&self.data, self.cluster.arrangement(), cx);
         }
         if self.may_maintain() {
             let must_evict = self.memory.must_evict(&self.data);

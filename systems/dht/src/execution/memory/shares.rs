@@ -6,7 +6,6 @@
 //! holder of the highest rank.
 
 use crate::message::MemoryUse;
-use dht_data::keyspace::eviction::pick;
 use machine::{CoreId, Rng, ShardInfo};
 
 /// The number of ranks that one choice compares. The best of this many samples is about as good as the best candidate of an eviction.
@@ -75,11 +74,18 @@ impl MemoryShares {
         });
         let draws = (0..DRAWS).filter_map(|_| {
             let drawn = random.below((own_evictable + self.others_evictable).max(1));
-            let ((core, report), _) = pick(holders.clone(), drawn)?;
+            let (core, report) = pick(holders.clone(), drawn)?;
             Some((report.ranks[random.below(report.ranks.len() as u64) as usize], core))
         });
         draws.max_by_key(|(rank, _)| *rank).map_or(self.own, |(_, core)| core)
     }
+}
+
+/// Returns the item at the position `drawn`, where each item takes up as many positions as its weight.
+fn pick<T>(mut items: impl Iterator<Item = (T, u64)>, mut drawn: u64) -> Option<T> {
+    let (item, _) =
+        items.find(|(_, weight)| drawn.checked_sub(*weight).map(|rest| drawn = rest).is_none())?;
+    Some(item)
 }
 
 #[cfg(test)]
