@@ -1,11 +1,15 @@
 """A gathered server with many CPUs has the limits and the costs of a server with one."""
 
+import re
+
 import pytest
 import redis
 from support.resp import Wire
 from support.waiting import until
 
 from dht.server import Server
+
+MONITORING = ["INFO", "INFO all", "ROLE", "CLIENT LIST", "SLOWLOG GET", "LATENCY LATEST", "MEMORY STATS", "ACL LOG"]
 
 
 @pytest.fixture
@@ -14,6 +18,40 @@ def server(monkeypatch):
     with Server("--spread", "auto") as server, redis.Redis(*server.resp) as client:
         until(lambda: client.info("cpu")["arrangement"] == "gathered", "the server to gather")
         yield server
+
+
+def turns_of_last_core(server):
+    return int(re.search(r'reactor_turns_total{core="7"} (\d+)', server.get("/metrics")[1])[1])
+
+
+def test_repeated_monitoring_commands_do_not_wake_idle_cores(server):
+    def idle_turns():
+        before = turns_of_last_core(server)
+        for command in MONITORING * 20:
+            assert not wire.ask(*command.split()).startswith(b"-")
+        return turns_of_last_core(server) - before
+
+    # The first commands and the requests for the metrics do wake the core.
+    with Wire(server.resp) as wire:
+        until(lambda: idle_turns() < 20, "fewer turns than repetitions")
+
+
+def test_monitoring_shows_each_change_of_an_idle_core(server):
+    def observe():
+        seen = {(len(client.client_list()), "cmdstat_echo" in client.info("all")) for _ in range(4)}
+        assert len(seen) == 1, seen
+        return seen.pop()
+
+    with redis.Redis(*server.resp) as client:
+        assert observe() == (2, False)
+        with Wire(server.cores[-1]) as visitor:
+            visitor.ask("ECHO", "hello")
+            assert b"core=7" in visitor.ask("CLIENT", "INFO")
+            assert observe() == (3, True)
+        until(lambda: len(client.client_list()) == 2, "the visitor to leave")
+        assert observe() == (2, True)
+        _, info = client.pipeline(transaction=False).config_resetstat().info("all").execute()
+        assert "cmdstat_echo" not in info and info["core7_turns"]["turns"] > 0
 
 
 def test_keys_of_one_slot_may_fill_the_tracking_table(server):

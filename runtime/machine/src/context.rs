@@ -555,6 +555,12 @@ pub trait Context {
     /// for monitoring and not for ordinary requests.
     fn collect_metrics(&mut self, ticket: Ticket);
 
+    /// Like [`collect_metrics`](Self::collect_metrics), but the result may have only core 0, so that the other cores need not wake up.
+    #[doc(hidden)]
+    fn collect_first_core_metrics(&mut self, ticket: Ticket) {
+        self.collect_metrics(ticket);
+    }
+
     /// Shuts down all cores of this node gracefully, as SIGTERM does. It has no effect during a shutdown.
     #[doc(hidden)]
     fn begin_shutdown(&mut self) {

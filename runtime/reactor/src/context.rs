@@ -462,7 +462,11 @@ impl<M: Message> Context for CoreContext<M> {
     }
 
     fn collect_metrics(&mut self, ticket: Ticket) {
-        self.start_collection(ticket);
+        self.start_collection(ticket, self.shard.cores);
+    }
+
+    fn collect_first_core_metrics(&mut self, ticket: Ticket) {
+        self.start_collection(ticket, 1);
     }
 
     fn begin_shutdown(&mut self) {

@@ -107,7 +107,8 @@ pub(crate) enum Request {
     },
     Spawn(ChildId, Command),
     Signal(ChildId, Signal),
-    Gather(Ticket),
+    /// Collects the metrics of this many cores, from core 0 on.
+    Gather(Ticket, u16),
     BlobStore(BlobRequest),
     Resolve(Ticket, Box<str>),
     Work(Ticket, Work),

@@ -578,6 +578,10 @@ impl Clients {
         self.sessions.iter().any(Session::has_requests_at_shutdown)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sessions.len() == 0
+    }
+
     pub(crate) fn report(&self, stats: &mut CoreStats) {
         stats.connections = self.sessions.len() as u64;
         stats.blocked = self.sessions.iter().filter(|session| session.is_waiting()).count() as u64;

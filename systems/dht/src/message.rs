@@ -29,6 +29,13 @@ pub enum Message {
         /// The sender's stamp at the time of its answer, if all cores were asked.
         stamp: Option<Stamp>,
     },
+    /// Like `QueryDone`, from an idle core. Core 0 may reuse the result until it receives `AnswersOutdated`.
+    IdleAnswer {
+        id: u64,
+        result: QueryResult,
+        stamp: Stamp,
+    },
+    AnswersOutdated,
     /// When core 0 receives a CONFIG SET or CLIENT PAUSE from another core, it broadcasts the query again. After concurrent changes, all
     /// cores thus end up with the same values.
     Repeat(Query),

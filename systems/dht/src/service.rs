@@ -20,6 +20,7 @@ mod exports;
 mod following;
 mod framed;
 mod health;
+mod idle_cores;
 mod inspection;
 mod key_transfers;
 mod listeners;
@@ -56,7 +57,6 @@ use crate::message::{ArchivedFromSequencer, ArchivedMessage, DhtContext, LogStat
 use crate::node_config::FullConfig;
 use crate::stats::metrics;
 use crate::stats::metrics_server::MetricsServer;
-use crate::stats::runtime_stats::RuntimeStats;
 use crate::timer::Timer;
 use acl_commands::ACL_FILE_WORK;
 use blocking::Polls;
@@ -66,6 +66,7 @@ use dht_data::config::{Config, Durability};
 use dht_data::keyspace::export::ExportId;
 use dumps::{DUMP_WORK, Dumps};
 use exports::Exports;
+use idle_cores::Activity;
 use key_transfers::KeyTransfers;
 use listeners::Listeners;
 use machine::{
@@ -116,6 +117,7 @@ struct DhtCore {
     sentinel: Sentinel,
     nodes: NodeConnections,
     queries: Queries,
+    activity: Activity,
     scripts: ScriptBatch,
     polls: Polls,
     key_transfers: KeyTransfers,
@@ -218,12 +220,20 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
         cx: &mut impl Context<Message = Message>,
     ) {
         let Peer::Core(from) = from else { unreachable!("static nodes use framed text") };
-        self.core.on_event(cx, |core, cx| core.on_message(from, message, cx));
+        // `answer_core` decides whether a query counts as activity.
+        if !matches!(message, ArchivedMessage::Query { .. }) {
+            self.core.activity.begin_event(cx);
+        }
+        self.core.run_event(cx, |core, cx| core.on_message(from, message, cx));
     }
 
     fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = Message>) {
-        self.core.on_event(cx, |core, cx| {
+        self.core.run_event(cx, |core, cx| {
             for shipment in parcel.open::<Shipments>().expect("cores send only shipments") {
+                // A lazy shipment often arrives together with a query, and changes nothing that is read from an idle core's answers.
+                if !shipment.can_wait() {
+                    core.activity.begin_event(cx);
+                }
                 core.on_shipment(from, shipment, cx);
             }
         });
@@ -244,7 +254,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context<Message = Message>) {
         self.core.on_event(cx, |core, cx| {
             if !core.metrics_server.on_metrics(ticket, cores, cx) {
-                let runtime = RuntimeStats::read(cores);
+                let runtime = core.queries.idle.complete_runtime(cores);
                 for id in core.queries.next_collection(cx) {
                     core.on_query_result(id, Answer::Runtime(runtime.clone()), cx);
                 }
@@ -381,6 +391,10 @@ impl DhtCore {
             ArchivedMessage::QueryDone { id, result, stamp } => {
                 self.on_query_result(id.to_native(), Answer::Core(result, unarchive(stamp)), cx)
             }
+            ArchivedMessage::IdleAnswer { id, result, stamp } => {
+                self.on_query_result(id.to_native(), Answer::Idle(from, result, unarchive(stamp)), cx)
+            }
+            ArchivedMessage::AnswersOutdated => self.queries.idle.forget(from),
             ArchivedMessage::Repeat(query) => _ = self.answer(&unarchive(query), cx),
             ArchivedMessage::MemoryUse(memory) => {
                 self.engine.memory.on_report(&self.engine.data, from, unarchive(memory))

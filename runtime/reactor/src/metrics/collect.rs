@@ -8,11 +8,11 @@ use crate::timers::RuntimeTimer;
 use machine::{CoreId, Metrics, Ticket};
 
 impl<M> CoreContext<M> {
-    /// Requests metrics from every core, including this one.
-    pub(crate) fn start_collection(&mut self, ticket: Ticket) {
+    /// Requests metrics from the first `cores` cores, which may include this one.
+    pub(crate) fn start_collection(&mut self, ticket: Ticket, cores: u16) {
         let shard = self.shard;
-        let number = self.collections.begin(ticket, usize::from(shard.cores), self.now.at + COLLECT_MAX);
-        for core in shard.all_cores() {
+        let number = self.collections.begin(ticket, usize::from(cores), self.now.at + COLLECT_MAX);
+        for core in (0..cores).map(CoreId) {
             let to = MetricsRecipient::Core(shard.core, number);
             self.channels.handles().command(core, CoreCommand::CollectMetrics(to));
         }

@@ -414,7 +414,11 @@ impl<M: Message> Context for SimContext<M> {
     }
 
     fn collect_metrics(&mut self, ticket: Ticket) {
-        self.requests.push(Request::Gather(ticket));
+        self.requests.push(Request::Gather(ticket, self.shard_info.cores));
+    }
+
+    fn collect_first_core_metrics(&mut self, ticket: Ticket) {
+        self.requests.push(Request::Gather(ticket, 1));
     }
 
     fn begin_shutdown(&mut self) {

@@ -87,7 +87,7 @@ impl<S: Service> Simulation<S> {
             Request::Listen { listener, at, is_tls } => self.listen(node, core, listener, at, is_tls),
             Request::Spawn(child, command) => self.spawn(node, core, child, command),
             Request::Signal(child, signal) => self.signal(node, child, signal),
-            Request::Gather(ticket) => self.gather(node, core, ticket),
+            Request::Gather(ticket, cores) => self.gather(node, core, ticket, cores),
             Request::BlobStore(request) => self.request_blob(node, core, request),
             Request::Resolve(ticket, host) => self.resolve(node, core, ticket, host),
             Request::File(ticket, request) => self.start_file_request(node, core, ticket, request),
@@ -134,11 +134,10 @@ impl<S: Service> Simulation<S> {
         self.wake(node, core, at);
     }
 
-    /// Collects the metrics of every core of the node, each at a different random time.
-    fn gather(&mut self, node: NodeId, requester: CoreId, ticket: Ticket) {
-        let cores = self.node(node).cores.len();
-        self.core_mut(node, requester).context.collections.push((ticket, vec![None; cores]));
-        for core in self.core_ids(node) {
+    /// Collects the metrics of the first `cores` cores of the node, each at a different random time.
+    fn gather(&mut self, node: NodeId, requester: CoreId, ticket: Ticket, cores: u16) {
+        self.core_mut(node, requester).context.collections.push((ticket, vec![None; cores.into()]));
+        for core in (0..cores).map(CoreId) {
             let delay = self.rngs.schedule.between(500, 50_000);
             let at = self.time + core::time::Duration::from_nanos(delay);
             self.schedule_on(node, at, NodeEvent::Count(requester, ticket, core));
@@ -150,8 +149,9 @@ impl<S: Service> Simulation<S> {
         let mut gauges = Metrics::new();
         self.core_mut(node, core).shard.metrics(&mut gauges);
         let context = &mut self.core_mut(node, requester).context;
-        let missing =
-            |(of, parts): &(Ticket, Vec<Option<Metrics>>)| *of == ticket && parts[core.index()].is_none();
+        let missing = |(of, parts): &(Ticket, Vec<Option<Metrics>>)| {
+            *of == ticket && matches!(parts.get(core.index()), Some(None))
+        };
         let Some(place) = context.collections.iter().position(missing) else { return };
         let parts = &mut context.collections[place].1;
         parts[core.index()] = Some(gauges);

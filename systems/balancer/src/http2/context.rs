@@ -277,6 +277,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn export_state(&mut self, state: &[u8]);
         fn reload_config(&mut self);
         fn collect_metrics(&mut self, ticket: Ticket);
+        fn collect_first_core_metrics(&mut self, ticket: Ticket);
         fn set_buffer_budget(&mut self, bytes: usize);
         fn end_event_part(&mut self, name: &dyn Display);
         fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId;

@@ -242,7 +242,7 @@ pub(crate) type Shipments = VecDeque<Shipment>;
 
 impl Shipment {
     /// Whether the shipment only updates state that later events read, so that a sleeping receiver need not be woken.
-    fn can_wait(&self) -> bool {
+    pub(crate) fn can_wait(&self) -> bool {
         matches!(self, Self::Topic(_) | Self::WaitEnded(_) | Self::ClientLoad(_))
     }
 

@@ -1,6 +1,7 @@
 //! Answers a [query](super::queries) from the state of this core's subsystems, and passes the outcome of a finished query on.
 
 use super::DhtCore;
+use super::idle_cores::Activity;
 use super::queries::{Answer, Finished, NOT_REPLICATED};
 use crate::clients::session::Session;
 use crate::message::{DhtContext, Message, QueryResult};
@@ -36,14 +37,36 @@ impl DhtCore {
     }
 
     pub(super) fn answer_core(&mut self, from: CoreId, id: u64, query: &Query, cx: &mut impl DhtContext) {
+        if !query.is_monitoring() {
+            self.activity.begin_event(cx);
+        }
         let result = self.answer(query, cx);
         if self.node.shard.core == CoreId(0) && query.changes_all_cores() {
             for core in self.node.shard.other_cores() {
                 cx.send_to_core(core, Message::Repeat(query.clone()));
             }
         }
-        let stamp = Some(self.transfers.stamp(&self.engine));
-        cx.send_to_core(from, Message::QueryDone { id, result, stamp });
+        let stamp = self.transfers.stamp(&self.engine);
+        if from == CoreId(0) && self.lasts_until_next_event(&result) {
+            self.activity = Activity::Cached;
+            cx.send_to_core(from, Message::IdleAnswer { id, result, stamp });
+        } else {
+            cx.send_to_core(from, Message::QueryDone { id, result, stamp: Some(stamp) });
+        }
+    }
+
+    fn lasts_until_next_event(&self, result: &QueryResult) -> bool {
+        let changes_by_itself = match result {
+            // The entries include their ages.
+            QueryResult::AclLog(entries) => !entries.is_empty(),
+            // The latency monitor also times the queries.
+            QueryResult::Latency(_) => self.engine.stats.latency.is_enabled(),
+            _ => false,
+        };
+        !changes_by_itself
+            && self.activity != Activity::Busy
+            && self.node.shard.core.0 >= self.engine.cluster.arrangement().active_cores
+            && self.clients.is_empty()
     }
 
     pub(super) fn on_query_result(&mut self, id: u64, answer: Answer<'_>, cx: &mut impl DhtContext) {
@@ -75,7 +98,9 @@ impl DhtCore {
                         .for_each(|store| store.programs.interpreter.collect_garbage());
                 }
                 let mut report = Box::new(self.core_stats());
-                if !matches!(query, Query::Info(sections) if !sections.need_command_times()) {
+                if matches!(query, Query::Histograms(_))
+                    || matches!(query, Query::Info(sections) if sections.need_command_times())
+                {
                     self.engine.stats.report_times(&mut report);
                 }
                 return QueryResult::Stats(report);

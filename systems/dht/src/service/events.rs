@@ -21,10 +21,17 @@ const UNBLOCKED: Error = Error::new(
 );
 
 impl DhtCore {
+    /// Handles an event that may change this core's answers to monitoring commands.
+    #[inline]
+    pub(super) fn on_event<C: DhtContext>(&mut self, cx: &mut C, handle: impl FnOnce(&mut Self, &mut C)) {
+        self.activity.begin_event(cx);
+        self.run_event(cx, handle);
+    }
+
     /// Handles one event. Every event that has a context enters here, so no handler has to advance the time that commands see, or to
     /// deliver the shipments that it addresses to its own core.
     #[inline]
-    pub(super) fn on_event<C: DhtContext>(&mut self, cx: &mut C, handle: impl FnOnce(&mut Self, &mut C)) {
+    pub(super) fn run_event<C: DhtContext>(&mut self, cx: &mut C, handle: impl FnOnce(&mut Self, &mut C)) {
         self.engine.follow_clock(cx.clocks());
         handle(self, cx);
         self.deliver_own_shipments(cx);
@@ -42,6 +49,7 @@ impl DhtCore {
         self.send_output(cx);
         self.adopt_changes(cx);
         self.report_progress(cx);
+        self.activity.end_turn();
     }
 
     /// Runs the work that no client's request has started. It can execute commands, so it precedes the phase that sends their effects and

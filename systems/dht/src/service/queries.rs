@@ -2,13 +2,14 @@
 
 mod results;
 
+use super::idle_cores::IdleAnswers;
 use super::node::Node;
 use crate::clients::Clients;
 use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
 use crate::execution::engine::Engine;
 use crate::log::SEQUENCER;
-use crate::message::{ArchivedQueryResult, DhtContext, Message, QueryResult, Stamp};
+use crate::message::{ArchivedQueryResult, DhtContext, Message, QueryResult, Stamp, unarchive};
 use crate::stats::info::ServerInfo;
 use crate::stats::metrics_server;
 use crate::stats::runtime_stats::RuntimeStats;
@@ -21,7 +22,7 @@ use dht_data::protocol::errors::{Error, Result};
 use dht_data::protocol::reply::ReplyTo;
 use dht_data::sharding::request::ShardRequest;
 use machine::id::Key;
-use machine::{ConnId, CoreId, Slab, Ticket};
+use machine::{ConnId, CoreId, ShardInfo, Slab, Ticket};
 use results::Results;
 use web::RequestId;
 
@@ -41,10 +42,13 @@ pub(super) struct Queries {
     collecting: Vec<u64>,
     /// The queries that have arrived since that collection began. They share the next one.
     uncollected: Vec<u64>,
+    pub(super) idle: IdleAnswers,
 }
 
 pub(super) enum Answer<'a> {
     Core(&'a ArchivedQueryResult, Option<Stamp>),
+    /// The answer of an idle core, which may be reused.
+    Idle(CoreId, &'a ArchivedQueryResult, Stamp),
     /// The runtime's counters, which the asking core collects itself.
     Runtime(RuntimeStats),
 }
@@ -115,16 +119,21 @@ impl Queries {
             _ => {}
         }
         let needs_runtime = matches!(&query, Query::Info(sections) if sections.need_runtime());
-        let missing = usize::from(cx.shard().cores) - 1 + usize::from(needs_runtime);
-        if missing == 0 {
+        let asked = self.add_idle_answers(&mut results, cx.shard());
+        let missing = asked.len() + usize::from(needs_runtime);
+        if missing == 0 && !results.is_torn() {
             let _ = clients.try_reply(session, |reply| results.write(reply));
             return;
         }
         let asker = Asker::Client(session.reserve_reply());
+        if missing == 0 {
+            results.restart();
+            return self.ask_all_cores(PendingQuery { asker, missing, results, repeats: 1 }, cx);
+        }
         let id = self.pending.insert(PendingQuery { asker, missing, results, repeats: 0 }).to_bits();
         session.held.at_barrier |= query.changes_all_cores();
         let message = Message::Query { id, query };
-        for core in cx.shard().other_cores() {
+        for core in asked {
             engine.stats.counters.forwarded_to_core += 1;
             engine.outbox.send_in_order(core, &message, cx);
         }
@@ -136,10 +145,25 @@ impl Queries {
         }
     }
 
+    /// Adds the answers that are kept for idle cores, and returns the cores that must be asked.
+    fn add_idle_answers(&self, results: &mut Results, shard: ShardInfo) -> Vec<CoreId> {
+        let mut asked: Vec<CoreId> = shard.other_cores().collect();
+        // An earlier query, such as CONFIG RESETSTAT in the same pipeline, may be about to change the answers.
+        if self.pending.is_empty() {
+            asked.retain(|core| {
+                let Some((answer, stamp)) = self.idle.get(*core, &results.query) else { return true };
+                results.add(answer);
+                results.stamps.push(stamp);
+                false
+            });
+        }
+        asked
+    }
+
     /// Begins to collect the runtime's counters if a query needs them. Returns the queries of the previous collection.
     pub(super) fn next_collection(&mut self, cx: &mut impl DhtContext) -> Vec<u64> {
         if let Some(id) = self.uncollected.first() {
-            cx.collect_metrics(Ticket(*id));
+            self.idle.collect_runtime(Ticket(*id), cx);
         }
         core::mem::replace(&mut self.collecting, core::mem::take(&mut self.uncollected))
     }
@@ -192,6 +216,10 @@ impl Queries {
         let query = self.pending.get_mut(key)?;
         match answer {
             Answer::Core(result, stamp) => query.results.add_archived(result, stamp),
+            Answer::Idle(core, result, stamp) => {
+                self.idle.insert(core, &query.results.query, unarchive(result), stamp);
+                query.results.add_archived(result, Some(stamp));
+            }
             Answer::Runtime(stats) => query.results.server.runtime = Some(stats),
         }
         query.missing -= 1;

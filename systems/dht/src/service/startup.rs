@@ -3,6 +3,7 @@
 use super::blocking::Polls;
 use super::dumps::{Dumps, Scheduler};
 use super::exports::Exports;
+use super::idle_cores::Activity;
 use super::key_transfers::KeyTransfers;
 use super::listeners::Listeners;
 use super::node::Node;
@@ -74,6 +75,7 @@ impl DhtCore {
             opening_pipes: OpeningPipes::default(),
             sentinel: Sentinel::default(),
             nodes,
+            activity: Activity::Busy,
             queries: Queries::default(),
             scripts: ScriptBatch::default(),
             polls: Polls::default(),

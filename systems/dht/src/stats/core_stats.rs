@@ -215,6 +215,15 @@ impl CoreStats {
         }
     }
 
+    /// Empties each list of counters by command that has only zeros, so that the report is cheap to copy and to sum.
+    pub(crate) fn drop_unused_counters(&mut self) {
+        for counters in [&mut self.by_command, &mut self.refused, &mut self.failed, &mut self.nanos] {
+            if counters.iter().all(|count| *count == 0) {
+                *counters = Vec::new();
+            }
+        }
+    }
+
     /// Returns the total number of requests read.
     pub(crate) fn commands(&self) -> u64 {
         self.by_command.iter().sum::<u64>() + self.unknown_commands

@@ -47,7 +47,12 @@ pub(crate) struct LatencyMonitor {
 impl LatencyMonitor {
     #[inline]
     pub(super) fn is_slow(&self, took_ms: u64) -> bool {
-        self.threshold_ms > 0 && took_ms >= self.threshold_ms
+        self.is_enabled() && took_ms >= self.threshold_ms
+    }
+
+    #[inline]
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.threshold_ms > 0
     }
 
     pub(super) fn add(&mut self, event: &str, at: WallTime, took_ms: u64) {

@@ -69,6 +69,13 @@ impl RuntimeStats {
             },
         }
     }
+
+    /// Adds the counters of the other cores to those of core 0, which alone reports on the process and writes the log.
+    pub(crate) fn with_other_cores(mut self, others: &Self) -> Self {
+        self.cores.extend_from_slice(&others.cores);
+        self.sent_bytes += others.sent_bytes;
+        self
+    }
 }
 
 impl CoreRuntimeStats {

@@ -158,6 +158,7 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn export_state(&mut self, state: &[u8]);
         fn reload_config(&mut self);
         fn collect_metrics(&mut self, ticket: Ticket);
+        fn collect_first_core_metrics(&mut self, ticket: Ticket);
         fn begin_shutdown(&mut self);
         fn fail(&mut self, why: &str);
         fn restart(&mut self, why: &str);

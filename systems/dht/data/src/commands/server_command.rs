@@ -323,6 +323,34 @@ impl Query {
         matches!(self, Self::Configure(_) | Self::Pause(_))
     }
 
+    /// Whether this is a monitoring command that changes nothing.
+    pub fn is_monitoring(&self) -> bool {
+        match self {
+            Self::Latency(query) => !matches!(query, LatencyQuery::Reset(_)),
+            Self::Info(_)
+            | Self::MemoryStats
+            | Self::ListClients(_)
+            | Self::Slowlog(_)
+            | Self::SlowlogLen
+            | Self::ClusterStatus
+            | Self::Role
+            | Self::AclLog(_)
+            | Self::Histograms(_) => true,
+            Self::ResetStats
+            | Self::KillClients { .. }
+            | Self::FindClient(_)
+            | Self::Unblock { .. }
+            | Self::Configure(_)
+            | Self::Pause(_)
+            | Self::ResetSlowlog
+            | Self::KeySurvey
+            | Self::ChangeCluster(_)
+            | Self::CountKeys(_)
+            | Self::CountBytes(_)
+            | Self::ResetAclLog => false,
+        }
+    }
+
     /// Whether the result is wrong if a store or a session moves between the answers of two cores.
     pub fn depends_on_placement(&self) -> bool {
         matches!(
