@@ -426,6 +426,7 @@ impl DhtCore {
         match message {
             ArchivedFromSequencer::Durable(batch) => clients.on_durable(batch.into(), cx),
             ArchivedFromSequencer::State(state) => {
+                self.queries.idle.may_be_outdated = true;
                 let state = unarchive(state);
                 if node.replication.is_some() && matches!(state, LogState::Refusing(_)) {
                     // It is unknown whether the writes of these clients will be committed.
@@ -442,6 +443,7 @@ impl DhtCore {
             | ArchivedFromSequencer::HoldReplies
             | ArchivedFromSequencer::BeginCheck(_) => {}
             ArchivedFromSequencer::SnapshotEnded { number, error, took_ms } => {
+                self.queries.idle.may_be_outdated = true;
                 self.snapshots.on_ended(unarchive(error), took_ms.into(), clients, &node.config, cx);
                 if let Some(writer) = self.dump_writer() {
                     writer.on_snapshot_ended(number.into(), error.is_some());
@@ -449,6 +451,7 @@ impl DhtCore {
             }
             ArchivedFromSequencer::SnapshotBegan => self.snapshots.status.on_began(cx.now()),
             ArchivedFromSequencer::View(view) => {
+                self.queries.idle.may_be_outdated = true;
                 let view = unarchive(view.get());
                 self.sentinel.announce_view(&view, clients, engine, node, cx);
                 self.gateway().on_view(view, cx);

@@ -19,6 +19,7 @@ impl DhtCore {
                 }
             }
             Shipment::Dump(event) => {
+                self.queries.idle.may_be_outdated = true;
                 if let Some(dumps) = &mut self.dumps {
                     dumps.on_event(*event, &mut self.clients, &mut self.engine, &self.node.config, cx);
                 }

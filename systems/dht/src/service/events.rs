@@ -210,6 +210,7 @@ impl DhtCore {
     #[inline]
     pub(super) fn refresh_settings(&mut self, cx: &mut impl DhtContext) {
         if self.engine.settings.has_changed {
+            self.queries.idle.may_be_outdated = true;
             self.node_settings.apply(&mut self.clients, &mut self.engine, &mut self.node, cx);
         }
     }

@@ -2,6 +2,9 @@
 //!
 //! The answers of a core without stores and clients change only when it handles an event. Core 0 keeps such answers, and the idle core
 //! withdraws them before its next event. With causal delivery, the withdrawal reaches core 0 before any request that depends on the event.
+//!
+//! Nothing waits for a broadcast such as the end of a snapshot, so a client may learn of it before an idle core does. The next query
+//! therefore asks all cores, and arrives after the broadcast.
 
 use crate::message::{DhtContext, Message, QueryResult, Stamp};
 use crate::stats::runtime_stats::RuntimeStats;
@@ -51,6 +54,8 @@ pub(super) struct IdleAnswers {
     runtime: RuntimeStats,
     /// All other cores have been idle since that collection began.
     is_runtime_current: bool,
+    /// A broadcast that changes the answers may still be on its way to the idle cores.
+    pub(super) may_be_outdated: bool,
 }
 
 impl IdleAnswers {

@@ -146,10 +146,11 @@ impl Queries {
     }
 
     /// Adds the answers that are kept for idle cores, and returns the cores that must be asked.
-    fn add_idle_answers(&self, results: &mut Results, shard: ShardInfo) -> Vec<CoreId> {
+    fn add_idle_answers(&mut self, results: &mut Results, shard: ShardInfo) -> Vec<CoreId> {
         let mut asked: Vec<CoreId> = shard.other_cores().collect();
+        let may_be_outdated = core::mem::take(&mut self.idle.may_be_outdated);
         // An earlier query, such as CONFIG RESETSTAT in the same pipeline, may be about to change the answers.
-        if self.pending.is_empty() {
+        if !may_be_outdated && self.pending.is_empty() {
             asked.retain(|core| {
                 let Some((answer, stamp)) = self.idle.get(*core, &results.query) else { return true };
                 results.add(answer);
