@@ -49,8 +49,7 @@ def test_a_replica_never_has_more_in_flight_than_it_may_and_the_rest_wait():
 
 def test_who_waits_too_long_in_the_queue_is_told_when_to_come_again():
     replica = Counted(wait=None)
-    # Each core has its own share of the limit, so with several cores the count would depend on where the clients land.
-    with Balancer(*static(replica), "--replica-max", "2", "--queue-timeout", "300ms", "--cores", "0") as balancer:
+    with Balancer(*static(replica), "--replica-max", "2", "--queue-timeout", "300ms") as balancer:
         balancer.settled(1)
         answers = []
         asking = threading.Thread(target=lambda: at_once(balancer, 6, answers=answers))
@@ -68,7 +67,7 @@ def test_who_waits_too_long_in_the_queue_is_told_when_to_come_again():
 def test_a_replica_that_refuses_connections_is_out_for_a_while_that_grows_and_costs_nobody_a_request():
     good = Counted()
     answers_beats = Origin(lambda conn, head, rest: conn.close())
-    with Balancer(*static(good, answers_beats), "--eject-after", "3", "--eject-time", "1s", "--cores", "0") as balancer:
+    with Balancer(*static(good, answers_beats), "--eject-after", "3", "--eject-time", "1s") as balancer:
         balancer.settled(2)
         for _ in range(200):
             assert balancer.ask("GET", "/x")[0] == 200, "it is tried on the other"
@@ -78,14 +77,14 @@ def test_a_replica_that_refuses_connections_is_out_for_a_while_that_grows_and_co
 def test_answers_of_500_eject_when_asked_to_but_never_more_than_half():
     bad = b"HTTP/1.1 500 Oh\r\nContent-Length: 2\r\n\r\nno"
     replicas = [Counted(bad), Counted(bad), Counted(), Counted()]
-    with Balancer(*static(*replicas), "--eject-after-5xx", "3", "--eject-time", "60s", "--cores", "0", "--ring", "p2c") as balancer:
+    with Balancer(*static(*replicas), "--eject-after-5xx", "3", "--eject-time", "60s", "--ring", "p2c") as balancer:
         balancer.settled(4)
         statuses = [balancer.ask("GET", "/x")[0] for _ in range(120)]
         states = sorted(each["state"] for each in balancer.replicas().values())
         assert states == ["ejected", "ejected", "healthy", "healthy"], states
         assert statuses[-20:] == [200] * 20, statuses
     replicas = [Counted(bad), Counted(bad), Counted(bad)]
-    with Balancer(*static(*replicas), "--eject-after-5xx", "3", "--eject-time", "60s", "--cores", "0") as balancer:
+    with Balancer(*static(*replicas), "--eject-after-5xx", "3", "--eject-time", "60s") as balancer:
         balancer.settled(3)
         for _ in range(120):
             assert balancer.ask("GET", "/x")[0] == 500
@@ -95,7 +94,7 @@ def test_answers_of_500_eject_when_asked_to_but_never_more_than_half():
 
 def test_ejection_grows():
     good, bad = Counted(), Counted(b"HTTP/1.1 500 Oh\r\nContent-Length: 0\r\n\r\n")
-    with Balancer(*static(good, bad), "--eject-after-5xx", "2", "--eject-time", "300ms", "--cores", "0") as balancer:
+    with Balancer(*static(good, bad), "--eject-after-5xx", "2", "--eject-time", "300ms") as balancer:
         balancer.settled(2)
         spans, out_since = [], None
         last_in = time.monotonic()
@@ -120,7 +119,7 @@ def test_ejection_grows():
 
 
 def test_a_newcomer_takes_less_than_its_share_at_first():
-    with Balancer("--replicas", "2", "--slow-start", "30s", "--cores", "0") as balancer:
+    with Balancer("--replicas", "2", "--slow-start", "30s") as balancer:
         balancer.settled(2)
         assert balancer.json("POST", "/add", {"n": 1, "hostnames": ["S9"]})[0] == 200
         _, told = balancer.json("GET", "/explain?key=123456", port=balancer.admin)
@@ -130,7 +129,7 @@ def test_a_newcomer_takes_less_than_its_share_at_first():
 
 def test_retries_have_a_budget():
     dead = Origin(lambda conn, head, rest: conn.close())
-    with Balancer(*static(dead, Origin(lambda conn, head, rest: conn.close())), "--eject-after", "0", "--cores", "0") as balancer:
+    with Balancer(*static(dead, Origin(lambda conn, head, rest: conn.close())), "--eject-after", "0") as balancer:
         balancer.settled(2)
         statuses = [balancer.ask("GET", "/x")[0] for _ in range(50)]
         assert set(statuses) == {502}, set(statuses)

@@ -193,7 +193,6 @@ def test_stalled_clients_are_slowed_down_and_leave_room_for_visitors(variants, f
 
 def test_stalled_uploads_count_towards_an_explicit_limit():
     with Scene("--replica-max", "2", "--queue-timeout", "2s") as scene:
-        # Each core has a share of the limit, and it is practically certain that each gets one of these clients.
         scene.clients = [Sender(connect(scene.balancer.http), UNFINISHED) for _ in range(40)]
         step_all(scene.clients)
         until(lambda: scene.balancer.metric("balancer_in_flight") == 2, "the uploads are in flight")

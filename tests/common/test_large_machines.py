@@ -155,9 +155,9 @@ def test_a_small_cache_can_use_all_its_memory(under, cores):
         assert client.append("large", "v" * 500_000) == client.strlen("large")
 
 
-@pytest.mark.parametrize(("options", "cores"), [(["--replica-max", 4], 4), pytest.param([], 260, marks=extended)])
+@pytest.mark.parametrize(("options", "cores"), [(["--replica-max", 4], 16), pytest.param([], 260, marks=extended)])
 def test_every_core_of_the_balancer_may_send_requests(options, cores):
-    with Balancer("--replicas", 1, *options, under=machine(260)) as balancer:
+    with Balancer("--replicas", 1, *options, under=machine(cores)) as balancer:
         assert len(core_sleeps(balancer.process)) == cores
         assert {balancer.ask("GET", "/home")[0] for _ in range(20)} == {200}
 

@@ -2,7 +2,7 @@
 //!
 //! Each request has a key, and an [`Algorithm`] assigns each key to one replica, its owner. If the owner is overloaded,
 //! [bounded loads](bounded_load) send the request to another replica. A [`CoreView`] performs both steps on one core's copy of the
-//! replica table, without communicating with other cores.
+//! replica table, with the loads of all cores.
 
 mod affinity;
 mod bounded_load;
@@ -12,10 +12,16 @@ pub mod hash_ring;
 mod key;
 pub(crate) mod key_owners;
 mod maglev;
+mod replica_view;
+mod retry_budget;
+mod shared;
 
 pub use bounded_load::{FULL_WEIGHT, Load, mean_bound};
 pub use choice::{Choice, ChoiceReason, JUMPS_MAX, choose};
-pub use core_view::{CoreView, ReplicaView};
-pub(crate) use core_view::{Placement, Rotation};
+pub use core_view::CoreView;
+pub(crate) use core_view::Placement;
 pub use key::{ID_FIRST, IDS, Key};
 pub use key_owners::{Algorithm, KeyOwners, MEMBERS_MAX};
+pub use replica_view::ReplicaView;
+pub(crate) use replica_view::Rotation;
+pub(crate) use shared::{Rank, SharedPool, Waiter};

@@ -205,10 +205,10 @@ pub struct HealthConfig {
     pub interval: Duration,
     /// After this many consecutive failed checks, a replica gets no new requests.
     pub max_fail: u32,
-    /// A replica is ejected after this many consecutive failed connections on one core. An ejected replica gets no requests for a
+    /// A replica is ejected after this many consecutive failed connections. An ejected replica gets no requests for a
     /// while. The value 0 disables this rule.
     pub eject_after: u32,
-    /// A replica is ejected after this many consecutive 5xx responses on one core. The value 0 disables this rule.
+    /// A replica is ejected after this many consecutive 5xx responses. The value 0 disables this rule.
     pub eject_after_5xx: u32,
     /// The duration of the first ejection. The second ejection lasts twice as long, the third three times as long, and so on up
     /// to 30 times as long.
@@ -249,7 +249,7 @@ pub struct Config {
     pub load_factor: u32,
     /// The initial number of replicas.
     pub replicas: usize,
-    /// The limit on requests in flight to one replica, over all cores. Must be at least the number of cores.
+    /// The limit on requests in flight to one replica, over all cores. Must be at least 1.
     pub replica_max: u32,
     /// The maximum number of replicas that start or stop concurrently.
     pub start_batch: usize,

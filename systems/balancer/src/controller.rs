@@ -266,7 +266,7 @@ impl Controller {
             | ArchivedMessage::Directories { .. }
             | ArchivedMessage::ConfirmChanges { .. }
             | ArchivedMessage::ControlResponse { .. } => unreachable!("core 0 sends these"),
-            ArchivedMessage::ReplicaBusy { .. }
+            ArchivedMessage::Place { .. }
             | ArchivedMessage::TokenRequest { .. }
             | ArchivedMessage::TokenResponse { .. } => {
                 unreachable!("the proxy handles these")

@@ -11,45 +11,50 @@ pub use probes::{CheckFailure, ProbeResult, Probes};
 
 use crate::config::HealthConfig;
 use machine::Instant;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// The nth ejection of a replica lasts n times as long as the first. The factor n stops growing at this value.
 const EJECTIONS_COUNTED_MAX: u32 = 30;
 
-/// One core's counts of consecutive failures of a replica.
-#[derive(Clone, Copy, Debug, Default)]
+/// The consecutive failures of a replica, over all cores.
+#[derive(Debug, Default)]
 pub(crate) struct FailureCounts {
-    connections: u32,
-    responses: u32,
+    connections: AtomicU32,
+    responses: AtomicU32,
 }
 
 impl FailureCounts {
-    pub(crate) fn on_connected(&mut self) {
-        self.connections = 0;
+    pub(crate) fn on_connected(&self) {
+        reset(&self.connections);
     }
 
-    pub(crate) fn on_connect_failed(&mut self, config: &HealthConfig) -> bool {
-        count(&mut self.connections, config.eject_after)
+    pub(crate) fn on_connect_failed(&self, config: &HealthConfig) -> bool {
+        count(&self.connections, config.eject_after)
     }
 
     /// Records a response. `is_error` means a 5xx status. Returns true if the replica should be ejected.
-    pub(crate) fn on_response(&mut self, is_error: bool, config: &HealthConfig) -> bool {
+    pub(crate) fn on_response(&self, is_error: bool, config: &HealthConfig) -> bool {
         if !is_error {
-            self.responses = 0;
+            reset(&self.responses);
         }
-        is_error && count(&mut self.responses, config.eject_after_5xx)
+        is_error && count(&self.responses, config.eject_after_5xx)
     }
 }
 
 /// Counts a failure. If the count reaches `limit`, resets the count and returns true.
-fn count(failures: &mut u32, limit: u32) -> bool {
-    *failures = failures.saturating_add(1);
+fn count(failures: &AtomicU32, limit: u32) -> bool {
     // A reload may have lowered the limit below the count.
-    let is_reached = limit > 0 && *failures >= limit;
-    if is_reached {
-        *failures = 0;
+    let next = |count: u32| if limit > 0 && count >= limit - 1 { 0 } else { count.saturating_add(1) };
+    failures.fetch_update(Relaxed, Relaxed, |count| Some(next(count))).map(next) == Ok(0)
+}
+
+/// The count of a healthy replica is only read, so the cores do not contend for it.
+fn reset(failures: &AtomicU32) {
+    if failures.load(Relaxed) > 0 {
+        failures.store(0, Relaxed);
     }
-    is_reached
 }
 
 /// Whether one more replica can be ejected. At most half of the `replicas` may be ejected at a time.

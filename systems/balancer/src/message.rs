@@ -20,7 +20,7 @@ pub enum Message {
     Directories { pool: u32, serving: Vec<String>, previous: Vec<String> },
     /// To core 0: the sending core has no more requests in flight to a draining replica.
     ReplicaIdle { pool: u32, index: u16, id: u32 },
-    /// To core 0: the replica has reached the limit of consecutive failures on the sending core.
+    /// To core 0: the replica has reached the limit of consecutive failures.
     ReplicaFailing { pool: u32, index: u16, id: u32 },
     /// To core 0: a client's request that only the registry can answer. `authorization` is the value of the client's header.
     ControlRequest {
@@ -35,8 +35,8 @@ pub enum Message {
     ControlResponse { conn: u64, status: u16, body: String },
     /// To core 0: the sending core is shutting down and has no clients left.
     ClientsGone,
-    /// To all cores: the sending core has begun or ceased to keep a replica busy without a pause.
-    ReplicaBusy { pool: u32, index: u16, id: u32, is_busy: bool },
+    /// The request of `core` with this ticket has a place at a replica. Any other core that receives this is asked for an idle connection.
+    Place { pool: u32, index: u16, core: u16, ticket: u64 },
     /// To the core that owns a client's rate limit bucket: take a token for one request.
     TokenRequest { ticket: u64, bucket: u64, interval_ns: u64, burst: u32 },
     /// The response to a token request. `wait_ns` is 0 if a token was taken, and otherwise the time until a token is available.

@@ -17,7 +17,6 @@ mod access;
 mod applications;
 mod authorization;
 mod buffering;
-mod busy_replicas;
 mod cached_files;
 mod caller;
 mod change_log;
@@ -38,13 +37,13 @@ mod headers;
 mod https;
 mod log_entries;
 mod logins;
+mod place;
 mod plan;
 mod progress;
 mod queue;
 mod rate_limiter;
 mod requests;
 mod responses;
-mod retries;
 mod site_rules;
 mod stalls;
 mod steps;
@@ -73,6 +72,7 @@ use error_responses::DateCache;
 use forward_auth::Approvals;
 use logins::PasswordChecks;
 use machine::{ConnId, Metrics, Rng, Seed, ShardInfo};
+pub(crate) use place::Place;
 pub(crate) use plan::PROXY_WORK;
 use plan::{Jobs, SpoolDisk};
 use rate_limiter::RateLimiter;
@@ -119,7 +119,7 @@ pub(crate) struct Proxy {
     /// The requests for which no replica is available, each with its connection and its ticket, a number that identifies the queue entry. A
     /// request that already has a replica waits in that replica's queue instead.
     unplaced: VecDeque<(ConnId, u64)>,
-    /// Replicas that have gained capacity, so their queues must be checked.
+    /// Replicas that may have both a free place and a queued request, so their queues must be checked.
     freed: Vec<(PoolId, ReplicaIndex)>,
     next_ticket: u64,
     pub(crate) timers: Timers,
@@ -152,7 +152,7 @@ impl Proxy {
         Self {
             config: config.clone(),
             apps: Apps::new(settings),
-            pools: Pools::new(settings, shard),
+            pools: Pools::new(settings),
             changes: 0,
             metrics: RequestMetrics::new(),
             access_log: AccessLog::new(config.access_log.as_ref(), seed.stream("access log"))
@@ -198,7 +198,7 @@ impl Proxy {
         self.response_buffers.reload(settings, shard);
         self.clients.values_mut().for_each(|client| client.address.set_trust(&config.trusted_proxies));
         for (id, pool) in self.pools.iter_mut() {
-            pool.view.reload(&self.apps[pool.app].settings, shard.core.0, shard.cores);
+            pool.view.reload(&self.apps[pool.app].settings);
             // The in-flight limit may have been raised.
             self.freed.extend(pool.view.replicas().map(|replica| (id, replica.instance.index)));
         }
@@ -288,7 +288,7 @@ impl Proxy {
     }
 
     pub(crate) fn change_pool(&mut self, id: PoolId, change: &ArchivedPoolChange, cx: &mut impl Context) {
-        self.pools.change(id, change, &mut self.apps, cx.shard());
+        self.pools.change(id, change, &mut self.apps);
         if matches!(change, ArchivedPoolChange::CloseTunnels) {
             let tunnels =
                 self.clients.iter().filter(|(_, client)| client.phase == Phase::Tunnel && client.pool == id);

@@ -4,13 +4,13 @@
 //! the clients on all cores finish, then stops the replicas, and then ends the program.
 
 use crate::admin::AdminPort;
-use crate::balancing::{CoreView, Rotation};
+use crate::balancing::{CoreView, Rotation, SharedPool, Waiter};
 use crate::config::{Config, Settings};
 use crate::control::JSON;
 use crate::controller::Controller;
 use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, parse_join_address};
-use crate::proxy::{BUFFER_WORK, ClientPort, OwnRequest, PROXY_WORK, Proxy, ReceivedRequest};
-use crate::replica_id::{PoolId, ReplicaInstance};
+use crate::proxy::{BUFFER_WORK, ClientPort, OwnRequest, PROXY_WORK, Place, Proxy, ReceivedRequest};
+use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::replicas::ReplicaRegistry;
 use crate::rules::Bucket;
 use crate::timer::Timer;
@@ -21,6 +21,7 @@ use machine::{
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 const CONTROL_CORE: CoreId = CoreId(0);
@@ -106,7 +107,10 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                 let port = if is_traffic { ClientPort::Traffic } else { ClientPort::Admin };
                 self.proxy.on_client_open(conn, port, &from, cx);
             }
-            Opened::Dialled if self.proxy.is_upstream(conn) => self.proxy.on_upstream_open(conn, cx),
+            Opened::Dialled if self.proxy.is_upstream(conn) => {
+                self.proxy.on_upstream_open(conn, cx);
+                self.proxy.send_queued(cx);
+            }
             Opened::Dialled if self.proxy.approvals.owns(conn) => self.proxy.approvals.on_open(conn, cx),
             Opened::Dialled => {
                 if let Some(controller) = self.controller_mut() {
@@ -191,9 +195,10 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                 let conn = ConnId::from_bits(conn.to_native());
                 self.proxy.respond(conn, status.to_native(), JSON, body.as_bytes(), cx);
             }
-            ArchivedMessage::ReplicaBusy { pool, index, id, is_busy } => {
-                let replica = ReplicaInstance::new(index.into(), id.into());
-                self.proxy.pools.on_replica_busy(PoolId(pool.into()), replica, *is_busy);
+            ArchivedMessage::Place { pool, index, core, ticket } => {
+                let waiter = Waiter { core: CoreId(core.into()), ticket: ticket.into() };
+                let place = Place { pool: PoolId(pool.into()), index: ReplicaIndex(index.into()), waiter };
+                self.proxy.deliver_place(place, cx);
             }
             ArchivedMessage::TokenRequest { ticket, bucket, interval_ns, burst } => {
                 let bucket =
@@ -219,6 +224,16 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         self.after_event(cx);
     }
 
+    fn on_parcel(&mut self, _: CoreId, parcel: Parcel, _: &mut impl Context) {
+        let (pool, shared): (PoolId, Arc<SharedPool>) = parcel.open().expect("core 0 sends shared state");
+        self.proxy.pools[pool].view.shared = shared;
+    }
+
+    fn on_transfer(&mut self, conn: Option<ConnId>, state: Parcel, cx: &mut impl Context) {
+        self.proxy.on_upstream_lent(conn, state, cx);
+        self.after_event(cx);
+    }
+
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context) {
         match self.proxy.timers.expire(timer) {
             Some(Timer::Controller) => {
@@ -235,8 +250,6 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                 cx.set_timer(Timer::Cleanup.id(), CLEANUP_INTERVAL);
             }
             Some(Timer::SlowStart) => self.continue_slow_starts(cx),
-            Some(Timer::BusyCheck) if self.is_shutting_down => {}
-            Some(Timer::BusyCheck) => self.proxy.pools.check_busy(&mut self.proxy.timers, cx),
             Some(Timer::StallCheck) => self.proxy.check_stalls(cx),
             Some(Timer::Compression) => self.proxy.run_compression_steps(cx),
             Some(Timer::Unplaced) => self.proxy.place_unplaced(cx),
@@ -448,6 +461,7 @@ impl<C> Balancer<C> {
                     name,
                     parse_join_address(address),
                     *is_warm,
+                    cx.shard(),
                     cx.now(),
                 );
                 if self.proxy.pools[pool].view.has_slow_starts() {

@@ -20,13 +20,12 @@ pub(crate) enum Timer {
     /// Flushes the access log.
     AccessLog,
     StallCheck,
-    BusyCheck,
     /// Runs the queued compression steps.
     Compression,
 }
 
 impl Timer {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 8] = [
         Self::Controller,
         Self::Cleanup,
         Self::SlowStart,
@@ -34,7 +33,6 @@ impl Timer {
         Self::Unplaced,
         Self::AccessLog,
         Self::StallCheck,
-        Self::BusyCheck,
         Self::Compression,
     ];
 

@@ -97,7 +97,7 @@ fn check(args: &Serve) -> Result<Settings, ExitError> {
     if port == args.admin_port && port > 0 && common.addresses().overlaps(&args.admin_addresses()) {
         return Err(ExitError::misuse(format!("--port and --admin-port are both {admin}")));
     }
-    let cores = args.choose_core_count();
+    let cores = reactor::core_count(&args.common.cores());
     let settings = args.all_settings((traffic, admin), cores, &State::new(args), &BTreeSet::new())?;
     guard_warnings::find(args, &settings).iter().for_each(|warning| logs::say(Level::Warn, warning));
     match args.sections.as_ref().zip(settings.applications.as_deref()) {

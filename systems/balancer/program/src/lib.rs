@@ -93,7 +93,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     // Check the options before starting the supervisor or contacting Docker.
     let guard = args.check_guard()?;
     args.driver_name()?;
-    let count = args.choose_core_count();
+    let count = reactor::core_count(&common.cores());
     // The supervisor must be forked before any file is opened or any thread is started.
     let last_act = if args.has_containers() {
         match args.replica.engine.sweep().find_engine() {

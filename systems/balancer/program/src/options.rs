@@ -174,8 +174,8 @@ pub(super) struct Serve {
     /// Initial number of replicas, up to 1024
     #[arg(long, env = "RINGWISE_REPLICAS", default_value_t = REPLICAS)]
     pub(super) replicas: usize,
-    /// Maximum number of requests in flight to one replica. The limit is divided equally among the cores, so it must be at
-    /// least the number of cores. Further requests are queued [default: 256 or 32 per core if that is more, plus four times as many stalled transfers]
+    /// Maximum number of requests in flight to one replica.
+    /// Further requests are queued [default: 256 or 32 per core if that is more, plus four times as many stalled transfers]
     #[arg(long, env = "RINGWISE_REPLICA_MAX", value_name = "COUNT")]
     pub(super) replica_max: Option<u32>,
     /// Maximum number of replicas that are started at the same time. The same limit applies to stopping replicas, except at
@@ -298,10 +298,10 @@ pub(super) struct HealthOptions {
     /// Number of consecutive failed health checks after which a replica is unhealthy and gets no new requests
     #[arg(long, env = "RINGWISE_MAX_FAIL", default_value_t = 2, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) max_fail: u32,
-    /// Temporarily eject a replica after this many consecutive connection failures, counted per core; 0 for never
+    /// Temporarily eject a replica after this many consecutive connection failures; 0 for never
     #[arg(long, env = "RINGWISE_EJECT_AFTER", default_value_t = 5, value_name = "COUNT")]
     pub(super) eject_after: u32,
-    /// Temporarily eject a replica after this many consecutive responses with status 500 or higher, counted per core; 0 for never
+    /// Temporarily eject a replica after this many consecutive responses with status 500 or higher; 0 for never
     #[arg(long, env = "RINGWISE_EJECT_AFTER_5XX", default_value_t = 0, value_name = "COUNT")]
     pub(super) eject_after_5xx: u32,
     /// Duration of a replica's first ejection; at least 10ms. The nth ejection lasts n times this duration, with n capped at 30

@@ -54,12 +54,11 @@ const REPLICA_MAX: u32 = 256;
 /// Without `--replica-max`, a replica may have this many stalled transfers in addition to [`REPLICA_MAX`] requests.
 const STALLED_MAX: u32 = 1024;
 
-/// Both defaults are divided among the cores. They grow beyond this many cores, because a few WebSockets or one HTTP/2 client would
-/// otherwise use up a core's share.
-const SHARING_CORES_MAX: u32 = 8;
+/// Both defaults grow in proportion beyond this many cores. Sites with many WebSockets on large machines rely on that.
+const BASE_CORES: u32 = 8;
 
 fn default_for_cores(limit: u32, cores: usize) -> u32 {
-    limit.max(limit / SHARING_CORES_MAX * cores as u32)
+    limit.max(limit / BASE_CORES * cores as u32)
 }
 
 /// The prefix of the environment variables that set Ringwise options. Replicas do not inherit them, because a replica may be
@@ -353,21 +352,10 @@ impl Serve {
         Ok(settings)
     }
 
-    /// Returns the number of cores, after limiting the default so that each core gets a share of every `replica-max`.
-    pub(super) fn choose_core_count(&self) -> usize {
-        for limit in self.of_each_application().chain([self]).filter_map(|args| args.replica_max) {
-            reactor::limit_default_cores(limit as usize, Some("replica-max"));
-        }
-        reactor::core_count(&self.common.cores())
-    }
-
     fn config(&self, traffic: SocketAddr, admin: SocketAddr, cores: usize) -> Result<Config, ExitError> {
         let replica_max = self.replica_max.unwrap_or_else(|| default_for_cores(REPLICA_MAX, cores));
-        if (replica_max as usize) < cores {
-            return Err(ExitError::misuse(format!(
-                "--replica-max {replica_max} is divided among {cores} cores, so some could send no request: set it to at least {cores}, \
-                 or use fewer --cores"
-            )));
+        if replica_max == 0 {
+            return Err(misuse("--replica-max", "it must be at least 1"));
         }
         let key = match &self.key {
             KeyOption::Request(from) => from.clone(),

@@ -1,7 +1,8 @@
 //! Finds the replica to which a client's affinity cookie points.
 
-use super::core_view::{CoreView, ReplicaView, Rotation};
+use super::core_view::CoreView;
 use super::key::Key;
+use super::replica_view::{ReplicaView, Rotation};
 use crate::config::Driver;
 use crate::replica_id::ReplicaIndex;
 use crate::rules::Affinity;

@@ -1,12 +1,12 @@
 //! Bounded loads (Mirrokni, Thorup, Zadimoghaddam 2018): no replica takes more than `load_factor` times the mean load, so a hot
 //! key cannot overload the replica that owns the key.
 //!
-//! Loads are counted per core. Each core enforces the bound on its own counts, so the bound also holds for the sum over all cores.
+//! Loads are counted over all cores. Cores that choose at the same instant may each exceed the bound by one request.
 
 /// The weight of a replica that receives its full share.
 pub const FULL_WEIGHT: u32 = 1000;
 
-/// One core's request counts and limits for a replica.
+/// The request counts and limits of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
     /// Requests in flight to the replica.

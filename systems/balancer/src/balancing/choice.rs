@@ -46,10 +46,23 @@ pub fn choose(
     tried: &[ReplicaIndex],
     rng: &mut Rng,
 ) -> Option<Choice> {
+    choose_by(owners, key, |replica| loads[replica.as_usize()], total, factor, tried, rng)
+}
+
+/// Like [`choose`], but reads only the loads that it needs.
+pub(super) fn choose_by(
+    owners: &mut KeyOwners,
+    key: Key,
+    loads: impl Fn(ReplicaIndex) -> Load + Copy,
+    total: u32,
+    factor: u32,
+    tried: &[ReplicaIndex],
+    rng: &mut Rng,
+) -> Option<Choice> {
     let bound = mean_bound(total, owners.len(), factor);
-    let load = |replica: ReplicaIndex| loads[replica.as_usize()].total();
     let has_room = |replica: ReplicaIndex| {
-        !tried.contains(&replica) && load(replica) < loads[replica.as_usize()].bound(bound)
+        let load = loads(replica);
+        !tried.contains(&replica) && load.total() < load.bound(bound)
     };
     if owners.algorithm() == Algorithm::TwoChoices {
         let drawn = draw_two(owners, loads, rng).filter(|replica| !tried.contains(replica));
@@ -66,12 +79,16 @@ pub fn choose(
         }
     }
     let others = owners.members().filter(|replica| !tried.contains(replica));
-    let least = others.min_by_key(|replica| load(*replica));
+    let least = others.min_by_key(|replica| loads(*replica).total());
     least.map(|replica| Choice { replica, reason: ChoiceReason::LeastLoaded })
 }
 
 /// The power of two choices (Mitzenmacher 2001): the less loaded of two different random replicas.
-fn draw_two(members: &KeyOwners, loads: &[Load], rng: &mut Rng) -> Option<ReplicaIndex> {
+fn draw_two(
+    members: &KeyOwners,
+    loads: impl Fn(ReplicaIndex) -> Load,
+    rng: &mut Rng,
+) -> Option<ReplicaIndex> {
     let count = members.len() as u64;
     let at = |position: u64| members.member(position as usize);
     if count < 2 {
@@ -82,7 +99,7 @@ fn draw_two(members: &KeyOwners, loads: &[Load], rng: &mut Rng) -> Option<Replic
     let (first, second) = (at(first)?, at(second)?);
     // A replica with a tenth of the full weight counts as ten times as loaded.
     let load = |replica: ReplicaIndex| {
-        let load = loads[replica.as_usize()];
+        let load = loads(replica);
         (u64::from(load.total()) + 1) * u64::from(FULL_WEIGHT) / u64::from(load.weight.max(1))
     };
     Some(if load(second) < load(first) { second } else { first })

@@ -3,6 +3,7 @@
 //! pool*.
 
 use super::{Controller, Phase, log};
+use crate::balancing::SharedPool;
 use crate::config::{Driver, HealthCheck, Role, Run, Settings, Version};
 use crate::docker::{Engine, Template};
 use crate::health::CheckStyle;
@@ -11,7 +12,8 @@ use crate::message::{Context, Message, PoolChange};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::{Action, ReplicaRegistry, ReplicaState};
 use crate::routing::Route;
-use machine::{ConnId, Dial, Instant, Ticket};
+use machine::{ConnId, CoreId, Dial, Instant, Parcel, Ticket};
+use std::sync::Arc;
 
 #[derive(Debug)]
 pub(crate) struct Pool {
@@ -91,6 +93,10 @@ impl Controller {
             seed = seed.derive(app, self.run_ids.last().into());
             let change = PoolChange::Open { app: app.into(), version: version.number };
             cx.send_to_all_cores(Message::PoolChanged { pool: id.0, change });
+        }
+        let shared = Arc::new(SharedPool::default());
+        for core in 0..cx.shard().cores {
+            cx.send_parcel(CoreId(core), Parcel::new((id, shared.clone()), size_of::<SharedPool>()));
         }
         let mut registry =
             ReplicaRegistry::new(&settings, cx.shard().cores, &seed).with_ids(self.run_ids.clone());

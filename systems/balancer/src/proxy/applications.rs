@@ -8,7 +8,6 @@
 use super::AppIndex;
 use super::failure_log::FailureLog;
 use super::plan::{Plan, Releases};
-use super::retries::RetryBudget;
 use crate::balancing::{CoreView, Key};
 use crate::config::{KeyFrom, Settings, WHOLE_SHARE};
 use crate::message::ArchivedPoolChange;
@@ -16,7 +15,7 @@ use crate::metrics::{AppMetrics, ResponseCounts};
 use crate::replica_id::PoolId;
 use crate::routing::{RouteError, Router};
 use crate::selection::Routes;
-use machine::{Rng, ShardInfo};
+use machine::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
@@ -34,7 +33,6 @@ pub(crate) struct App {
     /// The prefix that is removed from paths. It may be empty.
     pub(super) stripped: Box<str>,
     pub(super) metrics: AppMetrics,
-    pub(super) retry_budget: RetryBudget,
     pub(super) failure_log: FailureLog,
     pub(super) is_configured: bool,
     pub(super) active: Option<PoolId>,
@@ -52,7 +50,6 @@ impl App {
             routes: None,
             stripped: Box::default(),
             metrics: AppMetrics::default(),
-            retry_budget: RetryBudget::new(),
             failure_log: FailureLog::default(),
             is_configured: false,
             active: None,
@@ -182,8 +179,8 @@ pub(crate) struct PoolView {
 pub(crate) struct Pools(Vec<PoolView>);
 
 impl Pools {
-    pub(super) fn new(settings: &Settings, shard: ShardInfo) -> Self {
-        let view = CoreView::new(settings, shard.core.0, shard.cores);
+    pub(super) fn new(settings: &Settings) -> Self {
+        let view = CoreView::new(settings);
         Self(vec![PoolView { view, responses: ResponseCounts::default(), app: AppIndex::DEFAULT }])
     }
 
@@ -199,18 +196,12 @@ impl Pools {
         (0..).map(PoolId).zip(&mut self.0)
     }
 
-    pub(super) fn change(
-        &mut self,
-        id: PoolId,
-        change: &ArchivedPoolChange,
-        apps: &mut Apps,
-        shard: ShardInfo,
-    ) {
+    pub(super) fn change(&mut self, id: PoolId, change: &ArchivedPoolChange, apps: &mut Apps) {
         match change {
             ArchivedPoolChange::Open { app: name, version } => {
                 let app = apps.find_or_insert(name);
                 apps[app].open_pools += 1;
-                let view = CoreView::new(&apps[app].settings, shard.core.0, shard.cores);
+                let view = CoreView::new(&apps[app].settings);
                 let responses = ResponseCounts::of_version(name, version.to_native());
                 put(&mut self.0, id.0 as usize, PoolView { view, responses, app });
             }

@@ -193,8 +193,10 @@ impl Proxy {
         client.end_plan(&mut self.jobs, cx);
         cx.cancel_timer(timer_of(conn));
         end(cx);
-        if let Some(index) = client.queued_for {
-            self.pools[client.pool].view.cancel_wait(index);
+        if let Some(index) = client.queued_for
+            && self.pools[client.pool].view.cancel_wait(index, client.ticket)
+        {
+            self.freed.push((client.pool, index));
         }
         if let Some(to) = client.upstream {
             self.end_upstream(to, cx);

@@ -177,8 +177,10 @@ impl Proxy {
             self.write_response(conn, response, false, cx);
             return self.close_client(conn, cx);
         }
-        if let Some(index) = client.queued_for.take() {
-            self.pools[client.pool].view.cancel_wait(index);
+        if let Some(index) = client.queued_for.take()
+            && self.pools[client.pool].view.cancel_wait(index, client.ticket)
+        {
+            self.freed.push((client.pool, index));
         }
         if let Some(to) = client.upstream.take() {
             self.end_upstream(to, cx);

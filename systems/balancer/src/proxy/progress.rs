@@ -16,6 +16,10 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
+    pub(super) fn stalled_since(self) -> Option<Instant> {
+        self.is_stalled.then_some(self.advanced_at)
+    }
+
     pub(super) fn observe(before: Option<Self>, bytes: u64, now: Instant) -> Self {
         match before.filter(|before| bytes.abs_diff(before.bytes) < PROGRESS_MIN) {
             Some(before) => Self { is_stalled: now.since(before.advanced_at) >= STALLED_AFTER, ..before },

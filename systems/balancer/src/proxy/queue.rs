@@ -3,9 +3,10 @@
 
 use super::Proxy;
 use super::client::Phase;
+use super::place::Place;
 use super::rate_limiter::TOKEN_TIMEOUT;
 use super::stalls::{self, Stalled};
-use crate::balancing::Placement;
+use crate::balancing::{Placement, Waiter};
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaIndex};
 use crate::rules::Bucket;
@@ -32,18 +33,27 @@ impl Proxy {
         }
         let view = &mut self.pools[pool].view;
         let pinned = client.affinity.and_then(|affinity| affinity.replica_in(view));
-        match view.place(client.key, pinned, client.tried(), &mut self.rng) {
-            Some(Placement::Send(index)) => self.send_request(conn, index, cx),
-            Some(Placement::Wait(index)) => {
-                let ticket = self.begin_wait(conn, Some(index), cx);
-                if let Some(replica) = self.pools[pool].view.replica_mut(index) {
-                    replica.queue.push_back((conn, ticket));
-                }
-                if self.pools[pool].view.exempts_stalled() {
-                    self.timers.schedule(Timer::StallCheck, stalls::CHECK_INTERVAL, cx);
-                }
-            }
-            None => self.await_replica(conn, self.pools[pool].view.is_expecting(), cx),
+        let placement = view.place(client.key, pinned, client.tried(), cx.now(), &mut self.rng);
+        let Some(Placement { index, has_place }) = placement else {
+            return self.await_replica(conn, self.pools[pool].view.is_expecting(), cx);
+        };
+        self.timers.schedule(Timer::StallCheck, stalls::CHECK_INTERVAL, cx);
+        let core = cx.shard().core;
+        if has_place && view.lender(index, core).is_none() {
+            return self.send_request(conn, index, cx);
+        }
+        let ticket = self.begin_wait(conn, Some(index), cx);
+        if let Some(replica) = self.pools[pool].view.replica_mut(index) {
+            replica.begin_wait(conn, ticket, has_place);
+        }
+        if has_place {
+            // The request only waits for a connection, so it must not fail because the queue timeout is short or zero.
+            let timeouts = &self.settings_of(conn).config.timeouts;
+            self.set_deadline(conn, cx.now() + timeouts.connect.max(timeouts.queue), cx);
+            self.deliver_place(Place { pool, index, waiter: Waiter { core, ticket } }, cx);
+        } else {
+            // Another core may have released a place just before the request was queued.
+            self.freed.push((pool, index));
         }
     }
 
@@ -83,24 +93,31 @@ impl Proxy {
     /// that no request starts while the proxy is still in the middle of finishing another.
     pub(crate) fn send_queued(&mut self, cx: &mut impl Context) {
         while let Some((pool, index)) = self.freed.pop() {
-            self.send_queued_for(pool, index, cx);
+            while let Some(waiter) = self.pools[pool].view.admit(index) {
+                self.deliver_place(Place { pool, index, waiter }, cx);
+            }
         }
     }
 
-    fn send_queued_for(&mut self, pool: PoolId, index: ReplicaIndex, cx: &mut impl Context) {
-        while let Some(replica) = self.pools[pool].view.replica_mut(index)
-            && let Some((conn, ticket)) = replica.queue.front().copied()
-        {
-            let is_waiting = self.clients.get(conn).is_some_and(|client| client.is_waiting(ticket));
-            if is_waiting && !self.pools[pool].view.admit(index) {
-                return;
+    /// Sends the request that has got a place, or passes the place on to the core that must act next.
+    pub(crate) fn deliver_place(&mut self, place: Place, cx: &mut impl Context) {
+        let Place { pool, index, waiter } = place;
+        let view = &mut self.pools[pool].view;
+        let lender = view.lender(index, waiter.core);
+        if waiter.core != cx.shard().core {
+            if lender.is_none() || !self.lend_upstream(place, cx) {
+                place.send(waiter.core, cx);
             }
-            if let Some(replica) = self.pools[pool].view.replica_mut(index) {
-                replica.queue.pop_front();
-            }
-            if is_waiting {
-                self.send_request(conn, index, cx);
-            }
+            return;
+        }
+        let Some(replica) = view.replica_mut(index).filter(|replica| replica.is_waiting(waiter.ticket))
+        else {
+            return;
+        };
+        if let Some(lender) = lender {
+            place.send(lender, cx);
+        } else if let Some(conn) = replica.end_wait(waiter.ticket) {
+            self.send_request(conn, index, cx);
         }
     }
 
@@ -122,12 +139,13 @@ impl Proxy {
 
     /// Chooses another replica for each request in this replica's queue, because this replica takes no more requests.
     pub(super) fn redistribute_queue(&mut self, pool: PoolId, index: ReplicaIndex, cx: &mut impl Context) {
-        let Some(replica) = self.pools[pool].view.replica_mut(index) else { return };
-        for (conn, ticket) in core::mem::take(&mut replica.queue) {
-            let Some(client) = self.clients.get_mut(conn) else { continue };
-            if client.is_waiting(ticket) {
+        let Some(replica) = self.pools[pool].view.replica(index) else { return };
+        for (conn, ticket) in replica.waiting() {
+            if self.pools[pool].view.cancel_wait(index, ticket) {
+                self.freed.push((pool, index));
+            }
+            if let Some(client) = self.clients.get_mut(conn).filter(|client| client.is_waiting(ticket)) {
                 client.queued_for = None;
-                self.pools[pool].view.cancel_wait(index);
                 self.place(conn, cx);
             }
         }
@@ -135,13 +153,16 @@ impl Proxy {
 
     /// Finds the stalled requests, and gives their places to queued requests.
     pub(crate) fn check_stalls(&mut self, cx: &mut impl Context) {
+        if self.pools.iter().any(|pool| pool.view.has_requests()) {
+            self.timers.schedule(Timer::StallCheck, stalls::CHECK_INTERVAL, cx);
+        }
+        if !self.pools.iter().any(|pool| pool.view.needs_stall_checks()) {
+            return;
+        }
         let stalled = Stalled::find(&mut self.upstreams, &self.clients, &mut self.pools, cx);
         self.freed.extend(stalled.replicas());
         for conn in stalled.make_room(&self.clients, &mut self.pools) {
             self.time_out_early(conn, cx);
-        }
-        if self.pools.iter().any(|pool| pool.view.needs_stall_checks()) {
-            self.timers.schedule(Timer::StallCheck, stalls::CHECK_INTERVAL, cx);
         }
     }
 

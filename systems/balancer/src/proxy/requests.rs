@@ -8,14 +8,13 @@ use super::site_rules::Ruling;
 use super::timeouts::TUNNEL_IDLE;
 use super::upstream::Upstream;
 use super::{AppIndex, LINGER, Proxy};
-use super::{busy_replicas, headers, https};
+use super::{headers, https};
 use crate::balancing::Key;
 use crate::config::KeyFrom;
 use crate::http2;
 use crate::message::Context;
 use crate::replica_id::ReplicaIndex;
 use crate::rules::{Affinity, prefers_html, values_in};
-use crate::timer::Timer;
 use machine::{Address, ConnId, Dial, Input};
 use wire::Outcome;
 use wire::http::{Asked, HEAD_CEILING, RequestHead, RequestReader, Target};
@@ -202,7 +201,6 @@ impl Proxy {
                 Key::of_text(origin.as_bytes())
             }
         };
-        app.retry_budget.earn();
         match Ruling::apply(client, head, app, trusted) {
             Ruling::Redirect { status, location } => self.send_redirect(conn, status, &location, cx),
             Ruling::Maintenance { retry_after } => {
@@ -218,8 +216,13 @@ impl Proxy {
         let Some(client) = self.clients.get(conn) else { return };
         let can_repeat = client.is_idempotent && client.body.is_done();
         let pool = client.pool;
-        let is_http2 = client.asked != Asked::Upgrade
-            && self.pools[pool].view.replica(index).is_some_and(|replica| replica.is_http2);
+        let view = &mut self.pools[pool].view;
+        if client.attempts == 0 {
+            view.shared.retry_budget.earn();
+        }
+        let Some(replica) = view.replica_mut(index) else { unreachable!("a chosen replica is known") };
+        replica.sent += 1;
+        let is_http2 = client.asked != Asked::Upgrade && replica.is_http2;
         let to = match self.take_idle(pool, index, can_repeat, is_http2, cx) {
             Some(to) => {
                 if let Some(upstream) = self.upstreams.get_mut(to) {
@@ -265,9 +268,6 @@ impl Proxy {
             self.begin_upload(conn, cx);
         }
         self.resume_client(conn, cx);
-        if self.pools[pool].view.avoids_busy() {
-            self.timers.schedule(Timer::BusyCheck, busy_replicas::CHECK_INTERVAL, cx);
-        }
     }
 
     pub(super) fn await_body_or_response(&mut self, conn: ConnId, is_complete: bool, cx: &mut impl Context) {

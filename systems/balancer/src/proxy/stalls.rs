@@ -8,17 +8,18 @@
 //! is large only with HTTP/2, which allows many requests on each connection. Connections therefore take turns in the queue, and
 //! those that already have a stalled request go last.
 //!
-//! The checks run on a timer, and only while a replica is full or has stalled requests.
+//! Each core checks its own requests on a timer, and only while a replica is full or has stalled requests on any core.
 
 use super::applications::Pools;
 use super::client::{Client, Phase};
 use super::progress::Transfer;
 use super::upstream::Upstream;
+use crate::balancing::{Rank, ReplicaView};
 use crate::connection_table::ConnectionTable;
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaIndex};
 use machine::{ConnId, Instant};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The stalled requests that one check has found.
 #[derive(Default)]
 pub(super) struct Stalled {
-    /// The time of each request's last progress, and its client.
+    /// The time of each request's last progress, and its client. A replica whose stalled requests are all on other cores has an empty list.
     by_replica: BTreeMap<(PoolId, ReplicaIndex), Vec<(Instant, ConnId)>>,
     /// The HTTP/2 connections that carry these requests.
     sessions: BTreeSet<SocketAddr>,
@@ -47,12 +48,15 @@ impl Stalled {
             if !view.has_many_stalled(index) {
                 continue;
             }
-            let Some(replica) = view.replica_mut(index) else { continue };
-            let preferred = reorder_queue(&mut replica.queue, clients, &self.sessions);
             // Stalled requests beyond `stalled_max` keep their places, so the oldest ones must end to make room.
             let excess = view.excess_stalled(index) as usize;
+            let Some(replica) = view.replica_mut(index) else { continue };
+            reorder_queue(replica, clients, &self.sessions);
+            let needed = replica.shared.preferred(excess);
+            let cutoff = replica.shared.last_of_oldest_stalls(needed);
+            requests.retain(|(advanced_at, _)| Some(*advanced_at) <= cutoff);
             requests.sort_by_key(|(advanced_at, _)| *advanced_at);
-            victims.extend(requests.into_iter().take(excess.min(preferred)).map(|(_, conn)| conn));
+            victims.extend(requests.into_iter().take(needed).map(|(_, conn)| conn));
         }
         victims
     }
@@ -78,44 +82,35 @@ impl Stalled {
             let before = upstream.transfer;
             upstream.transfer = can_stall
                 .then(|| Transfer::observe(before, client.uploaded + cx.progress(conn).taken, cx.now()));
-            let current = upstream.transfer.filter(|transfer| transfer.is_stalled);
-            if let Some(replica) = view.replica_mut(upstream.replica.index) {
-                replica.stalled += u32::from(current.is_some());
-                replica.stalled -= u32::from(before.is_some_and(|transfer| transfer.is_stalled));
+            let current = upstream.transfer.and_then(Transfer::stalled_since);
+            if let Some(replica) = view.replica(upstream.replica.index) {
+                replica.shared.update_stall(before.and_then(Transfer::stalled_since), current);
             }
-            if let Some(transfer) = current {
+            if let Some(since) = current {
                 let requests = stalled.by_replica.entry((upstream.pool, upstream.replica.index)).or_default();
-                requests.push((transfer.advanced_at, conn));
+                requests.push((since, conn));
                 stalled.sessions.extend(client.address.session);
+            }
+        }
+        for (id, pool) in pools.iter_mut() {
+            for replica in pool.view.replicas().filter(|replica| replica.shared.stalled() > 0) {
+                stalled.by_replica.entry((id, replica.instance.index)).or_default();
             }
         }
         stalled
     }
 }
 
-/// Sorts a replica's queue so that connections take turns, and moves the requests of the `stalled` HTTP/2 connections to
-/// the end. Returns the number of requests before them.
+/// Ranks this core's queued requests so that connections take turns, and the `stalled` HTTP/2 connections go last.
 fn reorder_queue(
-    queue: &mut VecDeque<(ConnId, u64)>,
+    replica: &mut ReplicaView,
     clients: &ConnectionTable<Client>,
     stalled: &BTreeSet<SocketAddr>,
-) -> usize {
+) {
     let mut turns: BTreeMap<SocketAddr, u32> = BTreeMap::new();
-    let (mut preferred, mut last) = (Vec::new(), Vec::new());
-    for entry @ (conn, ticket) in queue.drain(..) {
-        let Some(client) = clients.get(conn).filter(|client| client.is_waiting(ticket)) else {
-            continue;
-        };
-        match client.address.session {
-            Some(session) if stalled.contains(&session) => last.push(entry),
-            Some(session) => {
-                preferred.push((*turns.entry(session).and_modify(|turn| *turn += 1).or_default(), entry));
-            }
-            None => preferred.push((0, entry)),
-        }
-    }
-    // The sort is stable, so the requests of one turn keep their order.
-    preferred.sort_by_key(|(turn, _)| *turn);
-    queue.extend(preferred.iter().map(|(_, entry)| *entry).chain(last));
-    preferred.len()
+    replica.rank_queued(|conn| match clients.get(conn).and_then(|client| client.address.session) {
+        Some(session) if stalled.contains(&session) => Rank::Ordinary,
+        Some(session) => Rank::Preferred(*turns.entry(session).and_modify(|turn| *turn += 1).or_default()),
+        None => Rank::Preferred(0),
+    });
 }

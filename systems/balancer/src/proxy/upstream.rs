@@ -2,14 +2,15 @@
 //! kind of pool: the replicas of one version of an application.
 
 use super::Proxy;
-use super::client::Phase;
+use super::client::{ATTEMPTS_MAX, Client, Phase};
+use super::place::Place;
 use super::progress::Transfer;
-use crate::balancing::Rotation;
+use crate::balancing::{ReplicaView, Rotation};
 use crate::config::response_limits;
 use crate::http2::is_stream;
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
-use machine::{ConnId, DisconnectReason, Instant};
+use machine::{ConnId, DisconnectReason, Instant, Parcel};
 use std::time::Duration;
 use wire::fastcgi::ResponseDecoder;
 use wire::http::{Body, ResponseReader};
@@ -74,12 +75,18 @@ impl Upstream {
     }
 }
 
+/// Whether the request can be retried. A retry requires that none of the body has been sent and that attempts are left. The
+/// request must also be idempotent, unless the connection was never established.
+fn can_retry(client: &Client, was_connected: bool) -> bool {
+    !client.is_body_sent && (client.is_idempotent || !was_connected) && client.attempts < ATTEMPTS_MAX
+}
+
 impl Proxy {
     pub(crate) fn on_upstream_open(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get_mut(conn) else { return };
         upstream.is_connected = true;
-        if let Some(replica) = self.pools[upstream.pool].view.replica_mut(upstream.replica.index) {
-            replica.failures.on_connected();
+        if let Some(replica) = self.pools[upstream.pool].view.replica(upstream.replica.index) {
+            replica.shared.failures.on_connected();
         }
         if let Some(client) = upstream.client {
             self.resume_client(client, cx);
@@ -135,8 +142,8 @@ impl Proxy {
         }
         let Upstream { pool, replica: instance, .. } = *upstream;
         let health = &self.apps[self.pools[pool].app].settings.config.health;
-        if let Some(replica) = self.pools[pool].view.replica_mut(instance.index)
-            && replica.failures.on_connect_failed(health)
+        if let Some(replica) = self.pools[pool].view.replica(instance.index)
+            && replica.shared.failures.on_connect_failed(health)
         {
             self.failing.push((pool, instance));
         }
@@ -147,8 +154,8 @@ impl Proxy {
     pub(super) fn count_response(&mut self, pool: PoolId, index: ReplicaIndex, is_error: bool) {
         let health = &self.apps[self.pools[pool].app].settings.config.health;
         if health.eject_after_5xx > 0
-            && let Some(replica) = self.pools[pool].view.replica_mut(index)
-            && replica.failures.on_response(is_error, health)
+            && let Some(replica) = self.pools[pool].view.replica(index)
+            && replica.shared.failures.on_response(is_error, health)
         {
             self.failing.push((pool, replica.instance));
         }
@@ -175,11 +182,38 @@ impl Proxy {
             upstream.is_paused = false;
             cx.resume(conn);
         }
+        self.keep_idle(conn, pool, instance, cx);
+        self.finish_request(pool, instance, transfer);
+    }
+
+    fn keep_idle(&mut self, conn: ConnId, pool: PoolId, instance: ReplicaInstance, cx: &mut impl Context) {
         match self.pools[pool].view.replica_mut(instance.index) {
-            Some(replica) if replica.rotation != Rotation::Draining => replica.idle.push(conn),
+            Some(replica) if replica.instance == instance && replica.rotation != Rotation::Draining => {
+                replica.change_idle(|idle| idle.push(conn));
+            }
             Some(_) | None => self.end_upstream(conn, cx),
         }
-        self.finish_request(pool, instance, transfer);
+    }
+
+    /// Sends a place to its request's core together with an idle connection. Returns false if there is no connection that can move.
+    pub(super) fn lend_upstream(&mut self, place: Place, cx: &mut impl Context) -> bool {
+        let replica = self.pools[place.pool].view.replica_mut(place.index);
+        let Some(conn) = replica.and_then(|replica| replica.change_idle(Vec::pop)) else { return false };
+        let Some(upstream) = self.upstreams.remove(conn) else { return false };
+        let state = Parcel::new((place, upstream), size_of::<Upstream>());
+        cx.transfer_connection(conn, place.waiter.core, state).inspect_err(|_| cx.close(conn)).is_ok()
+    }
+
+    /// Receives the place from [`Self::lend_upstream`], and the connection unless it has ended on the way.
+    pub(crate) fn on_upstream_lent(&mut self, conn: Option<ConnId>, state: Parcel, cx: &mut impl Context) {
+        let (place, upstream): (Place, Box<Upstream>) =
+            state.open().expect("only idle upstreams are transferred");
+        if let Some(conn) = conn {
+            let instance = upstream.replica;
+            self.upstreams.insert(conn, *upstream);
+            self.keep_idle(conn, place.pool, instance, cx);
+        }
+        self.deliver_place(place, cx);
     }
 
     /// Ends a connection to a replica, and its request if it has one. A connection with a request is reset. An idle
@@ -192,7 +226,7 @@ impl Proxy {
         }
         cx.close(conn);
         if let Some(replica) = self.pools[upstream.pool].view.replica_mut(upstream.replica.index) {
-            replica.idle.retain(|idle| *idle != conn);
+            replica.change_idle(|idle| idle.retain(|other| *other != conn));
         }
     }
 
@@ -207,7 +241,7 @@ impl Proxy {
         is_http2: bool,
         cx: &mut impl Context,
     ) -> Option<ConnId> {
-        let conn = self.pools[pool].view.replica_mut(index)?.idle.pop()?;
+        let conn = self.pools[pool].view.replica_mut(index)?.change_idle(Vec::pop)?;
         let upstream = self.upstreams.get(conn)?;
         let idle = cx.now().since(upstream.idle_since);
         if idle < self.config.timeouts.idle && (can_repeat || idle < FRESH) && is_stream(conn) == is_http2 {
@@ -219,16 +253,16 @@ impl Proxy {
     }
 
     fn finish_request(&mut self, pool: PoolId, instance: ReplicaInstance, transfer: Option<Transfer>) {
-        if transfer.is_some_and(|transfer| transfer.is_stalled)
-            && let Some(replica) = self.pools[pool].view.replica_mut(instance.index)
+        if let Some(since) = transfer.and_then(Transfer::stalled_since)
+            && let Some(replica) = self.pools[pool].view.replica(instance.index)
         {
-            replica.stalled -= 1;
+            replica.shared.update_stall(Some(since), None);
         }
         if self.pools[pool].view.finish(instance.index) {
-            self.idle.push((pool, instance));
-        }
-        if self.pools[pool].view.replica(instance.index).is_some_and(|replica| !replica.queue.is_empty()) {
             self.freed.push((pool, instance.index));
+        }
+        if self.pools[pool].view.replica(instance.index).is_some_and(ReplicaView::is_drained) {
+            self.idle.push((pool, instance));
         }
     }
 
@@ -247,9 +281,9 @@ impl Proxy {
         self.pools[pool].view.set_rotation(index, Rotation::Draining);
         self.redistribute_queue(pool, index, cx);
         let Some(replica) = self.pools[pool].view.replica_mut(index) else { return };
-        let (instance, idle) = (replica.instance, core::mem::take(&mut replica.idle));
+        let (instance, idle) = (replica.instance, replica.change_idle(core::mem::take));
         idle.into_iter().for_each(|conn| self.end_upstream(conn, cx));
-        if self.pools[pool].view.load(index).in_flight == 0 {
+        if self.pools[pool].view.replica(index).is_some_and(ReplicaView::is_drained) {
             self.idle.push((pool, instance));
         }
     }
@@ -274,8 +308,8 @@ impl Proxy {
     pub(super) fn fail_upstream(&mut self, conn: ConnId, why: &str, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get(conn) else { return };
         let (to, was_connected) = (upstream.client, upstream.is_connected);
-        let app = self.pools[upstream.pool].app;
-        let settings = &self.apps[app].settings;
+        let pool = upstream.pool;
+        let settings = &self.apps[self.pools[pool].app].settings;
         let has_sessions = settings.config.key.identifies_client() || settings.rules.cookie.is_some();
         let keeps_replica = upstream.is_reused && has_sessions;
         self.end_upstream(conn, cx);
@@ -283,7 +317,9 @@ impl Proxy {
         let Some(client) = self.clients.get_mut(to) else { return };
         client.upstream = None;
         match client.phase {
-            Phase::Sent if self.apps[app].retry_budget.grant(client, was_connected) => {
+            Phase::Sent
+                if can_retry(client, was_connected) && self.pools[pool].view.shared.retry_budget.spend() =>
+            {
                 self.metrics.retries += 1;
                 // The failure may only mean that the replica closed an idle pooled connection. In that case the replica
                 // is healthy and may still hold the application's session state for this client, so the second attempt is allowed to use

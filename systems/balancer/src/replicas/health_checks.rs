@@ -198,7 +198,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Handles a replica that has reached the limit of consecutive failures on one core. The replica is ejected, so it gets no requests for
+    /// Handles a replica that has reached the limit of consecutive failures. The replica is ejected, so it gets no requests for
     /// a while, unless too many replicas are ejected already.
     pub(crate) fn on_failing(&mut self, instance: ReplicaInstance, now: Instant) {
         let Some(index) = self.find(instance) else { return };

@@ -11,6 +11,7 @@ mod forwarding;
 mod hang_up;
 mod health;
 mod http2;
+mod many_cores;
 mod requests;
 mod rules;
 mod slow_connections;

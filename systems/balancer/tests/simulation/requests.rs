@@ -167,7 +167,7 @@ fn every_request_is_answered_once_and_in_order() {
         config.algorithm =
             [Algorithm::Auto, Algorithm::Maglev, Algorithm::TwoChoices, Algorithm::Slots512(HashPair::Plain)]
                 [draws.below(4) as usize];
-        config.replica_max = u32::from(cores) + draws.below(3) as u32;
+        config.replica_max = 1 + draws.below(4) as u32;
         let first = run(seed, cores, config.clone(), Faults::rough(), BrokenGuarantees::none());
         let first = first.unwrap_or_else(|why| panic!("{why}"));
         let again = run(seed, cores, config, Faults::rough(), BrokenGuarantees::none());

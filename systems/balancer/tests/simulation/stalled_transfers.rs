@@ -1,4 +1,4 @@
-//! Tests that stalled uploads and downloads leave room for other visitors of the same replica.
+//! Tests that stalled uploads and downloads leave room for other visitors of the same replica, on one core and on many.
 
 use balancer::config::Driver;
 use balancer::{Balancer, Http2, Settings};
@@ -36,7 +36,8 @@ fn simulation(seed: u64, stalled_max: usize) -> Sim {
     let mut settings = Settings::from(super::config(Driver::Static(vec![place.clone()]), 1));
     settings.config.replica_max = REPLICA_MAX as u32;
     settings.stalled_max = stalled_max as u32;
-    let mut sim = Simulation::new(seed, Setup::new(settings).faults(Faults::none()));
+    let cores = if seed.is_multiple_of(2) { 1 } else { 16 };
+    let mut sim = Simulation::new(seed, Setup::new(settings).cores(cores).faults(Faults::none()));
     sim.serve_at(place, replica);
     sim.run_for(Duration::from_secs(1));
     sim
