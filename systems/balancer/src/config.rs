@@ -25,7 +25,7 @@ use crate::rules::Rules;
 use machine::{Address, Signal};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 pub use web::Network;
 use web::Tokens;
@@ -401,6 +401,8 @@ pub struct Settings {
     pub(crate) request_disk_used: Arc<AtomicU64>,
     /// The same for responses.
     pub(crate) response_disk_used: Arc<AtomicU64>,
+    /// The same for the memory of responses.
+    pub(crate) response_memory_used: Arc<AtomicUsize>,
     /// The capacity of the cache of static files, over all cores. This field is ignored in the settings of an individual application.
     #[doc(hidden)]
     pub file_cache_bytes: usize,
@@ -460,6 +462,7 @@ impl From<Config> for Settings {
             buffer_disk: 0,
             request_disk_used: Arc::default(),
             response_disk_used: Arc::default(),
+            response_memory_used: Arc::default(),
             inspector: None,
             role: Role::default(),
             is_held: false,

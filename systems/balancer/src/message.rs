@@ -6,7 +6,7 @@
 
 #![allow(missing_docs, reason = "rkyv derives archived types, whose fields have no documentation")]
 
-use machine::{Address, Tls};
+use machine::{Address, CoreId, Parcel, Tls};
 use rkyv::{Archive, Serialize};
 
 /// A message between two cores. The fields `index` and `id` together identify a [`ReplicaInstance`](crate::ReplicaInstance).
@@ -54,6 +54,16 @@ pub enum Message {
 pub trait Context: machine::Context<Message = Message> {}
 
 impl<C: machine::Context<Message = Message>> Context for C {}
+
+/// Sends a handle to shared state to all cores, in order with this core's messages. A single core keeps its own instance.
+pub(crate) fn share<T: Clone + Send + 'static>(handle: &T, cx: &mut impl Context) {
+    if cx.shard().cores == 1 {
+        return;
+    }
+    for core in 0..cx.shard().cores {
+        cx.send_parcel(CoreId(core), Parcel::new(handle.clone(), size_of::<T>()));
+    }
+}
 
 /// A change to a pool, which holds the replicas of one version of one application.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]

@@ -61,6 +61,7 @@ use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::timer::Timers;
 use access::AdminAccess;
+pub(crate) use access::SharedLogins;
 use applications::{Apps, Pools};
 pub(crate) use buffering::BUFFER_WORK;
 use buffering::ResponseBuffers;
@@ -113,7 +114,7 @@ pub(crate) struct Proxy {
     pub(crate) metrics: RequestMetrics,
     pub(crate) access_log: AccessLog,
     pub(crate) https: Https,
-    admin_access: AdminAccess,
+    pub(crate) admin_access: AdminAccess,
     clients: ConnectionTable<Client>,
     upstreams: ConnectionTable<Upstream>,
     /// The requests for which no replica is available, each with its connection and its ticket, a number that identifies the queue entry. A
@@ -239,7 +240,9 @@ impl Proxy {
         self.response_buffers.write_metrics(into);
         self.pools.iter().for_each(|pool| pool.responses.write(into));
         self.apps.configured().for_each(|app| app.metrics.write(&app.name, into));
-        self.admin_access.write_metrics(into);
+        if replicas.is_some() {
+            self.admin_access.write_metrics(into);
+        }
     }
 
     /// Begins the shutdown: each connection closes after its current request.

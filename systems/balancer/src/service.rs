@@ -8,8 +8,10 @@ use crate::balancing::{CoreView, Rotation, SharedPool, Waiter};
 use crate::config::{Config, Settings};
 use crate::control::JSON;
 use crate::controller::Controller;
-use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, parse_join_address};
-use crate::proxy::{BUFFER_WORK, ClientPort, OwnRequest, PROXY_WORK, Place, Proxy, ReceivedRequest};
+use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, parse_join_address, share};
+use crate::proxy::{
+    BUFFER_WORK, ClientPort, OwnRequest, PROXY_WORK, Place, Proxy, ReceivedRequest, SharedLogins,
+};
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::replicas::ReplicaRegistry;
 use crate::rules::Bucket;
@@ -88,6 +90,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     fn on_ready(&mut self, cx: &mut impl Context) {
         self.traffic = Some(cx.listen(self.proxy.config.traffic.clone()));
         cx.set_timer(Timer::Cleanup.id(), CLEANUP_INTERVAL);
+        if self.controller.is_some() {
+            share(&self.proxy.admin_access.logins, cx);
+        }
         let admin = self.proxy.config.admin.clone();
         if let Some(controller) = self.controller_mut() {
             cx.listen(admin);
@@ -225,8 +230,13 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     }
 
     fn on_parcel(&mut self, _: CoreId, parcel: Parcel, _: &mut impl Context) {
-        let (pool, shared): (PoolId, Arc<SharedPool>) = parcel.open().expect("core 0 sends shared state");
-        self.proxy.pools[pool].view.shared = shared;
+        match parcel.open::<(PoolId, Arc<SharedPool>)>() {
+            Ok((pool, shared)) => self.proxy.pools[pool].view.shared = shared,
+            Err(other) => {
+                self.proxy.admin_access.logins =
+                    other.open::<SharedLogins>().expect("core 0 shares nothing else");
+            }
+        }
     }
 
     fn on_transfer(&mut self, conn: Option<ConnId>, state: Parcel, cx: &mut impl Context) {

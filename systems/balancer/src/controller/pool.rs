@@ -8,11 +8,11 @@ use crate::config::{Driver, HealthCheck, Role, Run, Settings, Version};
 use crate::docker::{Engine, Template};
 use crate::health::CheckStyle;
 use crate::health::{ProbeResult, Probes};
-use crate::message::{Context, Message, PoolChange};
+use crate::message::{Context, Message, PoolChange, share};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::{Action, ReplicaRegistry, ReplicaState};
 use crate::routing::Route;
-use machine::{ConnId, CoreId, Dial, Instant, Parcel, Ticket};
+use machine::{ConnId, Dial, Instant, Ticket};
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -94,10 +94,7 @@ impl Controller {
             let change = PoolChange::Open { app: app.into(), version: version.number };
             cx.send_to_all_cores(Message::PoolChanged { pool: id.0, change });
         }
-        let shared = Arc::new(SharedPool::default());
-        for core in 0..cx.shard().cores {
-            cx.send_parcel(CoreId(core), Parcel::new((id, shared.clone()), size_of::<SharedPool>()));
-        }
+        share(&(id, Arc::new(SharedPool::default())), cx);
         let mut registry =
             ReplicaRegistry::new(&settings, cx.shard().cores, &seed).with_ids(self.run_ids.clone());
         registry.import_state(imported);

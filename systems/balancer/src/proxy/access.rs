@@ -7,6 +7,7 @@ use super::client::{Client, ClientPort};
 use crate::config::{Config, Settings};
 use crate::message::Context;
 use machine::{ConnId, Metrics, User};
+use std::sync::{Arc, Mutex, PoisonError};
 use web::{Login, Logins, Tokens, is_local};
 use wire::http::RequestHead;
 
@@ -17,11 +18,14 @@ const OTHER_USER: &str =
 /// The status and the message with which a request is refused.
 type Denial = (u16, &'static str);
 
-/// One core's tokens, and its counts of failed logins.
+/// The failed logins of all cores. Core 0 sends its instance to the others when it starts.
+pub(crate) type SharedLogins = Arc<Mutex<Logins>>;
+
+/// One core's tokens, and the counts of failed logins.
 #[derive(Debug, Default)]
-pub(super) struct AdminAccess {
+pub(crate) struct AdminAccess {
     tokens: Tokens,
-    logins: Logins,
+    pub(crate) logins: SharedLogins,
     has_applications: bool,
 }
 
@@ -38,7 +42,7 @@ impl AdminAccess {
     }
 
     pub(super) fn write_metrics(&self, into: &mut Metrics) {
-        self.logins.metrics(into);
+        self.logins.lock().unwrap_or_else(PoisonError::into_inner).metrics(into);
     }
 
     /// Identifies the sender of a request to the balancer itself, or refuses the request.
@@ -46,7 +50,7 @@ impl AdminAccess {
     /// Without read-only tokens, changes and the routes below `/apps` need an operator, and all other routes are open. With
     /// read-only tokens, every route except `/healthz` needs a token.
     pub(super) fn authorize(
-        &mut self,
+        &self,
         conn: ConnId,
         client: &mut Client,
         head: &RequestHead<'_>,
@@ -64,7 +68,12 @@ impl AdminAccess {
         let (port, peer) = (client.port, client.address.ip);
         let from = client.address.origin_ip(&head.fields, &config.trusted_proxies);
         let authorization = head.fields.get("authorization");
-        let login = self.logins.check(&self.tokens, authorization, from, cx.now());
+        let login = self.logins.lock().unwrap_or_else(PoisonError::into_inner).check(
+            &self.tokens,
+            authorization,
+            from,
+            cx.now(),
+        );
         if login == Login::Full {
             let name = token_name(&config.tokens, authorization).map(Into::into);
             return Ok(Caller::Operator(Operator::Token { name, from }));

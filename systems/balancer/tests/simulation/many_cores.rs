@@ -1,15 +1,16 @@
 //! Tests that choices and limits are the same as with one core when a few clients are spread over many cores.
 
 use super::{TRAFFIC, fetch, send_request, take_head};
-use balancer::Balancer;
 use balancer::balancing::Algorithm;
 use balancer::config::{Config, Driver};
+use balancer::{Balancer, Http2, Settings};
 use machine::{Address, NodeId};
 use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
+use web::Tokens;
 
 const NODE: NodeId = NodeId(0);
 /// A request or a response arrives within this time.
@@ -179,4 +180,25 @@ fn consecutive_failures_are_counted_over_all_cores() {
         }
         assert_eq!(responses.next(), None, "the replica was ejected too early");
     });
+}
+
+#[test]
+fn wrong_tokens_are_counted_over_all_cores() {
+    let mut settings = Settings::from(super::config(Driver::Static(Vec::new()), 0));
+    settings.tokens = Some(Tokens::new(vec!["right".into()]).with_failed_logins_max(3));
+    let mut sim = Simulation::<Http2<Balancer<Settings>>>::new(
+        0,
+        Setup::new(settings).cores(16).faults(Faults::none()),
+    );
+    sim.run_for(STEP);
+    for guess in 0..10 {
+        let client = sim.connect(NODE, TRAFFIC);
+        sim.send(
+            client,
+            format!("POST /add HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {guess}\r\n\r\n"),
+        );
+        sim.run_for(STEP);
+    }
+    assert_eq!(sim.metrics(NODE).number("web_logins_failed_total"), 3);
+    assert_eq!(sim.metrics(NODE).number("web_logins_locked_out_total"), 7);
 }

@@ -192,3 +192,19 @@ fn a_pipelined_response_follows_the_buffered_one() {
     let (first, rest) = decode(sim.received(client));
     assert!(first == *BODY && decode(rest.strip_prefix(END).unwrap()).0 == *BODY);
 }
+
+#[test]
+fn a_download_gets_as_much_memory_on_many_cores_as_on_one() {
+    let [one, many] = [1, 16].map(|cores| {
+        let mut settings = Settings::from(config(Driver::Static(vec![at(80)]), 1));
+        settings.buffer_memory = 16 << 20;
+        settings.host = Some(Arc::new(Disk::default()));
+        let mut sim = Sim::new(0, Setup::new(settings).cores(cores).faults(Faults::none()));
+        sim.serve_at(at(80), replica);
+        stalled(&mut sim, "/whole");
+        sim.run_for(5 * SECOND);
+        assert_eq!(metric(&sim, "balancer_response_buffers"), 1);
+        sim.buffered_bytes(NODE)
+    });
+    assert_eq!(many, one);
+}

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 /// The replica pauses while this many blocks are in memory. A shorter backlog normally needs no file.
 const MEMORY_BLOCKS_MAX: usize = 16;
 
-/// How much of their share of the memory a core's backlogs use.
+/// How much of their share of the memory the backlogs of all cores use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Usage {
     Low,

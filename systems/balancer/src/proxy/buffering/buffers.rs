@@ -8,6 +8,8 @@ use crate::proxy::plan::{RequestKey, SpoolDisk};
 use machine::{BufferPressure, ConnId, Instant, Metrics, Parcel, ShardInfo, Ticket, Work};
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Distinguishes this work from the proxy's other jobs. Those are refused under load, whereas a response must wait for its turn.
@@ -56,9 +58,12 @@ pub(crate) struct ResponseBuffers {
     count: usize,
     /// The number of backlogs since the start.
     total: u64,
-    memory_bytes: usize,
+    /// The memory of the backlogs of all cores.
+    memory_bytes: Arc<AtomicUsize>,
     memory_max: usize,
     socket_charges: usize,
+    /// This core's part is enough, because the charges matter only in a crowd, which reaches all cores.
+    socket_charges_max: usize,
     jobs: usize,
     /// The files of ended responses. They take the next turn on the thread pool together.
     closing: Vec<BlockFile>,
@@ -70,13 +75,14 @@ pub(crate) struct ResponseBuffers {
 
 impl ResponseBuffers {
     pub(crate) fn new(settings: &Settings, shard: ShardInfo) -> Self {
-        let mut buffers = Self::default();
+        let mut buffers = Self { memory_bytes: settings.response_memory_used.clone(), ..Self::default() };
         buffers.reload(settings, shard);
         buffers
     }
 
     pub(crate) fn reload(&mut self, settings: &Settings, shard: ShardInfo) {
-        self.memory_max = settings.buffer_memory / MEMORY_SHARE / usize::from(shard.cores);
+        self.memory_max = settings.buffer_memory / MEMORY_SHARE;
+        self.socket_charges_max = self.memory_max * SOCKET_SHARES_MAX / usize::from(shard.cores);
     }
 
     /// Returns how long a replica waits for a blocked client before buffering begins. Each new backlog halves the time, so that the
@@ -100,7 +106,7 @@ impl ResponseBuffers {
 
     pub(super) fn release(&mut self, backlog: Backlog, cx: &mut impl Context) {
         self.count -= 1;
-        self.memory_bytes -= backlog.charged;
+        self.memory_bytes.fetch_sub(backlog.charged, Relaxed);
         self.socket_charges -= backlog.socket_charge;
         cx.charge_buffers(backlog.key.conn, backlog.charged + backlog.socket_charge, 0);
         if backlog.is_waiting {
@@ -146,8 +152,10 @@ impl ResponseBuffers {
         let bytes = (backlog.memory.len() + backlog.writing) * BLOCK_BYTES;
         let before = core::mem::replace(&mut backlog.charged, bytes);
         cx.charge_buffers(backlog.key.conn, before, bytes);
-        self.memory_bytes = self.memory_bytes + bytes - before;
-        backlog.usage = match self.memory_bytes {
+        if bytes != before {
+            self.memory_bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
+        }
+        backlog.usage = match self.memory_bytes.load(Relaxed) {
             used if used > self.memory_max => Usage::Full,
             used if used > self.memory_max / 2 => Usage::OverHalf,
             _ => Usage::Low,
@@ -195,7 +203,7 @@ impl ResponseBuffers {
         let Some(read_at) = backlog.read_at.take() else { return };
         let is_prompt = cx.now().since(read_at) < PATIENCE_MAX;
         backlog.prompt_reads = if is_prompt { backlog.prompt_reads.saturating_add(1) } else { 0 };
-        if backlog.socket_charge == 0 && self.socket_charges < self.memory_max * SOCKET_SHARES_MAX {
+        if backlog.socket_charge == 0 && self.socket_charges < self.socket_charges_max {
             backlog.socket_charge = SOCKET_CHARGE;
             self.socket_charges += SOCKET_CHARGE;
             cx.charge_buffers(backlog.key.conn, 0, SOCKET_CHARGE);
