@@ -82,11 +82,13 @@ impl ReplicaView {
         self.waiting.iter().map(|(ticket, (conn, _))| (*conn, *ticket)).collect()
     }
 
-    /// Ranks this core's queued requests. `rank` gets their clients in arrival order.
-    pub(crate) fn rank_queued(&mut self, mut rank: impl FnMut(ConnId) -> Rank) {
+    /// Ranks this core's queued requests. `rank` gets their clients in arrival order, and returns `None` for no change.
+    pub(crate) fn rank_queued(&mut self, mut rank: impl FnMut(ConnId) -> Option<Rank>) {
         for (conn, position) in self.waiting.values_mut() {
-            if let Some(position) = position {
-                self.shared.set_rank(position, rank(*conn));
+            if let Some(position) = position
+                && let Some(rank) = rank(*conn)
+            {
+                self.shared.set_rank(position, rank);
             }
         }
     }

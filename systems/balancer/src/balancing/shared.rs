@@ -79,6 +79,8 @@ pub(crate) enum Rank {
     /// Stalled transfers crowd the replica, and the request's connection has this many earlier requests in the queue.
     Preferred(u32),
     Ordinary,
+    /// A stalled request of the same connection was ended to make room. This rank is final, or the backlog would take that room again.
+    Last,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -190,7 +192,7 @@ impl SharedReplica {
 
     /// A request whose rank changes goes behind the others of that rank, so that one connection's old backlog cannot starve them.
     pub(super) fn set_rank(&self, position: &mut Position, rank: Rank) {
-        if position.rank == rank {
+        if position.rank == rank || position.rank == Rank::Last {
             return;
         }
         let mut queue = lock(&self.queue.0);
@@ -205,7 +207,7 @@ impl SharedReplica {
             .waiters
             .keys()
             .take(max)
-            .take_while(|position| position.rank != Rank::Ordinary)
+            .take_while(|position| position.rank < Rank::Ordinary)
             .count()
     }
 

@@ -56,7 +56,11 @@ impl Stalled {
             let cutoff = replica.shared.last_of_oldest_stalls(needed);
             requests.retain(|(advanced_at, _)| Some(*advanced_at) <= cutoff);
             requests.sort_by_key(|(advanced_at, _)| *advanced_at);
-            victims.extend(requests.into_iter().take(needed).map(|(_, conn)| conn));
+            requests.truncate(needed);
+            let ended: BTreeSet<_> =
+                requests.iter().filter_map(|(_, conn)| session_of(clients, *conn)).collect();
+            replica.rank_queued(|conn| ended.contains(&session_of(clients, conn)?).then_some(Rank::Last));
+            victims.extend(requests.into_iter().map(|(_, conn)| conn));
         }
         victims
     }
@@ -101,6 +105,10 @@ impl Stalled {
     }
 }
 
+fn session_of(clients: &ConnectionTable<Client>, conn: ConnId) -> Option<SocketAddr> {
+    clients.get(conn)?.address.session
+}
+
 /// Ranks this core's queued requests so that connections take turns, and the `stalled` HTTP/2 connections go last.
 fn reorder_queue(
     replica: &mut ReplicaView,
@@ -108,9 +116,13 @@ fn reorder_queue(
     stalled: &BTreeSet<SocketAddr>,
 ) {
     let mut turns: BTreeMap<SocketAddr, u32> = BTreeMap::new();
-    replica.rank_queued(|conn| match clients.get(conn).and_then(|client| client.address.session) {
-        Some(session) if stalled.contains(&session) => Rank::Ordinary,
-        Some(session) => Rank::Preferred(*turns.entry(session).and_modify(|turn| *turn += 1).or_default()),
-        None => Rank::Preferred(0),
+    replica.rank_queued(|conn| {
+        Some(match session_of(clients, conn) {
+            Some(session) if stalled.contains(&session) => Rank::Ordinary,
+            Some(session) => {
+                Rank::Preferred(*turns.entry(session).and_modify(|turn| *turn += 1).or_default())
+            }
+            None => Rank::Preferred(0),
+        })
     });
 }
