@@ -205,10 +205,10 @@ pub struct HealthConfig {
     pub interval: Duration,
     /// After this many consecutive failed checks, a replica gets no new requests.
     pub max_fail: u32,
-    /// A replica is ejected after this many consecutive failed connections. An ejected replica gets no requests for a
-    /// while. The value 0 disables this rule.
+    /// A replica is ejected after this many consecutive failed connections, which each core counts alone by default. An ejected
+    /// replica gets no requests for a while. The value 0 disables this rule.
     pub eject_after: u32,
-    /// A replica is ejected after this many consecutive 5xx responses. The value 0 disables this rule.
+    /// A replica is ejected after this many consecutive 5xx responses, counted in the same way. The value 0 disables this rule.
     pub eject_after_5xx: u32,
     /// The duration of the first ejection. The second ejection lasts twice as long, the third three times as long, and so on up
     /// to 30 times as long.
@@ -249,7 +249,7 @@ pub struct Config {
     pub load_factor: u32,
     /// The initial number of replicas.
     pub replicas: usize,
-    /// The limit on requests in flight to one replica, over all cores. Must be at least 1.
+    /// The limit on requests in flight to one replica, over all cores. Must be at least the number of cores, unless they share their counts.
     pub replica_max: u32,
     /// The maximum number of replicas that start or stop concurrently.
     pub start_batch: usize,
@@ -385,6 +385,11 @@ pub struct Settings {
     /// [`Config::replica_max`]. With the default of 0, that limit is strict.
     #[doc(hidden)]
     pub stalled_max: u32,
+    /// Whether the cores share their counts, queues and idle connections. Otherwise each core counts alone, with a portion of each limit.
+    /// The default is false, because a service that wraps the balancer may not forward `on_parcel` and `on_transfer`. A reload must not
+    /// change this field. It is ignored in the settings of an individual application.
+    #[doc(hidden)]
+    pub shares_counts: bool,
     /// Routes, files, compression, access rules and buffering.
     #[doc(hidden)]
     pub handling: Handling,
@@ -454,6 +459,7 @@ impl From<Config> for Settings {
             rules: Rules::default(),
             buffer_memory: 192 << 20,
             stalled_max: 0,
+            shares_counts: false,
             handling: Handling::default(),
             lifecycle: Lifecycle::default(),
             log_selection: LogSelection::default(),

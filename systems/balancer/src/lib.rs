@@ -2,7 +2,8 @@
 //!
 //! The balancer starts replicas as processes or containers, and spreads requests over them by consistent hashing. It checks
 //! their health, and replaces a dead replica with a new one of the same name. Each core proxies its own clients,
-//! using a copy of the replica table and the request counts and queues that all cores share. Core 0 owns the authoritative
+//! using a copy of the replica table. In the `balancer` program, the cores share their request counts and queues. In other programs, each
+//! core has a portion of each replica's limit on requests in flight. Core 0 owns the authoritative
 //! table, called the registry, and sends every change to all cores, in order.
 //!
 //! Invariants:

@@ -153,7 +153,7 @@ impl Proxy {
         Self {
             config: config.clone(),
             apps: Apps::new(settings),
-            pools: Pools::new(settings),
+            pools: Pools::new(settings, shard),
             changes: 0,
             metrics: RequestMetrics::new(),
             access_log: AccessLog::new(config.access_log.as_ref(), seed.stream("access log"))
@@ -240,7 +240,8 @@ impl Proxy {
         self.response_buffers.write_metrics(into);
         self.pools.iter().for_each(|pool| pool.responses.write(into));
         self.apps.configured().for_each(|app| app.metrics.write(&app.name, into));
-        if replicas.is_some() {
+        // Only core 0 reports shared counts.
+        if replicas.is_some() || !self.admin_access.is_shared {
             self.admin_access.write_metrics(into);
         }
     }

@@ -90,7 +90,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     fn on_ready(&mut self, cx: &mut impl Context) {
         self.traffic = Some(cx.listen(self.proxy.config.traffic.clone()));
         cx.set_timer(Timer::Cleanup.id(), CLEANUP_INTERVAL);
-        if self.controller.is_some() {
+        if self.controller.is_some() && self.proxy.admin_access.is_shared {
             share(&self.proxy.admin_access.logins, cx);
         }
         let admin = self.proxy.config.admin.clone();

@@ -334,6 +334,7 @@ impl Serve {
             settings.health_timeout = settings.health_timeout.max(HEALTH_TIMEOUT_MIN);
         }
         settings.http2 = self.http2;
+        settings.shares_counts = true;
         settings.buffer_memory =
             self.buffer_memory.unwrap_or_else(super::handling_options::default_buffer_memory);
         settings.file_cache_bytes =

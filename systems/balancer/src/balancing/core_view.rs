@@ -40,6 +40,8 @@ pub struct CoreView {
     pub(crate) shared: Arc<SharedPool>,
     changes: u64,
     limits: Limits,
+    /// This core, if it counts alone and so has only a portion of the limits. See [`Settings::shares_counts`].
+    pub(crate) alone: Option<ShardInfo>,
     factor: u32,
     avoids_busy: bool,
     slow_start: Duration,
@@ -47,8 +49,10 @@ pub struct CoreView {
     is_expecting: bool,
 }
 
-fn limits(settings: &Settings) -> Limits {
-    Limits { in_flight: settings.config.replica_max, stalled: settings.stalled_max }
+fn limits(settings: &Settings, alone: Option<ShardInfo>) -> Limits {
+    let (core, cores) = alone.map_or((0, 1), |shard| (u32::from(shard.core.0), u32::from(shard.cores)));
+    let portion = |max: u32| max / cores + u32::from(core < max % cores);
+    Limits { in_flight: portion(settings.config.replica_max), stalled: portion(settings.stalled_max) }
 }
 
 /// Whether any replica may get any request, so that a busy replica can be avoided.
@@ -59,14 +63,15 @@ fn may_avoid_busy(settings: &Settings) -> bool {
 }
 
 impl CoreView {
-    pub(crate) fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings, alone: Option<ShardInfo>) -> Self {
         let config = &settings.config;
         Self {
             owners: KeyOwners::new(config.algorithm),
             replicas: Vec::new(),
             shared: Arc::default(),
             changes: 0,
-            limits: limits(settings),
+            limits: limits(settings, alone),
+            alone,
             factor: config.load_factor,
             avoids_busy: may_avoid_busy(settings),
             slow_start: config.timeouts.slow_start,
@@ -86,7 +91,7 @@ impl CoreView {
 
     pub(crate) fn reload(&mut self, settings: &Settings) {
         let config = &settings.config;
-        self.limits = limits(settings);
+        self.limits = limits(settings, self.alone);
         (self.factor, self.slow_start) = (config.load_factor, config.timeouts.slow_start);
         self.avoids_busy = may_avoid_busy(settings);
         if config.algorithm != self.owners.algorithm() {

@@ -94,7 +94,9 @@ impl Controller {
             let change = PoolChange::Open { app: app.into(), version: version.number };
             cx.send_to_all_cores(Message::PoolChanged { pool: id.0, change });
         }
-        share(&(id, Arc::new(SharedPool::default())), cx);
+        if self.settings.shares_counts {
+ share(&(id, Arc::new(SharedPool::default())), cx);
+}
         let mut registry =
             ReplicaRegistry::new(&settings, cx.shard().cores, &seed).with_ids(self.run_ids.clone());
         registry.import_state(imported);

@@ -26,6 +26,7 @@ pub(crate) type SharedLogins = Arc<Mutex<Logins>>;
 pub(crate) struct AdminAccess {
     tokens: Tokens,
     pub(crate) logins: SharedLogins,
+    pub(crate) is_shared: bool,
     has_applications: bool,
 }
 
@@ -38,6 +39,7 @@ impl AdminAccess {
 
     pub(super) fn reload(&mut self, settings: &Settings) {
         self.tokens = settings.effective_tokens();
+        self.is_shared = settings.shares_counts;
         self.has_applications = settings.applications.is_some();
     }
 

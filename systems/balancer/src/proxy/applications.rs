@@ -15,7 +15,7 @@ use crate::metrics::{AppMetrics, ResponseCounts};
 use crate::replica_id::PoolId;
 use crate::routing::{RouteError, Router};
 use crate::selection::Routes;
-use machine::Rng;
+use machine::{Rng, ShardInfo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
@@ -179,8 +179,8 @@ pub(crate) struct PoolView {
 pub(crate) struct Pools(Vec<PoolView>);
 
 impl Pools {
-    pub(super) fn new(settings: &Settings) -> Self {
-        let view = CoreView::new(settings);
+    pub(super) fn new(settings: &Settings, shard: ShardInfo) -> Self {
+        let view = CoreView::new(settings, (!settings.shares_counts).then_some(shard));
         Self(vec![PoolView { view, responses: ResponseCounts::default(), app: AppIndex::DEFAULT }])
     }
 
@@ -201,7 +201,7 @@ impl Pools {
             ArchivedPoolChange::Open { app: name, version } => {
                 let app = apps.find_or_insert(name);
                 apps[app].open_pools += 1;
-                let view = CoreView::new(&apps[app].settings);
+                let view = CoreView::new(&apps[app].settings, self[PoolId::DEFAULT].view.alone);
                 let responses = ResponseCounts::of_version(name, version.to_native());
                 put(&mut self.0, id.0 as usize, PoolView { view, responses, app });
             }

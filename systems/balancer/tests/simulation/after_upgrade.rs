@@ -86,3 +86,15 @@ fn forwarded_request_has_a_token_that_the_settings_accept() {
     check(&["first", "client"], None, "first");
     check(&["first"], Some(&["client", "first"]), "first");
 }
+
+#[test]
+fn a_wrapper_that_forwards_no_parcels_or_transfers_serves_on_several_cores() {
+    let mut settings = Settings::from(config(Driver::Static(vec![at(80)]), 1));
+    settings.config.replica_max = 4;
+    let mut sim = Simulation::<Upgraded>::new(1, Setup::new(settings).cores(4).faults(Faults::none()));
+    sim.serve_at(at(80), successor);
+    sim.run_for(Duration::from_secs(1));
+    for _ in 0..20 {
+        assert_eq!(super::fetch(&mut sim, super::TRAFFIC, "GET", "/", "").0, 200);
+    }
+}

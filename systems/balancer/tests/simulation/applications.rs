@@ -53,7 +53,7 @@ fn application(name: &str, host: &str, path: &str, port: u16) -> Application {
 }
 
 fn settings(applications: &[Application], disk: &Arc<Disk>) -> Settings {
-    let mut settings = Settings::from(config(Driver::Static(Vec::new()), 0));
+    let mut settings = super::sharing(config(Driver::Static(Vec::new()), 0));
     settings.applications = Some(applications.into());
     settings.host = Some(disk.clone());
     settings

@@ -22,7 +22,7 @@ mod static_replicas;
 mod transcripts;
 mod unhealthy_replicas;
 
-use balancer::Balancer;
+use balancer::Settings;
 use balancer::config::{Config, Driver};
 use machine::{Address, NodeId, Service};
 use sim::{Client, Simulation};
@@ -37,6 +37,13 @@ fn at(port: u16) -> Address {
 
 fn config(driver: Driver, replicas: usize) -> Config {
     Config { replicas, ..Config::new(at(5000), at(5001), driver) }
+}
+
+/// Returns settings with which the cores share their counts, as in the program.
+fn sharing(config: Config) -> Settings {
+    let mut settings = Settings::from(config);
+    settings.shares_counts = true;
+    settings
 }
 
 /// Sends a request with a JSON body on a new connection.
@@ -59,7 +66,7 @@ fn send_request(
 
 /// Sends a request and returns the response's status and body.
 fn fetch(
-    sim: &mut Simulation<Balancer>,
+    sim: &mut Simulation<impl Service>,
     listener: usize,
     method: &str,
     path: &str,

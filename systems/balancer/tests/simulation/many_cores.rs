@@ -27,7 +27,7 @@ struct Arrival {
 
 /// A balancer with 16 cores, whose replicas leave their responses to the test.
 struct Site {
-    sim: Simulation<Balancer>,
+    sim: Simulation<Balancer<Settings>>,
     unanswered: Rc<RefCell<VecDeque<Arrival>>>,
 }
 
@@ -37,7 +37,7 @@ impl Site {
         let mut config = super::config(Driver::Static((0..replicas).map(address).collect()), replicas.into());
         config.timeouts.slow_start = Duration::ZERO;
         configure(&mut config);
-        let mut sim = Simulation::new(seed, Setup::new(config).cores(16).faults(Faults::none()));
+        let mut sim = Simulation::new(seed, Setup::new(super::sharing(config)).cores(16).faults(Faults::none()));
         let unanswered = Rc::new(RefCell::new(VecDeque::new()));
         for replica in 0..replicas {
             let unanswered = unanswered.clone();
@@ -184,7 +184,7 @@ fn consecutive_failures_are_counted_over_all_cores() {
 
 #[test]
 fn wrong_tokens_are_counted_over_all_cores() {
-    let mut settings = Settings::from(super::config(Driver::Static(Vec::new()), 0));
+    let mut settings = super::sharing(super::config(Driver::Static(Vec::new()), 0));
     settings.tokens = Some(Tokens::new(vec!["right".into()]).with_failed_logins_max(3));
     let mut sim = Simulation::<Http2<Balancer<Settings>>>::new(
         0,

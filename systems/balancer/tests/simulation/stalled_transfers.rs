@@ -33,7 +33,7 @@ fn replica(_: Client, input: &mut Vec<u8>, output: &mut Say) {
 
 fn simulation(seed: u64, stalled_max: usize) -> Sim {
     let place = Address::Ip(([10, 1, 0, 1], 80).into());
-    let mut settings = Settings::from(super::config(Driver::Static(vec![place.clone()]), 1));
+    let mut settings = super::sharing(super::config(Driver::Static(vec![place.clone()]), 1));
     settings.config.replica_max = REPLICA_MAX as u32;
     settings.stalled_max = stalled_max as u32;
     let cores = if seed.is_multiple_of(2) { 1 } else { 16 };
