@@ -33,8 +33,9 @@ impl<S: 'static> App<S> {
     /// stream has limits. A blob from [`read_owned`](TcpStream::read_owned), or an unshared one that is passed to
     /// [`write_owned`](TcpStream::write_owned), counts for its stream until it is dropped or the stream is closed.
     ///
-    /// Above a quarter of the budget, all connections use smaller buffers. Above all of it, connections fail and lose their unread input,
-    /// starting with those that have held the most bytes for the longest time. Each core reports its use in steps of 512 KiB.
+    /// Above a quarter of the budget, all connections use smaller buffers. Above all of it, connections fail with `OutOfMemory` and lose
+    /// their unread input, starting with those that have held the most bytes for the longest time.
+    /// Each core reports its use in steps of 512 KiB.
     pub fn buffer_budget(mut self, bytes: usize) -> Self {
         self.settings.buffer_budget = Some(bytes);
         self

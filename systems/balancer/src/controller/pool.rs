@@ -95,8 +95,8 @@ impl Controller {
             cx.send_to_all_cores(Message::PoolChanged { pool: id.0, change });
         }
         if self.settings.shares_counts {
- share(&(id, Arc::new(SharedPool::default())), cx);
-}
+            share(&(id, Arc::new(SharedPool::default())), cx);
+        }
         let mut registry =
             ReplicaRegistry::new(&settings, cx.shard().cores, &seed).with_ids(self.run_ids.clone());
         registry.import_state(imported);

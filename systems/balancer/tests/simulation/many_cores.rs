@@ -37,7 +37,8 @@ impl Site {
         let mut config = super::config(Driver::Static((0..replicas).map(address).collect()), replicas.into());
         config.timeouts.slow_start = Duration::ZERO;
         configure(&mut config);
-        let mut sim = Simulation::new(seed, Setup::new(super::sharing(config)).cores(16).faults(Faults::none()));
+        let mut sim =
+            Simulation::new(seed, Setup::new(super::sharing(config)).cores(16).faults(Faults::none()));
         let unanswered = Rc::new(RefCell::new(VecDeque::new()));
         for replica in 0..replicas {
             let unanswered = unanswered.clone();

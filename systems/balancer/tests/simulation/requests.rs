@@ -61,7 +61,8 @@ fn simulation(
 ) -> (Simulation<Balancer<Settings>>, Received) {
     let received = Received::default();
     let replicas = config.replicas as u16;
-    let mut sim = Simulation::new(seed, Setup::new(super::sharing(config)).cores(cores).faults(faults).lies(broken));
+    let mut sim =
+        Simulation::new(seed, Setup::new(super::sharing(config)).cores(cores).faults(faults).lies(broken));
     for index in 0..replicas {
         sim.serve_at(replica_at(index), replica(received.clone()));
     }
@@ -273,7 +274,8 @@ fn hanging_first_replica_does_not_block_the_others() {
         let command = ["replica", "{port}", "{id}"].map(Into::into).to_vec();
         let mut config = super::config(Driver::Process { command, ports: (20_000, 20_099) }, 3);
         config.algorithm = Algorithm::Slots512(HashPair::Plain);
-        let mut sim: Simulation<Balancer<Settings>> = Simulation::new(seed, Setup::new(super::sharing(config)).faults(Faults::none()));
+        let mut sim: Simulation<Balancer<Settings>> =
+            Simulation::new(seed, Setup::new(super::sharing(config)).faults(Faults::none()));
         let started = Rc::new(RefCell::new(BTreeMap::new()));
         let seen = started.clone();
         sim.children(move |command, _| {
@@ -286,7 +288,8 @@ fn hanging_first_replica_does_not_block_the_others() {
         for id in [2, 3] {
             sim.serve_at(at(started.borrow()[&id]), replica(Received::default()));
         }
-        let has_others = |sim: &Simulation<Balancer<Settings>>| states(sim) == ["starting", "healthy", "healthy"];
+        let has_others =
+            |sim: &Simulation<Balancer<Settings>>| states(sim) == ["starting", "healthy", "healthy"];
         assert!(sim.run_within(Duration::from_secs(4), has_others), "{:?}", states(&sim));
     });
 }
@@ -297,7 +300,8 @@ fn a_process_that_dies_is_replaced_under_its_own_name() {
         let command = ["replica", "{port}", "{id}"].map(Into::into).to_vec();
         let config = super::config(Driver::Process { command, ports: (20_000, 20_099) }, 1);
         let log = Rc::new(RefCell::new(Vec::new()));
-        let mut sim: Simulation<Balancer<Settings>> = Simulation::new(seed, Setup::new(super::sharing(config)).cores(2));
+        let mut sim: Simulation<Balancer<Settings>> =
+            Simulation::new(seed, Setup::new(super::sharing(config)).cores(2));
         let seen = log.clone();
         sim.children(move |command, _| {
             seen.borrow_mut().push(command.args[0].parse().expect("invalid port"));

@@ -24,7 +24,7 @@ struct Blobs {
 }
 
 /// A guard that takes its bytes off the charge on drop.
-struct Kept(Arc<Blobs>, usize);
+struct BlobGuard(Arc<Blobs>, usize);
 
 impl Charge {
     /// Sets the recipient of [`Woken::Buffers`]. A [report](Self::report) must follow.
@@ -35,7 +35,7 @@ impl Charge {
     pub(super) fn add_blob(&mut self, blob: &Blob) {
         self.has_new_blob = true;
         self.blobs.bytes.fetch_add(blob.buffer_capacity(), SeqCst);
-        blob.attach_guard(Kept(self.blobs.clone(), blob.buffer_capacity()));
+        blob.attach_guard(BlobGuard(self.blobs.clone(), blob.buffer_capacity()));
     }
 
     /// Returns whether the task has changed the charge since the last report.
@@ -57,7 +57,7 @@ impl Blobs {
     }
 }
 
-impl Drop for Kept {
+impl Drop for BlobGuard {
     fn drop(&mut self) {
         self.0.bytes.fetch_sub(self.1, SeqCst);
         if let Some((inbox, id)) = &*self.0.stream() {
