@@ -12,6 +12,7 @@ import os
 import pathlib
 import platform
 import re
+import select
 import socket
 import subprocess
 import tempfile
@@ -21,6 +22,7 @@ from support.ports import address, free_ports
 from support.processes import Process, ready
 from support.programs import PROGRAMS
 from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 RECORD = pathlib.Path(__file__).with_suffix(".json")
 # With --dump-before, Callgrind writes and resets its counters whenever the server calls getpeername. The servers call
@@ -64,15 +66,24 @@ def running(program, *arguments, under=(), folder=None):
     return Process([*under, PROGRAMS / program, *arguments], cwd=folder, stdout=subprocess.PIPE, text=True)
 
 
+def has_output_after_wake_up(process, port):
+    """Valgrind runs no other thread while a core sleeps in io_uring, so the main thread may need a client to start."""
+    with contextlib.suppress(ConnectionError):
+        socket.create_connection(("127.0.0.1", port), WAIT_SECONDS_MAX).close()
+    return select.select([process.stdout], [], [], 0.5)[0]
+
+
 @contextlib.contextmanager
 def profiled(program, protocol, *options):
     """Runs a server under Callgrind. Yields its address, and a function that measures the cost of a request."""
-    options += ("--port", "0", "--log-level", "error", "--cores", str(max(os.sched_getaffinity(0))))
+    (port,) = free_ports(1)
+    options += ("--port", str(port), "--log-level", "error", "--cores", str(max(os.sched_getaffinity(0))))
     with (
         # The supervisor of the balancer may still write a dump while the directory is removed.
         tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder,
         running(program, "serve", *options, under=CALLGRIND, folder=folder) as process,
     ):
+        until(lambda: has_output_after_wake_up(process, port), "the server to start")
         server = address(ready(process, program)[protocol])
 
         def take_counts():
@@ -100,7 +111,10 @@ def profiled(program, protocol, *options):
 
 
 def dht_costs():
-    with profiled("dht", "resp") as (server, cost), redis.Redis(*server, socket_timeout=WAIT_SECONDS_MAX) as client:
+    with (
+        profiled("dht", "resp", "--frame-port=0", "--metrics-port=0", "--core-port=0") as (server, cost),
+        redis.Redis(*server, socket_timeout=WAIT_SECONDS_MAX) as client,
+    ):
 
         def pipelined(*commands, transaction=False):
             def send():
