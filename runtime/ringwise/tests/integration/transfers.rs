@@ -198,9 +198,10 @@ async fn run(seed: u64, length: usize, is_over_budget: bool) -> io::Result<()> {
     }
     let data = Rc::<[u8]>::from(data);
     let file = spawn(through_file(data.clone(), Seed::new(seed).stream("file")));
-    through_unix_socket(data, Seed::new(seed))
-        .await
-        .or_else(|error| is_over_budget.then_some(()).ok_or(error))?;
+    // A Unix socket has no reset, so the reader could not tell a writer that the budget has ended from a loss.
+    if !is_over_budget {
+        through_unix_socket(data, Seed::new(seed)).await?;
+    }
     file.await??;
     for client in clients {
         timeout(Duration::from_secs(120), client).await??;

@@ -377,7 +377,9 @@ impl Connection {
             self.flush = Flush::Complete;
         }
         if cause == Failure::Runtime(DisconnectReason::BufferLimit) && self.charge.is_some() {
+            // Even if the peer's FIN has arrived, the task must not mistake the discarded input for a normal end.
             self.input = Unread::default();
+            self.reading = Reading::Failed(cause);
         }
         self.fail(cause);
     }
