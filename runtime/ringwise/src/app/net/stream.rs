@@ -208,7 +208,7 @@ macro_rules! writing {
             }
 
             /// Like [`write_all`](Self::write_all), but takes a `Vec<u8>` or a [`Blob`]. From 16 KiB on, bytes that must wait for the peer are
-            /// not copied, so many streams can share the clones of one blob.
+            /// not copied. Any number of streams can therefore share one blob.
             pub fn write_owned(&mut self, bytes: impl Into<Blob>) -> impl Future<Output = io::Result<()>> + Unpin {
                 let blob = bytes.into();
                 let mut written = 0;
