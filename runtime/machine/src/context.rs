@@ -426,6 +426,12 @@ pub trait Context {
     /// durable up to that position.
     fn append_record(&mut self, record: &[u8]) -> LogPosition;
 
+    /// Appends the concatenation of `parts` as one record.
+    #[doc(hidden)]
+    fn append_record_parts(&mut self, parts: &[&[u8]]) -> LogPosition {
+        self.append_record(&parts.concat())
+    }
+
     /// Tries to write the appended records to the page cache now, and returns the position up to which the log survives the end of the
     /// process. The call blocks for as long as the kernel delays that write.
     ///

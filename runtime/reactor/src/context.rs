@@ -371,7 +371,11 @@ impl<M: Message> Context for CoreContext<M> {
     }
 
     fn append_record(&mut self, record: &[u8]) -> LogPosition {
-        self.storage.append_record(record)
+        self.storage.append_record(&[record])
+    }
+
+    fn append_record_parts(&mut self, parts: &[&[u8]]) -> LogPosition {
+        self.storage.append_record(parts)
     }
 
     fn write_snapshot(&mut self, part: &[u8]) {

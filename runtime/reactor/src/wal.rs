@@ -127,7 +127,11 @@ impl Log {
     /// # Panics
     /// Panics if the record is longer than [`RECORD_MAX`].
     pub fn append(&mut self, record: &[u8]) -> LogPosition {
-        let end = self.groups.append(record);
+        self.append_parts(&[record])
+    }
+
+    fn append_parts(&mut self, parts: &[&[u8]]) -> LogPosition {
+        let end = self.groups.append(parts);
         if self.space.wants_measurement(end) {
             self.measure_space();
         }
@@ -254,6 +258,7 @@ impl Log {
         self.wants_retry()
             || self.holds_records()
             || !self.groups.is_idle()
+            || self.groups.has_large_buffers()
             || self.watermark.as_ref().is_some_and(|writer| writer.is_paused)
     }
 
@@ -261,6 +266,7 @@ impl Log {
     fn tick(&mut self) {
         self.retry();
         self.groups.request_sync();
+        self.groups.shrink_buffers();
         self.measure_space();
         self.space.tick(self.groups.durable);
         if let Some(writer) = &mut self.watermark {

@@ -8,8 +8,8 @@ use std::slice;
 /// Other disks are written through the page cache ([`supports_direct_writes`]).
 pub(super) const BLOCK: usize = 4096;
 
-/// When a buffer is cleared, it keeps the memory of at most this many blocks for reuse.
-const KEPT_MAX: usize = 1024;
+/// When a buffer is cleared, it keeps at most this many bytes of memory for reuse.
+const KEPT_MAX: usize = 16 * 1024 * 1024;
 
 /// Whether this file supports direct writes of our block size. A successful open with `O_DIRECT` is no proof:
 /// the disk may need larger blocks, and a file system that journals data accepts the flag but still uses the page
@@ -37,6 +37,7 @@ struct Block([u8; BLOCK]);
 /// Bytes stored in aligned blocks. The last block is padded with zeros.
 #[derive(Default)]
 pub(super) struct AlignedBlocks {
+    /// The blocks past `length` hold stale bytes, so that reusing them needs no initialization.
     blocks: Vec<Block>,
     length: usize,
 }
@@ -47,29 +48,52 @@ impl AlignedBlocks {
     }
 
     pub(super) fn clear(&mut self) {
-        self.blocks.clear();
-        self.blocks.shrink_to(KEPT_MAX);
         self.length = 0;
+        self.shrink_if_over(KEPT_MAX);
     }
 
     pub(super) fn len(&self) -> usize {
         self.length
     }
 
+    /// Returns the bytes of memory that have been in use.
+    pub(super) fn memory(&self) -> usize {
+        self.blocks.len() * BLOCK
+    }
+
+    /// Frees the unused memory if the buffer has more than `bytes`. This moves the contents.
+    pub(super) fn shrink_if_over(&mut self, bytes: usize) {
+        let count = bytes.max(self.length).div_ceil(BLOCK);
+        if count < self.blocks.len() {
+            self.blocks = self.blocks[..self.length.div_ceil(BLOCK)].to_vec();
+        }
+    }
+
+    /// Changes the length. Added bytes have arbitrary values, so the caller must overwrite them.
+    pub(super) fn set_len(&mut self, length: usize) {
+        let end = length.next_multiple_of(BLOCK);
+        if end > self.memory() {
+            self.blocks.resize(end / BLOCK, Block([0; BLOCK]));
+        } else if length < self.length || end > self.length.next_multiple_of(BLOCK) {
+            self.memory_mut()[length..end].fill(0);
+        }
+        self.length = length;
+    }
+
     pub(super) fn extend(&mut self, bytes: &[u8]) {
         let from = self.length;
-        self.length += bytes.len();
-        self.blocks.resize(self.length.div_ceil(BLOCK), Block([0; BLOCK]));
-        self.whole_mut()[from..from + bytes.len()].copy_from_slice(bytes);
+        self.set_len(from + bytes.len());
+        self.bytes_mut()[from..].copy_from_slice(bytes);
     }
 
-    /// Returns all blocks, including the padding.
+    /// Returns the bytes, including the padding.
     pub(super) fn whole(&self) -> &[u8] {
+        let blocks = &self.blocks[..self.length.div_ceil(BLOCK)];
         // SAFETY: a block is a byte array without padding, and the blocks are contiguous.
-        unsafe { slice::from_raw_parts(self.blocks.as_ptr().cast(), self.blocks.len() * BLOCK) }
+        unsafe { slice::from_raw_parts(blocks.as_ptr().cast(), blocks.len() * BLOCK) }
     }
 
-    fn whole_mut(&mut self) -> &mut [u8] {
+    fn memory_mut(&mut self) -> &mut [u8] {
         // SAFETY: as in `whole`, and the borrow is exclusive.
         unsafe { slice::from_raw_parts_mut(self.blocks.as_mut_ptr().cast(), self.blocks.len() * BLOCK) }
     }
@@ -81,7 +105,7 @@ impl AlignedBlocks {
 
     pub(super) fn bytes_mut(&mut self) -> &mut [u8] {
         let length = self.length;
-        &mut self.whole_mut()[..length]
+        &mut self.memory_mut()[..length]
     }
 }
 

@@ -185,10 +185,14 @@ impl Prefix {
 
 /// Appends a record without its checksum, which depends on its position: see [`write_checksums`].
 pub(super) fn append(into: &mut Vec<u8>, kind: Kind, payload: &[u8]) {
-    assert!(payload.len() <= RECORD_MAX, "a record has at most {RECORD_MAX} bytes");
-    into.extend_from_slice(&(payload.len() as u32 | kind.bits()).to_le_bytes());
-    into.extend_from_slice(&[0; 4]);
+    into.extend_from_slice(&prefix(kind, payload.len()));
     into.extend_from_slice(payload);
+}
+
+/// Returns the prefix of a record with a payload of `length` bytes, without the checksum.
+pub(super) fn prefix(kind: Kind, length: usize) -> [u8; PREFIX] {
+    assert!(length <= RECORD_MAX, "a record has at most {RECORD_MAX} bytes");
+    u64::from(length as u32 | kind.bits()).to_le_bytes()
 }
 
 /// Fills in the checksums of `records`, which start at `position`. Returns the salt for the records that follow.

@@ -12,6 +12,7 @@
 //! bookkeeping, so a damaged file or a failing disk cannot trigger them.
 
 mod page_cache;
+mod pending;
 
 use super::aligned_blocks::{AlignedBlocks, BLOCK};
 use super::calls::Call;
@@ -23,13 +24,17 @@ use super::operation::{DiskError, Operation, WRITE_MAX, check_sync, check_write}
 use super::segments::Segments;
 use machine::{LogPosition, StorageEvent};
 use page_cache::{Cached, Mode};
+use pending::Pending;
 use std::os::fd::AsRawFd;
+
+/// Each of the two buffers of an idle log keeps at most this many bytes.
+const IDLE_BUFFER_MAX: usize = 4 * WRITE_MAX;
 
 #[derive(Debug)]
 pub(super) struct GroupCommit {
     pub(super) segments: Segments,
-    /// Appended records that are not in a group yet. Their checksums are not filled in.
-    pending: Vec<u8>,
+    /// Appended records that are not in a group yet.
+    pending: Pending,
     /// Whether `pending` contains any of the service's records. When a segment is reopened, the log queues a `Reopened` record of its own,
     /// but that record alone does not trigger a write.
     has_records: bool,
@@ -37,6 +42,8 @@ pub(super) struct GroupCommit {
     /// The records between `group` and `pending`.
     cached: Cached,
     group: AlignedBlocks,
+    /// The size of the largest group since the last call of `shrink_buffers`.
+    largest_group: usize,
     /// The offset in `group` at which the new records begin. The bytes before this offset are either the existing contents of the segment's
     /// last block, or the header of a new segment.
     old: usize,
@@ -92,10 +99,11 @@ enum Health {
 impl GroupCommit {
     /// Continues the log at position `end`, in a new or a reopened segment.
     pub(super) fn new(end: u64, segments: Segments, directory: &LogDirectory) -> Self {
-        let mut pending = Vec::new();
+        let mut pending = Pending::default();
         let mut all = end;
         if segments.current.length > 0 {
-            disk_format::append(&mut pending, Kind::Reopened, &directory.salt().to_le_bytes());
+            let salt = directory.salt().to_le_bytes();
+            pending.push(Kind::Reopened, &[&salt], salt.len());
             all += pending.len() as u64;
         }
         Self {
@@ -105,6 +113,7 @@ impl GroupCommit {
             mode: Mode::Undecided,
             cached: Cached::default(),
             group: AlignedBlocks::default(),
+            largest_group: 0,
             old: 0,
             written: 0,
             end: all,
@@ -122,19 +131,36 @@ impl GroupCommit {
         }
     }
 
-    pub(super) fn append(&mut self, record: &[u8]) -> u64 {
-        self.append_kind(Kind::Data, record);
+    /// Appends the concatenation of `parts` as one record.
+    pub(super) fn append(&mut self, parts: &[&[u8]]) -> u64 {
+        self.append_kind(Kind::Data, parts);
         self.has_records = true;
         self.end
     }
 
-    fn append_kind(&mut self, kind: Kind, payload: &[u8]) {
+    fn append_kind(&mut self, kind: Kind, parts: &[&[u8]]) {
+        let length: usize = parts.iter().map(|part| part.len()).sum();
         if self.health != Health::Failed {
-            disk_format::append(&mut self.pending, kind, payload);
+            self.pending.push(kind, parts, length);
         }
-        self.end += (PREFIX + payload.len()) as u64;
-        if payload.len() > KEPT_RECORD_MAX {
+        self.end += (PREFIX + length) as u64;
+        if length > KEPT_RECORD_MAX {
             self.long_end = self.end;
+        }
+    }
+
+    pub(super) fn has_large_buffers(&self) -> bool {
+        self.pending.blocks.memory().max(self.group.memory()) > IDLE_BUFFER_MAX
+    }
+
+    /// Frees the buffers that are much larger than all groups since the previous call. Freeing them after each group would cost a busy log
+    /// more in page faults than it spends on its records.
+    pub(super) fn shrink_buffers(&mut self) {
+        let needed = std::mem::take(&mut self.largest_group).max(self.pending.len());
+        let bytes = IDLE_BUFFER_MAX.max(4 * needed);
+        self.pending.blocks.shrink_if_over(bytes);
+        if self.step == Step::Idle {
+            self.group.shrink_if_over(bytes);
         }
     }
 
@@ -235,10 +261,10 @@ impl GroupCommit {
     fn append_notices(&mut self) {
         if self.durable > self.noticed {
             self.noticed = self.durable;
-            self.append_kind(Kind::Notice, &self.durable.to_le_bytes());
+            self.append_kind(Kind::Notice, &[&self.durable.to_le_bytes()]);
         }
         if let Some(serial) = self.replaced.take() {
-            self.append_kind(Kind::Notice, &disk_format::replaced(serial));
+            self.append_kind(Kind::Notice, &[&disk_format::replaced(serial)]);
         }
     }
 
@@ -252,7 +278,7 @@ impl GroupCommit {
     fn append_padding(&mut self) {
         let padding = self.segments.current.padding_behind_long(self.end, self.long_end);
         if padding > 0 {
-            self.append_kind(Kind::Notice, &vec![0; padding - PREFIX]);
+            self.append_kind(Kind::Notice, &[&vec![0; padding - PREFIX]]);
         }
     }
 
@@ -271,11 +297,7 @@ impl GroupCommit {
         }
         self.append_padding();
         self.assert_positions();
-        let pending = std::mem::take(&mut self.pending);
-        self.fill_group(&pending, directory);
-        self.pending = pending;
-        self.pending.clear();
-        self.pending.shrink_to(4 * WRITE_MAX);
+        self.fill_group(directory);
         self.has_records = false;
         self.step = Step::Write;
     }
@@ -298,21 +320,23 @@ impl GroupCommit {
         }
     }
 
-    fn fill_group(&mut self, records: &[u8], directory: &LogDirectory) {
+    fn fill_group(&mut self, directory: &LogDirectory) {
         let promised = self.survives_kill();
         let current = &mut self.segments.current;
-        self.group.clear();
-        self.written = 0;
-        self.group.extend(current.last_block_bytes());
-        if current.length == 0 {
+        let header;
+        let head: &[u8] = if current.length == 0 {
             current.first_salt = directory.salt();
             current.salt = current.first_salt;
-            let header = directory.header(FileKind::Segment, current.base, current.salt, current.number);
+            header = directory.header(FileKind::Segment, current.base, current.salt, current.number);
             self.header = (current.base < promised).then_some(header);
-            self.group.extend(if self.header.is_some() { &[0; HEADER] } else { &header });
-        }
-        self.old = self.group.len();
-        self.group.extend(records);
+            if self.header.is_some() { &[0; HEADER] } else { &header }
+        } else {
+            current.last_block_bytes()
+        };
+        self.pending.take(head, &mut self.group);
+        self.old = head.len();
+        self.written = 0;
+        self.largest_group = self.largest_group.max(self.group.len());
         let records = &mut self.group.bytes_mut()[self.old..];
         current.salt = write_checksums(records, current.end(), current.salt);
     }
@@ -416,10 +440,7 @@ impl GroupCommit {
         self.replaced = serial_of(&self.segments.current.file.name);
         self.remove_if_nothing_durable(directory);
         self.cached.move_to(&mut self.group);
-        let mut records = self.segments.current.endangered().to_vec();
-        records.extend_from_slice(&self.group.bytes()[self.old..]);
-        records.append(&mut self.pending);
-        self.pending = records;
+        self.pending.prepend(&[self.segments.current.endangered(), &self.group.bytes()[self.old..]].concat());
         self.has_records = true;
         self.group.clear();
         self.old = 0;
@@ -445,7 +466,7 @@ impl GroupCommit {
             self.remove_if_nothing_durable(directory);
         }
         self.health = Health::Failed;
-        self.pending = Vec::new();
+        self.pending = Pending::default();
         self.cached.records = Vec::new();
         self.has_records = false;
         self.old = 0;

@@ -68,12 +68,13 @@ impl Storage {
         self.log = Some(log);
     }
 
-    pub(crate) fn append_record(&mut self, record: &[u8]) -> LogPosition {
+    pub(crate) fn append_record(&mut self, parts: &[&[u8]]) -> LogPosition {
         self.has_refused |= self.log.is_none();
         if self.is_full_reported {
-            self.appended_while_full += disk_format::PREFIX + record.len();
+            self.appended_while_full +=
+                disk_format::PREFIX + parts.iter().map(|part| part.len()).sum::<usize>();
         }
-        self.log.as_mut().map_or_else(LogPosition::default, |log| log.append(record))
+        self.log.as_mut().map_or_else(LogPosition::default, |log| log.append_parts(parts))
     }
 
     pub(crate) fn write_log(&mut self) -> LogPosition {

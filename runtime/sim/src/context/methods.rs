@@ -321,6 +321,10 @@ impl<M: Message> Context for SimContext<M> {
         self.deadlines.set(timer, at.into());
     }
 
+    fn append_record_parts(&mut self, parts: &[&[u8]]) -> LogPosition {
+        self.append_record(&parts.concat())
+    }
+
     fn append_record(&mut self, record: &[u8]) -> LogPosition {
         self.log.append(record)
     }

@@ -141,6 +141,7 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall>;
         fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>);
         fn append_record(&mut self, record: &[u8]) -> LogPosition;
+        fn append_record_parts(&mut self, parts: &[&[u8]]) -> LogPosition;
         fn write_log(&mut self) -> LogPosition;
         fn sync_log(&mut self);
         fn write_snapshot(&mut self, part: &[u8]);

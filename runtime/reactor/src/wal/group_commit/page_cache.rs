@@ -7,7 +7,7 @@
 //! the end of the last segment. Notices and the watermark cover only synced records, so recovery accepts any subset of the cached pages.
 
 use super::{GroupCommit, Health, Step};
-use crate::wal::aligned_blocks::{AlignedBlocks, BLOCK};
+use crate::wal::aligned_blocks::AlignedBlocks;
 use crate::wal::calls::Call;
 use crate::wal::directory::LogDirectory;
 use crate::wal::disk_format::write_checksums;
@@ -69,22 +69,19 @@ impl GroupCommit {
             return;
         }
         let current = &mut self.segments.current;
-        let length = self.pending.len();
-        let position = self.end - length as u64;
-        let salt = write_checksums(&mut self.pending, position, current.salt);
+        let position = self.end - self.pending.len() as u64;
+        let salt = write_checksums(self.pending.records(), position, current.salt);
         // The write extends to the end of its block. Otherwise, the kernel would first read a new block from the disk, and recovery would
         // take the old contents of a reused file for a torn write.
         let offset = current.offset_of(position);
-        let padded = current.offset_of(self.end).next_multiple_of(BLOCK as u64) - offset;
-        self.pending.extend_from_slice(&[0; BLOCK][..padded as usize - length]);
-        directory.note(&Call::Write(&current.file.name, offset, &self.pending));
-        let result = current.file.descriptor.write_all_at(&self.pending, offset);
-        self.pending.truncate(length);
-        if result.is_ok() {
-            directory.note(&Call::Wrote(&current.file.name, padded, false));
+        let padded = self.pending.padded(offset);
+        directory.note(&Call::Write(&current.file.name, offset, padded));
+        if current.file.descriptor.write_all_at(padded, offset).is_ok() {
+            directory.note(&Call::Wrote(&current.file.name, padded.len() as u64, false));
             current.salt = salt;
             self.has_records = false;
-            self.cached.records.append(&mut self.pending);
+            self.cached.records.extend_from_slice(self.pending.records());
+            self.pending.clear();
             self.cached.end = self.end;
             self.cached.is_sync_due |= self.cached.records.len() >= SYNC_BYTES;
         }
