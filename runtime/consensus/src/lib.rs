@@ -72,6 +72,7 @@ mod identity;
 mod members;
 mod message;
 mod parts;
+mod payload;
 mod record;
 mod replay;
 mod store;

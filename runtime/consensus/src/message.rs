@@ -9,6 +9,9 @@
 
 use crate::identity::{Cluster, ClusterId};
 use crate::members::{MemberChange, MemberId, node_id};
+use crate::payload::{Payload, archive_in_parts};
+use bytes::Bytes;
+use machine::blob::BLOB_MIN;
 use raft::eraftpb::{self, EntryType, MessageType};
 use rkyv::rancor::Error;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -134,7 +137,7 @@ pub(crate) enum EntryKind {
     /// The empty entry that a new leader appends first.
     Nothing,
     /// The bytes that a service proposed.
-    Bytes(Vec<u8>),
+    Bytes(Payload),
     /// A membership change.
     Change(MemberChange),
 }
@@ -172,10 +175,14 @@ impl core::fmt::Display for ParseError {
 }
 
 impl Entry {
+    pub(crate) fn payload(&self) -> Option<&[u8]> {
+        if let EntryKind::Bytes(Payload(bytes)) = &self.kind { Some(bytes) } else { None }
+    }
+
     pub(crate) fn from_raft(entry: &eraftpb::Entry) -> Self {
         let kind = match entry.get_entry_type() {
             EntryType::EntryNormal if entry.data.is_empty() => EntryKind::Nothing,
-            EntryType::EntryNormal => EntryKind::Bytes(entry.data.to_vec()),
+            EntryType::EntryNormal => EntryKind::Bytes(Payload(entry.data.clone())),
             EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
                 EntryKind::Change(MemberChange::from_raft(&entry.data))
             }
@@ -187,7 +194,7 @@ impl Entry {
         let mut entry = eraftpb::Entry { term: self.term, index: self.index, ..Default::default() };
         match self.kind {
             EntryKind::Nothing => {}
-            EntryKind::Bytes(bytes) => entry.data = bytes.into(),
+            EntryKind::Bytes(Payload(bytes)) => entry.data = bytes,
             EntryKind::Change(change) => {
                 entry.set_entry_type(EntryType::EntryConfChange);
                 entry.data = change.to_raft().into();
@@ -236,9 +243,36 @@ impl ArchivedMessage {
         let message = rkyv::deserialize::<Message, Error>(self).ok();
         message.filter(Message::is_valid).ok_or(ParseError::Malformed)
     }
+
+    /// Like [`read`](Self::read), but long entries refer to `buffer`, which holds this archive.
+    pub(crate) fn read_shared(&self, buffer: &Bytes) -> Result<Message, ParseError> {
+        let ArchivedBody::Append { log_term, index, commit, entries } = &self.body else {
+            return self.read();
+        };
+        let read_entry = |entry: &ArchivedEntry| match &entry.kind {
+            ArchivedEntryKind::Bytes(bytes) if bytes.len() >= BLOB_MIN => {
+                let kind = EntryKind::Bytes(Payload(buffer.slice_ref(bytes)));
+                Some(Entry { term: entry.term.into(), index: entry.index.into(), kind })
+            }
+            _ => rkyv::deserialize::<Entry, Error>(entry).ok(),
+        };
+        let entries = entries.iter().map(read_entry).collect::<Option<_>>().ok_or(ParseError::Malformed)?;
+        let body =
+            Body::Append { log_term: log_term.into(), index: index.into(), commit: commit.into(), entries };
+        let route = rkyv::deserialize::<Route, Error>(&self.route).map_err(|_| ParseError::Malformed)?;
+        let message = Message { term: self.term.into(), route, body };
+        message.is_valid().then_some(message).ok_or(ParseError::Malformed)
+    }
 }
 
 impl Message {
+    /// Calls `send` with slices whose concatenation is `head` and then the archive of this message. No entry is copied.
+    #[doc(hidden)]
+    pub fn archive_in_parts(&self, head: &[u8], send: impl FnOnce(&[&[u8]])) {
+        let entries = if let Body::Append { entries, .. } = &self.body { &entries[..] } else { &[] };
+        archive_in_parts(&[head], self, entries.iter().filter_map(Entry::payload), send);
+    }
+
     fn is_valid(&self) -> bool {
         let in_range = |numbers: &[u64]| numbers.iter().all(|number| *number < NUMBER_MAX);
         let body = match &self.body {
@@ -289,7 +323,7 @@ fn follows(log_term: u64, index: u64, entries: &[Entry], term: u64) -> bool {
         before = (entry.term, entry.index);
         let has_content = match &entry.kind {
             EntryKind::Nothing => true,
-            EntryKind::Bytes(bytes) => !bytes.is_empty(),
+            EntryKind::Bytes(Payload(bytes)) => !bytes.is_empty(),
             EntryKind::Change(change) => node_id(change.member).is_some(),
         };
         next && entry.term <= term && has_content

@@ -7,6 +7,7 @@ mod version_1;
 
 use crate::identity::Identity;
 use crate::message::{Entry, Meta};
+use crate::payload::archive_in_parts;
 use rkyv::rancor::Error;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -61,8 +62,16 @@ impl core::fmt::Display for Unreadable {
 
 impl Record {
     pub(crate) fn write(&self) -> Vec<u8> {
-        let archive = rkyv::to_bytes::<Error>(self).expect("serializing to memory does not fail");
-        [&[VERSION][..], &archive].concat()
+        self.write_parts(|parts| parts.concat())
+    }
+
+    /// Calls `write` with slices whose concatenation is the record. No entry is copied.
+    pub(crate) fn write_parts<R>(&self, write: impl FnOnce(&[&[u8]]) -> R) -> R {
+        let entries = match self {
+            Self::Step { entries, .. } | Self::Base { entries, .. } => &entries[..],
+            Self::Piece { .. } | Self::Identity(_) => &[],
+        };
+        archive_in_parts(&[&[VERSION]], self, entries.iter().filter_map(Entry::payload), write)
     }
 
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, Unreadable> {
@@ -83,10 +92,11 @@ impl Record {
 mod tests {
     use super::*;
     use crate::message::EntryKind;
+    use crate::payload::Payload;
 
     fn step() -> Record {
         let entries = vec![
-            Entry { term: 3, index: 7, kind: EntryKind::Bytes(b"seven".to_vec()) },
+            Entry { term: 3, index: 7, kind: EntryKind::Bytes(Payload("seven".into())) },
             Entry { term: 4, index: 8, kind: EntryKind::Nothing },
         ];
         Record::Step { hard: Some(Hard { term: 4, vote: 1, commit: 6 }), entries }

@@ -57,7 +57,7 @@ impl Replay {
             store.trim_to_size(tail_bytes, index);
             match kind {
                 EntryKind::Nothing => {}
-                EntryKind::Bytes(bytes) => return Some((index, term, bytes)),
+                EntryKind::Bytes(payload) => return Some((index, term, payload.0.into())),
                 EntryKind::Change(change) => change_members(&mut store.base, change),
             }
         }

@@ -38,6 +38,8 @@ const REDIAL_TICKS_MAX: u32 = 4;
 const DIAL_TIMEOUT_TICKS: u32 = 10;
 /// The maximum number of incomplete handshakes. Further connections are closed immediately.
 const HANDSHAKES_MAX: usize = 256;
+/// A part of a message with at least this many bytes is sent at once, because a system call costs less than buffering it.
+const WRITE_THROUGH_MIN: usize = 64 * 1024;
 
 /// An event that the service must handle.
 #[derive(Debug, PartialEq, Eq)]
@@ -280,7 +282,13 @@ impl Peers {
         assert!(length <= MESSAGE_MAX, "a message of {length} bytes is too long for a link");
         link.idle_ticks = 0;
         cx.write(conn, &(length as u32).to_be_bytes());
-        parts.iter().for_each(|part| cx.write(conn, part));
+        for part in parts {
+            if part.len() >= WRITE_THROUGH_MIN {
+                cx.write_through(conn, part);
+            } else {
+                cx.write(conn, part);
+            }
+        }
     }
 
     /// Closes a link. If this node dialled the link and its address has not been removed, the address is dialled again. Also call this when

@@ -4,6 +4,7 @@
 //! but counts itself towards the majority for an entry only once that entry is durable on its own disk.
 
 use crate::config::TICKS_PER_HEARTBEAT;
+use crate::group::shared_entries::AppendParts;
 use crate::group::{Effect, Group, Role};
 use crate::members::{MemberChange, Members, node_id};
 use crate::message::{Entry, EntryKind, Message, Meta};
@@ -109,7 +110,7 @@ impl Group {
     }
 
     /// Turns all pending output of the library into records and effects.
-    pub(crate) fn process_ready(&mut self, log: &mut dyn FnMut(&[u8]) -> LogPosition) {
+    pub(crate) fn process_ready(&mut self, log: &mut AppendParts<'_>) {
         self.request_read_index();
         self.expire_snapshot_transfers();
         self.transfer_leadership_if_reluctant();
@@ -131,7 +132,7 @@ impl Group {
         }
     }
 
-    fn handle_ready(&mut self, mut ready: Ready, log: &mut dyn FnMut(&[u8]) -> LogPosition) {
+    fn handle_ready(&mut self, mut ready: Ready, log: &mut AppendParts<'_>) {
         assert!(
             ready.messages().is_empty() || self.role() == Role::Leader,
             "only a leader may send messages before its records are durable"
@@ -180,11 +181,7 @@ impl Group {
     /// after a restart the leader sends the commit index again. The exception is a commit index that covers a
     /// membership change. If that commit index were lost, the node would revert to the previous voters, which may be
     /// unable to elect a leader.
-    fn write_records(
-        &mut self,
-        ready: &mut Ready,
-        log: &mut dyn FnMut(&[u8]) -> LogPosition,
-    ) -> Option<LogPosition> {
+    fn write_records(&mut self, ready: &mut Ready, log: &mut AppendParts<'_>) -> Option<LogPosition> {
         let mut position = None;
         if !ready.snapshot().is_empty() {
             position = Some(self.restore(Meta::from_raft(ready.snapshot().get_metadata()), log));
@@ -210,14 +207,14 @@ impl Group {
         if changes_term_or_vote || changes_members || !entries.is_empty() || position.is_some() {
             let written = entries.iter().map(Entry::from_raft).collect();
             store.append(entries);
-            position = Some(log(&Record::Step { hard: Some(hard), entries: written }.write()));
+            position = Some(Record::Step { hard: Some(hard), entries: written }.write_parts(log));
         }
         position
     }
 
     /// Logs a snapshot from the leader and replaces the store's entries with it. Returns the position after its last
     /// record.
-    fn restore(&mut self, meta: Meta, log: &mut dyn FnMut(&[u8]) -> LogPosition) -> LogPosition {
+    fn restore(&mut self, meta: Meta, log: &mut AppendParts<'_>) -> LogPosition {
         let bytes = self
             .parts
             .take_complete(&meta)
@@ -228,8 +225,8 @@ impl Group {
         for (offset, piece) in
             (0..).step_by(part_max).zip(bytes.chunks(part_max).chain(bytes.is_empty().then_some(&[][..])))
         {
-            position =
-                log(&Record::Piece { meta: meta.clone(), offset, total, bytes: piece.to_vec() }.write());
+            position = Record::Piece { meta: meta.clone(), offset, total, bytes: piece.to_vec() }
+                .write_parts(&mut *log);
         }
         let index = meta.index;
         let applied = self.reported.applied;
@@ -258,8 +255,9 @@ impl Group {
             let (index, term) = (entry.index, entry.term);
             match Entry::from_raft(&entry).kind {
                 EntryKind::Nothing => {}
-                EntryKind::Bytes(bytes) => {
-                    self.effects.push_back(Effect::Committed { index, term, bytes: bytes.into(), ours });
+                EntryKind::Bytes(payload) => {
+                    self.committed.push_back(payload.0);
+                    self.effects.push_back(Effect::Committed { index, term, bytes: Box::default(), ours });
                 }
                 EntryKind::Change(change) => self.apply_change(change),
             }

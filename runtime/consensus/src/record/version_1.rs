@@ -3,6 +3,7 @@
 
 use crate::members::{Change, raft_id};
 use crate::message;
+use crate::payload::Payload;
 use crate::record::{self, Hard};
 use machine::NodeId;
 use rkyv::{Archive, Deserialize};
@@ -24,7 +25,7 @@ pub(super) struct Entry {
 #[derive(Archive, Deserialize)]
 enum EntryKind {
     Nothing,
-    Bytes(Vec<u8>),
+    Bytes(Payload),
     Change(Change),
 }
 

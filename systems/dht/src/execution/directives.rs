@@ -9,11 +9,11 @@ use crate::cluster::Cluster;
 use crate::execution::outbox::{Outbox, Shipment};
 use crate::execution::transaction::Transaction;
 use crate::replication::directive::Directive;
+use bytes::Bytes;
 use dht_data::keyspace::effect::{Effect, Scope};
 use dht_data::keyspace::events::Cores;
 use machine::WallTime;
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(super) struct Directives {
@@ -47,7 +47,7 @@ impl Directives {
             self.unsent_time = self.unsent_time.max(Some(*time));
             return owners.into_iter().for_each(|core| ship(core, directive));
         }
-        let clock = self.unsent_time.take().map(|time| Directive::Apply { effects: Arc::default(), time });
+        let clock = self.unsent_time.take().map(|time| Directive::Apply { effects: Bytes::new(), time });
         for directive in clock.iter().chain([directive]) {
             cluster.arrangement().holders().skip(1).for_each(|core| ship(core, directive));
         }

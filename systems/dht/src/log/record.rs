@@ -5,6 +5,8 @@
 
 use super::piece_filter::PieceFilter;
 
+use smallvec::{SmallVec, smallvec};
+
 const WHOLE: u8 = 128;
 const FIRST_PIECE: u8 = 129;
 const MIDDLE_PIECE: u8 = 130;
@@ -26,51 +28,55 @@ pub(crate) const PLACED_MEMBERSHIP: u8 = 138;
 pub(crate) const EMPTY: &[u8] = &[WHOLE];
 
 /// A record holds at most this many bytes of effects. Longer effects are split into pieces.
-const PIECE_MAX: usize = 16 * 1024 * 1024;
+pub(super) const PIECE_MAX: usize = 16 * 1024 * 1024;
+/// Short batches are joined up to this size, which bounds the number of buffers that wait for a slow disk.
+const JOINED_MAX: usize = 1024;
 
-/// Effects that are gathered for one record.
-#[derive(Debug)]
+/// The batches of effects that are gathered for one record. They stay in the buffers in which their cores have encoded them.
+#[derive(Debug, Default)]
 pub(crate) struct RecordWriter {
-    /// The first byte is reserved for the kind.
-    bytes: Vec<u8>,
-}
-
-impl Default for RecordWriter {
-    fn default() -> Self {
-        Self { bytes: vec![WHOLE] }
-    }
+    batches: Vec<Vec<u8>>,
+    length: usize,
 }
 
 impl RecordWriter {
     pub(crate) fn len(&self) -> usize {
-        self.bytes.len() - 1
+        self.length
     }
 
-    pub(crate) fn add(&mut self, effects: &[u8]) {
-        self.bytes.extend_from_slice(effects);
-    }
-
-    /// Passes the record, or its pieces, to `write`, and starts the next record.
-    pub(crate) fn finish(&mut self, write: impl FnMut(&[u8])) {
-        self.finish_in_pieces(PIECE_MAX, write);
-    }
-
-    pub(crate) fn finish_in_pieces(&mut self, piece_max: usize, mut write: impl FnMut(&[u8])) {
-        let length = self.len();
-        for start in (0..length.max(1)).step_by(piece_max) {
-            let end = length.min(start + piece_max);
-            // The byte for this piece's kind overwrites the last byte of the previous piece, which has already been written.
-            self.bytes[start] = match (start == 0, end == length) {
-                (true, true) => WHOLE,
-                (true, false) => FIRST_PIECE,
-                (false, false) => MIDDLE_PIECE,
-                (false, true) => LAST_PIECE,
-            };
-            write(&self.bytes[start..=end]);
+    pub(crate) fn add(&mut self, effects: Vec<u8>) {
+        self.length += effects.len();
+        match self.batches.last_mut() {
+            Some(last) if last.len() + effects.len() <= JOINED_MAX => last.extend_from_slice(&effects),
+            _ => self.batches.push(effects),
         }
-        self.bytes.truncate(1);
-        self.bytes.shrink_to(2 * 1024 * 1024);
     }
+
+    /// Calls [`write_pieces`] for the record, and starts the next one.
+    pub(crate) fn finish(&mut self, piece_max: usize, write: impl FnMut(&[&[u8]])) {
+        write_pieces(&self.batches, piece_max, write);
+        self.batches.clear();
+        self.length = 0;
+    }
+}
+
+/// Passes the record with these effects to `write`, in pieces if the effects exceed `piece_max` bytes. The record, or each piece, is the
+/// concatenation of the slices in one call.
+pub(crate) fn write_pieces(effects: &[impl AsRef<[u8]>], piece_max: usize, mut write: impl FnMut(&[&[u8]])) {
+    let mut parts: SmallVec<[&[u8]; 8]> = smallvec![EMPTY];
+    let mut room = piece_max;
+    for mut batch in effects.iter().map(AsRef::as_ref) {
+        while batch.len() > room {
+            parts[0] = if parts[0] == [WHOLE] { &[FIRST_PIECE] } else { &[MIDDLE_PIECE] };
+            parts.extend(batch.split_off(..room));
+            write(&parts);
+            parts = smallvec![&[LAST_PIECE][..]];
+            room = piece_max;
+        }
+        parts.push(batch);
+        room -= batch.len();
+    }
+    write(&parts);
 }
 
 /// The first part of a snapshot.
@@ -142,12 +148,11 @@ mod tests {
 
     #[test]
     fn a_split_record_is_returned_only_after_its_last_piece() {
-        for length in 0..10 {
+        for (length, batch) in (0..10).flat_map(|length| (1..8).map(move |batch| (length, batch))) {
             let effects: Vec<u8> = (0..length).collect();
-            let mut writer = RecordWriter::default();
             let mut records = Vec::new();
-            writer.add(&effects);
-            writer.finish_in_pieces(3, |record| records.push(record.to_vec()));
+            write_pieces(&Vec::from_iter(effects.chunks(batch)), 3, |parts| records.push(parts.concat()));
+            assert_eq!(records.len(), effects.len().div_ceil(3).max(1));
             let (last, earlier) = records.split_last().expect("there is a record");
             let mut reader = RecordReader::default();
             // A crash cuts off the first attempt before its last piece.

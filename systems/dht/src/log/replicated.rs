@@ -98,7 +98,11 @@ pub(crate) fn group_record(record: &[u8]) -> Vec<u8> {
 
 /// Returns the entry for a record of effects, or for a piece of one.
 pub(crate) fn entry(now: WallTime, record: &[u8]) -> Vec<u8> {
-    [&now.micros().to_le_bytes()[..], record].concat()
+    entry_of_parts(now, &[record])
+}
+
+pub(crate) fn entry_of_parts(now: WallTime, parts: &[&[u8]]) -> Vec<u8> {
+    [&[&now.micros().to_le_bytes()[..]], parts].concat().concat()
 }
 
 pub(crate) fn member_list_entry(now: WallTime, member_list: &MemberList) -> Vec<u8> {

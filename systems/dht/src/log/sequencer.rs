@@ -1,9 +1,9 @@
 //! The one writer of a node's log. It orders the batches of all cores, appends them in groups, and reports which are durable.
 //!
-//! The sequencer copies bytes and parses nothing. It makes all cores stop reading requests while the disk is slow, and makes them refuse
+//! The sequencer parses nothing, and passes the buffers of the cores to the runtime. It makes all cores stop reading requests while the disk is slow, and makes them refuse
 //! writes while the disk is full. This bounds the amount of effects that wait here.
 
-use crate::log::record::RecordWriter;
+use crate::log::record::{PIECE_MAX, RecordWriter};
 use crate::log::recovery::Summary;
 use crate::log::snapshots::Snapshots;
 use crate::log::unwritten::Unwritten;
@@ -130,7 +130,7 @@ impl Sequencer {
         match input {
             LogInput::Batch { .. } if self.state == LogState::Refusing(StorageError::DiskFailed) => {}
             LogInput::Batch { number, effects, changes, is_awaited, .. } => {
-                self.record.add(&effects);
+                self.record.add(effects);
                 self.pending.changes += changes;
                 if let Some(unwritten) = &mut self.unwritten {
                     unwritten.add(from, number);
@@ -266,7 +266,7 @@ impl Sequencer {
     fn append(&mut self, cx: &mut impl DhtContext) -> LogPosition {
         let group =
             Group { bytes: self.record.len(), appended_at: cx.now(), ..core::mem::take(&mut self.pending) };
-        self.record.finish(|record| self.end = cx.append_record(record));
+        self.record.finish(PIECE_MAX, |parts| self.end = cx.append_record_parts(parts));
         self.records += 1;
         self.mark.bytes += group.bytes as u64;
         self.appended_bytes += group.bytes;

@@ -7,7 +7,7 @@
 //! committed and replaces the log up to that point. If anything fails, the previous snapshot stays.
 
 use crate::log::SEQUENCER;
-use crate::log::record::{self, RecordWriter};
+use crate::log::record;
 use crate::log::recovery::Summary;
 use crate::message::{DhtContext, FromSequencer, Message, RequestOutcome, ToSequencer};
 use crate::stats::core_stats::CoreStats;
@@ -66,7 +66,6 @@ struct Current {
     complete_stores: u16,
     is_committing: bool,
     bytes: u64,
-    record: RecordWriter,
     /// The cores that have sent a chunk, and that get new credit once the disk can accept more.
     owed_credit: Vec<CoreId>,
     /// The bytes of those chunks.
@@ -212,8 +211,7 @@ impl Snapshots {
         let Some(current) = self.current.as_mut().filter(|_| number == self.last_number) else { return };
         if !effects.is_empty() {
             current.bytes += effects.len() as u64;
-            current.record.add(effects);
-            current.record.finish(|part| cx.write_snapshot(part));
+            record::write_pieces(&[effects], record::PIECE_MAX, |parts| cx.write_snapshot(&parts.concat()));
         }
         if is_last {
             current.complete_stores += 1;

@@ -1,9 +1,9 @@
 //! The instructions that the replica gives to the cores. Every core carries them out in the same order.
 
+use bytes::Bytes;
 use core::time::Duration;
 use machine::{Instant, WallTime};
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 /// A read on a follower sees every write that was acknowledged at least this long before the read arrived.
 pub(crate) const STALENESS_MAX: Duration = Duration::from_secs(1);
@@ -11,7 +11,7 @@ pub(crate) const STALENESS_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub(crate) enum Directive {
     /// Apply committed effects. The cluster's clock, which follows the leader's timestamps in the log entries, has reached `time`.
-    Apply { effects: Arc<[u8]>, time: WallTime },
+    Apply { effects: Bytes, time: WallTime },
     /// Remove all data, because a snapshot follows.
     Clear,
     /// On a follower, begin copying the data into a snapshot.

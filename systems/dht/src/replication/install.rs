@@ -107,8 +107,10 @@ impl Install {
                 self.received += bytes.len() as u64;
                 cx.write_snapshot(bytes);
                 match self.records.read(bytes)? {
-                    Record::Effects(effects) => directives
-                        .push(Directive::Apply { effects: effects.into(), time: WallTime::default() }),
+                    Record::Effects(effects) => directives.push(Directive::Apply {
+                        effects: effects.to_vec().into(),
+                        time: WallTime::default(),
+                    }),
                     Record::Incomplete => {}
                     Record::SnapshotStart(_) => return None,
                 }

@@ -230,7 +230,7 @@ impl Links {
 
     pub(super) fn send_raft(&mut self, node: u16, message: &consensus::Message, cx: &mut impl DhtContext) {
         if let Some(conn) = self.to(node) {
-            self.peers.send(conn, &[&[protocol::RAFT], &archive::encode(message)], cx);
+            message.archive_in_parts(&[protocol::RAFT], |parts| self.peers.send(conn, parts, cx));
         }
     }
 

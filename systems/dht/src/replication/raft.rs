@@ -12,6 +12,7 @@ use crate::membership::member_list::{Endpoint, FOUNDER, MemberList};
 use crate::message::DhtContext;
 use crate::node_config::replication::Replication;
 use crate::shard_map::ShardMap;
+use bytes::Bytes;
 use consensus::{Effect, Group, Replay};
 use leadership::Leadership;
 use machine::{CoreId, LogPosition, NodeId};
@@ -101,22 +102,23 @@ impl Raft {
         self.entries = EntryReader::new(membership, placement, RecordReader::default());
     }
 
-    /// Logs the group's records, and returns the actions that the group requests. The size of the records is added to `log_bytes`.
-    pub(super) fn effects(&mut self, log_bytes: &mut u64, cx: &mut impl DhtContext) -> Vec<Effect> {
-        let mut effects = self.group.effects(&mut |record| append(record, log_bytes, cx));
+    /// Logs the group's records, and returns the actions that the group requests, each with its committed entry, if any. The size
+    /// of the records is added to `log_bytes`.
+    pub(super) fn effects(&mut self, log_bytes: &mut u64, cx: &mut impl DhtContext) -> Vec<(Effect, Bytes)> {
+        let mut effects = self.group.shared_effects(&mut |parts| append(parts, log_bytes, cx));
         // The histories must be compared before a message tells another member that an entry of a new term is committed.
         let history = &self.entries.history;
         if effects
             .iter()
-            .any(|effect| matches!(effect, Effect::Committed { term, .. } if !history.ends_in(*term)))
+            .any(|(effect, _)| matches!(effect, Effect::Committed { term, .. } if !history.ends_in(*term)))
         {
-            effects.sort_by_key(|effect| matches!(effect, Effect::Send { .. }));
+            effects.sort_by_key(|(effect, _)| matches!(effect, Effect::Send { .. }));
         }
         effects
     }
 
     pub(super) fn probe_disk(&mut self, log_bytes: &mut u64, cx: &mut impl DhtContext) {
-        self.group.probe_disk(&mut |record| append(record, log_bytes, cx));
+        self.group.probe_disk(&mut |record| append(&[record], log_bytes, cx));
     }
 
     /// Returns the reachable voters that need a snapshot.
@@ -167,7 +169,7 @@ impl Raft {
         &mut self,
         from: CoreId,
         number: u64,
-        effects: &[u8],
+        effects: Vec<u8>,
         term: u64,
         cx: &mut impl DhtContext,
     ) -> Result<(), Exit> {
@@ -232,9 +234,9 @@ impl Raft {
     }
 }
 
-fn append(record: &[u8], log_bytes: &mut u64, cx: &mut impl DhtContext) -> LogPosition {
-    *log_bytes += record.len() as u64;
-    cx.append_record(&replicated::group_record(record))
+fn append(parts: &[&[u8]], log_bytes: &mut u64, cx: &mut impl DhtContext) -> LogPosition {
+    *log_bytes += parts.iter().map(|part| part.len() as u64).sum::<u64>();
+    cx.append_record_parts(&[&[&[record::GROUP][..]], parts].concat())
 }
 
 fn start_group(node: u16, replay: Replay, config: &Replication, cx: &impl DhtContext) -> Group {

@@ -28,12 +28,12 @@ use crate::log::snapshots::Snapshots;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, ToReplica, ToSequencer};
 use crate::node_config::replication::Replication;
 use crate::timer::Timer;
+use bytes::Bytes;
 use core::time::Duration;
 use dht_data::config::Config;
 use dht_data::config::settings::Settings;
 use dht_data::config::stored_settings::StoredSettings;
 use machine::{Address, ConnId, CoreId, Input, Instant, LogPosition, NodeId, StorageEvent};
-use std::sync::Arc;
 
 /// The component of a node that takes part in the Raft group.
 #[derive(Debug)]
@@ -100,7 +100,7 @@ impl Replica {
             drained: 0,
             config: replication,
         };
-        replica.apply_effects(Arc::default());
+        replica.apply_effects(Bytes::new());
         replica.on_placement_stored(cx);
         replica.dial_members(cx);
         replica.publish_view(cx);
@@ -217,10 +217,9 @@ impl Replica {
     pub(crate) fn on_input(&mut self, from: CoreId, input: LogInput, cx: &mut impl DhtContext) {
         self.has_work = true;
         match input {
-            LogInput::Batch { number, effects, term, .. } => self
-                .raft
-                .on_batch(from, number, &effects, term, cx)
-                .unwrap_or_else(|exit| self.exit(exit, cx)),
+            LogInput::Batch { number, effects, term, .. } => {
+                self.raft.on_batch(from, number, effects, term, cx).unwrap_or_else(|exit| self.exit(exit, cx))
+            }
             LogInput::SnapshotPoint(number) => self.on_leader_point(number, cx),
             LogInput::SnapshotChunk { number, effects, is_last } => {
                 self.transfers.on_chunk(number, &effects);

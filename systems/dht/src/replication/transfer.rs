@@ -5,7 +5,7 @@
 
 use super::protocol::{Control, SnapshotPart};
 use super::{Links, PIECE_MAX, Raft, Reporter};
-use crate::log::record::{self, RecordWriter};
+use crate::log::record::{self, write_pieces};
 use crate::log::snapshots::Snapshots;
 use crate::message::DhtContext;
 use consensus::Group;
@@ -163,11 +163,10 @@ impl Transfers {
             transfer.number == number && transfer.stage == Stage::Copying && !effects.is_empty()
         };
         for transfer in self.transfers.iter_mut().filter(is_receiving) {
-            let mut record = RecordWriter::default();
-            record.add(effects);
-            record.finish_in_pieces(PIECE_MAX, |piece| {
+            write_pieces(&[effects], PIECE_MAX, |parts| {
+                let piece = parts.concat();
                 transfer.queued += piece.len() as u64;
-                transfer.queue.push_back(piece.to_vec());
+                transfer.queue.push_back(piece);
             });
         }
     }

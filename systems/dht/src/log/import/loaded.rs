@@ -1,7 +1,7 @@
 //! The keys that an import has loaded. They can be converted into requests for a server, or into a snapshot for a data directory.
 
 use crate::log::export;
-use crate::log::record::{self, RecordWriter};
+use crate::log::record;
 use dht_data::keyspace::effect::{self, Effect};
 use dht_data::rdb::write::dump;
 use dht_data::values::ValueRef;
@@ -185,8 +185,6 @@ fn write_part(effects: &mut Vec<u8>, has_begun: &mut bool, mut write: impl FnMut
     if !core::mem::replace(has_begun, true) {
         write(&record::snapshot_start(1));
     }
-    let mut record = RecordWriter::default();
-    record.add(effects);
+    record::write_pieces(&[&effects], PIECE_MAX, |parts| write(&parts.concat()));
     effects.clear();
-    record.finish_in_pieces(PIECE_MAX, write);
 }

@@ -107,7 +107,11 @@ impl Leadership {
         assert!(self.settled <= self.cores, "a core has answered round {round} twice");
     }
 
-    pub(super) fn add(&mut self, core: CoreId, number: u64, effects: &[u8], cx: &mut impl DhtContext) {
+    pub(super) fn add(&mut self, core: CoreId, number: u64, effects: Vec<u8>, cx: &mut impl DhtContext) {
+        // A follower would have to join the pieces of a longer record.
+        if self.record.len() > 0 && self.record.len() + effects.len() > PIECE_MAX {
+            self.close_record(cx);
+        }
         self.record.add(effects);
         // A batch without effects is sent only to wait for earlier writes. It counts as committed once all earlier effects are.
         let last_entry = self
@@ -129,8 +133,8 @@ impl Leadership {
 
     fn close_record(&mut self, cx: &impl DhtContext) {
         assert!(!self.batches.is_empty(), "the effects of a record must belong to a batch");
-        self.record.finish_in_pieces(PIECE_MAX, |piece| {
-            let entry = replicated::entry(cx.wall_time(), piece);
+        self.record.finish(PIECE_MAX, |piece| {
+            let entry = replicated::entry_of_parts(cx.wall_time(), piece);
             self.bytes += entry.len();
             self.queued.push_back((entry, Vec::new()));
         });

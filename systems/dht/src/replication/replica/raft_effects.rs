@@ -7,17 +7,17 @@ use crate::log::sequencer::CONGESTED_BYTES;
 use crate::message::{DhtContext, FromSequencer, LogState, Message};
 use crate::replication::install::Install;
 use crate::replication::{Directive, Exit};
+use bytes::Bytes;
 use consensus::{ArchivedMessage, Effect, ParseError, Role};
 use dht_data::protocol::archive;
 use dht_data::protocol::errors::StorageError;
 use machine::{ConnId, NodeId, WallTime};
 use rkyv::rancor::Failure;
-use std::sync::Arc;
 
 impl Replica {
     pub(super) fn on_raft_message(&mut self, conn: ConnId, bytes: &[u8], cx: &mut impl DhtContext) {
         let Some(from) = self.links.node_of(conn).filter(|_| !self.is_suspended()) else { return };
-        let aligned = archive::aligned(bytes);
+        let aligned = Bytes::from_owner(archive::aligned(bytes));
         let result = match rkyv::access::<ArchivedMessage, Failure>(&aligned) {
             // This node cannot store more entries now. Dropping the message is safe, because the leader resends the entries until they are
             // accepted.
@@ -26,7 +26,7 @@ impl Replica {
             {
                 Ok(())
             }
-            Ok(message) => self.raft.group.on_message(cx.now(), NodeId(from), message),
+            Ok(message) => self.raft.group.on_shared_message(cx.now(), NodeId(from), message, &aligned),
             Err(_) => Err(ParseError::Malformed),
         };
         match result {
@@ -48,19 +48,19 @@ impl Replica {
             if effects.is_empty() {
                 break;
             }
-            for effect in effects {
+            for (effect, entry) in effects {
                 if !self.raft.has_ended() {
-                    self.on_effect(effect, cx);
+                    self.on_effect(effect, &entry, cx);
                 }
             }
             self.raft.acknowledge_committed(cx);
         }
     }
 
-    fn on_effect(&mut self, effect: Effect, cx: &mut impl DhtContext) {
+    fn on_effect(&mut self, effect: Effect, entry: &Bytes, cx: &mut impl DhtContext) {
         match effect {
             Effect::Send { to, message } => self.links.send_raft(to.0, &message, cx),
-            Effect::Committed { index, term, bytes, .. } => self.on_committed(index, term, &bytes, cx),
+            Effect::Committed { index, term, .. } => self.on_committed(index, term, entry, cx),
             Effect::Role { role, leader, term } => self.on_role(role, leader, term, cx),
             Effect::Leads { term } => {
                 assert!(self.install.is_none(), "a node must not lead with a part of a snapshot");
@@ -77,7 +77,7 @@ impl Replica {
         }
     }
 
-    fn on_committed(&mut self, index: u64, term: u64, entry: &[u8], cx: &mut impl DhtContext) {
+    fn on_committed(&mut self, index: u64, term: u64, entry: &Bytes, cx: &mut impl DhtContext) {
         // While a snapshot is being received, the entry is skipped, because the snapshot includes it.
         if self.install.is_some() {
             return;
@@ -90,7 +90,10 @@ impl Replica {
                 assert!(effects.is_empty(), "the leader has no record of executing entry {index}");
             }
             Some(Committed::Effects(effects)) => {
-                let effects = effects.into();
+                // The effects of a record with several pieces lie in the reader's buffer.
+                let is_in_entry = entry.as_ptr_range().contains(&effects.as_ptr());
+                let effects =
+                    if is_in_entry { entry.slice_ref(effects) } else { Bytes::copy_from_slice(effects) };
                 self.apply_effects(effects);
             }
             Some(Committed::Check { cutoff }) => {
@@ -111,7 +114,7 @@ impl Replica {
     }
 
     /// Makes the cores apply changes to the data, and advance their clocks to the time of the last entry.
-    pub(super) fn apply_effects(&mut self, effects: Arc<[u8]>) {
+    pub(super) fn apply_effects(&mut self, effects: Bytes) {
         let time = WallTime::from_micros(self.raft.entries.membership.checkpoint.time_us);
         self.directives.push(Directive::Apply { effects, time });
     }

@@ -6,8 +6,8 @@ use crate::message::DhtContext;
 use crate::replication::install::{Install, Written};
 use crate::replication::protocol::{Control, SnapshotPart};
 use crate::replication::{Directive, Exit, checkpoints};
+use bytes::Bytes;
 use machine::{ConnId, NodeId, StorageEvent};
-use std::sync::Arc;
 
 impl Replica {
     /// Begins a snapshot. Returns true if the caller must start the transaction that fixes its point.
@@ -157,7 +157,7 @@ impl Replica {
         self.on_placement_stored(cx);
         self.raft.group.restore_streamed(NodeId(leader), position);
         self.snapshots.on_installed(bytes);
-        self.apply_effects(Arc::default());
+        self.apply_effects(Bytes::new());
         self.inform(&format!("received a snapshot of {bytes} bytes"));
         self.drive(cx);
         self.on_member_list_changed(cx);
