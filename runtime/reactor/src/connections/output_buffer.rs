@@ -90,11 +90,22 @@ impl OutputBuffer {
 
     pub(super) fn push(&mut self, bytes: &[u8]) {
         let length = self.tail.len() + bytes.len();
-        if length > self.tail.capacity() && ROUNDED_BYTES.contains(&length) {
-            self.tail.reserve_exact(length.next_power_of_two() - self.tail.len());
+        if length > self.tail.capacity() && length >= ROUNDED_BYTES.start {
+            self.make_room(bytes.len());
         }
         self.tail.extend_from_slice(bytes);
         self.waiting += bytes.len();
+    }
+
+    fn make_room(&mut self, bytes: usize) {
+        let length = self.tail.len() + bytes;
+        if ROUNDED_BYTES.contains(&length) {
+            self.tail.reserve_exact(length.next_power_of_two() - self.tail.len());
+        } else if !self.tail.is_empty() {
+            // Growing a long tail would copy it again.
+            let next = Vec::with_capacity(bytes.max(ROUNDED_BYTES.end));
+            self.chunks.push_back(Chunk::Bytes(std::mem::replace(&mut self.tail, next)));
+        }
     }
 
     #[inline]

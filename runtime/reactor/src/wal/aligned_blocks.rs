@@ -10,6 +10,8 @@ pub(super) const BLOCK: usize = 4096;
 
 /// When a buffer is cleared, it keeps at most this many bytes of memory for reuse.
 const KEPT_MAX: usize = 16 * 1024 * 1024;
+/// A buffer of this many bytes reserves `KEPT_MAX`, so that it can grow without moving. Untouched pages take no memory.
+const LARGE: usize = 2 * 1024 * 1024;
 
 /// Whether this file supports direct writes of our block size. A successful open with `O_DIRECT` is no proof:
 /// the disk may need larger blocks, and a file system that journals data accepts the flag but still uses the page
@@ -73,6 +75,9 @@ impl AlignedBlocks {
     pub(super) fn set_len(&mut self, length: usize) {
         let end = length.next_multiple_of(BLOCK);
         if end > self.memory() {
+            if (LARGE..KEPT_MAX).contains(&end) {
+                self.blocks.reserve_exact(KEPT_MAX / BLOCK - self.blocks.len());
+            }
             self.blocks.resize(end / BLOCK, Block([0; BLOCK]));
         } else if length < self.length || end > self.length.next_multiple_of(BLOCK) {
             self.memory_mut()[length..end].fill(0);

@@ -255,9 +255,8 @@ impl Shipment {
                 Self::Transaction(transaction) | Self::BeginStrictOrder(transaction) => {
                     transaction.requests.len()
                 }
-                Self::Log(LogInput::Batch { effects, .. } | LogInput::SnapshotChunk { effects, .. }) => {
-                    effects.len()
-                }
+                Self::Log(LogInput::Batch { effects, .. }) => effects.len(),
+                Self::Log(LogInput::SnapshotChunk { effects, .. }) => effects.len(),
                 Self::Export(_, ExportPart::Keys { chunks, .. }) => {
                     chunks.iter().map(|chunk| chunk.bytes.len()).sum()
                 }

@@ -29,36 +29,6 @@ pub(crate) const EMPTY: &[u8] = &[WHOLE];
 
 /// A record holds at most this many bytes of effects. Longer effects are split into pieces.
 pub(super) const PIECE_MAX: usize = 16 * 1024 * 1024;
-/// Short batches are joined up to this size, which bounds the number of buffers that wait for a slow disk.
-const JOINED_MAX: usize = 1024;
-
-/// The batches of effects that are gathered for one record. They stay in the buffers in which their cores have encoded them.
-#[derive(Debug, Default)]
-pub(crate) struct RecordWriter {
-    batches: Vec<Vec<u8>>,
-    length: usize,
-}
-
-impl RecordWriter {
-    pub(crate) fn len(&self) -> usize {
-        self.length
-    }
-
-    pub(crate) fn add(&mut self, effects: Vec<u8>) {
-        self.length += effects.len();
-        match self.batches.last_mut() {
-            Some(last) if last.len() + effects.len() <= JOINED_MAX => last.extend_from_slice(&effects),
-            _ => self.batches.push(effects),
-        }
-    }
-
-    /// Calls [`write_pieces`] for the record, and starts the next one.
-    pub(crate) fn finish(&mut self, piece_max: usize, write: impl FnMut(&[&[u8]])) {
-        write_pieces(&self.batches, piece_max, write);
-        self.batches.clear();
-        self.length = 0;
-    }
-}
 
 /// Passes the record with these effects to `write`, in pieces if the effects exceed `piece_max` bytes. The record, or each piece, is the
 /// concatenation of the slices in one call.

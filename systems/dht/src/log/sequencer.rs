@@ -3,7 +3,7 @@
 //! The sequencer parses nothing, and passes the buffers of the cores to the runtime. It makes all cores stop reading requests while the disk is slow, and makes them refuse
 //! writes while the disk is full. This bounds the amount of effects that wait here.
 
-use crate::log::record::{PIECE_MAX, RecordWriter};
+use crate::log::record::{PIECE_MAX, write_pieces};
 use crate::log::recovery::Summary;
 use crate::log::snapshots::Snapshots;
 use crate::log::unwritten::Unwritten;
@@ -13,6 +13,7 @@ use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::config::{Config, Durability, Limits};
+use dht_data::keyspace::effect::buffers::EffectBuffers;
 use dht_data::protocol::errors::StorageError;
 use machine::{CoreId, Instant, LogPosition, StorageEvent};
 use std::collections::VecDeque;
@@ -37,7 +38,7 @@ pub(crate) enum LogInput {
     /// The effects that the sending core has produced in one turn. `changes` is the number of changes in the batch.
     Batch {
         number: u64,
-        effects: Vec<u8>,
+        effects: EffectBuffers,
         changes: u64,
         /// Whether the sender must be notified when this batch is durable, even under `Durability::Batch`.
         is_awaited: bool,
@@ -65,7 +66,7 @@ pub(crate) enum Awaited {
 #[derive(Debug)]
 pub(crate) struct Sequencer {
     durability: Durability,
-    record: RecordWriter,
+    record: EffectBuffers,
     /// Describes the contents of `record`.
     pending: Group,
     /// The records that are not durable yet, each with the position after it.
@@ -102,7 +103,7 @@ impl Sequencer {
     pub(crate) fn new(config: &Config, recovered: &Summary) -> Self {
         Self {
             durability: config.durability,
-            record: RecordWriter::default(),
+            record: EffectBuffers::default(),
             pending: Group::default(),
             appended: VecDeque::new(),
             appended_bytes: 0,
@@ -130,7 +131,7 @@ impl Sequencer {
         match input {
             LogInput::Batch { .. } if self.state == LogState::Refusing(StorageError::DiskFailed) => {}
             LogInput::Batch { number, effects, changes, is_awaited, .. } => {
-                self.record.add(effects);
+                self.record.append(effects);
                 self.pending.changes += changes;
                 if let Some(unwritten) = &mut self.unwritten {
                     unwritten.add(from, number);
@@ -168,7 +169,7 @@ impl Sequencer {
             return;
         }
         let is_awaited = !self.pending.batches.is_empty();
-        if is_awaited || self.record.len() > 0 {
+        if is_awaited || !self.record.is_empty() {
             self.submit_pending(cx);
         }
         if let Some(unwritten) = &mut self.unwritten {
@@ -183,7 +184,7 @@ impl Sequencer {
     }
 
     fn submit_pending(&mut self, cx: &mut impl DhtContext) {
-        if self.record.len() == 0 {
+        if self.record.is_empty() {
             // These batches have no effects; their cores sent them only to wait for earlier writes. The batches count as durable once all
             // earlier records are durable.
             let batches = core::mem::take(&mut self.pending.batches);
@@ -218,7 +219,7 @@ impl Sequencer {
 
     pub(crate) fn on_log_timer(&mut self, cx: &mut impl DhtContext) {
         self.timer = None;
-        if self.record.len() > 0 && !matches!(self.state, LogState::Refusing(_)) {
+        if !self.record.is_empty() && !matches!(self.state, LogState::Refusing(_)) {
             self.append(cx);
         }
     }
@@ -266,7 +267,9 @@ impl Sequencer {
     fn append(&mut self, cx: &mut impl DhtContext) -> LogPosition {
         let group =
             Group { bytes: self.record.len(), appended_at: cx.now(), ..core::mem::take(&mut self.pending) };
-        self.record.finish(PIECE_MAX, |parts| self.end = cx.append_record_parts(parts));
+        write_pieces(core::mem::take(&mut self.record).buffers(), PIECE_MAX, |parts| {
+            self.end = cx.append_record_parts(parts)
+        });
         self.records += 1;
         self.mark.bytes += group.bytes as u64;
         self.appended_bytes += group.bytes;

@@ -14,6 +14,7 @@ use crate::node_config::replication::Replication;
 use crate::shard_map::ShardMap;
 use bytes::Bytes;
 use consensus::{Effect, Group, Replay};
+use dht_data::keyspace::effect::buffers::EffectBuffers;
 use leadership::Leadership;
 use machine::{CoreId, LogPosition, NodeId};
 use std::sync::Arc;
@@ -169,7 +170,7 @@ impl Raft {
         &mut self,
         from: CoreId,
         number: u64,
-        effects: Vec<u8>,
+        effects: EffectBuffers,
         term: u64,
         cx: &mut impl DhtContext,
     ) -> Result<(), Exit> {

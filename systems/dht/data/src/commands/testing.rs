@@ -40,7 +40,8 @@ pub(super) fn check(steps: &[(&str, &str)]) {
             String::from_utf8_lossy(&buffer.bytes).lines().collect::<Vec<_>>().join(" ")
         };
         assert_eq!(execute(&mut leader, &mut journal), expected, "{request}");
-        apply_on_follower(&journal.take_batch().1, &mut follower).expect("the effects are valid");
+        apply_on_follower(&journal.take_batch().1.buffers().concat(), &mut follower)
+            .expect("the effects are valid");
         if command.has(READONLY) {
             assert_eq!(execute(&mut follower, &mut Journal::default()), expected, "{request} (follower)");
         }

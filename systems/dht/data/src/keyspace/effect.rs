@@ -3,6 +3,7 @@
 //! An effect describes a result and not a command, so applying it does not depend on the time or on random numbers. Its encoding is
 //! one byte for its kind, followed by its fields.
 
+pub mod buffers;
 mod encoding;
 pub(crate) mod libraries;
 pub(crate) mod sets;

@@ -7,6 +7,7 @@
 use crate::config::Durability;
 use crate::config::keyspace_events::{Class, KeyspaceEvents};
 use crate::keyspace::directory::TopicKind;
+use crate::keyspace::effect::buffers::EffectBuffers;
 use crate::keyspace::effect::{self, Effect};
 use crate::keyspace::events::Events;
 use crate::keyspace::invalidations::Invalidations;
@@ -14,6 +15,10 @@ use crate::keyspace::saved_keys::SavedKeys;
 use crate::keyspace::waiters::ReadyKeys;
 use crate::values::ValueRef;
 use state::{Entry, Slot};
+
+/// A long batch is stored in buffers of about this size. One growing buffer would be copied, and each of its sizes would take megabytes
+/// of fresh pages from the allocator on every core.
+const BUFFER_CAPACITY: usize = 64 * 1024;
 
 /// Event counts of a core since start-up.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,6 +56,8 @@ impl Counters {
 pub struct Journal {
     is_enabled: bool,
     effects: Vec<u8>,
+    /// The effects of the current batch that precede `effects`.
+    filled: EffectBuffers,
     /// The number of changes since start-up, whether or not they are logged.
     pub changes: u64,
     /// The number of the last batch that `take_batch` has returned.
@@ -177,6 +184,10 @@ impl Journal {
             self.must_wait = true;
         }
         if self.is_enabled {
+            // An undo can truncate only the last buffer.
+            if self.effects.len() >= BUFFER_CAPACITY / 4 * 3 && self.undo.is_none() {
+                self.begin_buffer();
+            }
             Effect::Key { database, slot, name }.write(&mut self.effects);
         }
     }
@@ -273,7 +284,8 @@ impl Journal {
 
     /// Adds the effects of a [forked](Self::fork) journal to the current batch.
     pub fn merge(&mut self, mut fork: Self) {
-        self.effects.append(&mut fork.effects);
+        self.filled.push(core::mem::replace(&mut self.effects, fork.effects));
+        self.filled.append(fork.filled);
         self.changes += fork.changes;
         self.events.merge(fork.events);
         self.invalidations.merge(fork.invalidations);
@@ -282,20 +294,20 @@ impl Journal {
         self.add_barrier(None);
     }
 
-    /// Returns the effects that were recorded since [`bytes`](Self::bytes) returned `start`.
+    /// Returns the effects that were recorded since [`bytes`](Self::bytes) returned `start`. None may concern a key.
     pub(super) fn effects_since(&self, start: usize) -> &[u8] {
-        &self.effects[start..]
+        &self.effects[start - self.filled.len()..]
     }
 
     /// The length of the current batch.
     #[inline]
     pub fn bytes(&self) -> usize {
-        self.effects.len()
+        self.filled.len() + self.effects.len()
     }
 
     #[inline]
     pub fn has_batch(&self) -> bool {
-        !self.effects.is_empty() || self.is_barrier
+        self.bytes() > 0 || self.is_barrier
     }
 
     /// The number of the batch that contains the latest effect. That batch may not have been sent yet.
@@ -303,14 +315,19 @@ impl Journal {
         self.taken + u64::from(self.has_batch())
     }
 
+    #[inline(never)]
+    fn begin_buffer(&mut self) {
+        self.filled.push(core::mem::replace(&mut self.effects, Vec::with_capacity(BUFFER_CAPACITY)));
+    }
+
     /// Ends the current batch, and returns its number and its effects.
-    pub fn take_batch(&mut self) -> (u64, Vec<u8>) {
-        /// The capacity of the next batch equals the length of this batch, up to this many bytes.
-        const CAPACITY_MAX: usize = 64 * 1024;
+    pub fn take_batch(&mut self) -> (u64, EffectBuffers) {
         self.taken += 1;
         self.is_barrier = false;
-        let next = Vec::with_capacity(self.effects.len().min(CAPACITY_MAX));
-        (self.taken, core::mem::replace(&mut self.effects, next))
+        let length = self.bytes();
+        let next = Vec::with_capacity(if length >= BUFFER_CAPACITY / 8 { BUFFER_CAPACITY } else { length });
+        self.filled.push(core::mem::replace(&mut self.effects, next));
+        (self.taken, core::mem::take(&mut self.filled))
     }
 
     #[inline]

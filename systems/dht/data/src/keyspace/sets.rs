@@ -213,7 +213,7 @@ mod tests {
             }
             let common = intersection(&mut keyspace.sets(&keys[..2]).unwrap(), seed).into_set(seed);
             keyspace.store_set(keys[2], common).unwrap();
-            apply(&journal.take_batch().1, &mut replayed).unwrap();
+            apply(&journal.take_batch().1.buffers().concat(), &mut replayed).unwrap();
             assert!(contents(&mut stores) == contents(&mut replayed), "seed {seed}");
         }
     }

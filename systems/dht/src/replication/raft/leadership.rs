@@ -1,11 +1,12 @@
 //! The leader's part of the log. It turns the batches of all cores into Raft entries, and reports which batches are committed.
 
-use crate::log::record::RecordWriter;
+use crate::log::record::write_pieces;
 use crate::log::replicated::{self, Checkpoint};
 use crate::log::sequencer::acknowledge;
 use crate::message::DhtContext;
 use crate::replication::{Directive, Directives, Exit, PIECE_MAX};
 use consensus::Group;
+use dht_data::keyspace::effect::buffers::EffectBuffers;
 use machine::{CoreId, Instant};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,7 +25,7 @@ pub(in crate::replication) struct Leadership {
     round: u64,
     settled: u16,
     /// The effects of the next record, and the batches that they come from.
-    record: RecordWriter,
+    record: EffectBuffers,
     batches: Batches,
     /// The entries that wait to be proposed. If a record is split into several entries, its batches are attached to the last entry.
     queued: VecDeque<(Vec<u8>, Batches)>,
@@ -72,7 +73,7 @@ impl Leadership {
 
     /// Whether every effect that has been executed is in the log.
     pub(crate) fn has_proposed_all(&self) -> bool {
-        self.record.len() == 0 && self.queued.is_empty()
+        self.record.is_empty() && self.queued.is_empty()
     }
 
     pub(crate) fn is_settled(&self) -> bool {
@@ -107,19 +108,25 @@ impl Leadership {
         assert!(self.settled <= self.cores, "a core has answered round {round} twice");
     }
 
-    pub(super) fn add(&mut self, core: CoreId, number: u64, effects: Vec<u8>, cx: &mut impl DhtContext) {
+    pub(super) fn add(
+        &mut self,
+        core: CoreId,
+        number: u64,
+        effects: EffectBuffers,
+        cx: &mut impl DhtContext,
+    ) {
         // A follower would have to join the pieces of a longer record.
-        if self.record.len() > 0 && self.record.len() + effects.len() > PIECE_MAX {
+        if !self.record.is_empty() && self.record.len() + effects.len() > PIECE_MAX {
             self.close_record(cx);
         }
-        self.record.add(effects);
+        self.record.append(effects);
         // A batch without effects is sent only to wait for earlier writes. It counts as committed once all earlier effects are.
         let last_entry = self
             .queued
             .back_mut()
             .map(|(_, batches)| batches)
             .or(self.proposed.back_mut().map(|entry| &mut entry.batches));
-        match if self.record.len() > 0 { Some(&mut self.batches) } else { last_entry } {
+        match if self.record.is_empty() { last_entry } else { Some(&mut self.batches) } {
             Some(batches) => {
                 batches.retain(|(other, _)| *other != core);
                 batches.push((core, number));
@@ -133,7 +140,7 @@ impl Leadership {
 
     fn close_record(&mut self, cx: &impl DhtContext) {
         assert!(!self.batches.is_empty(), "the effects of a record must belong to a batch");
-        self.record.finish(PIECE_MAX, |piece| {
+        write_pieces(core::mem::take(&mut self.record).buffers(), PIECE_MAX, |piece| {
             let entry = replicated::entry_of_parts(cx.wall_time(), piece);
             self.bytes += entry.len();
             self.queued.push_back((entry, Vec::new()));

@@ -244,7 +244,7 @@ fn a_stream_matches_a_model_and_so_do_its_copies_its_log_and_its_snapshot() {
         let mut cursor = 0;
         while !write_some(&mut copy.0, &mut cursor, snapshot.len() + 50, &mut snapshot) {}
         assert_eq!(replay(&snapshot).as_ref(), Some(&model));
-        assert_eq!(replay(&journal.take_batch().1), Some(model));
+        assert_eq!(replay(&journal.take_batch().1.buffers().concat()), Some(model));
     });
 }
 
