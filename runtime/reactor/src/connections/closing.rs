@@ -31,7 +31,7 @@ impl<M> CoreContext<M> {
         let closing =
             if conn.is_task_stream() { Closing::brief(self.now.at) } else { Closing::new(self.now.at) };
         let first_look = closing.first_look(self.limits.flush);
-        conn.state = State::Flushing(closing);
+        conn.state = State::Flushing(Box::new(closing));
         conn.input = UnconsumedInput::default();
         self.runtime_timers.set(RuntimeTimer::Connection(id), first_look);
         self.update_receive(id);
@@ -42,7 +42,7 @@ impl<M> CoreContext<M> {
     /// Continues a graceful close once all output has been passed to the kernel.
     pub(super) fn linger(&mut self, id: ConnId) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
-        let (State::Flushing(closing) | State::Lingering(closing)) = conn.state else { return };
+        let (State::Flushing(closing) | State::Lingering(closing)) = &conn.state else { return };
         // Send the FIN first, even if the client has sent its own. Without our FIN, `kill` below would reset the connection, which destroys
         // data that the client has not read yet.
         if conn.kind == Kind::Socket && conn.write_half != WriteHalf::Closed {
@@ -55,7 +55,7 @@ impl<M> CoreContext<M> {
         if conn.kind == Kind::Pipe || kernel_can_finish {
             return self.kill(id);
         }
-        conn.state = State::Lingering(closing);
+        conn.state = State::Lingering(closing.clone());
         self.update_receive(id);
     }
 
@@ -76,8 +76,9 @@ impl<M> CoreContext<M> {
         }
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let progress = conn.progress();
+        let has_race = conn.race().is_some();
         match &mut conn.state {
-            State::Connecting if conn.race.is_some() => self.advance_race(id),
+            State::Connecting if has_race => self.advance_race(id),
             State::Connecting | State::Open => self.disconnect(id, DisconnectReason::TimedOut),
             State::Disconnected | State::Dead => {}
             State::Flushing(closing) | State::Lingering(closing) => {

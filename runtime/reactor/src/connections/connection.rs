@@ -35,6 +35,15 @@ pub(super) struct Attempt {
     pub(super) has_rx_timestamps: bool,
 }
 
+/// The state that only a dial needs.
+#[derive(Default)]
+pub(super) struct Dialling {
+    /// The connect attempts that are in flight.
+    pub(super) attempts: Vec<Key>,
+    /// The candidate addresses, until one of them has accepted.
+    pub(super) race: Option<AddressRace>,
+}
+
 /// The recipient of a connection's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
@@ -60,9 +69,9 @@ pub(super) enum State {
     /// The connection has ended, and the event that notifies its owner is queued.
     Disconnected,
     /// The service has closed the connection. Queued output is being sent, and the FIN follows.
-    Flushing(Closing),
+    Flushing(Box<Closing>),
     /// The FIN has been sent. Further input is discarded for a limited time.
-    Lingering(Closing),
+    Lingering(Box<Closing>),
     /// The connection is finished. It stays in the table until the kernel has completed its last io_uring request.
     Dead,
 }
@@ -115,6 +124,7 @@ pub(super) enum SendRoom {
     Full,
 }
 
+/// An idle connection pays for every field, so state that is rare or short-lived is boxed.
 pub(super) struct Connection {
     /// The descriptor. For a dialled connection, it is `None` until the dial succeeds.
     pub(super) fd: Option<Descriptor>,
@@ -174,10 +184,8 @@ pub(super) struct Connection {
     pub(super) awaits_drain: bool,
     pub(super) sent_at: Option<Instant>,
     pub(super) sent_bytes: u64,
-    /// The connect attempts that are in flight for this connection.
-    pub(super) attempts: Vec<Key>,
-    /// The candidate addresses of a dial that is in progress.
-    pub(super) race: Option<Box<AddressRace>>,
+    /// It outlives [`State::Connecting`] until the kernel has completed the cancelled attempts.
+    pub(super) dialling: Option<Box<Dialling>>,
 }
 
 impl Connection {
@@ -218,8 +226,7 @@ impl Connection {
             awaits_drain: false,
             sent_at: None,
             sent_bytes: 0,
-            attempts: Vec::new(),
-            race: None,
+            dialling: None,
         }
     }
 
@@ -244,6 +251,30 @@ impl Connection {
 
     pub(super) fn is_dead(&self) -> bool {
         matches!(self.state, State::Dead)
+    }
+
+    pub(super) fn attempts(&self) -> &[Key] {
+        self.dialling.as_ref().map_or(&[], |dialling| &dialling.attempts)
+    }
+
+    pub(super) fn race(&mut self) -> Option<&mut AddressRace> {
+        self.dialling.as_mut()?.race.as_mut()
+    }
+
+    pub(super) fn set_race(&mut self, race: AddressRace) {
+        self.dialling.get_or_insert_default().race = Some(race);
+    }
+
+    /// Forgets a completed attempt, and frees the state of the dial once nothing is left in it.
+    pub(super) fn end_attempt(&mut self, attempt: Key, has_connected: bool) {
+        let Some(dialling) = &mut self.dialling else { return };
+        dialling.attempts.retain(|other| *other != attempt);
+        if has_connected {
+            dialling.race = None;
+        }
+        if dialling.attempts.is_empty() && dialling.race.is_none() {
+            self.dialling = None;
+        }
     }
 
     /// Returns the TLS handshake, if one is in progress.
@@ -292,7 +323,7 @@ impl Connection {
         !matches!(self.receive, Receive::Nothing)
             || self.send_room != SendRoom::Free
             || self.is_hangup_polled
-            || !self.attempts.is_empty()
+            || !self.attempts().is_empty()
     }
 
     pub(super) fn wants_input(&self) -> bool {

@@ -118,7 +118,7 @@ impl<M> CoreContext<M> {
         if let Some((addresses, at)) = known_hosts::fallback(&host, port, self.now.at)
             && let Some(conn) = self.connections.usable(id)
         {
-            conn.race = Some(Box::new(AddressRace::new(&addresses, from, by)));
+            conn.set_race(AddressRace::new(&addresses, from, by));
             if at <= self.now.at {
                 // The resolver hangs, so a further lookup would only block a further thread.
                 return self.advance_race(id);
@@ -127,7 +127,7 @@ impl<M> CoreContext<M> {
                 .set(RuntimeTimer::Connection(id), at.min(self.now.at + by.since(self.now.at) / 2));
         }
         if self.start_lookup(Requester::Dial(id, from, by), host, port).is_err()
-            && self.connections.usable(id).is_some_and(|conn| conn.race.is_none())
+            && self.connections.usable(id).is_some_and(|conn| conn.race().is_none())
         {
             self.disconnect(id, DisconnectReason::Exhausted);
         }
@@ -135,8 +135,9 @@ impl<M> CoreContext<M> {
 
     /// Dials addresses that are already known.
     pub(crate) fn dial_any(&mut self, owner: Owner, race: AddressRace) -> ConnId {
-        let conn = Connection::new(None, Kind::Socket, owner, State::Connecting);
-        let id = self.insert(Connection { race: Some(Box::new(race)), ..conn });
+        let mut conn = Connection::new(None, Kind::Socket, owner, State::Connecting);
+        conn.set_race(race);
+        let id = self.insert(conn);
         self.advance_race(id);
         id
     }
@@ -167,12 +168,12 @@ impl<M> CoreContext<M> {
         match requester {
             Requester::Dial(id, from, deadline) => {
                 let Some(conn) = self.connections.usable(id) else { return };
-                if !matches!(conn.state, State::Connecting) || !conn.attempts.is_empty() {
+                if !matches!(conn.state, State::Connecting) || !conn.attempts().is_empty() {
                     // The dial has gone ahead with the name's last addresses.
                     return;
                 }
-                if found.is_ok() || conn.race.is_none() {
-                    conn.race = Some(Box::new(AddressRace::new(&found.unwrap_or_default(), from, deadline)));
+                if found.is_ok() || conn.race().is_none() {
+                    conn.set_race(AddressRace::new(&found.unwrap_or_default(), from, deadline));
                 }
                 self.advance_race(id);
             }
@@ -187,7 +188,7 @@ impl<M> CoreContext<M> {
     /// Advances a dial that has several candidate addresses. Starts the next attempt if one is due, or ends the dial if
     /// it has failed.
     pub(super) fn advance_race(&mut self, id: ConnId) {
-        let Some(race) = self.connections.usable(id).and_then(|conn| conn.race.as_mut()) else { return };
+        let Some(race) = self.connections.usable(id).and_then(Connection::race) else { return };
         let (next, from) = (race.poll(self.now.at), race.local_address());
         self.runtime_timers.set(RuntimeTimer::Connection(id), race.wake_at());
         match next {
@@ -215,7 +216,7 @@ impl<M> CoreContext<M> {
             Attempt { conn: id, socket, to: Box::new(to.clone()), _socket_file: file, has_rx_timestamps };
         let (address, length) = (attempt.to.as_ptr().cast(), attempt.to.len());
         let key = self.connections.attempts.insert(attempt);
-        conn.attempts.push(key);
+        conn.dialling.get_or_insert_default().attempts.push(key);
         self.ring.connect(fd, address, length, attempt_tag(key));
     }
 
@@ -225,7 +226,7 @@ impl<M> CoreContext<M> {
         let attempt = self.connections.attempts.remove(key).expect("the attempt was just looked up");
         let id = attempt.conn;
         let conn = self.connections.table.get_mut(id.0).expect("a connection outlives its attempts");
-        conn.attempts.retain(|other| *other != key);
+        conn.end_attempt(key, result >= 0);
         match conn.state {
             State::Connecting if result < 0 => {
                 self.attempt_failed(id, &io::Error::from_raw_os_error(-result))
@@ -239,7 +240,7 @@ impl<M> CoreContext<M> {
     fn attempt_failed(&mut self, id: ConnId, error: &io::Error) {
         self.connections.record_error(id, error);
         let reason = disconnect_reason(error);
-        match self.connections.usable(id).and_then(|conn| conn.race.as_mut()) {
+        match self.connections.usable(id).and_then(Connection::race) {
             Some(race) => {
                 race.attempt_failed(reason);
                 self.advance_race(id);
@@ -255,7 +256,6 @@ impl<M> CoreContext<M> {
         conn.fd = Some(winner.socket.into());
         conn.os_error = None;
         conn.has_rx_timestamps = winner.has_rx_timestamps;
-        conn.race = None;
         let deadline = conn.handshake().and_then(|handshake| handshake.dial_deadline);
         if conn.delivery == Delivery::Paused {
             self.poll_hangup(id);
@@ -271,6 +271,6 @@ impl<M> CoreContext<M> {
 
     pub(super) fn cancel_attempts(&mut self, id: ConnId) {
         let Some(conn) = self.connections.table.get(id.0) else { return };
-        conn.attempts.iter().for_each(|attempt| self.ring.cancel(attempt_tag(*attempt)));
+        conn.attempts().iter().for_each(|attempt| self.ring.cancel(attempt_tag(*attempt)));
     }
 }
