@@ -366,12 +366,18 @@ impl Listener {
 pub(super) fn factory<A: 'static, T>(
     function: impl AsyncFn(A) -> Result<T, HttpError> + Send + Sync + 'static,
 ) -> StarterFactory<A, T> {
+    factory_with(function, |function, arguments| Box::pin(async move { (**function)(arguments).await }))
+}
+
+/// Like [`factory`], but `start` creates the task. That saves the memory of an adapter around `function`, because each nested future
+/// keeps its own copy of the arguments.
+pub(super) fn factory_with<F: Send + Sync + 'static, A, T>(
+    function: F,
+    start: impl Fn(Rc<Arc<F>>, A) -> BoxFuture<Result<T, HttpError>> + Copy + Send + Sync + 'static,
+) -> StarterFactory<A, T> {
     let shared = Arc::new(function);
     Arc::new(move || {
         let local = Rc::new(shared.clone());
-        Box::new(move |arguments| {
-            let function = local.clone();
-            Box::pin(async move { (**function)(arguments).await })
-        })
+        Box::new(move |arguments| start(local.clone(), arguments))
     })
 }

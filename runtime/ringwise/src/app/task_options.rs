@@ -1,6 +1,6 @@
 //! The methods of [`App`] that add tasks other than HTTP handlers.
 
-use super::builder::{App, Listener, Placement, Protocol, factory};
+use super::builder::{App, Listener, Placement, Protocol, factory, factory_with};
 use super::error::HttpError;
 use super::handle::Core;
 use super::net::TcpStream;
@@ -71,8 +71,9 @@ impl<S: 'static> App<S> {
     ) -> Self {
         let protocol = Protocol::Stream(self.stream_handlers.len());
         self.settings.listeners.extend(Listener::list(address, is_tls, protocol));
-        self.stream_handlers
-            .push(factory(async move |(stream, core)| stream_outcome(handler(stream, core).await)));
+        self.stream_handlers.push(factory_with(handler, |handler, (stream, core)| {
+            Box::pin(async move { stream_outcome((**handler)(stream, core).await) })
+        }));
         self
     }
 }

@@ -33,14 +33,10 @@ pub(super) type SharedConnection = Rc<RefCell<Connection>>;
 pub(super) struct Connection {
     /// `None` before the dial has started, and once the connection has ended or left this core.
     pub(super) id: Option<ConnId>,
-    /// The core from which the stream first moved. Its shutdown waits for the stream, because the target may have completed its own.
-    pub(super) home: Option<CoreId>,
     pub(super) peer: Address,
-    pub(super) tls: Option<Box<TlsSession>>,
     /// `None` until the connection is established.
     pub(super) socket: Option<Arc<dyn Socket>>,
-    /// The value of `SO_LINGER`. The kernel does not get it, because closing the socket could then block the core.
-    pub(super) linger: Option<Box<Duration>>,
+    extras: Option<Box<Extras>>,
     pub(super) input: Unread,
     /// Whether the [lent bytes](arrival) of this thread are this stream's input. `input` is then empty.
     has_lent_input: bool,
@@ -57,6 +53,16 @@ pub(super) struct Connection {
     reader: Option<Waker>,
     writer: Option<Waker>,
     flusher: Option<Waker>,
+}
+
+/// The state that most streams lack.
+#[derive(Default)]
+pub(super) struct Extras {
+    /// The core from which the stream first moved. Its shutdown waits for the stream, because the target may have completed its own.
+    pub(super) home: Option<CoreId>,
+    pub(super) tls: Option<TlsSession>,
+    /// The value of `SO_LINGER`. The kernel does not get it, because closing the socket could then block the core.
+    pub(super) linger: Option<Duration>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -106,11 +112,9 @@ impl Connection {
     pub(super) fn new(peer: Address) -> Self {
         Self {
             id: None,
-            home: None,
             peer,
-            tls: None,
             socket: None,
-            linger: None,
+            extras: None,
             input: Unread::default(),
             has_lent_input: false,
             has_blocked_flush: false,
@@ -125,6 +129,18 @@ impl Connection {
             writer: None,
             flusher: None,
         }
+    }
+
+    pub(super) fn extras(&self) -> &Extras {
+        self.extras.as_deref().unwrap_or(&Extras { home: None, tls: None, linger: None })
+    }
+
+    pub(super) fn extras_mut(&mut self) -> &mut Extras {
+        self.extras.get_or_insert_default()
+    }
+
+    pub(super) fn take_home(&mut self) -> Option<CoreId> {
+        self.extras.as_mut()?.home.take()
     }
 
     /// Waits until `count` bytes are unread, or the peer has sent its last byte.
@@ -315,9 +331,11 @@ impl Connection {
 
     pub(super) fn on_open(&mut self, id: ConnId, cx: &mut impl Context) {
         self.socket = Some(cx.task_sockets().adopt_stream(id));
-        self.tls = cx.tls_session(id).map(Box::new);
+        if let Some(session) = cx.tls_session(id) {
+            self.extras_mut().tls = Some(session);
+        }
         // The kernel's queue of a Unix socket is too short to replace our buffers.
-        let is_plain_tcp = self.tls.is_none() && !matches!(self.peer, Address::Unix(_));
+        let is_plain_tcp = self.extras().tls.is_none() && !matches!(self.peer, Address::Unix(_));
         self.direct = Direct::new(
             is_plain_tcp && self.socket.as_ref().is_some_and(|socket| socket.direct_io().is_some()),
         );
@@ -435,5 +453,17 @@ fn register<T>(slot: &mut Option<Waker>, waker: &Waker) -> Poll<T> {
 fn wake(slot: &mut Option<Waker>) {
     if let Some(waker) = slot.take() {
         waker.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// mimalloc's next size class would cost each idle stream 64 bytes more.
+    #[test]
+    fn shared_connection_fits_a_block_of_256_bytes() {
+        let reference_counts = size_of::<[usize; 2]>();
+        assert!(reference_counts + size_of::<RefCell<Connection>>() <= 256);
     }
 }

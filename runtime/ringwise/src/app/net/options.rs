@@ -39,7 +39,7 @@ impl TcpStream {
 
     /// With a linger of zero, dropping the stream resets the connection. With any other value, the output is delivered in the background.
     pub fn set_linger(&self, linger: Option<Duration>) -> io::Result<()> {
-        self.0.connection.borrow_mut().linger = linger.map(Box::new);
+        self.0.connection.borrow_mut().extras_mut().linger = linger;
         Ok(())
     }
 
@@ -50,7 +50,7 @@ impl TcpStream {
 
     /// Returns the value of [`set_linger`](Self::set_linger).
     pub fn linger(&self) -> io::Result<Option<Duration>> {
-        Ok(self.0.connection.borrow().linger.as_deref().copied())
+        Ok(self.0.connection.borrow().extras().linger)
     }
 
     /// Sets `IP_TTL`, which must be from 1 to 255.

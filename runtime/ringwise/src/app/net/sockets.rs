@@ -32,7 +32,7 @@ pub(in crate::app) struct Sockets {
     listeners: BTreeMap<ListenerId, SharedBacklog>,
     /// The lookups of host names, by their tickets.
     lookups: BTreeMap<u64, Sender<io::Result<Vec<IpAddr>>>>,
-    /// The number of streams whose [home](Connection::home) is this core.
+    /// The number of streams whose [home](super::connection::Extras::home) is this core.
     pub(in crate::app) moved_streams: usize,
     has_budget: bool,
     /// How often input has arrived for a stream in this turn, and in the last turn that had any.
@@ -122,18 +122,18 @@ impl Sockets {
     }
 
     pub(in crate::app) fn has_stream_from(&self, home: CoreId) -> bool {
-        self.connections.iter().flatten().any(|connection| connection.borrow().home == Some(home))
+        self.connections.iter().flatten().any(|connection| connection.borrow().extras().home == Some(home))
     }
 
     fn close(&mut self, connection: &SharedConnection, cx: &mut impl Context) {
         match self.remove(connection) {
-            Some(id) if connection.borrow().linger.as_deref() == Some(&Duration::ZERO) => {
+            Some(id) if connection.borrow().extras().linger == Some(Duration::ZERO) => {
                 cx.task_sockets().send_and_reset(id)
             }
             Some(id) => cx.close(id),
             None => {}
         }
-        if let Some(home) = connection.borrow_mut().home.take() {
+        if let Some(home) = connection.borrow_mut().take_home() {
             cx.send_parcel(home, Parcel::new(MovedStreamEnded, 1));
         }
     }
@@ -285,8 +285,8 @@ impl Sockets {
     ) {
         let id = self.remove(&stream.0.connection);
         let mut connection = stream.0.connection.borrow_mut().detach();
-        self.moved_streams += usize::from(connection.home.is_none());
-        connection.home.get_or_insert(cx.core());
+        self.moved_streams += usize::from(connection.extras().home.is_none());
+        connection.extras_mut().home.get_or_insert(cx.core());
         let bytes = size_of::<Moving<T>>() + connection.input.bytes().len();
         let parcel = Parcel::new(Moving(connection, task), bytes);
         let Some(id) = id else { return cx.send_parcel(to, parcel) };

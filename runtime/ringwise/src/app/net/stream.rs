@@ -85,7 +85,7 @@ impl TcpStream {
     /// Returns the result of the TLS handshake, or `None` for a plain connection.
     #[must_use]
     pub fn tls_session(&self) -> Option<TlsSession> {
-        self.0.connection.borrow().tls.as_deref().cloned()
+        self.0.connection.borrow().extras().tls.clone()
     }
 
     /// Resets the connection and discards its unsent output, so that the peer cannot mistake a failure for the end of the data.
