@@ -41,6 +41,7 @@ mod transport;
 
 pub(crate) use heads::is_grpc;
 pub use layer::Http2;
+pub(crate) use limits::GATHERED_BODY_MAX;
 use machine::{ConnId, Context, Dial};
 pub(crate) use stream::is_stream;
 

@@ -275,7 +275,7 @@ impl Proxy {
             self.clients.iter().map(|(conn, client)| (conn, client.phase)).collect();
         for (conn, phase) in clients {
             match phase {
-                Phase::Preparing | Phase::Buffering | Phase::Queued | Phase::Sent => {
+                Phase::Preparing | Phase::Buffering | Phase::Gathering | Phase::Queued | Phase::Sent => {
                     self.reject(conn, 503, "The balancer is shutting down", cx)
                 }
                 _ => self.abort_client(conn, cx),

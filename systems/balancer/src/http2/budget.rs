@@ -23,7 +23,7 @@ impl Stream {
         let input = if buffer.is_empty() { 0 } else { buffer.capacity() };
         Charge {
             total: state + input + self.service_bytes + self.outgoing.unsent_bytes(),
-            unread: buffer.len(),
+            unread: self.incoming.unread_bytes(),
         }
     }
 }

@@ -129,7 +129,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
                 let sent = stream.outgoing.progress();
                 // A stream that waits for its socket has a slow reader, even if it holds no output itself.
                 let is_delivered = sent.is_delivered && stream.writable_bytes(self.runtime) > 0;
-                Progress { is_delivered, unread: stream.incoming.buffer.len(), ..sent }
+                Progress { is_delivered, unread: stream.incoming.unread_bytes(), ..sent }
             }
             None => self.runtime.progress(conn),
         }

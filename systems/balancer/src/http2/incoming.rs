@@ -2,7 +2,9 @@
 //! behind the HTTP/2 layer, and speaks only HTTP/1.1.
 
 use super::heads::{self, Malformed};
+use super::limits::GATHERED_BODY_MAX;
 use h2::RecvStream;
+use std::ops::Range;
 use std::task::{Context, Poll};
 use wire::http::{Framing, chunk};
 
@@ -14,10 +16,15 @@ const BUFFER_KEPT_MAX: usize = 4096;
 /// window.
 const SMALL_CHUNK: usize = 128;
 
+/// Room for a whole body is reserved only once this fraction of it has arrived, so that a mere head cannot claim much memory.
+const RESERVED_PART: usize = 16;
+
 #[derive(Debug, Default)]
 pub(super) struct Incoming {
-    /// The bytes that the service has not consumed.
+    /// The translated bytes. It is empty if the service has consumed all of them.
     pub(super) buffer: Vec<u8>,
+    /// The number of consumed bytes at the start of the buffer. It is 0 while chunks are appended.
+    start: usize,
     /// Whether the buffer must be passed to the service again. This is set when the buffer grows, and when the service resumes
     /// a paused stream.
     pub(super) needs_delivery: bool,
@@ -39,6 +46,7 @@ impl Incoming {
             Framing::Length(length) => Some(length),
             Framing::None | Framing::UntilClose | Framing::Tunnel => Some(0),
         };
+        self.compact();
         self.body = body;
         self.unreleased = 0;
         self.last_chunk = 0;
@@ -51,12 +59,13 @@ impl Incoming {
         let Some(body) = &mut self.body else { return Ok(()) };
         // Growing the buffer for each frame would copy the earlier frames again.
         let arrived = body.flow_control().used_capacity().saturating_sub(self.unreleased);
-        // With few sizes, the allocator is likely to return a buffer that is still in the CPU's cache.
-        self.buffer.reserve(if self.buffer.is_empty() && arrived > 0 {
-            arrived.next_power_of_two()
-        } else {
-            arrived
-        });
+        if arrived > self.buffer.capacity() - self.buffer.len() {
+            let window = usize::try_from(body.flow_control().available_capacity()).unwrap_or(0);
+            let room_max = GATHERED_BODY_MAX.min((arrived + window).min(arrived * RESERVED_PART) as u64);
+            let room = self.remaining.filter(|rest| *rest <= room_max).map_or(arrived, |rest| rest as usize);
+            // With few sizes, the allocator is likely to return a buffer that is still in the CPU's cache.
+            self.buffer.reserve(if self.buffer.is_empty() { room.next_power_of_two() } else { room });
+        }
         loop {
             let data = match body.poll_data(task)? {
                 Poll::Ready(Some(data)) => data,
@@ -84,15 +93,28 @@ impl Incoming {
         Ok(())
     }
 
-    /// Returns how many buffered bytes the service may see. The last byte of a message is held back until END_STREAM,
+    /// Returns the part of the buffer that the service may see. The last byte of a message is held back until END_STREAM,
     /// because a further frame could still make the message invalid.
-    pub(super) fn deliverable(&self) -> usize {
-        self.buffer.len() - usize::from(self.body.is_some() && self.remaining == Some(0))
+    pub(super) fn deliverable(&self) -> Range<usize> {
+        self.start..self.buffer.len() - usize::from(self.body.is_some() && self.remaining == Some(0))
+    }
+
+    pub(super) fn unread_bytes(&self) -> usize {
+        // The layer takes the buffer during a delivery.
+        self.buffer.len().saturating_sub(self.start)
+    }
+
+    fn compact(&mut self) {
+        self.buffer.drain(..std::mem::take(&mut self.start));
     }
 
     /// Removes bytes that the service has consumed, and reopens the peer's window once the buffer is empty.
     pub(super) fn consume(&mut self, count: usize) {
-        self.buffer.drain(..count);
+        self.start += count;
+        // A waiting body is not moved merely because its head has been consumed.
+        if self.start >= self.unread_bytes() || self.remaining.is_none() {
+            self.compact();
+        }
         if !self.buffer.is_empty() {
             return;
         }
@@ -107,9 +129,15 @@ impl Incoming {
 
     /// Drops the data that has arrived. Returns whether more data may follow.
     pub(super) fn discard(&mut self, task: &mut Context<'_>) -> bool {
-        let is_intact = self.receive(task).is_ok();
-        self.consume(self.buffer.len());
-        is_intact && self.body.is_some()
+        self.consume(self.unread_bytes());
+        while let Some(body) = &mut self.body {
+            match body.poll_data(task) {
+                Poll::Ready(Some(Ok(data))) => _ = body.flow_control().release_capacity(data.len()),
+                Poll::Ready(Some(Err(_)) | None) => self.body = None,
+                Poll::Pending => return true,
+            }
+        }
+        false
     }
 
     /// Returns whether the service has consumed the whole message.

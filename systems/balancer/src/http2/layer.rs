@@ -247,12 +247,12 @@ impl<S: Service<Message = Message>> Http2<S> {
         let Some(stream) = self.multiplexer.streams.get_open(id).filter(|stream| !stream.is_paused) else {
             return;
         };
-        let length = stream.incoming.deliverable();
-        if !std::mem::take(&mut stream.incoming.needs_delivery) || length == 0 {
+        let range = stream.incoming.deliverable();
+        if !std::mem::take(&mut stream.incoming.needs_delivery) || range.is_empty() {
             return;
         }
         let buffer = std::mem::take(&mut stream.incoming.buffer);
-        let mut input = Input::lent(&buffer[..length], cx.now(), None);
+        let mut input = Input::lent(&buffer[range], cx.now(), None);
         self.service.on_bytes(id, &mut input, &mut self.multiplexer.wrap(cx));
         let (consumed, _) = input.outcome();
         let Some(stream) = self.multiplexer.streams.get_mut(id) else { return };

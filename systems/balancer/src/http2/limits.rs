@@ -12,6 +12,9 @@ pub(super) const STREAMS_MAX: usize = 128;
 /// most this many bytes per round trip.
 pub(super) const CLIENT_WINDOW: u32 = 512 * 1024;
 
+/// The service may leave a body of up to this many bytes unconsumed until it is complete. It must fit [`CLIENT_WINDOW`].
+pub(crate) const GATHERED_BODY_MAX: u64 = 256 * 1024;
+
 /// The number of body bytes that a replica may send on a stream before the service has consumed them. It is lower than
 /// `CLIENT_WINDOW`, because the round trip to a replica is short, and because every slow download keeps this many bytes in
 /// memory.

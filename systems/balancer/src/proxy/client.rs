@@ -39,6 +39,8 @@ pub(super) enum Phase {
     Preparing,
     /// The request's body is being received before the request goes to a replica.
     Buffering,
+    /// The request waits briefly until its whole body is in the unread input.
+    Gathering,
     /// The request is waiting for a replica, or for a token of the rate limit.
     Queued,
     /// The request's head was sent to a replica, but part of the body may still have to be sent. No response has arrived yet.

@@ -32,7 +32,7 @@ impl Probe {
         let is_old_proxy = client.version == Version::Http10 && client.address.is_trusted;
         match client.phase {
             Phase::Queued | Phase::Sent | Phase::Responding if is_old_proxy => Some(Self::AssumeGone),
-            Phase::Preparing | Phase::Buffering | Phase::Queued | Phase::Sent
+            Phase::Preparing | Phase::Buffering | Phase::Gathering | Phase::Queued | Phase::Sent
                 if client.version == Version::Http11 =>
             {
                 Some(Self::InterimResponse)
@@ -41,6 +41,7 @@ impl Probe {
             Phase::Idle
             | Phase::Preparing
             | Phase::Buffering
+            | Phase::Gathering
             | Phase::Queued
             | Phase::Sent
             | Phase::Responding

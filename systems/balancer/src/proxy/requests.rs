@@ -66,6 +66,11 @@ impl Proxy {
                         return;
                     }
                 }
+                Phase::Gathering => {
+                    if !self.continue_gathering(conn, input, cx) {
+                        return;
+                    }
+                }
                 Phase::Sent | Phase::Responding if !client.body.is_done() => {
                     if !self.pass_request_body(conn, input, cx) {
                         return;
@@ -358,6 +363,7 @@ impl Proxy {
             }
             Phase::Preparing
             | Phase::Buffering
+            | Phase::Gathering
             | Phase::Queued
             | Phase::Sent
             | Phase::Responding
@@ -366,9 +372,12 @@ impl Proxy {
             {
                 self.reject(conn, 400, "The connection was closed in the middle of a request", cx);
             }
-            Phase::Preparing | Phase::Buffering | Phase::Queued | Phase::Sent | Phase::Responding => {
-                self.expect_hang_up(conn, cx)
-            }
+            Phase::Preparing
+            | Phase::Buffering
+            | Phase::Gathering
+            | Phase::Queued
+            | Phase::Sent
+            | Phase::Responding => self.expect_hang_up(conn, cx),
             Phase::ReceivingOwn | Phase::AwaitingOwn => {}
         }
     }

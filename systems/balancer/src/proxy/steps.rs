@@ -202,7 +202,7 @@ impl Proxy {
     /// Takes the next step of a request that has passed its rules.
     pub(super) fn proceed(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
-        let Some(plan) = client.plan.as_deref_mut() else { return self.place(conn, cx) };
+        let Some(plan) = client.plan.as_deref_mut() else { return self.gather_or_place(conn, cx) };
         let handling = &plan.settings.handling;
         let key = plan.key;
         if let Some(bucket) = plan.buckets.pop() {
@@ -233,7 +233,7 @@ impl Proxy {
             self.send_refusal(conn, 404, "Not found", cx);
         } else {
             self.append_short_body(conn);
-            self.place(conn, cx);
+            self.gather_or_place(conn, cx);
         }
     }
 

@@ -92,6 +92,7 @@ impl Proxy {
             Phase::Idle
             | Phase::Preparing
             | Phase::Buffering
+            | Phase::Gathering
             | Phase::Queued
             | Phase::ReceivingOwn
             | Phase::AwaitingOwn => return None,
@@ -103,8 +104,8 @@ impl Proxy {
 
     fn on_timeout(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
-        let is_unused_stream = is_stream(conn) && client.phase == Phase::Idle;
-        self.metrics.timeouts += u64::from(client.is_traffic && !is_unused_stream);
+        let is_harmless = is_stream(conn) && matches!(client.phase, Phase::Idle | Phase::Gathering);
+        self.metrics.timeouts += u64::from(client.is_traffic && !is_harmless);
         match client.phase {
             Phase::Idle if client.reader.has_begun() => {
                 client.begin_unparsed_entry(&mut self.access_log, cx.now());
@@ -120,6 +121,7 @@ impl Proxy {
             Phase::Buffering | Phase::ReceivingOwn => {
                 self.reject(conn, 408, "Timed out waiting for the request body", cx)
             }
+            Phase::Gathering => self.place(conn, cx),
             Phase::Sent if !client.body.is_done() => {
                 self.reject(conn, 408, "Timed out waiting for the request body", cx);
             }

@@ -2,17 +2,24 @@
 //!
 //! A short body stays in memory, and a longer one goes to a temporary file. If the disk budget is used up or the disk fails, the request is
 //! sent with the part that has arrived, and the rest is streamed.
+//!
+//! Without such buffering, an HTTP/2 request still *gathers* a body of moderate size for a moment, so that one system call sends it. Each
+//! further send would wake the replica again, and a response before the last one would cost the connection. The body waits in the stream's
+//! input, to which the HTTP/2 layer copies it anyway. HTTP/1.1 would need an extra copy.
 
 use super::Proxy;
 use super::client::{Client, Phase};
 use super::framing::write_body_piece;
 use super::plan::{FileTransfer, Job, Jobs, Product, Progress, RequestKey, Spool};
+use crate::http2::{GATHERED_BODY_MAX, is_stream};
 use crate::message::Context;
-use crate::rules::HeadEditor;
-use machine::{ConnId, Input};
+use crate::rules::{HeadEditor, values_in};
+use machine::blob::BLOB_MIN;
+use machine::{BufferPressure, ConnId, Input};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
+use std::time::Duration;
 use web::files::FileBody;
 use wire::fastcgi;
 use wire::http::Version;
@@ -20,7 +27,19 @@ use wire::http::Version;
 /// Reading pauses while this many bytes wait for the previous write.
 const MEMORY_BYTES_MAX: usize = 128 * 1024;
 
+/// After this time, a gathering request is sent with the part that has arrived, and the rest is streamed.
+const GATHERING_TIMEOUT: Duration = Duration::from_millis(10);
+
 impl Client {
+    /// Whether the body spans several frames, and the client can send all of it without any reply.
+    fn is_worth_gathering(&self, cx: &impl Context) -> bool {
+        self.body
+            .missing_length()
+            .is_some_and(|length| (BLOB_MIN as u64..=GATHERED_BODY_MAX).contains(&length))
+            && cx.buffer_pressure() == BufferPressure::Low
+            && values_in(&self.buffer, "expect").next().is_none()
+    }
+
     /// Whether the replica still lacks a part of the buffered body.
     pub(super) fn is_sending_spool(&self) -> bool {
         self.plan.as_ref().and_then(|plan| plan.spool.as_ref()).is_some_and(|spool| spool.sending.is_some())
@@ -72,6 +91,39 @@ impl Client {
 }
 
 impl Proxy {
+    /// Chooses a replica for a request that has passed all checks, unless the request should wait for its body.
+    #[inline]
+    pub(super) fn gather_or_place(&mut self, conn: ConnId, cx: &mut impl Context) {
+        if is_stream(conn)
+            && let Some(client) = self.clients.get_mut(conn)
+            && client.is_worth_gathering(cx)
+        {
+            client.phase = Phase::Gathering;
+            client.resume(conn, cx);
+            self.set_deadline(conn, cx.now() + GATHERING_TIMEOUT, cx);
+        } else {
+            self.place(conn, cx);
+        }
+    }
+
+    /// Chooses a replica if `input` holds the whole body. Returns false if the request keeps waiting.
+    pub(super) fn continue_gathering(
+        &mut self,
+        conn: ConnId,
+        input: &Input<'_>,
+        cx: &mut impl Context,
+    ) -> bool {
+        let Some(client) = self.clients.get_mut(conn) else { return false };
+        // The flag causes another delivery after the timeout. The stream itself is not paused, because its window bounds the input.
+        client.is_paused =
+            client.body.missing_length().is_some_and(|length| length > input.bytes().len() as u64);
+        if client.is_paused {
+            return false;
+        }
+        self.place(conn, cx);
+        true
+    }
+
     fn spool_mut(&mut self, key: RequestKey) -> Option<&mut Spool> {
         self.client_of(key)?.plan.as_mut()?.spool.as_mut()
     }

@@ -338,6 +338,7 @@ impl Proxy {
             Phase::Idle
             | Phase::Preparing
             | Phase::Buffering
+            | Phase::Gathering
             | Phase::Queued
             | Phase::ReceivingOwn
             | Phase::AwaitingOwn => {}

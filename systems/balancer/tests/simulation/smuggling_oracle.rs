@@ -65,11 +65,11 @@ const ADDED: &[&str] = &[
     "x-forwarded-proto",
 ];
 
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
+pub(crate) const DATA: u8 = 0;
+pub(crate) const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
-const SETTINGS: u8 = 4;
-const END_HEADERS: u8 = 4;
+pub(crate) const SETTINGS: u8 = 4;
+pub(crate) const END_HEADERS: u8 = 4;
 
 type Field = (Vec<u8>, Vec<u8>);
 
@@ -116,13 +116,13 @@ impl Choices<'_> {
     }
 }
 
-fn frame(kind: u8, flags: u8, stream: usize, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn frame(kind: u8, flags: u8, stream: usize, payload: &[u8]) -> Vec<u8> {
     [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &(stream as u32).to_be_bytes(), payload]
         .concat()
 }
 
 /// Encodes fields of fewer than 127 bytes as HPACK literals.
-fn encode(fields: &[Field]) -> Vec<u8> {
+pub(crate) fn encode(fields: &[Field]) -> Vec<u8> {
     fields
         .iter()
         .flat_map(|(name, value)| [&[0, name.len() as u8][..], name, &[value.len() as u8], value].concat())
