@@ -75,6 +75,12 @@ impl SharedState {
         self.queued_commands.load(Ordering::SeqCst) > 0
     }
 
+    /// Returns the number of connections, including those that other cores have accepted for this core and that are still queued. Other
+    /// queued commands count too, but they are rare.
+    pub(crate) fn assigned_connections(&self) -> usize {
+        self.connections.load(Ordering::Relaxed) + self.queued_commands.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn count_received_command(&self) {
         self.queued_commands.fetch_sub(1, Ordering::Relaxed);
     }

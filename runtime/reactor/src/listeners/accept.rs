@@ -347,7 +347,7 @@ impl<M> CoreContext<M> {
             (Acceptor::EachCore, _) => 0..cores.len(),
             (Acceptor::FirstCore, accepting) => accepting.start.into()..accepting.end.into(),
         };
-        let load = |core: usize| cores.state(CoreId(core as u16)).connections.load(Ordering::Relaxed);
+        let load = |core: usize| cores.state(CoreId(core as u16)).assigned_connections();
         let first = self.shard.core.index() + self.listeners.next_compared;
         self.listeners.next_compared = (self.listeners.next_compared + COMPARED_MAX) % allowed.len();
         let sharing = (first..first + allowed.len())
