@@ -1,6 +1,9 @@
-"""A gathered server with many CPUs has the limits and the costs of a server with one."""
+"""A gathered server with many CPUs has the limits and the costs of a server with one. A spread one shares its clients."""
 
+import collections
+import contextlib
 import re
+import signal
 
 import pytest
 import redis
@@ -64,3 +67,19 @@ def test_keys_of_one_slot_may_fill_the_tracking_table(server):
             while wire.reply() != b"+PONG\r\n":
                 pass
             assert client.info("stats")["tracking_total_keys"] == 100
+
+
+def core_of(wire):
+    return int(re.search(rb"core=(\d+)", wire.ask("CLIENT", "INFO"))[1])
+
+
+def test_the_core_of_the_log_serves_only_its_own_port(monkeypatch, tmp_path):
+    monkeypatch.setenv("RINGWISE_TEST_CPUS", "9")
+    with Server("--spread", "always", "--data", tmp_path) as server, contextlib.ExitStack() as stack:
+        # Core 0 accepts all these connections in one burst.
+        server.process.send_signal(signal.SIGSTOP)
+        wires = [stack.enter_context(Wire(server.resp)) for _ in range(120)]
+        server.process.send_signal(signal.SIGCONT)
+        clients = collections.Counter(map(core_of, wires))
+        assert sorted(clients) == list(range(1, 9)) and max(clients.values()) <= 20, clients
+        assert core_of(stack.enter_context(Wire(server.cores[0]))) == 0

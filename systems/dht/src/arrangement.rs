@@ -17,14 +17,17 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// The cores that hold data serve no connections if the node has at least this many active cores for each of them. They are then the
 /// bottleneck, and the other cores can take over their connections.
 const DEDICATED_SHARE: u16 = 4;
+/// From this number of cores on, a node with a log and a fixed arrangement reserves core 0. The other cores then serve at most a seventh
+/// more connections, which bounds the loss for a load without writes.
+const RESERVING_CORES_MIN: u16 = 8;
 
 /// When a node spreads its data and its connections over its cores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Spread {
     /// The node uses more than one core only while that is faster.
     Auto,
-    /// Each core always holds one store and an equal share of the connections. This is the default of the library, whose released
-    /// versions always behaved like this. The program's default is `Auto`.
+    /// Each core always holds one store and an equal share of the connections. With a log and at least 8 cores, core 0 serves only
+    /// the clients of its own port. This is the default of the library. The program's default is `Auto`.
     #[default]
     Always,
     /// For tests. While commands arrive, the node changes to a random arrangement at random intervals of at most this length.
@@ -37,15 +40,22 @@ pub struct Arrangement {
     pub(crate) cores: u16,
     pub(crate) active_cores: u16,
     pub(crate) data_cores: u16,
+    /// Whether core 0, which writes the log, leaves the connections of the shared ports to the other cores.
+    pub(crate) reserves_first_core: bool,
 }
 
 impl Arrangement {
     pub(crate) fn gathered(cores: u16) -> Self {
-        Self { cores, active_cores: 1, data_cores: 1 }
+        Self { active_cores: 1, data_cores: 1, ..Self::spread(cores) }
     }
 
     pub(crate) fn spread(cores: u16) -> Self {
-        Self { cores, active_cores: cores, data_cores: cores }
+        Self { cores, active_cores: cores, data_cores: cores, reserves_first_core: false }
+    }
+
+    /// Returns the arrangement in which a node loads its data, and which it keeps with [`Spread::Always`].
+    pub(crate) fn initial(cores: u16, has_log: bool) -> Self {
+        Self { reserves_first_core: has_log && cores >= RESERVING_CORES_MIN, ..Self::spread(cores) }
     }
 
     pub(crate) fn is_gathered(self) -> bool {
@@ -83,7 +93,8 @@ impl Arrangement {
     /// Returns the cores that serve connections.
     pub(crate) fn client_cores(self) -> Range<u16> {
         let are_holders_dedicated = self.active_cores / DEDICATED_SHARE >= self.data_cores;
-        (if are_holders_dedicated { self.data_cores } else { 0 })..self.active_cores
+        let first = if are_holders_dedicated { self.data_cores } else { self.reserves_first_core.into() };
+        first..self.active_cores
     }
 
     pub(crate) fn name(self) -> &'static str {
@@ -151,7 +162,7 @@ mod tests {
     #[test]
     fn each_holder_has_consecutive_stores_and_a_fair_share() {
         for (cores, data_cores) in (1..=70).flat_map(|cores| (1..=cores).map(move |data| (cores, data))) {
-            let arrangement = Arrangement { cores, active_cores: cores, data_cores };
+            let arrangement = Arrangement { data_cores, ..Arrangement::spread(cores) };
             for core in arrangement.holders() {
                 let held: Vec<u16> =
                     (0..cores).filter(|store| arrangement.holder(StoreId(*store)) == core).collect();

@@ -9,9 +9,9 @@ pub(crate) mod topology;
 
 use crate::arrangement::Arrangement;
 use dht_data::commands::server_command::ClusterQuery;
-use dht_data::config::Config;
 use dht_data::config::nodes::{self, Node};
 use dht_data::config::tls::TlsSetup;
+use dht_data::config::{Config, Durability};
 use dht_data::keyspace::store::Store;
 use dht_data::keyspace::store::StoreId;
 use dht_data::keyspace::stores::Stores;
@@ -73,7 +73,7 @@ impl Cluster {
             shard,
             placement,
             stores,
-            arrangement: Arrangement::spread(shard.cores),
+            arrangement: Arrangement::initial(shard.cores, config.durability != Durability::Memory),
             epoch: 0,
             holders: shard.all_cores().collect(),
             own_slot_count: count_slots(&own_slots),

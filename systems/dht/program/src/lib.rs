@@ -103,7 +103,8 @@ struct Serve {
     #[arg(long, env = "RINGWISE_STRICT_PIPELINES")]
     strict_pipelines: bool,
     /// When the server uses more than one core. With `auto`, one core does all the work for as long as that is fastest. With `always`,
-    /// each core always has an equal share of the keys and of the connections
+    /// each core always has an equal share of the keys and of the connections, except that with a log and at least 8 cores, core 0
+    /// serves only its own port
     #[arg(long, env = "RINGWISE_SPREAD", value_name = "auto|always", default_value = "auto", value_parser = spread)]
     spread: Spread,
     #[command(flatten)]

@@ -1,7 +1,6 @@
 //! Opens the listeners of a core, and remembers the purpose of each.
 
 use super::node::Node;
-use crate::arrangement::Spread;
 use crate::clients::Port;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
@@ -25,7 +24,7 @@ impl Listeners {
         self.0.iter().find(|(id, _)| *id == listener).map(|(_, purpose)| *purpose)
     }
 
-    pub(super) fn open(&mut self, spread: Spread, node: &Node, cx: &mut impl DhtContext) {
+    pub(super) fn open(&mut self, all_cores_accept: bool, node: &Node, cx: &mut impl DhtContext) {
         let replication = node.replication.as_ref();
         let own_port = node.config.core_ports.get(node.shard.core.index()).copied();
         let ports = [
@@ -37,7 +36,7 @@ impl Listeners {
         ];
         for (port, at) in ports {
             let Some(at) = at else { continue };
-            let is_fixed = spread == Spread::Always || port.store().is_some();
+            let is_fixed = all_cores_accept || port.store().is_some();
             let listener = if is_fixed { cx.listen(at) } else { cx.listen_through_first_core(at) };
             self.0.push((listener, Listener::Clients(port, at)));
         }

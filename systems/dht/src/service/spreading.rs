@@ -69,18 +69,21 @@ impl Spreading {
         Self { shard, mode, meter: Meter::default(), policy, requested_for: reason, changed_for: reason }
     }
 
-    pub(super) fn mode(&self) -> Spread {
-        self.mode
+    /// Whether all cores always serve connections, so that each can have its own socket for the shared ports.
+    pub(super) fn all_cores_accept(&self, engine: &Engine) -> bool {
+        self.mode == Spread::Always && !engine.cluster.arrangement().reserves_first_core
     }
 
-    /// Gathers the stores, which all cores have loaded in parallel.
+    /// Chooses the cores for new connections. Unless the arrangement is fixed, it also gathers the stores, which all cores have loaded in
+    /// parallel.
     pub(super) fn begin(&mut self, engine: &mut Engine, cx: &mut impl DhtContext) {
-        if self.mode != Spread::Always {
-            let gathered = Arrangement::gathered(self.shard.cores);
-            cx.set_accepting_cores(gathered.client_cores());
-            if self.shard.core == SEQUENCER {
-                self.rearrange(gathered, Reason::Start, engine);
-            }
+        if self.mode == Spread::Always {
+            return cx.set_accepting_cores(engine.cluster.arrangement().client_cores());
+        }
+        let gathered = Arrangement::gathered(self.shard.cores);
+        cx.set_accepting_cores(gathered.client_cores());
+        if self.shard.core == SEQUENCER {
+            self.rearrange(gathered, Reason::Start, engine);
         }
     }
 
@@ -214,6 +217,8 @@ fn may_rearrange(shutdown: Shutdown, engine: &Engine) -> bool {
 fn random_arrangement(cores: u16, random: &mut Rng) -> Arrangement {
     let active_cores = random.between(1, cores.into()) as u16;
     let data_cores = random.between(1, active_cores.into()) as u16;
-    let mixed = Arrangement { cores, active_cores: active_cores.max(2), data_cores };
+    // Without the reservation, this case would only repeat the fully spread arrangement.
+    let reserves_first_core = data_cores == cores;
+    let mixed = Arrangement { cores, active_cores: active_cores.max(2), data_cores, reserves_first_core };
     [Arrangement::gathered(cores), Arrangement::spread(cores), mixed][random.below(3) as usize]
 }

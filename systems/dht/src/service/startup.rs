@@ -119,7 +119,7 @@ impl DhtCore {
         acl_commands::warn_of_overridden_users(&self.engine, &self.node);
         self.dump_scheduler.iter_mut().for_each(|scheduler| scheduler.on_ready(cx));
         self.dumps.iter_mut().for_each(|dumps| dumps.on_ready(&mut self.engine, cx));
-        self.listeners.open(self.spreading.mode(), &self.node, cx);
+        self.listeners.open(self.spreading.all_cores_accept(&self.engine), &self.node, cx);
         self.spreading.begin(&mut self.engine, cx);
     }
 }

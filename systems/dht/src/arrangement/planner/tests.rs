@@ -73,7 +73,11 @@ impl Model {
     fn best(self) -> f64 {
         let powers = |max: u16| (0..5).map(|exponent| 1 << exponent).filter(move |count| *count <= max);
         let all = powers(CORES).flat_map(|active_cores| {
-            powers(active_cores).map(move |data_cores| Arrangement { cores: CORES, active_cores, data_cores })
+            powers(active_cores).map(move |data_cores| Arrangement {
+                active_cores,
+                data_cores,
+                ..Arrangement::spread(CORES)
+            })
         });
         all.map(|arrangement| self.throughput(arrangement)).fold(0.0, f64::max)
     }
