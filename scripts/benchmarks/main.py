@@ -6,6 +6,7 @@ its 95 % confidence interval. A ratio above 1 means that our program is better.
   scripts/bench                                  build, install the peers under target/, and measure the headline rows
   scripts/bench --published                      measure all rows of docs/benchmarks.md
   scripts/bench --only dht-core,http2            measure some rows
+  scripts/bench --only dht-bound --rounds 5      measure bounds on the speed-up of dht from 16 cores
   scripts/bench --only skew -- --duration 3s     pass options to loadgen
   scripts/bench --only kills --with times=5      change a parameter of a load
   scripts/bench --profile --only dht-log         show where our program spends its CPU time, and draw flame graphs
@@ -254,7 +255,8 @@ def measure(arguments: argparse.Namespace) -> int:
     sections = *tables, results.invalid_measurements(run), results.provenance(run)
     print(*filter(None, sections), f"Saved in {path} after {time.monotonic() - start:.0f} s.", sep="\n")
     if not arguments.record and not warnings:
-        published = os.path.relpath(ROOT / results.FOLDER / "result.json")
+        _, comparisons = results.split_bounds(run)
+        published = os.path.relpath(ROOT / (f"{results.FOLDER}/result.json" if comparisons else results.BOUNDS_FILE))
         print(f"To compare it with the published run, use --compare {published} {path}")
     for message in [*(f"Do not quote this run: {warning}." for warning in warnings), *failures]:
         print(message)

@@ -9,14 +9,17 @@ import json
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
-from statistics import geometric_mean
+from statistics import geometric_mean, median
 
 from benchmarks import chart
 from benchmarks.ratios import INVALID, PER_CPU_SECOND, Figure, Sample, change, figures, medians
-from benchmarks.rows import NAMES, SUMMARY
+from benchmarks.rows import NAMES, SUMMARY, dht_bounds
 from benchmarks.tools import Unusable
 
 FOLDER = "bench-results/headline"
+# The bounds for many cores compare dht with itself, so they are recorded apart from the comparisons with peers.
+BOUNDS_FILE = "bench-results/bounds.json"
+BOUNDS_PAGE = "docs/dht/many-cores.md"
 BEGIN = "<!-- written by scripts/bench: begin -->\n"
 END = "<!-- written by scripts/bench: end -->"
 COMMANDS = "Many commands of dht"
@@ -112,8 +115,29 @@ def line(*cells: object) -> str:
     return "| " + " | ".join(map(str, cells)) + " |\n"
 
 
+def split_bounds(run: Run) -> tuple[Run, Run]:
+    """Returns the rows that bound the speed-up from many cores, and all other rows."""
+    bounds = {name: result for name, result in run.items() if name.startswith(dht_bounds.PREFIX)}
+    return bounds, {name: result for name, result in run.items() if name not in bounds}
+
+
+def bounds_table(run: Run, has_titles: bool) -> str:
+    """Returns the median bound of each row. The shares are empty if the run lacks the row for PING."""
+    rounds = {name: result.figures[PER_CPU_SECOND].rounds for name, result in run.items()}
+    control = rounds.get(dht_bounds.CONTROL)
+    text = "| load | µs on one core | bound | range of the rounds | share of PING's bound |\n|---|--:|--:|--:|--:|\n"
+    for name, bounds in rounds.items():
+        _, one_core = run[name].samples.values()
+        micros = number(1e6 / median(sample[PER_CPU_SECOND] for sample in one_core))
+        share = f"{median(bounds) / median(control):.2f}" if control else ""
+        label = run[name].title if has_titles else name
+        text += line(label, micros, f"{median(bounds):.1f}", f"{min(bounds):.1f}–{max(bounds):.1f}", share)
+    return text
+
+
 def tables(run: Run, has_titles: bool = True) -> list[str]:
-    """Returns a table of the ratios and a table of the other results. An empty table is omitted."""
+    """Returns a table each for the ratios, the other results and the bounds. An empty table is omitted."""
+    bounds, run = split_bounds(run)
     ratios = others = ""
     for name, result in run.items():
         label = heading = f"{result.title} (`{name}`)" if has_titles else name
@@ -128,7 +152,8 @@ def tables(run: Run, has_titles: bool = True) -> list[str]:
         "| row | unit | ours | best peer | ratio (95 % interval) | invalid |\n|---|---|--:|---|--:|--:|\n": ratios,
         "| row | unit | median of the rounds |\n|---|---|---|\n": others,
     }
-    return [header + rows for header, rows in headers.items() if rows]
+    found = [header + rows for header, rows in headers.items() if rows]
+    return [*found, bounds_table(bounds, has_titles)] if bounds else found
 
 
 def aligned(markdown: str) -> str:
@@ -217,11 +242,12 @@ def refuse(objections: list[str]) -> None:
 def record(run: Run, root: Path) -> None:
     """Publishes the rows of `run` and regenerates the documentation. Recorded rows that `run` lacks are kept."""
     refuse([objection for result in run.values() for objection in result.objections])
-    path = root / FOLDER / "result.json"
-    merged = (load(path) if path.exists() else {}) | run
-    save({name: merged[name] for name in NAMES if name in merged}, path)
+    for part, path in zip(split_bounds(run), (root / BOUNDS_FILE, root / FOLDER / "result.json"), strict=True):
+        if part:
+            merged = (load(path) if path.exists() else {}) | part
+            save({name: merged[name] for name in NAMES if name in merged}, path)
     renew(root)
-    print(f"Recorded in {FOLDER}, docs/benchmarks.md and README.md.")
+    print("Recorded in bench-results, the manual and README.md.")
 
 
 def recorded_profiles(root: Path) -> Profiles:
@@ -284,6 +310,9 @@ def replace_block(path: Path, block: str) -> None:
 
 
 def renew(root: Path) -> None:
+    if (root / BOUNDS_FILE).exists():
+        bounds = load(root / BOUNDS_FILE)
+        replace_block(root / BOUNDS_PAGE, "\n".join([*tables(bounds), provenance(bounds)]))
     run = load(root / FOLDER / "result.json")
     parts: dict[str, Run] = {}
     for name, result in run.items():

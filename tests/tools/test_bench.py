@@ -18,7 +18,7 @@ from support.programs import PROGRAMS, ROOT
 from support.waiting import until
 
 SECONDS_MAX = 300
-PAGES = ["README.md", "docs/benchmarks.md"]
+PAGES = ["README.md", "docs/benchmarks.md", results.BOUNDS_PAGE]
 
 
 def bench(*words, status=0, command="bench"):
@@ -176,7 +176,7 @@ def test_run_with_a_failed_row_does_not_agree():
 @pytest.fixture
 def root(tmp_path):
     """A directory with copies of the pages that a recording changes."""
-    (tmp_path / "root/docs").mkdir(parents=True)
+    (tmp_path / "root/docs/dht").mkdir(parents=True)
     for page in PAGES:
         shutil.copy(ROOT / page, tmp_path / "root" / page)
     return tmp_path / "root"
@@ -227,7 +227,7 @@ def test_recorded_run_has_exactly_the_published_rows_from_one_run():
 
 
 def test_pages_match_the_recorded_run(root):
-    shutil.copytree(ROOT / results.FOLDER, root / results.FOLDER)
+    shutil.copytree(ROOT / "bench-results", root / "bench-results")
     results.renew(root)
     for page in PAGES:
         assert (root / page).read_text() == (ROOT / page).read_text(), "run scripts/bench --renew"
@@ -237,6 +237,18 @@ def test_row_without_a_peer_is_recorded_with_its_medians(root):
     samples = {"scheduler": [{"recovery, ms": value} for value in (0, 7, 900)]}
     results.record({"scheduler-leaders": dataclasses.replace(result([1]), samples=samples)}, root)
     assert "(`scheduler-leaders`) | recovery, ms | scheduler 7.00 |" in (root / "docs/benchmarks.md").read_text()
+
+
+def test_bounds_are_recorded_apart_as_medians_and_shares_of_ping(root):
+    def bound(*rounds):
+        rates = {"dht": [each * 500_000 for each in rounds], "dht on one core": [500_000] * len(rounds)}
+        samples = {name: [{ratios.PER_CPU_SECOND: rate} for rate in each] for name, each in rates.items()}
+        return dataclasses.replace(result([1]), samples=samples)
+
+    run = {"dht-bound-ping": bound(9, 10, 16), "dht-bound-get": bound(1, 6, 7), "dht-core-get": result([130] * 3)}
+    results.record(run, root)
+    assert "| GET | 2.00 | 6.0 | 1.0–7.0 | 0.60 |" in (root / results.BOUNDS_PAGE).read_text()
+    assert list(results.load(root / results.FOLDER / "result.json")) == ["dht-core-get"]
 
 
 def test_value_of_zero_gives_medians_instead_of_a_ratio():

@@ -6,6 +6,7 @@ from benchmarks.rows import (
     balancer,
     balancer_site,
     dht,
+    dht_bounds,
     dht_cluster,
     dht_command_costs,
     dht_commands,
@@ -21,7 +22,7 @@ from benchmarks.setups import Setup, Tier, tool_of
 from benchmarks.tools import Unusable
 
 TOPICS = [
-    *(runtime, dht, dht_cluster, dht_commands, dht_command_costs, balancer, balancer_site),
+    *(runtime, dht, dht_cluster, dht_commands, dht_command_costs, dht_bounds, balancer, balancer_site),
     *(faas, scheduler, library, library_axum, library_bank, loadgen),
 ]
 SETUPS = [setup for topic in TOPICS for setup in topic.SETUPS]
