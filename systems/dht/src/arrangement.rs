@@ -5,6 +5,7 @@
 //! `execution::rearrangement` moves the stores. `runtime/decisions/arrangement.md` gives the reasons for the design.
 
 mod candidates;
+mod failures;
 pub(crate) mod load;
 pub(crate) mod planner;
 
@@ -90,10 +91,14 @@ impl Arrangement {
         (0..self.active_cores).map(CoreId)
     }
 
+    fn has_dedicated_holders(self) -> bool {
+        self.active_cores / DEDICATED_SHARE >= self.data_cores
+    }
+
     /// Returns the cores that serve connections.
     pub(crate) fn client_cores(self) -> Range<u16> {
-        let are_holders_dedicated = self.active_cores / DEDICATED_SHARE >= self.data_cores;
-        let first = if are_holders_dedicated { self.data_cores } else { self.reserves_first_core.into() };
+        let first =
+            if self.has_dedicated_holders() { self.data_cores } else { self.reserves_first_core.into() };
         first..self.active_cores
     }
 

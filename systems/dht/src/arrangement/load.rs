@@ -10,6 +10,8 @@ pub(crate) struct Work {
     pub(crate) commands: u64,
     /// The commands that would need several cores if each core held one store.
     pub(crate) crossing: u64,
+    /// The scripts that would need all cores, because they have used an undeclared key outside the slot of their first key.
+    pub(crate) undeclared: u64,
     /// The time spent in the service on requests, as opposed to the time in the kernel and the runtime.
     pub(crate) executing: Duration,
 }
@@ -23,6 +25,7 @@ pub(crate) struct CoreLoad {
     pub(crate) executing: f64,
     pub(crate) commands: f64,
     pub(crate) crossing: f64,
+    pub(crate) undeclared: f64,
     /// The ID of the command that has taken the most time.
     pub(crate) main_command: usize,
 }
@@ -64,6 +67,7 @@ impl Meter {
             executing: ((work.executing - before.work.executing).as_secs_f64() / seconds).min(busy),
             commands: (work.commands - before.work.commands) as f64 / seconds,
             crossing: (work.crossing - before.work.crossing) as f64 / seconds,
+            undeclared: (work.undeclared - before.work.undeclared) as f64 / seconds,
             main_command: nanos.enumerate().max_by_key(|(_, nanos)| *nanos).map_or(0, |(id, _)| id),
         }
     }
@@ -113,6 +117,7 @@ impl Load {
             executing: sum.executing + core.executing,
             commands: sum.commands + core.commands,
             crossing: sum.crossing + core.crossing,
+            undeclared: sum.undeclared + core.undeclared,
             main_command: core.main_command,
         })
     }
@@ -120,12 +125,14 @@ impl Load {
     /// Returns the average of this window and the following one.
     pub(super) fn average(&self, next: &Self) -> Self {
         let mean = |(one, other): (&CoreLoad, &CoreLoad)| {
-            let CoreLoad { busy, executing, commands, crossing, main_command } = Self::sum(&[*one, *other]);
+            let CoreLoad { busy, executing, commands, crossing, undeclared, main_command } =
+                Self::sum(&[*one, *other]);
             CoreLoad {
                 busy: busy / 2.0,
                 executing: executing / 2.0,
                 commands: commands / 2.0,
                 crossing: crossing / 2.0,
+                undeclared: undeclared / 2.0,
                 main_command,
             }
         };

@@ -6,7 +6,8 @@
 //! it is clearly faster. The load merely selects which step is worth trying. The results are remembered for each kind of workload, so that
 //! a load which alternates between a few kinds does not cause a trial each time.
 
-use super::candidates::promising_steps;
+use super::candidates::{MANY_CORES, UNDECLARED_MAX, promising_steps};
+use super::failures::{Failures, LONG_PAUSE, SHORT_PAUSE, remember};
 use super::load::{Load, Workload};
 use super::{Arrangement, Reason};
 use core::time::Duration;
@@ -17,20 +18,18 @@ pub(crate) const WINDOW: Duration = Duration::from_millis(50);
 /// A trial keeps the larger arrangement only if it raises the throughput by this share. A step that wakes cores can double the CPU time,
 /// which a smaller gain does not justify. A step that only moves stores to active cores needs half of the gain.
 const GAIN_MIN: f64 = 0.2;
+/// This gain suffices if many cores are active and one of them is still saturated. The clients then want more than the node can serve.
+const SATURATED_GAIN_MIN: f64 = 0.05;
+/// A step to more cores is undone after one window if that has less than this share of the earlier throughput.
+const CLEAR_LOSS: f64 = 0.8;
 /// Beside a command that executes for this many seconds, the messages between cores cost almost nothing.
 const EXPENSIVE_SECONDS: f64 = 100e-6;
 /// Once a step has brought less than half of the required gain for this long, the smaller arrangement is tried again.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// After `PATIENCE`, the node gathers without a trial if all its cores together are less busy than this.
 const LIGHT_LOAD: f64 = 0.4;
-/// The pauses between trials. Noise, a change of the load or the wrong kind of step can spoil a trial, so the first repetitions follow
-/// soon. The long pause limits the changes under a steady load to a few per minute.
-const SHORT_PAUSE: Duration = Duration::from_secs(2);
-const LONG_PAUSE: Duration = Duration::from_secs(60);
 /// A step that has just proved itself is tried again after this time, in case the load has changed during its trial.
 const FIRST_RECHECK: Duration = Duration::from_secs(5);
-/// The number of failures, and of the proofs of each step, that are remembered. The oldest are forgotten.
-const REMEMBERED_MAX: usize = 16;
 
 /// A step to more cores that has proved itself.
 #[derive(Debug)]
@@ -59,25 +58,6 @@ struct Trial {
     before: Load,
 }
 
-/// Steps from one arrangement to more cores that did not pay.
-#[derive(Clone, Copy, Debug)]
-struct Failure {
-    from: Arrangement,
-    workload: Workload,
-    /// Whether a core had no idle time at all. If it had some, the step may have failed only because the clients had no more to send.
-    was_overloaded: bool,
-    attempts: usize,
-    at: Instant,
-}
-
-impl Failure {
-    fn applies_to(&self, from: Arrangement, load: &Load) -> bool {
-        self.from == from
-            && self.workload.resembles(load.workload())
-            && (self.was_overloaded || !load.is_overloaded())
-    }
-}
-
 #[derive(Debug)]
 enum Window {
     /// The windows that end before this time are discarded, and so is the next one, because it includes a change.
@@ -92,7 +72,7 @@ pub(crate) struct Planner {
     /// The steps that lead from the gathered node to the current arrangement.
     steps: Vec<Step>,
     trial: Option<Trial>,
-    failures: Vec<Failure>,
+    failures: Failures,
     window: Window,
     /// Whether the last decision was a change, which the node may have refused.
     has_requested: bool,
@@ -104,7 +84,7 @@ impl Planner {
             wanted: (Arrangement::gathered(cores), Reason::Start),
             steps: Vec::new(),
             trial: None,
-            failures: Vec::new(),
+            failures: Failures::default(),
             window: Window::First,
             has_requested: false,
         }
@@ -128,6 +108,7 @@ impl Planner {
                 self.window = if now < until { Window::Unsettled(until) } else { Window::First };
                 return None;
             }
+            Window::First if self.is_clear_loss(current, &load) => load.clone(),
             Window::First => return None,
             Window::After(previous) => previous,
         };
@@ -142,6 +123,12 @@ impl Planner {
         };
         (self.window, self.has_requested) = (Window::Unsettled(now), true);
         Some(self.wanted)
+    }
+
+    fn is_clear_loss(&self, current: Arrangement, load: &Load) -> bool {
+        let has_grown = self.steps.last().is_none_or(|step| step.smaller != current);
+        let is_slower = |trial: &Trial| load.total().commands < trial.before.total().commands * CLEAR_LOSS;
+        has_grown && self.trial.as_ref().is_some_and(is_slower)
     }
 
     /// Ends a trial, and returns the change that undoes it, if any.
@@ -170,13 +157,13 @@ impl Planner {
             self.steps.push(Step { smaller, gain_min, proofs, recheck_at, without_gain_since: None });
             // A narrow success can be noise, so it does not outweigh earlier failures.
             if gain >= 2.0 * gain_min {
-                self.failures.retain(|failure| !failure.applies_to(smaller, smaller_load));
+                self.failures.forget(smaller, smaller_load);
             }
             return has_shrunk.then_some((larger, Reason::FewerWereSlower));
         }
         // A load that has ended during the trial proves nothing.
         if smaller_load.is_saturated() && larger_load.total().busy * 2.0 >= smaller_load.total().busy {
-            self.record_failure(now, smaller, smaller_load);
+            self.failures.record(now, smaller, smaller_load, larger, gain);
         }
         if let Some(step) = self.steps.last_mut().filter(|_| has_shrunk) {
             // The load has changed, so the previous step may be needless too.
@@ -185,26 +172,19 @@ impl Planner {
         (!has_shrunk).then_some((smaller, Reason::NoGain))
     }
 
-    fn record_failure(&mut self, at: Instant, from: Arrangement, load: &Load) {
-        let earlier = self.failures.extract_if(.., |failure| failure.applies_to(from, load)).last();
-        let failure = Failure {
-            from,
-            workload: load.workload(),
-            was_overloaded: earlier.is_some_and(|failure| failure.was_overloaded) || load.is_overloaded(),
-            attempts: earlier.map_or(0, |failure| failure.attempts) + 1,
-            at,
-        };
-        remember(&mut self.failures, failure);
-    }
-
     fn step_down(
         &mut self,
         now: Instant,
         current: Arrangement,
         load: &Load,
     ) -> Option<(Arrangement, Reason)> {
-        let step = self.steps.last_mut()?;
         let total = load.total();
+        // The factor keeps a share near the limit from causing a change in each direction.
+        if current.data_cores > 1 && total.undeclared > total.commands * 2.0 * UNDECLARED_MAX {
+            self.steps.clear();
+            return Some((Arrangement::gathered(current.cores), Reason::NewWorkload));
+        }
+        let step = self.steps.last_mut()?;
         let is_light = total.busy < LIGHT_LOAD;
         let proof = step.proofs.iter().find(|proof| proof.workload.resembles(load.workload()));
         let has_gain = !is_light
@@ -226,15 +206,12 @@ impl Planner {
     }
 
     fn step_up(&mut self, now: Instant, current: Arrangement, load: &Load) -> Option<(Arrangement, Reason)> {
-        let steps = promising_steps(current, load);
-        let failure = self.failures.iter().rfind(|failure| failure.applies_to(current, load));
-        let attempts = failure.map_or(0, |failure| failure.attempts);
-        let pause = if attempts < steps.len().max(2) { SHORT_PAUSE } else { LONG_PAUSE };
-        if steps.is_empty() || failure.is_some_and(|failure| now < failure.at + pause) {
-            return None;
-        }
+        let mut steps = promising_steps(current, load);
+        // Only `step_down` returns to an earlier arrangement.
+        steps.retain(|(to, _)| self.steps.iter().all(|step| step.smaller != *to));
+        let step = self.failures.next_trial(now, current, load, &steps)?;
         self.trial = Some(Trial { from: current, before: load.clone() });
-        Some(steps[attempts % steps.len()])
+        Some(step)
     }
 }
 
@@ -247,6 +224,8 @@ fn required_gain(smaller: &Load, larger: &Load) -> f64 {
     let is_expensive = before.executing >= before.commands * EXPENSIVE_SECONDS;
     if is_expensive && larger.total().executing >= before.executing * (1.0 + GAIN_MIN) {
         0.0
+    } else if larger.cores.len() >= MANY_CORES.into() && larger.is_saturated() {
+        SATURATED_GAIN_MIN
     } else if larger.cores.len() > smaller.cores.len() {
         GAIN_MIN
     } else {
@@ -254,10 +233,7 @@ fn required_gain(smaller: &Load, larger: &Load) -> f64 {
     }
 }
 
-fn remember<T>(list: &mut Vec<T>, entry: T) {
-    list.drain(..(list.len() + 1).saturating_sub(REMEMBERED_MAX));
-    list.push(entry);
-}
-
+#[cfg(test)]
+mod model;
 #[cfg(test)]
 mod tests;

@@ -25,6 +25,7 @@ use dht_data::protocol::buffer::{Buffer, Mark};
 use dht_data::protocol::errors::{Error, Result};
 use dht_data::protocol::reply::{Reply, ReplyFormat};
 use scripting::{Failure, Host, Interrupt, Library, Program, Script, TICK_INSTRUCTIONS};
+use state::Slot;
 use std::sync::Arc;
 use wire::resp::Version;
 
@@ -39,6 +40,8 @@ const BYTES_PER_INSTRUCTION: usize = 8;
 const REPLY_CAPACITY_MAX: usize = 64 * 1024;
 /// The maximum number of permission denials that one script or transaction adds to the ACL LOG and to the counters.
 const DENIALS_MAX: usize = 128;
+/// A script that declares more keys is not watched for undeclared ones, because each of its calls would search the list.
+const WATCHED_KEYS_MAX: usize = 32;
 
 const UNKNOWN_COMMAND: Error = Error::new("ERR Unknown Redis command called from script");
 const WRONG_ARITY: Error = Error::new("ERR Wrong number of args calling Redis command from script");
@@ -136,6 +139,7 @@ impl Environment<'_> {
         let mut interpreter = core::mem::take(&mut keyspace.programs().interpreter);
         keyspace.is_in_script = true;
         let mut host = ScriptHost {
+            declared: (self.scope.is_none() && keys.len() <= WATCHED_KEYS_MAX).then_some(keys),
             environment: self,
             keyspace,
             request,
@@ -241,6 +245,8 @@ struct ScriptHost<'h, 'e, 'k> {
     keyspace: &'h mut Keyspace<'k>,
     /// The request that has started the script.
     request: &'h Request<'h>,
+    /// The declared keys, while [`count_undeclared`](Self::count_undeclared) watches the script.
+    declared: Option<&'h [&'h [u8]]>,
     database: u8,
     is_read_only: bool,
     /// As in Redis, a script that has begun to write is not stopped halfway by the memory limit.
@@ -309,6 +315,19 @@ impl ScriptHost<'_, '_, '_> {
             denials.push((self.request.reply_to.conn, denial));
         }
         Err(error)
+    }
+
+    /// Counts the script for the planner, once, if it would need all cores of a spread node.
+    fn count_undeclared(&mut self, command: &Command, words: &[&[u8]]) {
+        if let Some(declared) = self.declared
+            && command.keys_of(words).any(|key| {
+                !declared.contains(&key)
+                    && declared.first().is_none_or(|first| Slot::of(key) != Slot::of(first))
+            })
+        {
+            self.declared = None;
+            self.environment.stats.work.undeclared += 1;
+        }
     }
 
     /// Interrupts the script if the command cannot run in this attempt, for example because it needs an undeclared key or a pool thread.
@@ -384,6 +403,7 @@ impl Host for ScriptHost<'_, '_, '_> {
             Ok((command, Err(error))) => self.refuse(Some(command), error, format),
             Ok((command, Ok(()))) => {
                 self.prepare(command, words)?;
+                self.count_undeclared(command, words);
                 self.environment.stats.command_called(command);
                 if self.keyspace.events().is_monitored() && command.is_shown_to_monitors() {
                     let now = self.keyspace.now;

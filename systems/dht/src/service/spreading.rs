@@ -222,3 +222,44 @@ fn random_arrangement(cores: u16, random: &mut Rng) -> Arrangement {
     let mixed = Arrangement { cores, active_cores: active_cores.max(2), data_cores, reserves_first_core };
     [Arrangement::gathered(cores), Arrangement::spread(cores), mixed][random.below(3) as usize]
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dht_data::commands::request::{Request, RequestTracking};
+    use dht_data::commands::row::ProgramName;
+    use dht_data::commands::table;
+    use dht_data::config::Config;
+    use dht_data::protocol::buffer::Buffer;
+    use dht_data::protocol::reply::{ReplyFormat, ReplyTo};
+    use machine::{ConnId, NodeId, Ticket};
+    use state::Slot;
+
+    /// Runs a script that reads the keys in its `ARGV`. `arguments` begins with the number of declared keys.
+    fn check(arguments: &str, undeclared: u64) {
+        let shard = ShardInfo { node: NodeId(0), core: SEQUENCER, cores: 1 };
+        let mut engine = Engine::new(&Config::default(), shard, Seed::new(0));
+        let eval = ["EVAL", "for _, key in ipairs(ARGV) do redis.call('GET', key) end"];
+        let words: Vec<_> = eval.into_iter().chain(arguments.split(' ')).map(str::as_bytes).collect();
+        let request = Request {
+            command: table::find(b"eval").unwrap(),
+            words: &words,
+            blob: None,
+            database: 0,
+            slot: Slot::default(),
+            reply_to: ReplyTo { conn: ConnId::from_bits(0), ticket: Ticket(0), format: ReplyFormat::Resp2 },
+            is_pipelined: false,
+            tracking: RequestTracking::default(),
+        };
+        engine.execute_script(&request, ProgramName::Body, None, &mut Buffer::default()).unwrap();
+        assert_eq!(engine.stats.work.undeclared, undeclared, "{arguments}");
+    }
+
+    #[test]
+    fn load_counts_each_script_that_would_need_all_cores_once() {
+        check("2 a b a b", 0);
+        check("1 {tag}a {tag}b", 0);
+        check("1 a a b c", 1);
+        check("0 a", 1);
+    }
+}

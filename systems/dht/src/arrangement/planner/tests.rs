@@ -1,87 +1,14 @@
-//! Runs the planner against a model of a machine with 16 cores. The costs are estimates.
+//! Runs the planner against the [model](super::model) of a node.
 
+use super::model::{Model, NETWORK_BOUND, measured_workloads};
 use super::*;
-use crate::arrangement::load::CoreLoad;
 use machine::{Rng, Seed};
 
 const CORES: u16 = 16;
-/// The CPU time that a forwarded request costs on each of the two cores, in microseconds.
-const HOP_US: f64 = 0.3;
-/// The CPU time that a transaction costs on each core that it visits, in microseconds.
-const STOP_US: f64 = 4.0;
-
-/// A workload, with its costs for each command in microseconds.
-#[derive(Clone, Copy)]
-struct Model {
-    /// The commands per second that the clients send if the node keeps up.
-    offered: f64,
-    network_us: f64,
-    execution_us: f64,
-    keys: u16,
-    /// The cost of each stop that only a trial reveals, as for scripts with undeclared keys.
-    hidden_us: f64,
-    idle_cpus: f64,
-}
-
-const NETWORK_BOUND: Model =
-    Model { offered: 1e9, network_us: 8.0, execution_us: 0.4, keys: 1, hidden_us: 0.0, idle_cpus: 15.0 };
 const LIGHT: Model = Model { offered: 20_000.0, ..NETWORK_BOUND };
 const MANY_KEYS: Model = Model { execution_us: 3.0, keys: 20, ..NETWORK_BOUND };
 const EXPENSIVE: Model = Model { execution_us: 500.0, ..NETWORK_BOUND };
-const UNDECLARED: Model = Model { network_us: 1.0, execution_us: 20.0, hidden_us: 30.0, ..NETWORK_BOUND };
-
-impl Model {
-    /// Returns each active core's CPU time for one command, and the part of it that is spent executing.
-    fn costs(self, arrangement: Arrangement) -> Vec<(f64, f64)> {
-        let (clients, holders) = (arrangement.client_cores(), f64::from(arrangement.data_cores));
-        let hop = if arrangement.is_gathered() { 0.0 } else { HOP_US };
-        let stops = holders * (1.0 - (1.0 - 1.0 / holders).powi(self.keys.into()));
-        let travel = (stops - 1.0) * STOP_US + (holders - 1.0) * self.hidden_us;
-        let cost = |core: machine::CoreId| {
-            let network =
-                if clients.contains(&core.0) { (self.network_us + hop) / clients.len() as f64 } else { 0.0 };
-            let executing =
-                if arrangement.is_holder(core) { (self.execution_us + hop + travel) / holders } else { 0.0 };
-            // A core on the route of a transaction keeps its keys locked until the other stops have done their work.
-            let locked = if arrangement.is_holder(core) { travel / 2.0 } else { 0.0 };
-            (network + executing + locked, executing)
-        };
-        arrangement.active().map(cost).collect()
-    }
-
-    fn throughput(self, arrangement: Arrangement) -> f64 {
-        self.costs(arrangement).iter().map(|(cost, _)| 1e6 / cost).fold(self.offered, f64::min)
-    }
-
-    fn load(self, arrangement: Arrangement, noise: f64) -> Load {
-        let rate = self.throughput(arrangement);
-        let clients = arrangement.client_cores();
-        let cores = self.costs(arrangement).into_iter().zip(0..).map(|((cost, executing), core)| {
-            let commands = if clients.contains(&core) { rate * noise / clients.len() as f64 } else { 0.0 };
-            CoreLoad {
-                busy: (cost * rate * noise / 1e6).min(1.0),
-                executing: executing * rate / 1e6,
-                commands,
-                crossing: if self.keys > 1 { commands } else { 0.0 },
-                main_command: 0,
-            }
-        });
-        Load { cores: cores.collect(), idle_cpus: Some(self.idle_cpus) }
-    }
-
-    /// The throughput of the best arrangement whose numbers of cores are powers of two.
-    fn best(self) -> f64 {
-        let powers = |max: u16| (0..5).map(|exponent| 1 << exponent).filter(move |count| *count <= max);
-        let all = powers(CORES).flat_map(|active_cores| {
-            powers(active_cores).map(move |data_cores| Arrangement {
-                active_cores,
-                data_cores,
-                ..Arrangement::spread(CORES)
-            })
-        });
-        all.map(|arrangement| self.throughput(arrangement)).fold(0.0, f64::max)
-    }
-}
+const CONTENDED: Model = Model { network_us: 1.0, execution_us: 20.0, hidden_us: 30.0, ..NETWORK_BOUND };
 
 struct Node {
     planner: Planner,
@@ -95,14 +22,23 @@ struct Node {
 
 impl Node {
     fn new(seed: u64, noise: u64) -> Self {
+        Self::with_cores(CORES, seed, noise)
+    }
+
+    fn with_cores(cores: u16, seed: u64, noise: u64) -> Self {
         Self {
-            planner: Planner::new(CORES),
-            current: Arrangement::gathered(CORES),
+            planner: Planner::new(cores),
+            current: Arrangement::gathered(cores),
             now: Instant::ZERO,
             random: Seed::new(seed).stream("noise"),
             noise,
             reason: Reason::Start,
         }
+    }
+
+    /// Returns the arrangement, without a step that is still on trial.
+    fn settled(&self) -> Arrangement {
+        self.planner.trial.as_ref().map_or(self.current, |trial| trial.from)
     }
 
     /// Returns the number of changes, and the average throughput.
@@ -137,16 +73,70 @@ fn saturating_load_gets_the_best_arrangement() {
         let mut node = Node::new(0, 0);
         node.run(model, 10);
         let (changes, rate) = node.run(model, 120);
+        let best = model.throughput(model.best(CORES));
         // A step with a small gain is deliberately not kept.
-        assert!(rate >= 0.9 * model.best(), "{name}: {:?} reaches {rate} of {}", node.current, model.best());
+        assert!(rate >= 0.9 * best, "{name}: {:?} reaches {rate} of {}", node.current, best);
         assert!(changes <= 8, "{name}: {changes} changes");
     }
 }
 
 #[test]
-fn data_stays_on_one_core_if_commands_have_many_keys() {
+fn measured_workloads_get_nearly_the_best_arrangement_within_five_seconds() {
+    let mut misses = Vec::new();
+    for (name, model) in measured_workloads() {
+        for cores in [4, 6, 8, 16, 64] {
+            let best = model.best(cores);
+            for (seed, noise) in [(0, 0), (1, 5), (2, 5)] {
+                let mut node = Node::with_cores(cores, seed, noise);
+                node.run(model, 5);
+                let found = node.settled();
+                // The later average includes the cost of further trials.
+                let share = model.throughput(found).min(node.run(model, 10).1) / model.throughput(best);
+                if share < 0.9 {
+                    misses.push(format!("{name}, seed {seed}: {found:?} reaches {share:.2} of {best:?}"));
+                }
+            }
+        }
+    }
+    assert!(misses.is_empty(), "{misses:#?}");
+}
+
+#[test]
+fn trials_cost_little_on_two_cores() {
+    for (name, model) in measured_workloads() {
+        let (changes, rate) = Node::with_cores(2, 0, 5).run(model, 5);
+        let share = rate / model.throughput(Arrangement::gathered(2));
+        assert!(share >= 0.97 && changes <= 6, "{name}: {share} after {changes} changes");
+    }
+}
+
+#[test]
+fn first_core_is_reserved_only_while_the_log_keeps_it_busy() {
+    let reads = Model { execution_us: 8.0, ..NETWORK_BOUND };
+    let mut node = Node::with_cores(8, 0, 0);
+    for (model, is_reserved) in [(reads, false), (Model { serial_us: 2.0, ..reads }, true), (reads, false)] {
+        node.run(model, 5);
+        assert_eq!(node.settled(), Arrangement::initial(8, is_reserved));
+    }
+}
+
+#[test]
+fn scripts_with_undeclared_keys_keep_their_data_on_one_core() {
+    let scripts = Model { has_undeclared_keys: true, ..EXPENSIVE };
     let mut node = Node::new(0, 5);
-    node.run(MANY_KEYS, 30);
+    node.run(EXPENSIVE, 2);
+    node.run_windows(scripts, 1);
+    assert!(node.current.is_gathered());
+    assert_eq!(node.run(scripts, 120).0, 0);
+}
+
+#[test]
+fn two_cores_never_share_the_data_if_commands_have_many_keys() {
+    let mut node = Node::with_cores(2, 0, 5);
+    for _ in 0..600 {
+        node.run_windows(MANY_KEYS, 1);
+        assert_eq!(node.current.data_cores, 1);
+    }
     assert_eq!(node.current.name(), "connections-spread");
 }
 
@@ -183,18 +173,18 @@ fn node_gathers_after_the_load_has_fallen() {
 #[test]
 fn step_that_is_slower_is_undone_and_rarely_tried_again() {
     let mut node = Node::new(0, 5);
-    let (_, rate) = node.run(UNDECLARED, 5);
-    let gathered = UNDECLARED.throughput(Arrangement::gathered(CORES));
+    let (_, rate) = node.run(CONTENDED, 5);
+    let gathered = CONTENDED.throughput(Arrangement::gathered(CORES));
     assert!(rate >= 0.9 * gathered, "{rate} of {gathered}");
     assert_eq!((node.current.is_gathered(), node.reason), (true, Reason::NoGain));
-    assert!(node.run(UNDECLARED, 600).0 <= 22);
+    assert!(node.run(CONTENDED, 600).0 <= 22);
 }
 
 #[test]
 fn spread_node_gathers_if_the_commands_become_unsuitable() {
     let mut node = Node::new(0, 5);
     node.run(EXPENSIVE, 5);
-    node.run(UNDECLARED, 1);
+    node.run(CONTENDED, 1);
     assert_eq!(node.current.data_cores, 1);
 }
 
@@ -231,19 +221,19 @@ fn refused_change_is_requested_again_after_a_pause() {
 #[test]
 fn step_that_only_seemed_faster_is_undone() {
     let mut node = Node::new(0, 0);
-    let burst = Model { execution_us: 500.0, ..UNDECLARED };
+    let burst = Model { execution_us: 500.0, ..CONTENDED };
     while node.current.is_gathered() {
         node.run_windows(burst, 1);
     }
-    node.run(UNDECLARED, 1);
+    node.run(CONTENDED, 1);
     assert!(!node.current.is_gathered(), "the end of the burst should have misled the trial");
-    node.run(UNDECLARED, 15);
+    node.run(CONTENDED, 15);
     assert!(node.current.is_gathered());
 }
 
 #[test]
 fn alternating_workloads_cause_few_changes() {
-    for model in [EXPENSIVE, UNDECLARED] {
+    for model in [EXPENSIVE, CONTENDED] {
         let models = [
             model,
             Model { execution_us: model.execution_us * 3.0, hidden_us: model.hidden_us * 3.0, ..model },
@@ -272,7 +262,11 @@ fn cheap_commands_spread_although_two_cores_are_no_faster() {
     let pipelined = Model { network_us: 0.3, ..NETWORK_BOUND };
     let mut node = Node::new(0, 0);
     node.run(pipelined, 10);
-    assert!(node.run(pipelined, 60).1 >= 0.9 * pipelined.best(), "{:?}", node.current);
+    assert!(
+        node.run(pipelined, 60).1 >= 0.9 * pipelined.throughput(pipelined.best(CORES)),
+        "{:?}",
+        node.current
+    );
 }
 
 #[test]
