@@ -1,6 +1,7 @@
 //! Values with a type tag, and entries that are detached from their table.
 
-use super::entry::{Object, Value};
+use super::entry::{Entry, Object, Value};
+use super::record::NEVER;
 use super::usage::Usage;
 use machine::WallTime;
 
@@ -34,6 +35,24 @@ impl<'a> Content<'a> {
     pub fn object(tag: u8, object: Box<dyn Object>) -> Self {
         assert!(tag <= TAG_MAX, "a type tag has five bits");
         Self { tag, body: Body::Object(object) }
+    }
+}
+
+/// Everything that a table stores about an entry besides its key and its value.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Attributes {
+    pub(super) tag: u8,
+    pub(super) deadline: u64,
+    pub(super) usage: Usage,
+}
+
+impl Attributes {
+    /// Returns the attributes of an entry.
+    #[must_use]
+    #[inline]
+    pub fn of(entry: &Entry<'_>) -> Self {
+        Self { tag: entry.tag, deadline: entry.expiry.map_or(NEVER, WallTime::micros), usage: entry.usage }
     }
 }
 

@@ -37,6 +37,8 @@ mod walk;
 #[doc(hidden)]
 pub use crate::released::table::*;
 pub use compaction::Compactor;
+#[doc(hidden)]
+pub use content::Attributes;
 pub use content::{Content, Detached, TAG_MAX};
 pub use entry::{ENTRY_OVERHEAD, Entry, Object, Value, View};
 pub use entry_location::EntryLocation;

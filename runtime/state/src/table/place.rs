@@ -3,7 +3,7 @@
 //!
 //! These methods never remove an expired entry implicitly, so the caller can log each removal.
 
-use super::content::{Content, Detached};
+use super::content::{Attributes, Content, Detached};
 use super::entry::{Entry, Object, Value, View};
 use super::large::Large;
 use super::record::NEVER;
@@ -83,6 +83,21 @@ impl Table {
             Some(place) => self.replace(place.segment, place.at(), key, content, deadline),
             None => self.insert(location, key, content, deadline, Usage::fresh(self.track, now)),
         }
+    }
+
+    /// Like [`put`](Self::put), for a copy of an entry that keeps its attributes.
+    #[doc(hidden)]
+    pub fn put_copy(
+        &mut self,
+        (location, key): (EntryLocation, &[u8]),
+        place: Option<Place>,
+        value: &[u8],
+        Attributes { tag, deadline, usage }: Attributes,
+    ) {
+        let content = Content::bytes(tag, Value::Bytes(value));
+        let Some(place) = place else { return self.insert(location, key, content, deadline, usage) };
+        self.replace(place.segment, place.at(), key, content, deadline);
+        self.segments[place.segment].mark_used(place.at(), WallTime::default(), |_| usage);
     }
 
     /// Sets or removes the expiry of an entry.

@@ -17,6 +17,7 @@ use dht_data::keyspace::Keyspace;
 use dht_data::keyspace::apply::apply_on_follower;
 use dht_data::keyspace::directory::TopicKind;
 use dht_data::keyspace::journal::Journal;
+use dht_data::keyspace::loan;
 use dht_data::keyspace::stores::Stores;
 use dht_data::sharding::slot_ranges::SlotRanges;
 use machine::{Seed, WallTime};
@@ -173,6 +174,9 @@ impl Dataset {
     pub(super) fn collect(&mut self, mut transaction: Box<Transaction>) -> Collected {
         let mut stores = Stores::default();
         let (_, earlier) = transaction.stops.split_last_mut().expect("a transaction has a stop");
+        if earlier.len() > 1 {
+            loan::prefetch(earlier.iter().flat_map(|stop| &stop.loans), &self.stores);
+        }
         for stop in earlier {
             stop.stores.take().into_iter().for_each(|lent| stores.append(*lent));
             stop.loans.iter_mut().for_each(|loan| self.stores.of_slot_mut(loan.slot).accept(loan));

@@ -10,8 +10,12 @@
 
 use machine::Slab;
 use machine::id::Key;
+use smallvec::SmallVec;
 use state::Slot;
 use std::collections::{BTreeMap, VecDeque};
+
+/// The slots of a lock, without duplicates and in ascending order.
+pub(super) type SlotList = SmallVec<[Slot; 8]>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Access {
@@ -42,7 +46,7 @@ pub(super) struct Locks<T> {
 #[derive(Debug)]
 struct Lock<T> {
     access: Access,
-    slots: Vec<Slot>,
+    slots: SlotList,
     /// The number of slots that the lock still waits for. It is 1 while the lock waits at the gate.
     missing: usize,
     waiter: Option<T>,
@@ -110,7 +114,7 @@ impl<T> Locks<T> {
 
     /// Requests a lock on `slots`, which must not contain duplicates. Once the lock is granted, [`next_granted`](Self::next_granted)
     /// returns `waiter`.
-    pub(super) fn request(&mut self, access: Access, slots: Vec<Slot>, waiter: T) {
+    pub(super) fn request(&mut self, access: Access, slots: SlotList, waiter: T) {
         let key = self.locks.insert(Lock { access, slots, missing: 1, waiter: Some(waiter) });
         self.gate.push_back(key);
         self.open_gate();
@@ -124,7 +128,7 @@ impl<T> Locks<T> {
         }
         let key = self.locks.insert(Lock {
             access: Access::Exclusive,
-            slots: slots.to_vec(),
+            slots: slots.into(),
             missing: slots.len(),
             waiter: Some(waiter),
         });
@@ -254,7 +258,7 @@ mod tests {
                     let slots: Vec<Slot> =
                         (0..6).filter(|_| random.below(3) == 0).filter_map(Slot::new).collect();
                     requests.insert(number, (access, slots.clone()));
-                    locks.request(access, slots, number);
+                    locks.request(access, slots.into(), number);
                 }
                 held.extend(core::iter::from_fn(|| locks.next_granted()).map(|(key, number)| (number, key)));
                 for (number, request) in &requests {

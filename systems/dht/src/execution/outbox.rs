@@ -43,7 +43,7 @@ pub(crate) enum Shipment {
     Replies(Buffer),
     /// The receiver is the next core on the transaction's route.
     Transaction(Box<Transaction>),
-    Release(Box<Release>),
+    Release(Release),
     /// The receiver begins [strict order](super::transaction::Order) for this transaction: it suspends pipelining, and passes the
     /// transaction on to the next core.
     BeginStrictOrder(Box<Transaction>),

@@ -10,7 +10,7 @@ use dht_data::commands::request::{self, Request};
 use dht_data::commands::row::{Handler, IRREVERSIBLE, READONLY, Reach, StoreOf};
 use dht_data::config::Limits;
 use dht_data::keyspace::export::ExportId;
-use dht_data::keyspace::loan::Loan;
+use dht_data::keyspace::loan::{KeyName, Loan};
 use dht_data::keyspace::store::StoreId;
 use dht_data::keyspace::waiters::WaitToken;
 use dht_data::protocol::buffer::{Buffer, Mark};
@@ -28,6 +28,21 @@ pub(crate) struct Router<'a> {
     pub(crate) has_one_holder: bool,
     /// The store at whose port the client is connected, if any.
     pub(crate) port: Option<StoreId>,
+}
+
+/// A key of a transaction that has no stops yet. Keys are ordered as the transaction visits them.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RoutedKey {
+    core: CoreId,
+    slot: Slot,
+    name: KeyName,
+}
+
+impl RoutedKey {
+    fn new(name: &[u8], cluster: &Cluster) -> Self {
+        let slot = Slot::of(name);
+        Self { core: cluster.core_of(slot), slot, name: KeyName::from_slice(name) }
+    }
 }
 
 impl Transaction {
@@ -65,15 +80,16 @@ impl Transaction {
     pub(crate) fn for_command(request: &Request<'_>, home: CoreId, router: Router<'_>) -> Box<Self> {
         let mut transaction = Self::new(Purpose::Commands, Access::Shared, router.cluster);
         transaction.home = home;
+        transaction.requests.bytes.reserve_exact(request.encoded_bytes());
         request.encode(&mut transaction.requests);
         transaction.is_pipelined = request.is_pipelined;
-        let mut loans = Vec::new();
-        transaction.add(request, &mut loans, router);
+        let mut keys = Vec::new();
+        transaction.add(request, &mut keys, router);
         match request.command.handler {
             Handler::Stores(_, reach) if transaction.access == Access::Store => {
                 transaction.route_by_reach(request, reach, router)
             }
-            _ => transaction.route_to_keys(loans, router.cluster),
+            _ => transaction.route_to_keys(keys, router.cluster),
         }
         transaction
     }
@@ -100,8 +116,8 @@ impl Transaction {
     ) -> Box<Self> {
         let mut transaction =
             Self::new(Purpose::Wake { database, key: key.into() }, Access::Exclusive, cluster);
-        let loans = [key].into_iter().chain(destination).map(|key| Loan::new(Slot::of(key), key));
-        transaction.route_to_keys(loans.collect(), cluster);
+        let keys = [key].into_iter().chain(destination).map(|key| RoutedKey::new(key, cluster));
+        transaction.route_to_keys(keys.collect(), cluster);
         if transaction.stops[0].core != cluster.core_of(Slot::of(key)) {
             transaction.stops.reverse();
         }
@@ -131,12 +147,12 @@ impl Transaction {
         is_pipelined: bool,
         router: Router<'_>,
     ) -> Box<Self> {
-        let loans: Vec<Loan> = watched.iter().map(|(_, key)| Loan::new(Slot::of(key), key)).collect();
+        let keys = watched.iter().map(|(_, key)| RoutedKey::new(key, router.cluster)).collect();
         // The core that executes the EXEC also removes the watches, so the watches must travel there with their keys. Only exclusive access
         // moves a key with its watches. Shared access copies just the value.
         let access = if watched.is_empty() { Access::Shared } else { Access::Exclusive };
         let mut transaction = Self::new(Purpose::Exec { reply_to, count, watched }, access, router.cluster);
-        transaction.route(requests, loans, is_pipelined, router);
+        transaction.route(requests, keys, is_pipelined, router);
         transaction.monitored = monitored;
         if transaction.has_scripts() && flags & IRREVERSIBLE != 0 {
             transaction.escalate(Retry::OnThread, Mark::default(), router.cluster);
@@ -158,14 +174,14 @@ impl Transaction {
         self.next_stop = 0;
     }
 
-    fn route(&mut self, requests: Buffer, mut loans: Vec<Loan>, is_pipelined: bool, router: Router<'_>) {
-        request::for_each(&requests, |request| self.add(request, &mut loans, router));
+    fn route(&mut self, requests: Buffer, mut keys: Vec<RoutedKey>, is_pipelined: bool, router: Router<'_>) {
+        request::for_each(&requests, |request| self.add(request, &mut keys, router));
         self.requests = requests;
         self.is_pipelined = is_pipelined;
         if self.access == Access::Store {
             self.route_to_stores(Extent::All, router.cluster);
         } else {
-            self.route_to_keys(loans, router.cluster);
+            self.route_to_keys(keys, router.cluster);
         }
     }
 
@@ -198,12 +214,13 @@ impl Transaction {
         if self.access == Access::Store {
             self.route_to_stores(self.extent, cluster);
         } else {
-            let loans = self.stops.drain(..).flat_map(|stop| stop.loans).collect();
-            self.route_to_keys(loans, cluster);
+            let loans = self.stops.drain(..).flat_map(|stop| stop.loans);
+            let keys = loans.map(|loan| RoutedKey::new(&loan.key, cluster)).collect();
+            self.route_to_keys(keys, cluster);
         }
     }
 
-    fn add(&mut self, request: &Request<'_>, loans: &mut Vec<Loan>, router: Router<'_>) {
+    fn add(&mut self, request: &Request<'_>, keys: &mut Vec<RoutedKey>, router: Router<'_>) {
         let command = request.command;
         self.flags |= command.flags;
         let needs_stores = match command.handler {
@@ -231,22 +248,18 @@ impl Transaction {
             // the value and not the key's tracking clients.
             let is_exclusive = command.may_change_keys() || request.tracking.tracks_reads;
             self.access = self.access.max(if is_exclusive { Access::Exclusive } else { Access::Shared });
-            loans.extend(command.keys_of(request.words).map(|key| Loan::new(Slot::of(key), key)));
+            keys.extend(command.keys_of(request.words).map(|key| RoutedKey::new(key, router.cluster)));
         }
     }
 
-    fn route_to_keys(&mut self, mut loans: Vec<Loan>, cluster: &Cluster) {
-        let core_of = |loan: &Loan| cluster.core_of(loan.slot);
-        loans.sort_unstable_by(|one, other| {
-            (core_of(one), one.slot).cmp(&(core_of(other), other.slot)).then_with(|| one.key.cmp(&other.key))
-        });
-        loans.dedup_by(|one, other| one.key == other.key);
-        for loan in loans {
-            let core = core_of(&loan);
-            match self.stops.last_mut().filter(|stop| stop.core == core) {
-                Some(stop) => stop.loans.push(loan),
-                None => self.stops.push(Stop { loans: vec![loan], ..Stop::new(core) }),
-            }
+    fn route_to_keys(&mut self, mut keys: Vec<RoutedKey>, cluster: &Cluster) {
+        keys.sort_unstable();
+        keys.dedup();
+        self.stops.reserve(keys.len().min(cluster.arrangement().data_cores.into()) + 1);
+        for keys in keys.chunk_by_mut(|one, other| one.core == other.core) {
+            let loans =
+                keys.iter_mut().map(|key| Loan::new(key.slot, core::mem::take(&mut key.name))).collect();
+            self.stops.push(Stop { loans, ..Stop::new(keys[0].core) });
         }
         if self.stops.is_empty() {
             self.stops.push(Stop::new(cluster.arrangement().holder(cluster.nearest_store())));

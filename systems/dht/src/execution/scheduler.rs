@@ -7,7 +7,9 @@ use crate::execution::locks::{Access, Locks};
 use crate::execution::outbox::{Outbox, Shipment};
 use crate::execution::pipelined_writes::PipelinedWrites;
 use crate::execution::replies::{self, Header, Kind};
-use crate::execution::transaction::{Attempt, Order, Purpose, Release, Transaction, UndeclaredKeys};
+use crate::execution::transaction::{
+    Attempt, FollowUp, Order, Purpose, Release, Stop, Transaction, UndeclaredKeys,
+};
 use crate::message::{DhtContext, LogState};
 use crate::stats::Stats;
 use crate::timer::Timer;
@@ -163,8 +165,7 @@ impl Stops<'_> {
             transaction.attempt = Attempt::TurnedBack;
             Arrival::StartAgain(transaction)
         } else {
-            let mut slots: Vec<_> = stop.loans.iter().map(|loan| loan.slot).collect();
-            slots.dedup();
+            let slots = stop.slots();
             self.scheduler.locks.request(transaction.access, slots, transaction);
             Arrival::Queued
         }
@@ -213,10 +214,12 @@ impl Stops<'_> {
                 stop.stores = Some(Box::new(stores.split_off(arrangement.first_store(stop.core))));
             }
             stop.loans.iter_mut().for_each(|loan| self.data.stores.of_slot_mut(loan.slot).lend(loan));
-            let wakes = self.scheduler.wakes.extract_if(.., |wake| wake.stops[0].core == stop.core).collect();
-            let access = transaction.access;
+            let wakes: Vec<_> =
+                self.scheduler.wakes.extract_if(.., |wake| wake.stops[0].core == stop.core).collect();
+            let follow_up =
+                (snapshot.is_some() || !wakes.is_empty()).then(|| Box::new(FollowUp { snapshot, wakes }));
             let now = self.data.clock.reading();
-            self.release(Release { stop, access, now, has_changed, snapshot, wakes });
+            self.release(Release { stop, access: transaction.access, now, has_changed, follow_up });
         }
         lock
     }
@@ -224,8 +227,7 @@ impl Stops<'_> {
     /// `wake` is a transaction that serves the waiters of a key. Requests the lock on that key for `wake`, ahead of all other requests. The
     /// caller must then release its own lock on the key, and call [`next_granted`](Self::next_granted).
     pub(super) fn hand_over(&mut self, wake: Box<Transaction>) {
-        let mut slots: Vec<_> = wake.stops[0].loans.iter().map(|loan| loan.slot).collect();
-        slots.dedup();
+        let slots = wake.stops[0].slots();
         if let Err(wake) = self.scheduler.locks.request_first(&slots, wake) {
             self.send_on(wake);
         }
@@ -299,19 +301,22 @@ impl Stops<'_> {
     fn release_passed_stops(&mut self, transaction: &mut Transaction) {
         let passed = core::mem::take(&mut transaction.next_stop);
         for stop in &mut transaction.stops[..passed] {
-            let stop = core::mem::replace(stop, stop.unvisited());
-            let access = transaction.access;
-            let now = self.data.clock.reading();
-            self.release(Release { stop, access, now, has_changed: false, snapshot: None, wakes: vec![] });
+            self.release_unused(core::mem::replace(stop, stop.unvisited()), transaction.access);
         }
+    }
+
+    /// Releases a stop of a transaction that has not been executed.
+    pub(super) fn release_unused(&mut self, stop: Stop, access: Access) {
+        let now = self.data.clock.reading();
+        self.release(Release { stop, access, now, has_changed: false, follow_up: None });
     }
 
     /// Sends a stop's borrowed keys back to the core that owns them. Keys that were only copied are dropped instead, unless
     /// some of them have expired.
     fn release(&mut self, mut release: Release) {
         if release.access == Access::Shared && !release.has_changed {
-            release.stop.loans.clear();
+            release.stop.loans = Vec::new();
         }
-        self.outbox.ship(release.stop.core, Shipment::Release(Box::new(release)));
+        self.outbox.ship(release.stop.core, Shipment::Release(release));
     }
 }

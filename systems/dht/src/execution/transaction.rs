@@ -9,7 +9,7 @@
 
 use crate::arrangement::Arrangement;
 use crate::cluster::Cluster;
-use crate::execution::locks::Access;
+use crate::execution::locks::{Access, SlotList};
 use crate::execution::monitoring::Monitored;
 use crate::replicaof::batch::Batch;
 use dht_data::acl::user::User;
@@ -191,9 +191,14 @@ impl Stop {
         Self { core, loans: Vec::new(), stores: None, lock: None, lent_bytes: 0 }
     }
 
+    /// Returns the distinct slots of the keys, in ascending order.
+    pub(super) fn slots(&self) -> SlotList {
+        self.loans.chunk_by(|one, other| one.slot == other.slot).map(|loans| loans[0].slot).collect()
+    }
+
     /// Returns a new, unvisited stop with the same core and keys.
     pub(super) fn unvisited(&self) -> Self {
-        let loans = self.loans.iter().map(|loan| Loan::new(loan.slot, &loan.key)).collect();
+        let loans = self.loans.iter().map(|loan| Loan::new(loan.slot, loan.key.clone())).collect();
         Self { loans, ..Self::new(self.core) }
     }
 }
@@ -215,6 +220,12 @@ pub(crate) struct Release {
     pub(super) now: Now,
     /// The transaction has changed something.
     pub(super) has_changed: bool,
+    pub(super) follow_up: Option<Box<FollowUp>>,
+}
+
+/// The work that a core begins when it gets a [`Release`]. Few transactions leave any.
+#[derive(Debug)]
+pub(super) struct FollowUp {
     pub(super) snapshot: Option<SnapshotStart>,
     /// The transactions that serve the waiters of the returned keys. They get the locks on those keys before any other waiting request.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
@@ -305,8 +316,7 @@ impl Transaction {
     pub(super) fn client(&self) -> ReplyTo {
         match self.purpose {
             Purpose::Exec { reply_to, .. } => reply_to,
-            _ => request::with(&self.requests, Mark::default(), |request| request.reply_to)
-                .expect("there is a request"),
+            _ => request::first_reply_to(&self.requests).expect("there is a request"),
         }
     }
 

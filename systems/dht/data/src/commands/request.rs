@@ -77,6 +77,12 @@ impl<'r> Request<'r> {
         self.words.iter().map(|word| word.len()).sum()
     }
 
+    /// The number of bytes that [`encode`](Self::encode) copies.
+    pub fn encoded_bytes(&self) -> usize {
+        let copied = &self.words[..self.words.len() - usize::from(self.blob.is_some())];
+        HEADER + copied.iter().map(|word| size_of::<u32>() + word.len()).sum::<usize>()
+    }
+
     #[inline]
     pub fn encode(&self, into: &mut Buffer) {
         let copied = &self.words[..self.words.len() - usize::from(self.blob.is_some())];
@@ -130,11 +136,7 @@ impl<'r> Decoded<'r> {
             bytes: buffer.bytes.len() - rest.len(),
             blobs: position.blobs + usize::from(blob.is_some()),
         };
-        let reply_to = ReplyTo {
-            conn: ConnId::from_bits(u64::from_le_bytes(field(header, 0))),
-            ticket: Ticket(u64::from_le_bytes(field(header, 8))),
-            format: ReplyFormat::from_byte(header[25]),
-        };
+        let reply_to = reply_to(header);
         let command = &COMMANDS[usize::from(u16::from_le_bytes(field(header, 20)))];
         let slot = Slot::new(u16::from_le_bytes(field(header, 22)))?;
         let is_pipelined = header[27] != 0;
@@ -179,6 +181,20 @@ pub fn for_each(buffer: &Buffer, mut visit: impl FnMut(&Request<'_>)) {
 pub fn with<R>(buffer: &Buffer, mut position: Mark, visit: impl FnOnce(&Request<'_>) -> R) -> Option<R> {
     let mut words = Vec::new();
     Decoded::next(buffer, &mut position, &mut words).map(|decoded| visit(&decoded.request(&words)))
+}
+
+/// Returns the reply address of the first request, if there is one.
+pub fn first_reply_to(buffer: &Buffer) -> Option<ReplyTo> {
+    buffer.bytes.first_chunk().map(reply_to)
+}
+
+#[inline]
+fn reply_to(header: &[u8; HEADER]) -> ReplyTo {
+    ReplyTo {
+        conn: ConnId::from_bits(u64::from_le_bytes(field(header, 0))),
+        ticket: Ticket(u64::from_le_bytes(field(header, 8))),
+        format: ReplyFormat::from_byte(header[25]),
+    }
 }
 
 /// Returns `N` bytes of a header.

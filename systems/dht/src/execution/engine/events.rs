@@ -24,7 +24,7 @@ impl Engine {
             Shipment::Requests(requests) => self.execute_forwarded(from, &requests),
             Shipment::Transaction(transaction) => self.advance(transaction),
             Shipment::Common(common, source) => _ = self.adopt_common(*common, source),
-            Shipment::Release(release) => self.on_release(*release, cx),
+            Shipment::Release(release) => self.on_release(release, cx),
             Shipment::BeginStrictOrder(transaction) => match &mut self.role {
                 Role::Replica { state, replica, .. } if !replica.directives.is_empty() => {
                     state.directives.deferred.push(transaction)

@@ -116,7 +116,7 @@ impl Engine {
     }
 
     pub(super) fn on_release(&mut self, release: Release, cx: &mut impl DhtContext) {
-        let Release { mut stop, access, now, has_changed, snapshot, wakes } = release;
+        let Release { mut stop, access, now, has_changed, follow_up } = release;
         let returns_stores = stop.stores.is_some();
         self.adopt_time(now);
         if let Some(stores) = stop.stores.take() {
@@ -133,10 +133,12 @@ impl Engine {
             self.end_removals();
         }
         self.data.take_back(&mut stop, has_changed);
-        if let Some(start) = snapshot {
-            self.snapshot.begin(start, self.data.journal.changes);
+        if let Some(follow_up) = follow_up {
+            if let Some(start) = follow_up.snapshot {
+                self.snapshot.begin(start, self.data.journal.changes);
+            }
+            follow_up.wakes.into_iter().for_each(|wake| self.stops().hand_over(wake));
         }
-        wakes.into_iter().for_each(|wake| self.stops().hand_over(wake));
         self.scheduler.locks.release(stop.lock.expect("every stop but the last has a lock"));
         if returns_stores {
             self.continue_migration(cx);
