@@ -11,6 +11,7 @@
 
 pub(crate) mod blocking;
 mod checks;
+mod claims;
 mod clock;
 mod dataset;
 mod deliveries;

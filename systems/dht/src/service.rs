@@ -229,12 +229,16 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
 
     fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = Message>) {
         self.core.run_event(cx, |core, cx| {
-            for shipment in parcel.open::<Shipments>().expect("cores send only shipments") {
-                // A lazy shipment often arrives together with a query, and changes nothing that is read from an idle core's answers.
-                if !shipment.can_wait() {
-                    core.activity.begin_event(cx);
+            let mut shipments = parcel.open::<Shipments>().expect("cores send only shipments");
+            while !shipments.is_empty() {
+                let prefetched = core.engine.prefetch_loans(&shipments);
+                for shipment in shipments.drain(..prefetched) {
+                    // A lazy shipment often arrives together with a query, and changes nothing that is read from an idle core's answers.
+                    if !shipment.can_wait() {
+                        core.activity.begin_event(cx);
+                    }
+                    core.on_shipment(from, shipment, cx);
                 }
-                core.on_shipment(from, shipment, cx);
             }
         });
     }
@@ -296,6 +300,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     fn metrics(&self, into: &mut Metrics) {
         let core = &self.core;
         metrics::write(&core.engine.stats.since_start(core.core_stats()), into);
+        core.engine.borrower.write_metrics(into);
         core.engine.role.replica().into_iter().for_each(|replica| replica.write_metrics(into));
         core.engine.replicaof_status().iter().for_each(|status| status.write_metrics(into));
         if let Some(topology) = core.engine.role.topology().filter(|_| core.engine.role.replica().is_some()) {

@@ -13,6 +13,7 @@ mod waiters;
 
 use crate::cluster::Cluster;
 use crate::execution::checks::Checks;
+use crate::execution::claims::borrower::Borrower;
 use crate::execution::dataset::Dataset;
 use crate::execution::durability::CoreLog;
 use crate::execution::exports::Exports;
@@ -67,6 +68,7 @@ pub(crate) struct Engine {
     // These subsystems decide whether and when a command runs.
     slot_states: SlotStates,
     scheduler: Scheduler,
+    pub(crate) borrower: Borrower,
     pub(crate) memory: MemoryLimit,
     pub(crate) following: Following,
     pub(crate) rearrangement: Rearrangement,
@@ -106,6 +108,7 @@ impl Engine {
             stats: Stats::new(shard),
             slot_states: SlotStates::default(),
             scheduler: Scheduler::default(),
+            borrower: Borrower::default(),
             memory: MemoryLimit::new(shard, config.limits.memory_max, config.limits.policy, seed),
             following: Following::default(),
             rearrangement: Rearrangement::default(),
@@ -233,6 +236,14 @@ impl Engine {
         assert!(
             !self.data.has_lent_stores() || !self.scheduler.locks.is_idle(),
             "a core is locked while its stores are lent"
+        );
+        assert!(
+            self.scheduler.locks.freed.is_empty(),
+            "claims are retried within the event that frees their slots"
+        );
+        assert!(
+            self.scheduler.claims.is_empty() || !self.scheduler.locks.is_idle(),
+            "a claim waits only for a lock"
         );
         assert!(self.scheduler.wakes.is_empty(), "the transactions that serve waiters have been started");
         assert!(!self.data.journal.is_undoable(), "no script is half executed");

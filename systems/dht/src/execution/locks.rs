@@ -8,8 +8,9 @@
 //! Slots are locked instead of keys because a slot number needs no copying, hashing or comparing of keys. Two unrelated keys share a slot
 //! with a probability of 1 in 16,384. Keys with the same hash tag always share a slot, but such keys are normally used together anyway.
 
-use machine::Slab;
 use machine::id::Key;
+use machine::{CoreId, Instant, Slab};
+use prefetch_index::prefetch_index;
 use smallvec::SmallVec;
 use state::Slot;
 use std::collections::{BTreeMap, VecDeque};
@@ -26,6 +27,14 @@ pub(crate) enum Access {
     Store,
 }
 
+/// Identifies the transaction of a [claim](super::claims). An older transaction has a lower ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ClaimId {
+    pub(super) began_at: Instant,
+    pub(super) borrower: CoreId,
+    pub(super) number: u32,
+}
+
 /// The locks of a core. Each lock stores its requester, the `waiter` of type `T`, until the lock is granted.
 ///
 /// The number of locks is bounded, because every lock belongs to a request and each connection has a limit on outstanding requests.
@@ -39,6 +48,10 @@ pub(super) struct Locks<T> {
     /// The oldest lock on the whole store, followed by every lock that was requested after it.
     gate: VecDeque<Key>,
     granted: VecDeque<Key>,
+    /// The number of locks that can be recalled.
+    recallable: usize,
+    /// The slots whose first waiting claim must be tried again.
+    pub(super) freed: Vec<Slot>,
     /// While this is set, everything counts as locked and no lock is granted.
     pub(super) is_paused: bool,
 }
@@ -50,6 +63,8 @@ struct Lock<T> {
     /// The number of slots that the lock still waits for. It is 1 while the lock waits at the gate.
     missing: usize,
     waiter: Option<T>,
+    /// The claim that holds this lock, unless it has been recalled.
+    claim: Option<ClaimId>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -57,6 +72,8 @@ struct SlotLock {
     holders: u32,
     is_exclusive: bool,
     has_queue: bool,
+    /// A claim waits for the slot.
+    is_claimed: bool,
 }
 
 impl SlotLock {
@@ -79,6 +96,8 @@ impl<T> Default for Locks<T> {
             queues: BTreeMap::new(),
             gate: VecDeque::new(),
             granted: VecDeque::new(),
+            recallable: 0,
+            freed: Vec::new(),
             is_paused: false,
         }
     }
@@ -93,7 +112,13 @@ impl<T> Locks<T> {
     /// Whether a slot can be used now, without a lock and without overtaking a waiter.
     #[inline]
     pub(super) fn allows(&self, slot: Slot, is_exclusive: bool) -> bool {
-        self.is_idle() || (self.gate.is_empty() && !self.is_paused && self.is_free(slot, is_exclusive))
+        self.is_idle() || (self.is_open() && self.is_free(slot, is_exclusive))
+    }
+
+    /// Whether the core is not paused, and no lock holds or awaits the whole store.
+    #[inline]
+    pub(super) fn is_open(&self) -> bool {
+        self.gate.is_empty() && !self.is_paused
     }
 
     /// Whether a transaction holds a slot.
@@ -115,7 +140,7 @@ impl<T> Locks<T> {
     /// Requests a lock on `slots`, which must not contain duplicates. Once the lock is granted, [`next_granted`](Self::next_granted)
     /// returns `waiter`.
     pub(super) fn request(&mut self, access: Access, slots: SlotList, waiter: T) {
-        let key = self.locks.insert(Lock { access, slots, missing: 1, waiter: Some(waiter) });
+        let key = self.locks.insert(Lock { access, slots, missing: 1, waiter: Some(waiter), claim: None });
         self.gate.push_back(key);
         self.open_gate();
     }
@@ -131,6 +156,7 @@ impl<T> Locks<T> {
             slots: slots.into(),
             missing: slots.len(),
             waiter: Some(waiter),
+            claim: None,
         });
         self.slots.resize(Slot::COUNT, SlotLock::default());
         for &slot in slots {
@@ -139,6 +165,40 @@ impl<T> Locks<T> {
             self.advance_queue(slot);
         }
         Ok(())
+    }
+
+    /// Locks slots for a claim. [`allows`](Self::allows) must be true for each of them.
+    pub(super) fn grant_claim(&mut self, id: ClaimId, access: Access, slots: SlotList) -> Key {
+        self.slots.resize(Slot::COUNT, SlotLock::default());
+        slots.iter().for_each(|slot| self.slots[slot.index()].acquire(access == Access::Exclusive));
+        self.recallable += 1;
+        self.locks.insert(Lock { access, slots, missing: 0, waiter: None, claim: Some(id) })
+    }
+
+    pub(super) fn has_recallable(&self) -> bool {
+        self.recallable > 0
+    }
+
+    /// Returns the granted claims that `is_selected` chooses by their ID and slots. Each lock is returned only once, and stays held.
+    pub(super) fn recall(&mut self, is_selected: impl Fn(ClaimId, &[Slot]) -> bool) -> Vec<ClaimId> {
+        let claimed = self.locks.iter_mut().filter(|(_, lock)| lock.claim.is_some()).take(self.recallable);
+        let recalled: Vec<_> =
+            claimed.filter_map(|(_, lock)| lock.claim.take_if(|id| is_selected(*id, &lock.slots))).collect();
+        self.recallable -= recalled.len();
+        recalled
+    }
+
+    pub(super) fn is_claimed(&self, slot: Slot) -> bool {
+        self.slots.get(slot.index()).is_some_and(|lock| lock.is_claimed)
+    }
+
+    /// Records whether a claim waits for a slot. Each release of such a slot adds it to `freed`.
+    pub(super) fn set_claimed(&mut self, slot: Slot, is_claimed: bool) {
+        self.slots[slot.index()].is_claimed = is_claimed;
+    }
+
+    pub(super) fn prefetch(&self, slot: Slot) {
+        prefetch_index(&self.slots, slot.index());
     }
 
     pub(super) fn next_granted(&mut self) -> Option<(Key, T)> {
@@ -162,6 +222,7 @@ impl<T> Locks<T> {
 
     pub(super) fn release(&mut self, key: Key) {
         let lock = self.locks.remove(key).expect("a lock is released once");
+        self.recallable -= usize::from(lock.claim.is_some());
         if lock.access == Access::Store {
             assert_eq!(
                 self.gate.pop_front(),
@@ -171,6 +232,9 @@ impl<T> Locks<T> {
         } else {
             for slot in lock.slots {
                 self.slots[slot.index()].holders -= 1;
+                if self.is_claimed(slot) {
+                    self.freed.push(slot);
+                }
                 self.advance_queue(slot);
             }
         }

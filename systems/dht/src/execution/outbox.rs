@@ -1,6 +1,7 @@
 //! Everything that this core sends in a turn, gathered into one parcel for each destination.
 
 use crate::arrangement::load::CoreLoad;
+use crate::execution::claims::message::{Claim, ToBorrower};
 use crate::execution::migration::shipment::MigrationShipment;
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Plan, Release, Transaction};
@@ -23,6 +24,7 @@ use dht_data::keyspace::directory::TopicChange;
 use dht_data::keyspace::events::Event;
 use dht_data::keyspace::export::{Chunk, ExportId};
 use dht_data::keyspace::invalidations::Invalidation;
+use dht_data::keyspace::loan::Loan;
 use dht_data::keyspace::stores::Stores;
 use dht_data::keyspace::waiters::Waiter;
 use dht_data::protocol::buffer::Buffer;
@@ -43,6 +45,8 @@ pub(crate) enum Shipment {
     Replies(Buffer),
     /// The receiver is the next core on the transaction's route.
     Transaction(Box<Transaction>),
+    Claim(Claim),
+    ToBorrower(ToBorrower),
     Release(Release),
     /// The receiver begins [strict order](super::transaction::Order) for this transaction: it suspends pipelining, and passes the
     /// transaction on to the next core.
@@ -246,15 +250,23 @@ impl Shipment {
         matches!(self, Self::Topic(_) | Self::WaitEnded(_) | Self::ClientLoad(_))
     }
 
+    /// Returns the keys that the receiver will lend or take back.
+    pub(super) fn loans(&self) -> &[Loan] {
+        match self {
+            Self::Claim(Claim { stop, .. }) | Self::Release(Release { stop, .. }) => &stop.loans,
+            _ => &[],
+        }
+    }
+
     /// The bytes that count towards the back-pressure between cores. Values that a transaction has borrowed do not count, because they are
     /// only moved and use no additional memory.
     fn bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
                 Self::Requests(buffer) | Self::Replies(buffer) => buffer.len(),
-                Self::Transaction(transaction) | Self::BeginStrictOrder(transaction) => {
-                    transaction.requests.len()
-                }
+                Self::Transaction(transaction)
+                | Self::BeginStrictOrder(transaction)
+                | Self::ToBorrower(ToBorrower::Begin(transaction)) => transaction.requests.len(),
                 Self::Log(LogInput::Batch { effects, .. }) => effects.len(),
                 Self::Log(LogInput::SnapshotChunk { effects, .. }) => effects.len(),
                 Self::Export(_, ExportPart::Keys { chunks, .. }) => {
@@ -270,6 +282,8 @@ impl Shipment {
                 Self::Topic(change) => change.name.len(),
                 Self::WaitEnded(waiter) => waiter.request.len(),
                 Self::Release(_)
+                | Self::Claim(_)
+                | Self::ToBorrower(_)
                 | Self::ClientLoad(_)
                 | Self::QueuedBytes(_)
                 | Self::EndStrictOrder

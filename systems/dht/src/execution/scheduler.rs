@@ -2,6 +2,7 @@
 //! that a transaction visits is called a stop. The scheduler executes nothing: it returns the transactions that are ready.
 
 use crate::cluster::Cluster;
+use crate::execution::claims::owner::{Owner, WaitingClaims};
 use crate::execution::dataset::Dataset;
 use crate::execution::locks::{Access, Locks};
 use crate::execution::outbox::{Outbox, Shipment};
@@ -32,6 +33,7 @@ const TURN_EFFECTS_MAX: usize = 8 * 1024 * 1024;
 #[derive(Debug, Default)]
 pub(crate) struct Scheduler {
     pub(super) locks: Locks<Box<Transaction>>,
+    pub(super) claims: WaitingClaims,
     pub(super) pipelined_writes: PipelinedWrites,
     /// The number of running transactions that have turned pipelining off (`Order::Strict`). While the number is above 0, each client is
     /// limited to one outstanding request.
@@ -97,6 +99,26 @@ pub(crate) struct Stops<'a> {
 }
 
 impl Stops<'_> {
+    #[inline]
+    pub(super) fn owner(&mut self) -> Owner<'_> {
+        let Self {
+            scheduler: Scheduler { claims, locks, pipelined_writes, .. }, data, cluster, outbox, ..
+        } = self;
+        Owner { waiting: claims, locks, pipelined_writes, data, cluster, outbox }
+    }
+
+    /// Makes the claims give way to a transaction that is about to request a lock on `slots`. A transaction on a single slot simply waits
+    /// for them, because it holds up only the users of that slot.
+    #[inline]
+    fn precede_claims(&mut self, transaction: &Transaction, slots: &[Slot]) {
+        let has_claims = self.scheduler.locks.has_recallable() || !self.scheduler.claims.is_empty();
+        if has_claims
+            && (transaction.access == Access::Store || transaction.stops.len() > 1 || slots.len() > 1)
+        {
+            self.owner().give_way(transaction.access, slots);
+        }
+    }
+
     /// If a new transaction visits two cores and the second is this core, reverses the route so that it starts here. The other core then
     /// executes the transaction, and returns the borrowed keys together with the reply. That takes two messages instead of three.
     pub(crate) fn shorten_route(&mut self, transaction: &mut Transaction) {
@@ -166,6 +188,7 @@ impl Stops<'_> {
             Arrival::StartAgain(transaction)
         } else {
             let slots = stop.slots();
+            self.precede_claims(&transaction, &slots);
             self.scheduler.locks.request(transaction.access, slots, transaction);
             Arrival::Queued
         }
@@ -228,6 +251,7 @@ impl Stops<'_> {
     /// caller must then release its own lock on the key, and call [`next_granted`](Self::next_granted).
     pub(super) fn hand_over(&mut self, wake: Box<Transaction>) {
         let slots = wake.stops[0].slots();
+        self.precede_claims(&wake, &slots);
         if let Err(wake) = self.scheduler.locks.request_first(&slots, wake) {
             self.send_on(wake);
         }

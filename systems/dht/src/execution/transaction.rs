@@ -6,6 +6,8 @@
 //! all use this mechanism. Because one core logs all effects together, a crash can never leave such a command partly applied. There is one
 //! exception to the ascending order: a route over two cores may be descending. To avoid a deadlock, the transaction then never waits for a
 //! lock at its second stop.
+//!
+//! A transaction with many stops first tries to [claim](super::claims) all of them at once, instead of travelling.
 
 use crate::arrangement::Arrangement;
 use crate::cluster::Cluster;
@@ -176,7 +178,7 @@ pub(super) struct SnapshotStart {
 
 /// One core on the route of a transaction.
 #[derive(Debug)]
-pub(super) struct Stop {
+pub(crate) struct Stop {
     pub(super) core: CoreId,
     /// The transaction's keys that this core owns, without duplicates and sorted by slot.
     pub(super) loans: Vec<Loan>,

@@ -2,6 +2,7 @@
 //! compile the simulated service again.
 
 mod against_model;
+mod claims;
 mod clocks;
 mod cluster;
 mod concurrent;

@@ -1,8 +1,9 @@
-//! Concurrent commands and transactions on 1 to 8 cores are strictly serializable.
+//! Concurrent commands and transactions on 1 to 16 cores are strictly serializable.
 
+use crate::claims::Paths;
 use crate::concurrent::{Disturbances, Run, SETTLING_TIME};
 use crate::history::OPERATIONS_MAX;
-use crate::{config, fails, racing_setup};
+use crate::{always_spread, config, fails, racing_setup};
 use dht::{Config, Durability, FullConfig, Limits};
 use sim::{BrokenGuarantees, Counts, Setup, for_seeds};
 
@@ -47,6 +48,21 @@ fn scripts_and_blocking_commands_are_strictly_serializable() {
     for_seeds(16, |seed| {
         check_rounds(Run::new(seed, setup(seed), disturbances).with_scripts()).simulation.shut_down()
     });
+}
+
+#[test]
+fn requests_on_16_cores_are_strictly_serializable() {
+    let disturbances =
+        Disturbances { clock_jump: 20, disconnect: 5, snapshot: 10, ..Disturbances::default() };
+    let mut paths = Paths::default();
+    for_seeds(16, |seed| {
+        let setup = setup(seed).cores(16);
+        let run = Run::new(seed, if seed % 4 == 3 { setup } else { always_spread(setup) }, disturbances);
+        let mut run = check_rounds(if seed % 2 == 0 { run.with_scripts() } else { run });
+        paths.add(&run.simulation);
+        run.simulation.shut_down();
+    });
+    paths.assert_all();
 }
 
 #[test]

@@ -2,21 +2,28 @@
 //! borrowed.
 
 use super::Engine;
+use crate::execution::claims::borrower::Outcome;
+use crate::execution::claims::message::ToBorrower;
 use crate::execution::job_reviews::JobReviews;
 use crate::execution::locks::Access;
-use crate::execution::outbox::Resumption;
+use crate::execution::outbox::{Resumption, Shipment, Shipments};
 use crate::execution::publishing::Deferred;
-use crate::execution::scheduler::Arrival;
+use crate::execution::scheduler::{Arrival, Stops};
 use crate::execution::transaction::{Plan, Purpose, Release, Transaction};
 use crate::message::DhtContext;
-use dht_data::keyspace::Keyspace;
+use dht_data::keyspace::{Keyspace, loan};
 use dht_data::protocol::errors::Error;
+use machine::CoreId;
+use state::table::PREFETCH_MAX;
 
 impl Engine {
     /// Starts a new transaction. It waits if the arrangement is about to change.
     pub(crate) fn submit(&mut self, mut transaction: Box<Transaction>) {
         self.join_generation(&mut transaction);
         if !self.rearrangement.is_parking() {
+            if self.borrower.accepts(&transaction) {
+                return self.on_borrower_message(self.shard.core, ToBorrower::Begin(transaction));
+            }
             return self.advance(transaction);
         }
         match self.long_script.check_busy() {
@@ -24,6 +31,29 @@ impl Engine {
             Err(error) if transaction.can_be_refused() => self.stops().refuse(&transaction, &error),
             _ => self.rearrangement.enqueue(transaction),
         }
+    }
+
+    pub(super) fn on_borrower_message(&mut self, from: CoreId, message: ToBorrower) {
+        let Self { borrower, scheduler, data, cluster, outbox, stats, .. } = self;
+        match borrower.on_message(from, message, &mut Stops { scheduler, data, cluster, outbox, stats }) {
+            Some(Outcome::Execute(transaction)) => {
+                self.finish(transaction);
+                self.run_granted();
+            }
+            Some(Outcome::Travel(transaction)) => self.advance(transaction),
+            None => {}
+        }
+    }
+
+    /// Prefetches the keys that the first shipments claim or return. Returns the number of shipments that it has covered.
+    pub(crate) fn prefetch_loans(&self, shipments: &Shipments) -> usize {
+        let count = shipments.len().min(PREFETCH_MAX / 2);
+        let loans = || shipments.range(..count).flat_map(Shipment::loans).take(PREFETCH_MAX);
+        if loans().next().is_some() {
+            loan::prefetch(loans(), &self.data.stores);
+            loans().for_each(|loan| self.scheduler.locks.prefetch(loan.slot));
+        }
+        count
     }
 
     /// Starts a transaction without requests that collects the stores of all cores.
@@ -71,6 +101,9 @@ impl Engine {
                 Arrival::StartAgain(transaction) => self.advance(transaction),
                 Arrival::Queued | Arrival::Left => {}
             }
+        }
+        if !self.scheduler.locks.freed.is_empty() {
+            self.stops().owner().retry();
         }
     }
 
