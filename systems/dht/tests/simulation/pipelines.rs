@@ -135,12 +135,13 @@ fn a_read_sees_the_earlier_writes_of_a_pipeline() {
 
 /// One client writes ascending numbers, each to all keys at once. Another reads the keys in a pipeline, and checks that the numbers never
 /// decrease.
-fn run_pipelined_reads(seed: u64, setup: sim::Setup<dht::FullConfig>) {
+fn run_pipelined_reads(seed: u64, setup: sim::Setup<dht::FullConfig>, keys: [&str; 4]) {
     let mut simulation: Simulation<Dht> = Simulation::new(seed, setup);
     let [writer, mut reader] = [(); 2].map(|()| Connection::open(&mut simulation));
-    let write = |number| Request::command(&format!("MSET a {number} b {number} c {number} d {number}"));
+    let write =
+        |number| Request::command(&format!("MSET {}", keys.map(|key| format!("{key} {number}")).join(" ")));
     writer.send(&mut simulation, &(1..200).map(write).collect::<Vec<_>>());
-    let reads = ["a", "b", "c", "d"].map(|key| Request::command(&format!("GET {key}")));
+    let reads = keys.map(|key| Request::command(&format!("GET {key}")));
     for _ in 0..50 {
         let numbers: Vec<i64> = reader.ask(&mut simulation, &reads).iter().map(Reply::number).collect();
         assert!(numbers.is_sorted(), "{numbers:?}");
@@ -149,12 +150,19 @@ fn run_pipelined_reads(seed: u64, setup: sim::Setup<dht::FullConfig>) {
 
 #[test]
 fn only_a_strict_pipeline_executes_its_reads_in_order() {
+    // A write of two keys locks them one after the other, so that reads can fall in between.
+    let two_keys = ["a", "b", "a", "b"];
     let setup = |seed, limits| racing_setup(seed, config(limits));
     for_seeds(16, |seed| {
-        run_pipelined_reads(seed, setup(seed, Limits { pending_max: 1, ..Limits::default() }))
+        run_pipelined_reads(
+            seed,
+            setup(seed, Limits { pending_max: 1, ..Limits::default() }),
+            if seed < 8 { two_keys } else { ["a", "b", "c", "d"] },
+        )
     });
     assert!(fails(16, |seed| run_pipelined_reads(
         seed,
-        crate::always_spread(setup(seed, Limits::default()))
+        crate::always_spread(setup(seed, Limits::default())),
+        two_keys
     )));
 }
