@@ -48,6 +48,8 @@ pub mod file_io;
 pub mod forward;
 pub mod id;
 pub mod input;
+#[doc(hidden)]
+pub mod log_reader;
 pub mod message;
 pub mod metrics;
 pub mod names;

@@ -7,6 +7,7 @@ use crate::event::{ChildEvent, DisconnectReason, LinkEvent, Listening, Opened, R
 use crate::file_io::FileReply;
 use crate::id::{ChildId, ConnId, CoreId, ListenerId, NodeId, Peer, TimerId};
 use crate::input::Input;
+use crate::log_reader::LogReader;
 use crate::message::{Archived, Message};
 use crate::metrics::Metrics;
 use crate::parcel::Parcel;
@@ -53,11 +54,6 @@ pub trait Service: Sized + 'static {
     /// setting has no effect if idle cores are configured to spin before they sleep.
     const COALESCE_WAKEUPS: bool = false;
 
-    /// Whether the cores replay records at the same pace. Set this only if every core recovers the same records in the same order. The
-    /// cores then never hold data from distant moments of the log, which together could need more memory than the service ever had.
-    #[doc(hidden)]
-    const PACED_RECOVERY: bool = false;
-
     /// Creates this core's instance. Requests made here, such as for a listener, take effect immediately. However,
     /// records cannot be appended before [`on_ready`](Self::on_ready).
     fn start(config: &Self::Config, cx: &mut impl Context<Message = Self::Message>) -> Self;
@@ -81,6 +77,19 @@ pub trait Service: Sized + 'static {
     /// Called for each stored snapshot part and log record, after `start` and before any other event.
     fn on_recover(&mut self, stored: Recovered<'_>) {
         missing::<Self>("on_recover", "there is stored data to recover");
+    }
+
+    /// Returns a reader that takes the place of `on_recover` on all cores. It is called once, on a node with several cores that recovers
+    /// all logs.
+    #[doc(hidden)]
+    fn log_reader(config: &Self::Config, cores: u16) -> Option<Box<dyn LogReader>> {
+        None
+    }
+
+    /// Runs a task of the [`log_reader`](Self::log_reader), and returns its result if it has one.
+    #[doc(hidden)]
+    fn on_recovery_task(&mut self, task: Parcel) -> Option<Parcel> {
+        None
     }
 
     /// Called once when recovery is complete. Only `on_recover` and `on_import_state` are called earlier.

@@ -10,6 +10,5 @@ pub(crate) mod contention;
 pub(crate) mod cpu_time;
 pub(crate) mod executor;
 pub(crate) mod pinning;
-pub(crate) mod recovery_pace;
 pub(crate) mod sleep;
 mod wakeup;

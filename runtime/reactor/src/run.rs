@@ -10,7 +10,6 @@ use crate::cores::caller::{Caller, with_caller};
 use crate::cores::channels::{CoreChannels, CoreHandles, Inbox};
 use crate::cores::contention::Contention;
 use crate::cores::executor::{CoreThreads, Executor};
-use crate::cores::recovery_pace::RecoveryPace;
 use crate::cores::sleep;
 use crate::doctor::{self, CoreSetup};
 use crate::driver::{Driver, Ring};
@@ -37,6 +36,7 @@ use crate::timers::{RuntimeTimers, clock};
 use crate::turn::Core;
 use crate::udp::UdpSockets;
 use crate::wal::generations::{Generations, RecoveryScope};
+use crate::wal::shared_reading::{SharedReader, TaskChannel};
 use crate::wal::storage::Storage;
 use crate::wal::{Preparation, WalOptions};
 use flume::{Receiver, Sender};
@@ -75,7 +75,9 @@ struct CoreStart<S: Service> {
     blob_store: BlobStore,
     generations: Option<Arc<Generations>>,
     recovery: Arc<Recovery>,
-    recovery_pace: Option<RecoveryPace>,
+    /// Present on core 0 if the service has a `LogReader`. Every core then has `recovery_tasks`.
+    shared_reader: Option<SharedReader>,
+    recovery_tasks: Option<TaskChannel>,
     listen: ListenAddresses,
     cluster: Option<ClusterConfig>,
     supervisor: Option<SupervisorClient>,
@@ -241,8 +243,10 @@ where
     config.metrics.attach(&cores);
     let stall_warnings = StallWarnings::new(config.warn);
     let recovery = Arc::new(Recovery::default());
-    let is_paced = S::PACED_RECOVERY && config.recovery == RecoveryScope::All;
-    let mut recovery_paces = RecoveryPace::for_cores(if is_paced { cpus.len() } else { 0 });
+    let may_share = generations.is_some() && config.recovery == RecoveryScope::All && cpus.len() > 1;
+    let reader = may_share.then(|| S::log_reader(&config.config, cpus.len() as u16)).flatten();
+    let (mut shared_reader, channels) = reader.map(|reader| SharedReader::new(reader, cpus.len())).unzip();
+    let mut task_channels = channels.into_iter().flatten();
     let mut work = Vec::new();
     let mut configs = Vec::new();
     let buffered_bytes = SharedTotal::default();
@@ -270,7 +274,8 @@ where
             blob_store: BlobStore::new(config.data.clone(), core, cores.clone()),
             generations: generations.clone(),
             recovery: recovery.clone(),
-            recovery_pace: recovery_paces.next(),
+            shared_reader: shared_reader.take(),
+            recovery_tasks: task_channels.next(),
             listen: config.listen.clone(),
             cluster: config.cluster.clone(),
             supervisor: config.supervisor.as_mut().map(|supervisor| supervisor.client(core)),
@@ -391,19 +396,31 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         };
         let preparation =
             if service.acknowledges_early() { Preparation::Allocate } else { Preparation::ZeroFill };
-        let mut pace = start.recovery_pace;
-        let mut on_recovered = |recovered: Recovered<'_>| {
-            if shard.core.0 == 0 {
-                let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = recovered;
-                start.recovery.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
-            }
-            service.on_recover(recovered);
-            if let Some(pace) = &mut pace {
-                pace.advance(recovered);
+        let is_shared = start.shared_reader.is_some();
+        let read_logs = {
+            let (generations, options, progress) =
+                (generations.clone(), options.clone(), start.recovery.clone());
+            move |on_recovered: &mut dyn FnMut(Recovered<'_>)| {
+                generations.read(shard, name, version, &options, is_shared, &mut |recovered| {
+                    if shard.core.0 == 0 {
+                        let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = recovered;
+                        progress.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+                    }
+                    on_recovered(recovered);
+                })
             }
         };
-        let (log, found) =
-            generations.open_log(shard, name, version, &options, preparation, &mut on_recovered)?;
+        let opening = match (start.recovery_tasks, start.shared_reader) {
+            (None, _) => read_logs(&mut |recovered| service.on_recover(recovered)),
+            (Some(tasks), Some(reader)) => {
+                reader.run(read_logs, || tasks.serve(|task| service.on_recovery_task(task)))
+            }
+            (Some(tasks), None) => {
+                tasks.serve(|task| service.on_recovery_task(task));
+                generations.find_end(shard, name, version, &options)
+            }
+        };
+        let (log, found) = generations.open_log(opening, &options, preparation)?;
         if found.is_torn {
             fatal::print_line(&format!(
                 "{name}: core {} kept {} snapshot parts and {} records, and discarded an unfinished \

@@ -52,7 +52,7 @@ use crate::clients::session::Session;
 use crate::cluster::node_connections::NodeConnections;
 use crate::execution::engine::Engine;
 use crate::execution::outbox::Shipments;
-use crate::log::SEQUENCER;
+use crate::log::{SEQUENCER, parallel_recovery};
 use crate::message::{ArchivedFromSequencer, ArchivedMessage, DhtContext, LogState, Message, unarchive};
 use crate::node_config::FullConfig;
 use crate::stats::metrics;
@@ -69,6 +69,7 @@ use exports::Exports;
 use idle_cores::Activity;
 use key_transfers::KeyTransfers;
 use listeners::Listeners;
+use machine::log_reader::LogReader;
 use machine::{
     Address, Archived, ConnId, Context, CoreId, DisconnectReason, EventTiming, Input, Instant, ListenerId,
     Listening, Metrics, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
@@ -142,7 +143,6 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     /// The order of the log and the order of a pipeline's writes both depend on causal delivery.
     const CAUSAL_DELIVERY: bool = true;
     const COALESCE_WAKEUPS: bool = true;
-    const PACED_RECOVERY: bool = true;
 
     fn start(config: &C, cx: &mut impl Context<Message = Message>) -> Self {
         Self { core: DhtCore::new(config.clone().into(), cx.shard(), cx.seed()), config_type: PhantomData }
@@ -158,6 +158,15 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
 
     fn on_recover(&mut self, stored: Recovered<'_>) {
         self.core.engine.recover(stored);
+    }
+
+    fn log_reader(config: &C, cores: u16) -> Option<Box<dyn LogReader>> {
+        let tail_bytes = config.clone().into().replication.map_or(0, |replication| replication.tail_bytes);
+        Some(Box::new(parallel_recovery::Reader::new(cores, tail_bytes)))
+    }
+
+    fn on_recovery_task(&mut self, task: Parcel) -> Option<Parcel> {
+        self.core.engine.on_recovery_task(task.open().expect("the reader of the log sends only tasks"))
     }
 
     fn on_ready(&mut self, cx: &mut impl Context<Message = Message>) {

@@ -3,7 +3,8 @@
 //! A *generation* is a directory of logs written by a fixed number of cores, such as `era-0003-of-8`. A new generation
 //! begins when the node starts with a different number of cores or a newer log version. With [`RecoveryScope::All`],
 //! each core recovers all logs: first the logs of earlier generations, then the other cores' logs, and finally its own
-//! log. Earlier generations are removed once every core has written a snapshot in the current one.
+//! log. A service may instead have one [shared reader](super::shared_reading), which reads them in the order of core 0.
+//! Earlier generations are removed once every core has written a snapshot in the current one.
 //!
 //! Cores recover concurrently, and a log must not be modified while another core is reading it. After reading, each core therefore waits at
 //! a barrier until all cores have finished reading or any core has failed.
@@ -13,7 +14,7 @@ pub(crate) mod first_snapshot;
 use super::directory::{drop_page_cache, has_snapshot};
 use super::disk_format::{FileKind, HEADER, Header, ReadHeader};
 use super::file_names::{damaged, segment_names, unusable};
-use super::recovery::{OnRecovered, Scans, Source};
+use super::recovery::{Scans, Source};
 use super::watermark::Watermark;
 use super::{Log, Opening, Preparation, Replayed, WalOptions};
 use crate::cores::barrier::Barrier;
@@ -111,28 +112,17 @@ impl Generations {
         }))
     }
 
-    /// Passes a core's recovered data to `on_recovered`, waits for all other cores, and opens the core's log.
+    /// Waits until all cores have read their logs, and opens this core's log.
     ///
     /// # Errors
     /// Returns the first error that any core encountered.
     pub(crate) fn open_log(
         &self,
-        shard: ShardInfo,
-        system: &str,
-        version: u32,
+        opening: Result<Opening, ExitError>,
         options: &WalOptions,
         preparation: Preparation,
-        on_recovered: &mut dyn FnMut(Recovered<'_>),
     ) -> Result<(Log, Replayed), ExitError> {
-        let mut on_recovered = |recovered: Recovered<'_>| {
-            on_recovered(recovered);
-            if self.all_have_read.is_given_up() {
-                return Err(ExitError::machine("startup was aborted"));
-            }
-            Ok(())
-        };
         self.writers.fetch_add(usize::from(options.segment_bytes > 0), Ordering::Relaxed);
-        let opening = self.read(shard, system, version, options, &mut on_recovered);
         let mut opening = self.all_have_read.pass(opening)?;
         let writers = self.writers.load(Ordering::Relaxed).max(1);
         opening.share(writers as u64, self.earlier.iter().map(Generation::bytes).sum());
@@ -140,18 +130,27 @@ impl Generations {
         self.all_have_opened.pass(opening.finish())
     }
 
-    fn read(
+    /// Passes the data that a core recovers to `on_recovered`. The result must be passed to [`open_log`](Self::open_log).
+    /// `is_shared` is true if the caller reads for all cores.
+    pub(crate) fn read(
         &self,
         shard: ShardInfo,
         system: &str,
         version: u32,
         options: &WalOptions,
-        on_recovered: &mut OnRecovered<'_>,
+        is_shared: bool,
+        on_recovered: &mut dyn FnMut(Recovered<'_>),
     ) -> Result<Opening, ExitError> {
-        let source = |path: &Path, core, cores| {
-            let mut all = self.scans.lock().unwrap_or_else(PoisonError::into_inner);
-            let scans = all.entry((path.to_owned(), core)).or_default().clone();
-            Source { scans, ..Source::new(path, ShardInfo { core, cores, ..shard }, system, version) }
+        let on_recovered = &mut |recovered: Recovered<'_>| {
+            on_recovered(recovered);
+            if self.all_have_read.is_given_up() {
+                return Err(ExitError::machine("startup was aborted"));
+            }
+            Ok(())
+        };
+        let source = |path, core, cores| Source {
+            is_shared,
+            ..self.source(path, ShardInfo { core, cores, ..shard }, system, version)
         };
         for generation in &self.earlier {
             for core in (0..generation.cores).map(CoreId) {
@@ -164,6 +163,23 @@ impl Generations {
             }
         }
         Opening::of(source(&self.current, shard.core, shard.cores), options, on_recovered)
+    }
+
+    /// Like [`read`](Self::read), but only finds the end of the core's own log, whose records a shared reader delivers.
+    pub(crate) fn find_end(
+        &self,
+        shard: ShardInfo,
+        system: &str,
+        version: u32,
+        options: &WalOptions,
+    ) -> Result<Opening, ExitError> {
+        Opening::of(self.source(&self.current, shard, system, version), options, &mut |_| Ok(()))
+    }
+
+    fn source(&self, path: &Path, shard: ShardInfo, system: &str, version: u32) -> Source {
+        let mut all = self.scans.lock().unwrap_or_else(PoisonError::into_inner);
+        let scans = all.entry((path.to_owned(), shard.core)).or_default().clone();
+        Source { scans, ..Source::new(path, shard, system, version) }
     }
 
     /// Aborts recovery on all cores. It is called when a core cannot start or when the process is exiting. Returns false if all cores have

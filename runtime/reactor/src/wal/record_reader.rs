@@ -1,14 +1,15 @@
 //! Reads a log file record by record, and verifies each checksum.
 
 use super::disk_format::{HEADER, Kind, PREFIX, Prefix};
+use super::read_ahead::ReadAhead;
 use std::fs::File;
-use std::io::{self, BufReader, Read as _};
+use std::io::{self, BufReader, Read};
 
 /// This size is small, because every core may read the start of every core's files. The kernel reads further ahead.
 pub(super) const READ_AHEAD: usize = 64 * 1024;
 
 pub(super) struct RecordReader {
-    file: BufReader<File>,
+    file: Box<dyn Read>,
     pub(super) size: u64,
     /// The file offset of the next record.
     pub(super) offset: u64,
@@ -18,8 +19,18 @@ pub(super) struct RecordReader {
 
 impl RecordReader {
     pub(super) fn new(file: File) -> io::Result<Self> {
+        Self::open(file, false)
+    }
+
+    /// If `may_use_thread` is set, another thread reads a long file.
+    pub(super) fn open(file: File, may_use_thread: bool) -> io::Result<Self> {
         let size = file.metadata()?.len();
-        Ok(Self { file: BufReader::with_capacity(READ_AHEAD, file), size, offset: 0, payload: Vec::new() })
+        let file: Box<dyn Read> = if may_use_thread && size > READ_AHEAD as u64 {
+            Box::new(ReadAhead::start(file)?)
+        } else {
+            Box::new(BufReader::with_capacity(READ_AHEAD, file))
+        };
+        Ok(Self { file, size, offset: 0, payload: Vec::new() })
     }
 
     /// Reads the header, or the whole file if it is shorter than a header.

@@ -44,6 +44,8 @@ pub(crate) struct Source {
     pub(super) shard: ShardInfo,
     pub(super) system: String,
     pub(super) version: u32,
+    /// Whether one reader serves all cores, and therefore gets a second thread.
+    pub(super) is_shared: bool,
 }
 
 #[derive(Debug, Default)]
@@ -105,6 +107,7 @@ impl Source {
             system: system[..length].to_owned(),
             version,
             scans: Arc::default(),
+            is_shared: false,
         }
     }
 
@@ -254,7 +257,7 @@ impl Source {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
             Err(error) => return Err(at(error)),
         };
-        let mut reader = RecordReader::new(file).map_err(at)?;
+        let mut reader = RecordReader::open(file, self.is_shared).map_err(at)?;
         let bytes = reader.header().map_err(at)?;
         let header = match Header::read(&bytes, FileKind::Snapshot) {
             ReadHeader::Header(header) => header,
@@ -294,7 +297,7 @@ impl Source {
     ) -> Result<FoundSegment, ExitError> {
         let path = self.path.join(name);
         let at = |error: io::Error| unreadable(&path, &error);
-        let mut reader = RecordReader::new(File::open(&path).map_err(at)?).map_err(at)?;
+        let mut reader = RecordReader::open(File::open(&path).map_err(at)?, self.is_shared).map_err(at)?;
         reader.header().map_err(at)?;
         // A log position is a file offset plus `shift`.
         let shift = header.base.wrapping_sub(HEADER as u64);

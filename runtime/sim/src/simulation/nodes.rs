@@ -12,13 +12,29 @@ use crate::udp::UdpSockets;
 use core::time::Duration;
 use machine::buffer_budget::SharedTotal;
 use machine::id::Key;
-use machine::{CoreId, DisconnectReason, Instant, Metrics, NodeId, Service, ShardInfo};
-use std::collections::BTreeMap;
+use machine::log_reader::RecoveringCores;
+use machine::{CoreId, DisconnectReason, Instant, Metrics, NodeId, Parcel, Service, ShardInfo};
+use std::collections::{BTreeMap, VecDeque};
 
 /// The largest offset between the monotonic clocks of two nodes.
 const ORIGINS_APART: Duration = Duration::from_secs(3600);
 /// How long a node is down after `Context::restart`.
 const RESTART_DELAY: Duration = Duration::from_millis(50);
+
+/// Each shard of a node, with the results of its recovery tasks that the reader has not received yet.
+struct Recovering<'a, S>(Vec<(&'a mut S, VecDeque<Parcel>)>);
+
+impl<S: Service> RecoveringCores for Recovering<'_, S> {
+    fn send(&mut self, core: CoreId, task: Parcel) {
+        let (shard, results) = &mut self.0[core.index()];
+        results.extend(shard.on_recovery_task(task));
+    }
+
+    fn receive(&mut self, core: CoreId) -> Option<Parcel> {
+        let (_, results) = &mut self.0[core.index()];
+        Some(results.pop_front().expect("the reader of the log would wait forever"))
+    }
+}
 
 impl<S: Service> Simulation<S> {
     pub(super) fn add_node(&mut self, node: NodeId) {
@@ -59,6 +75,28 @@ impl<S: Service> Simulation<S> {
         });
     }
 
+    /// Replays the stored data of a node into its new cores. `logs` has the current log of each core.
+    fn recover(&self, node: NodeId, logs: &[Log], cores: &mut [Core<S>]) {
+        let found = self.node(node);
+        let logs_of = |core: usize| {
+            let others = (0..logs.len()).filter(move |other| self.setup.all_logs && *other != core);
+            found.earlier_logs.iter().chain(others.chain([core]).map(|number| &logs[number]))
+        };
+        if self.setup.all_logs
+            && cores.len() > 1
+            && let Some(mut reader) =
+                S::log_reader(found.config.as_ref().unwrap_or(&self.setup.config), found.core_count)
+        {
+            let mut cores =
+                Recovering(cores.iter_mut().map(|core| (&mut core.shard, VecDeque::new())).collect());
+            logs_of(0).for_each(|log| log.replay(|recovered| reader.read(recovered, &mut cores)));
+            return reader.finish(&mut cores);
+        }
+        for (number, core) in cores.iter_mut().enumerate() {
+            logs_of(number).for_each(|log| log.replay(|recovered| core.shard.on_recover(recovered)));
+        }
+    }
+
     /// Starts a node: creates each shard, replays its log and calls `on_ready`.
     pub(super) fn start(&mut self, node: NodeId) {
         let generation = self.node(node).generation + 1;
@@ -83,15 +121,10 @@ impl<S: Service> Simulation<S> {
             );
             context.begin(self.now_on(node));
             let found = self.node(node);
-            let mut shard = S::start(found.config.as_ref().unwrap_or(&self.setup.config), &mut context);
-            found.earlier_logs.iter().for_each(|log| log.replay(|recovered| shard.on_recover(recovered)));
-            if self.setup.all_logs {
-                let others = kept.iter().enumerate().filter(|(other, _)| *other != number);
-                others.for_each(|(_, log)| log.replay(|recovered| shard.on_recover(recovered)));
-            }
-            kept[number].replay(|recovered| shard.on_recover(recovered));
+            let shard = S::start(found.config.as_ref().unwrap_or(&self.setup.config), &mut context);
             cores.push(Core { shard, context, turn_at: None, busy_until: self.time });
         }
+        self.recover(node, &kept, &mut cores);
         for (core, log) in cores.iter_mut().zip(kept) {
             assert!(
                 !core.context.log.wants_commit(),

@@ -37,7 +37,9 @@ use crate::execution::settings::CoreSettings;
 use crate::execution::snapshot::SnapshotCopy;
 use crate::execution::survey::Surveys;
 use crate::log::SEQUENCER;
-use crate::log::recovery::{Recovery, Summary};
+use crate::log::loader::Loader;
+use crate::log::parallel_recovery::tasks::Task;
+use crate::log::recovery::{Outcome, Recovery, Summary};
 use crate::log::sequencer::Sequencer;
 use crate::message::DhtContext;
 use crate::node_config::replication::Replication;
@@ -49,7 +51,7 @@ use dht_data::commands::names::CommandNames;
 use dht_data::config::Config;
 use dht_data::keyspace::common::Common;
 use dht_data::keyspace::store::StoreId;
-use machine::{CoreId, Recovered, Seed, ShardInfo};
+use machine::{CoreId, Parcel, Recovered, Seed, ShardInfo};
 use std::sync::Arc;
 
 /// One core's data, and everything that executes commands on it.
@@ -88,7 +90,10 @@ pub(crate) struct Engine {
     pub(crate) exports: Exports,
     pub(crate) surveys: Surveys,
 
+    /// This reads the log on a node with one core. With more cores, a shared reader does so, and delivers `shared_outcome`.
     recovery: Recovery,
+    shared_outcome: Option<Box<Outcome>>,
+    loader: Loader,
     recovered: Summary,
 }
 
@@ -124,12 +129,19 @@ impl Engine {
             exports: Exports::default(),
             surveys: Surveys::default(),
             recovery: Recovery::default(),
+            shared_outcome: None,
+            loader: Loader::default(),
             recovered: Summary::default(),
         }
     }
 
     pub(crate) fn recover(&mut self, stored: Recovered<'_>) {
-        self.recovery.read(stored, &mut self.data.stores);
+        self.recovery.read(stored, &mut self.loader.with(&mut self.data.stores));
+    }
+
+    pub(crate) fn on_recovery_task(&mut self, task: Task) -> Option<Parcel> {
+        let owner_of = |slot| self.cluster.store_of(slot).0.into();
+        task.run(self.loader.with(&mut self.data.stores), owner_of, &mut self.shared_outcome)
     }
 
     /// Ends the recovery. On core 0, it then starts the sequencer or the replica.
@@ -139,13 +151,17 @@ impl Engine {
         replication: Option<&Replication>,
         cx: &mut impl DhtContext,
     ) {
-        let stored = self.recovery.take_replicated(&mut self.data.stores);
-        self.recovered = core::mem::take(&mut self.recovery).finish(&mut self.data.stores);
+        let Outcome { summary, is_replicated, stored } = match self.shared_outcome.take() {
+            Some(outcome) => *outcome,
+            None => core::mem::take(&mut self.recovery)
+                .finish_for_start(&mut self.loader.with(&mut self.data.stores)),
+        };
+        self.recovered = summary;
         self.following.note_history(replication, &self.recovered);
         if self.recovered.unreadable > 0 {
             cx.fail("the log has records that this version does not recognize; `dht check` counts them");
         }
-        if stored.is_some() && replication.is_none() {
+        if is_replicated && replication.is_none() {
             cx.fail("the data directory belongs to a replicated cluster: start the node with its --key-file");
         }
         if self.shard.core == SEQUENCER {

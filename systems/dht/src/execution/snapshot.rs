@@ -36,6 +36,8 @@ pub(super) struct SnapshotCopy {
     /// resulting chunks are sent even without credit.
     credit: i64,
     has_timer: bool,
+    /// The stores take turns after each chunk, so that every stretch of the snapshot has work for all cores of a recovery.
+    next_store: StoreId,
     /// The journal's change counter at the start of the latest snapshot, and at the start of the last committed snapshot.
     changes_at_start: u64,
     changes_saved: u64,
@@ -105,6 +107,7 @@ impl SnapshotCopy {
                 );
                 // The sequencer returns no credit for the last chunk of a store.
                 self.credit -= i64::from(!is_last);
+                self.next_store = StoreId(store.id.0 + 1);
             }
             if is_last {
                 store.end_snapshot();
@@ -123,7 +126,9 @@ impl SnapshotCopy {
 
     pub(super) fn on_timer(&mut self, stores: &mut Stores) {
         self.has_timer = false;
-        let Some(store) = stores.find_mut(|store| store.snapshot.is_some()) else { return };
+        let find_from = |first| stores.iter().position(|store| store.id >= first && store.snapshot.is_some());
+        let Some(index) = find_from(self.next_store).or_else(|| find_from(StoreId(0))) else { return };
+        let store = &mut stores[index];
         if store.is_copying_import() {
             store.copy_import(STEP_ENTRIES, STEP_BYTES);
         } else if let Some(snapshot) = &mut store.snapshot

@@ -8,6 +8,7 @@ mod shards;
 mod stream_requests;
 
 use crate::log::flushes::Flushes;
+use crate::log::loader::Loader;
 use crate::log::recovery::Recovery;
 use crate::log::replicated::Placement;
 use dht_data::keyspace::databases::visit_slot;
@@ -56,6 +57,7 @@ const VALUE_MAX: usize = 512 * 1024 * 1024;
 pub struct Restored {
     store: Stores,
     recovery: Recovery,
+    loader: Loader,
     flushes: Flushes,
     last_snapshot: u64,
     placement: Option<Placement>,
@@ -69,6 +71,7 @@ impl Default for Restored {
         Self {
             store,
             recovery: Recovery::default(),
+            loader: Loader::default(),
             flushes: Flushes::default(),
             last_snapshot: 0,
             placement: None,
@@ -80,7 +83,7 @@ impl Default for Restored {
 impl Restored {
     /// Reads a record or a part of a snapshot. Records and parts must be passed in the order in which the runtime delivers them.
     pub fn take(&mut self, stored: Recovered<'_>) {
-        self.recovery.read(stored, &mut self.store);
+        self.recovery.read(stored, &mut self.loader.with(&mut self.store));
     }
 
     /// Whether the directory has the keys of all slots, and not only those of one shard among several.
@@ -91,9 +94,9 @@ impl Restored {
 
     /// Finishes the recovery. Returns the number of records and snapshot parts that could not be parsed.
     pub fn end(&mut self) -> u64 {
-        self.placement = self.recovery.last_placement(&mut self.store);
-        self.flushes = self.recovery.flushes.take().unwrap_or_default();
-        let summary = core::mem::take(&mut self.recovery).finish(&mut self.store);
+        self.placement = self.recovery.last_placement(&mut self.loader.with(&mut self.store));
+        self.flushes = self.loader.flushes.take().unwrap_or_default();
+        let summary = core::mem::take(&mut self.recovery).finish(&mut self.loader.with(&mut self.store));
         self.last_snapshot = summary.last_snapshot;
         summary.unreadable
     }

@@ -3,8 +3,6 @@
 //! In formats 1 and 2 the first byte of a record is below 128, and in format 3 it is at least 128. Effects that are too long for one record
 //! are split into pieces. Recovery applies the pieces only if it finds the last one.
 
-use super::piece_filter::PieceFilter;
-
 use smallvec::{SmallVec, smallvec};
 
 const WHOLE: u8 = 128;
@@ -80,7 +78,6 @@ pub(crate) enum Record<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct RecordReader {
     pieces: Vec<u8>,
-    pub(super) filter: Option<PieceFilter>,
 }
 
 impl RecordReader {
@@ -97,14 +94,12 @@ impl RecordReader {
         if !matches!(*kind, MIDDLE_PIECE | LAST_PIECE) {
             // Any buffered pieces have already been applied, or their last piece was lost in a crash.
             self.pieces = Vec::new();
-            self.filter.iter_mut().for_each(PieceFilter::begin_record);
         }
         match *kind {
             WHOLE => Some(Record::Effects(rest)),
             SNAPSHOT_START => Some(Record::SnapshotStart(u64::from_le_bytes(rest.try_into().ok()?))),
             FIRST_PIECE | MIDDLE_PIECE | LAST_PIECE => {
                 self.pieces.extend_from_slice(rest);
-                self.filter.iter_mut().for_each(|filter| filter.apply(&mut self.pieces));
                 Some(if *kind == LAST_PIECE { Record::Effects(&self.pieces) } else { Record::Incomplete })
             }
             _ => None,

@@ -1,30 +1,22 @@
-//! Rebuilds a store from the stored snapshots and records. Each core reads all of them and keeps its own slots, so the number of cores
-//! may change between restarts.
+//! Reads the stored snapshots and records: joins their pieces, follows the Raft group, and passes the resulting changes to a [`Target`].
+//! Effects name slots and not cores, so the number of cores may change between restarts.
 
-use crate::log::SEQUENCER;
-use crate::log::flushes::Flushes;
 use crate::log::history::History;
-use crate::log::legacy;
+use crate::log::loader::Target;
 use crate::log::marks::MarkReader;
-use crate::log::piece_filter::PieceFilter;
 use crate::log::record::{self, Record, RecordReader};
 use crate::log::replicated::{Committed, EntryReader, Membership, Placement, Stored};
-use dht_data::keyspace::apply::apply;
-use dht_data::keyspace::store::Store;
-use dht_data::keyspace::stores::Stores;
 use machine::{Recovered, WallTime};
 
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
-    /// Present while formats 1 and 2 are being read. The runtime delivers all records of those formats before any record of format 3.
-    legacy: Option<legacy::recovery::Recovery>,
+    /// Set while formats 1 and 2 are being read. The runtime delivers all records of those formats before any record of format 3.
+    is_legacy: bool,
     reader: RecordReader,
     /// Present once the membership record of a replicated node has been read.
     replicated: Option<Stored>,
     /// Up to this many bytes of applied Raft entries stay in memory, so that they can be sent to nodes that lag behind.
     pub(crate) tail_bytes: usize,
-    /// Present only in the offline commands that list or undo flushes.
-    pub(super) flushes: Option<Flushes>,
     summary: Summary,
 }
 
@@ -54,16 +46,18 @@ impl Summary {
     }
 }
 
-fn replay(effects: &[u8], store: &mut Stores, flushes: Option<&mut Flushes>) -> Option<()> {
-    match flushes {
-        Some(flushes) => flushes.apply(effects, store),
-        None => apply(effects, store),
-    }
+/// The result of a recovery for one core.
+#[derive(Debug)]
+pub(crate) struct Outcome {
+    pub(crate) summary: Summary,
+    pub(crate) is_replicated: bool,
+    /// The state from which the node's Raft group continues. Only core 0 has it.
+    pub(crate) stored: Option<Stored>,
 }
 
 impl Recovery {
-    pub(crate) fn read(&mut self, stored: Recovered<'_>, store: &mut Stores) {
-        if self.has_stopped() {
+    pub(crate) fn read(&mut self, stored: Recovered<'_>, target: &mut impl Target) {
+        if target.has_stopped() {
             return;
         }
         let (Recovered::Record(bytes) | Recovered::SnapshotPart(bytes)) = stored;
@@ -76,45 +70,39 @@ impl Recovery {
         }
         if record::is_legacy(bytes) {
             summary.has_data = true;
-            let Store { slots, databases, .. } = &mut store[0];
-            return self.legacy.get_or_insert_default().read(stored, |slot| slots.contains(slot), databases);
+            self.is_legacy = true;
+            return target.apply_legacy(stored);
         }
-        self.finish_legacy(&mut store[0]);
-        // The sequencer needs all effects, because its replica may complete a record for all cores after the recovery.
-        if store[0].id.0 != SEQUENCER.0 {
-            self.reader.filter.get_or_insert_with(|| PieceFilter::new(store[0].slots.clone()));
+        if core::mem::take(&mut self.is_legacy) {
+            self.settle(target);
         }
         match bytes {
-            [record::MEMBERSHIP | record::PLACED_MEMBERSHIP, ..] => self.read_membership(bytes, store),
+            [record::MEMBERSHIP | record::PLACED_MEMBERSHIP, ..] => self.read_membership(bytes, target),
             [record::GROUP, record @ ..] => {
                 let is_read =
                     self.replicated.as_mut().is_some_and(|stored| stored.group.push(record).is_ok());
                 self.summary.unreadable += u64::from(!is_read);
                 // Raft entries that are stored in a snapshot must be applied after the snapshot's data, which may not have been read yet.
                 if matches!(stored, Recovered::Record(_)) {
-                    self.apply_committed(store);
+                    self.apply_committed(target);
                 }
             }
-            _ => self.read_effects(bytes, store),
+            _ => self.read_effects(bytes, target),
         }
     }
 
-    fn has_stopped(&self) -> bool {
-        self.flushes.as_ref().is_some_and(|flushes| flushes.has_stopped)
-    }
-
-    fn read_effects(&mut self, record: &[u8], store: &mut Stores) {
+    fn read_effects(&mut self, record: &[u8], target: &mut impl Target) {
         match self.reader.read(record) {
             Some(Record::Effects(effects)) => {
                 self.summary.has_data |= !effects.is_empty();
-                self.summary.unreadable += u64::from(replay(effects, store, self.flushes.as_mut()).is_none())
+                target.apply(effects);
             }
             Some(Record::Incomplete) => {}
             Some(Record::SnapshotStart(number)) => {
                 self.summary =
                     Summary { last_snapshot: number, snapshot_bytes: 0, log_bytes: 0, ..self.summary };
                 self.replicated = None;
-                store[0].clear();
+                target.clear(true);
             }
             None => self.summary.unreadable += 1,
         }
@@ -123,9 +111,9 @@ impl Recovery {
     /// Reads a membership record. If the log already has a Raft group, the record starts a new group in its place. That happens when the
     /// operator recovers a cluster that has lost its majority. The new cluster keeps every entry of the old one, committed or not. A record
     /// whose node number is 0 means that the node has left a shard in which it never held keys.
-    fn read_membership(&mut self, bytes: &[u8], store: &mut Stores) {
-        self.apply_all_entries(store);
-        if self.has_stopped() {
+    fn read_membership(&mut self, bytes: &[u8], target: &mut impl Target) {
+        self.apply_all_entries(target);
+        if target.has_stopped() {
             return;
         }
         let earlier = self.replicated.take().and_then(|stored| stored.entries.placement);
@@ -135,8 +123,7 @@ impl Recovery {
         };
         if membership.node == 0 {
             self.summary.has_data = false;
-            store[0].settings = None;
-            return store[0].clear();
+            return target.clear(false);
         }
         // `apply_all_entries` has also applied the old group's uncommitted entries, which may have held a newer shard map than the map in
         // this record.
@@ -153,52 +140,49 @@ impl Recovery {
         self.replicated = Some(Stored { entries, group });
     }
 
-    fn apply_committed(&mut self, store: &mut Stores) {
+    fn apply_committed(&mut self, target: &mut impl Target) {
         let Some(Stored { entries, group }) = &mut self.replicated else { return };
         while let Some((index, term, entry)) = group.next_committed(self.tail_bytes) {
-            let is_valid = match entries.read(index, term, &entry) {
+            match entries.read(index, term, &entry) {
                 Some(Committed::Effects(effects)) => {
                     self.summary.has_data |= !effects.is_empty();
-                    replay(effects, store, self.flushes.as_mut()).is_some()
+                    target.apply(effects);
                 }
-                other => other.is_some(),
-            };
-            self.summary.unreadable += u64::from(!is_valid);
+                other => self.summary.unreadable += u64::from(other.is_none()),
+            }
         }
     }
 
-    fn apply_all_entries(&mut self, store: &mut Stores) {
+    fn apply_all_entries(&mut self, target: &mut impl Target) {
         self.replicated.iter_mut().for_each(|stored| stored.group.commit_all());
-        self.apply_committed(store);
+        self.apply_committed(target);
     }
 
-    /// Applies the entries that are known to be committed, and returns the state from which the node's Raft group continues.
-    pub(crate) fn take_replicated(&mut self, store: &mut Stores) -> Option<Stored> {
-        self.apply_committed(store);
-        self.replicated.take()
+    /// Ends the recovery of a node that is about to start. Only the entries that are known to be committed are applied.
+    pub(crate) fn finish_for_start(mut self, target: &mut impl Target) -> Outcome {
+        self.apply_committed(target);
+        self.settle(target);
+        Outcome { summary: self.summary, is_replicated: self.replicated.is_some(), stored: self.replicated }
     }
 
     /// Applies all entries, as [`finish`](Self::finish) does, and returns the node's shard and its last shard map.
-    pub(super) fn last_placement(&mut self, store: &mut Stores) -> Option<Placement> {
-        self.apply_all_entries(store);
+    pub(super) fn last_placement(&mut self, target: &mut impl Target) -> Option<Placement> {
+        self.apply_all_entries(target);
         self.replicated.as_ref()?.entries.placement.clone()
     }
 
-    /// Ends the recovery. If the log has a Raft group that the caller has not [taken](Self::take_replicated), all entries of the group are
+    /// Ends an offline recovery. If the log has a Raft group, all entries of the group are
     /// applied, committed or not. The reason is that the last acknowledged writes are usually not yet marked as committed in the log.
-    pub(crate) fn finish(mut self, store: &mut Stores) -> Summary {
-        self.apply_all_entries(store);
-        self.finish_legacy(&mut store[0]);
+    pub(crate) fn finish(mut self, target: &mut impl Target) -> Summary {
+        self.apply_all_entries(target);
+        self.settle(target);
         self.summary
     }
 
-    /// Ends the recovery of formats 1 and 2, which undoes their incomplete transactions. This need not be logged, because a later recovery
-    /// would read the same records and undo the same transactions.
-    fn finish_legacy(&mut self, store: &mut Store) {
-        if let Some(recovered) = self.legacy.take().map(|legacy| legacy.finish(&mut store.databases)) {
-            self.summary.undone += recovered.undone.len() as u64;
-            self.summary.unreadable += recovered.unreadable;
-            self.summary.last_snapshot = recovered.last_snapshot;
-        }
+    fn settle(&mut self, target: &mut impl Target) {
+        let findings = target.settle();
+        self.summary.undone += findings.undone;
+        self.summary.unreadable += findings.unreadable;
+        self.summary.last_snapshot = findings.last_snapshot.unwrap_or(self.summary.last_snapshot);
     }
 }

@@ -37,7 +37,11 @@ impl Data {
                 Recovered::SnapshotPart(bytes) | Recovered::Record(bytes) => recovered.push(bytes.to_vec()),
             };
             let (mut log, _) = generations
-                .open_log(shard, "tally", version, &options, Preparation::ZeroFill, &mut on_recovered)
+                .open_log(
+                    generations.read(shard, "tally", version, &options, shard.core.0 == 0, &mut on_recovered),
+                    &options,
+                    Preparation::ZeroFill,
+                )
                 .expect("cannot open the log");
             work(core as u8, &mut log);
             while !log.is_idle() {

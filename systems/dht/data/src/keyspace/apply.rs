@@ -13,6 +13,8 @@ use crate::keyspace::programs::logged_script;
 use crate::keyspace::store::{Moving, Store};
 use crate::keyspace::stores::Stores;
 use crate::protocol::archive;
+use core::ops::Range;
+use core::slice;
 use smallvec::SmallVec;
 use state::table::PREFETCH_MAX;
 use state::{Expiry, Value};
@@ -28,7 +30,12 @@ const BATCH_EFFECTS_MAX: usize = 1024;
 ///
 /// Keys do not expire while effects are applied. An expired key is removed only when its logged deletion is applied.
 pub fn apply(effects: &[u8], stores: &mut Stores) -> Option<()> {
-    apply_with(effects, stores, |store, database, slots| {
+    apply_part(effects, slice::from_ref(&(0..effects.len())), stores)
+}
+
+/// Like [`apply`], for one core's [part](effect::parts) of the effects.
+pub fn apply_part(effects: &[u8], part: &[Range<usize>], stores: &mut Stores) -> Option<()> {
+    apply_with(effects, part, stores, |store, database, slots| {
         let table = store.databases.table_mut(database);
         effect::slots_of(slots).for_each(|slot| _ = table.clear_slot(slot));
         table.free_some(usize::MAX);
@@ -47,20 +54,32 @@ pub fn apply(effects: &[u8], stores: &mut Stores) -> Option<()> {
 /// A `Flush` effect empties the whole database here, whichever slots it lists. That is correct, because only a flush that arrives at a
 /// per-core port is limited to some slots, and a leader has no such ports.
 pub fn apply_on_follower(effects: &[u8], stores: &mut Stores) -> Option<u64> {
-    apply_with(effects, stores, |store, database, _| {
+    apply_with(effects, slice::from_ref(&(0..effects.len())), stores, |store, database, _| {
         if !store.databases.table(database).is_empty() {
             store.flush(database);
         }
     })
 }
 
-fn apply_with(mut effects: &[u8], stores: &mut Stores, flush: fn(&mut Store, u8, &[u8])) -> Option<u64> {
+fn apply_with(
+    bytes: &[u8],
+    part: &[Range<usize>],
+    stores: &mut Stores,
+    flush: fn(&mut Store, u8, &[u8]),
+) -> Option<u64> {
     let mut journal = Journal::default();
     let clock_ms = stores.replay_time.millis();
     let mut keyspace = Keyspace::new(stores, &mut journal, BEFORE_ANY_EXPIRY);
     keyspace.clock_ms = clock_ms;
     let mut batch = Batch::default();
-    while !effects.is_empty() {
+    let mut ranges = part.iter();
+    let mut effects: &[u8] = &[];
+    loop {
+        if effects.is_empty() {
+            let Some(range) = ranges.next() else { break };
+            effects = &bytes[range.clone()];
+            continue;
+        }
         let effect = Effect::read(&mut effects);
         if effect.is_none_or(|effect| batch.must_end_before(&effect)) {
             batch.apply(&mut keyspace)?;

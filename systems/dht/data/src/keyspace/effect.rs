@@ -6,6 +6,7 @@
 pub mod buffers;
 mod encoding;
 pub(crate) mod libraries;
+pub mod parts;
 pub(crate) mod sets;
 pub(crate) mod sorted_sets;
 pub mod streams;

@@ -11,7 +11,7 @@ impl Restored {
     #[must_use]
     pub fn listing_flushes(stop_before: Option<usize>) -> Self {
         let mut restored = Self::default();
-        restored.recovery.flushes = Some(Flushes { stop_before, ..Flushes::default() });
+        restored.loader.flushes = Some(Flushes { stop_before, ..Flushes::default() });
         restored
     }
 
