@@ -43,6 +43,9 @@ pub struct FullConfig {
     /// For simulations. If this is set, the service panics after any event that leaves its state inconsistent.
     #[doc(hidden)]
     pub checks_invariants: bool,
+    /// For simulations, whose data are small. This replaces the sizes above which the log's replay takes its paths for large data.
+    #[doc(hidden)]
+    pub small_bytes_max: Option<usize>,
 }
 
 impl FullConfig {
@@ -61,6 +64,7 @@ impl FullConfig {
             renamed_commands: RenamedCommands::default(),
             dumps: None,
             checks_invariants: false,
+            small_bytes_max: None,
         }
     }
 

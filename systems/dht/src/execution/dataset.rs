@@ -14,8 +14,9 @@ use crate::stats::Stats;
 use crate::stats::core_stats::{CoreStats, StoreStats};
 use dht_data::config::Config;
 use dht_data::keyspace::Keyspace;
-use dht_data::keyspace::apply::apply_on_follower;
+use dht_data::keyspace::apply::{apply_on_follower, apply_part_on_follower};
 use dht_data::keyspace::directory::TopicKind;
+use dht_data::keyspace::effect::parts::Part;
 use dht_data::keyspace::journal::Journal;
 use dht_data::keyspace::loan;
 use dht_data::keyspace::stores::Stores;
@@ -129,6 +130,12 @@ impl Dataset {
     pub(super) fn apply(&mut self, effects: &[u8]) -> Option<u64> {
         self.stores.replay_time = self.now();
         apply_on_follower(effects, &mut self.stores)
+    }
+
+    /// Like [`apply`](Self::apply), for this core's part of the effects.
+    pub(super) fn apply_part(&mut self, effects: &[u8], part: &Part) -> Option<u64> {
+        self.stores.replay_time = self.now();
+        apply_part_on_follower(effects, part, &mut self.stores)
     }
 
     #[cold]

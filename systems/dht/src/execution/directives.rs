@@ -1,57 +1,121 @@
-//! Sends directives from core 0 to the other holders. A directive is an instruction from the replica, for example to apply the effects of a
-//! log entry. Effects on keys go only to the cores that own those keys, so that one write does not wake every core of a follower.
+//! Sends directives from core 0 to the holders. A directive is an instruction from the replica, for example to apply the effects of a log
+//! entry. An entry is divided once, and each core gets only its part, so one write does not wake every core of a follower.
+//!
+//! Core 0 is busy with the leader's link and the disk, so it *delegates* large batches of directives to the other holders in turn. It sends
+//! nothing more until that core has distributed the batch. Messages are delivered in causal order, so the directives keep their order, and
+//! they precede any transaction that core 0 lets begin later.
 //!
 //! A log entry also carries a time, which advances the clock of each core that receives the entry. The remaining cores are sent the latest
 //! time separately, just before the next directive that goes to all cores. Every core therefore has the latest time before it starts to
 //! lead or gets a new lease for reads.
 
 use crate::cluster::Cluster;
-use crate::execution::outbox::{Outbox, Shipment};
+use crate::execution::outbox::{DirectiveMessage, Outbox, Shipment};
 use crate::execution::transaction::Transaction;
+use crate::log::SEQUENCER;
 use crate::replication::directive::Directive;
-use bytes::Bytes;
-use dht_data::keyspace::effect::{Effect, Scope};
-use dht_data::keyspace::events::Cores;
-use machine::WallTime;
+use dht_data::keyspace::effect::parts::{Part, divide};
+use machine::{CoreId, WallTime};
 use std::collections::VecDeque;
+
+/// Core 0 divides up to this many bytes of effects itself, which takes about as long as waking another core.
+pub(super) const UNDELEGATED_BYTES_MAX: usize = 16 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Directives {
-    /// The directives that wait until no transaction uses this core's stores.
-    pub(super) waiting: VecDeque<Directive>,
+    /// The directives that wait until no transaction uses this core's stores, each with this core's part if its effects were divided.
+    pub(super) waiting: VecDeque<(Directive, Option<Part>)>,
+    /// On core 0, the batch that is sent next.
+    unsent: VecDeque<Directive>,
+    /// On core 0, whether another core has yet to report that it is done with its directives.
+    pub(super) is_delegated: bool,
+    last_delegate: u16,
     /// On core 0, the transactions that may begin strict order only after the pending directives have been sent. Directives are not sent
     /// during strict order, so a steady flow of reads could otherwise delay the directives forever.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     pub(super) deferred: Vec<Box<Transaction>>,
-    /// On core 0, the time of the latest log entry that was sent to only some of the cores. `distribute` later sends this time to all
-    /// cores.
+    /// On core 0, the time of the latest log entry that may have been sent to only some of the cores.
     unsent_time: Option<WallTime>,
 }
 
 impl Directives {
     /// Returns the next directive, if it can be carried out. `is_unlocked` is true if no transaction holds or awaits a lock.
-    pub(super) fn pop(&mut self, is_unlocked: bool) -> Option<Directive> {
-        self.waiting.pop_front_if(|directive| {
+    pub(super) fn pop(&mut self, is_unlocked: bool) -> Option<(Directive, Option<Part>)> {
+        self.waiting.pop_front_if(|(directive, _)| {
             // Directives normally wait until no transaction holds or awaits a lock, which may never happen on a busy leader. `Lead` and
             // `Pause` do not use the stores, so they need not wait.
             matches!(directive, Directive::Lead { .. } | Directive::Pause { .. }) || is_unlocked
         })
     }
 
-    pub(super) fn distribute(&mut self, directive: &Directive, cluster: &Cluster, outbox: &mut Outbox) {
-        let mut ship =
-            |core, directive: &Directive| outbox.ship(core, Shipment::Directive(directive.clone()));
-        if let Directive::Apply { effects, time } = directive
-            && let Some(owners) = other_owners(effects, cluster)
-        {
-            self.unsent_time = self.unsent_time.max(Some(*time));
-            return owners.into_iter().for_each(|core| ship(core, directive));
+    pub(super) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    /// On core 0, adds a directive to the next batch.
+    pub(super) fn enqueue(&mut self, directive: Directive) {
+        match directive {
+            Directive::Apply { time, .. } => self.unsent_time = self.unsent_time.max(Some(time)),
+            _ => self.unsent.extend(self.unsent_time.take().map(clock_directive)),
         }
-        let clock = self.unsent_time.take().map(|time| Directive::Apply { effects: Bytes::new(), time });
-        for directive in clock.iter().chain([directive]) {
-            cluster.arrangement().holders().skip(1).for_each(|core| ship(core, directive));
+        self.unsent.push_back(directive);
+    }
+
+    /// On core 0, distributes the batch, or delegates it if it has more than `bytes_max` bytes.
+    pub(super) fn send(&mut self, bytes_max: usize, cluster: &Cluster, outbox: &mut Outbox) {
+        assert!(!self.is_delegated, "directives must not overtake a delegated batch");
+        let mut batch = core::mem::take(&mut self.unsent);
+        let others = cluster.arrangement().data_cores - 1;
+        if others > 0 && batch.iter().map(Directive::bytes).sum::<usize>() > bytes_max {
+            self.is_delegated = true;
+            self.last_delegate = self.last_delegate % others + 1;
+            outbox.ship(CoreId(self.last_delegate), Shipment::Directive(DirectiveMessage::Distribute(batch)));
+        } else {
+            self.distribute(&mut batch, cluster, outbox);
+            self.unsent = batch;
         }
     }
+
+    /// Removes the directives from `batch`, and passes them to the holders that they concern.
+    pub(super) fn distribute(
+        &mut self,
+        batch: &mut VecDeque<Directive>,
+        cluster: &Cluster,
+        outbox: &mut Outbox,
+    ) {
+        let holders = usize::from(cluster.arrangement().data_cores);
+        while let Some(directive) = batch.pop_front() {
+            let mut parts = Vec::new();
+            if let Directive::Apply { effects, .. } = &directive
+                && holders > 1
+                && !effects.is_empty()
+            {
+                parts.resize(holders, Part::new());
+                if divide(effects, 0..effects.len(), |slot| cluster.core_of(slot).index(), &mut parts)
+                    .is_none()
+                {
+                    // Every core then finds the invalid effect, and stops.
+                    parts.clear();
+                }
+            }
+            let mut parts = parts.into_iter();
+            for core in cluster.arrangement().holders() {
+                match parts.next() {
+                    // Core 0 counts every entry as a change.
+                    Some(part) if part.is_empty() && core != SEQUENCER => {}
+                    part if core == cluster.own_core() => self.waiting.push_back((directive.clone(), part)),
+                    part => {
+                        outbox.ship(core, Shipment::Directive(DirectiveMessage::Run(directive.clone(), part)))
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the directive that only advances the clocks of all holders.
+fn clock_directive(time: WallTime) -> Directive {
+    Directive::Apply { effects: Default::default(), time }
 }
 
 /// Passes a directive about the role or the lease on to the cores without stores. Core 0 does this when it carries the directive out,
@@ -63,29 +127,6 @@ pub(super) fn relay(directive: &Directive, cluster: &Cluster, outbox: &mut Outbo
         _ => return,
     };
     for core in cluster.arrangement().cores_without_stores().take_while(|core| core.0 < end) {
-        outbox.ship(core, Shipment::Directive(directive.clone()));
+        outbox.ship(core, Shipment::Directive(DirectiveMessage::Run(directive.clone(), None)));
     }
-}
-
-/// Returns the other cores whose keys the effects change, or `None` if all cores must receive the effects.
-fn other_owners(mut effects: &[u8], cluster: &Cluster) -> Option<Cores> {
-    let mut owners = Cores::new();
-    // Once half of the cores need the effects, stop searching and send the effects to all cores. Decoding the rest would cost more than
-    // it could save.
-    while owners.len() < usize::from(cluster.arrangement().data_cores / 2) {
-        match Effect::read(&mut effects)?.scope() {
-            Scope::NewKey(slot) => {
-                let owner = cluster.core_of(slot);
-                if owner != cluster.own_core() && !owners.contains(&owner) {
-                    owners.push(owner);
-                }
-            }
-            Scope::Key => {}
-            Scope::Databases | Scope::Shard => return None,
-        }
-        if effects.is_empty() {
-            return Some(owners);
-        }
-    }
-    None
 }

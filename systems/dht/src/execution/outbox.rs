@@ -21,6 +21,7 @@ use dht_data::acl::user::PasswordHash;
 use dht_data::commands::server_command::SnapshotRequest;
 use dht_data::keyspace::common::{Common, Source};
 use dht_data::keyspace::directory::TopicChange;
+use dht_data::keyspace::effect::parts::Part;
 use dht_data::keyspace::events::Event;
 use dht_data::keyspace::export::{Chunk, ExportId};
 use dht_data::keyspace::invalidations::Invalidation;
@@ -85,7 +86,7 @@ pub(crate) enum Shipment {
     Acl(Box<AclEvent>),
     ReplicaOf(ReplicaOfEvent),
     Log(LogInput),
-    Directive(Directive),
+    Directive(DirectiveMessage),
     Topology(Arc<Topology>),
     /// Marks the position in the log at which the leader began a checksum of its data. The checksum includes the effects of all batches
     /// before this shipment, and of no later batch.
@@ -97,6 +98,27 @@ pub(crate) enum Shipment {
     Export(ExportId, ExportPart),
     DumpRequest(Box<DumpRequest>),
     Dump(Box<DumpEvent>),
+}
+
+/// A message between cores about [directives](super::directives).
+#[derive(Debug)]
+pub(crate) enum DirectiveMessage {
+    /// The receiver carries out the directive. If a part is given, it applies only those effects.
+    Run(Directive, Option<Part>),
+    /// The receiver distributes these directives in place of core 0, and replies with `Done`.
+    Distribute(VecDeque<Directive>),
+    Done,
+}
+
+impl DirectiveMessage {
+    /// A part counts like its whole entry, which it keeps in memory.
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Run(directive, _) => directive.bytes(),
+            Self::Distribute(batch) => batch.iter().map(Directive::bytes).sum(),
+            Self::Done => 0,
+        }
+    }
 }
 
 /// A message to core 0 about [dumps](crate::node_config::dumps).
@@ -272,7 +294,7 @@ impl Shipment {
                 Self::Export(_, ExportPart::Keys { chunks, .. }) => {
                     chunks.iter().map(|chunk| chunk.bytes.len()).sum()
                 }
-                Self::Directive(directive) => directive.bytes(),
+                Self::Directive(message) => message.bytes(),
                 Self::Event(event) => event.bytes(),
                 Self::Acl(event) => match &**event {
                     AclEvent::Log(entry) => entry.bytes(),

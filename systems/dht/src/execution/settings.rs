@@ -16,6 +16,8 @@ pub(crate) struct CoreSettings {
     pub(crate) has_changed: bool,
     /// Set while a member of the shard is known to run a release without idempotent producers.
     pub(super) refuses_producers: bool,
+    /// The value of `FullConfig::small_bytes_max`.
+    pub(crate) small_bytes_max: Option<usize>,
 }
 
 impl CoreSettings {
@@ -25,6 +27,7 @@ impl CoreSettings {
             current: Values { limits, ..Values::default() },
             has_changed: false,
             refuses_producers: false,
+            small_bytes_max: None,
         }
     }
 

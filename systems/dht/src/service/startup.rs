@@ -50,6 +50,7 @@ impl DhtCore {
             engine.data.hold_replies();
         }
         engine.data.stores.replay_time = full.host.started_at;
+        engine.settings.small_bytes_max = full.small_bytes_max;
         engine.stats.slow_request.renamed = full.renamed_commands.clone();
         engine.names = Arc::new(CommandNames::new(full.renamed_commands));
         if let Some(configured) = full.acl {

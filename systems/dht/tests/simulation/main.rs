@@ -73,6 +73,7 @@ fn restless(seed: u64, config: Config) -> FullConfig {
     let micros = [1000, 200, 5000, 50_000][Seed::new(seed).stream("spread").below(4) as usize];
     config.spread = Spread::Random(Duration::from_micros(micros));
     config.checks_invariants = true;
+    config.small_bytes_max = [Some(60), Some(0), None][(seed % 3) as usize];
     config
 }
 

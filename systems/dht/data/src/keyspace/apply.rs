@@ -54,7 +54,12 @@ pub fn apply_part(effects: &[u8], part: &[Range<usize>], stores: &mut Stores) ->
 /// A `Flush` effect empties the whole database here, whichever slots it lists. That is correct, because only a flush that arrives at a
 /// per-core port is limited to some slots, and a leader has no such ports.
 pub fn apply_on_follower(effects: &[u8], stores: &mut Stores) -> Option<u64> {
-    apply_with(effects, slice::from_ref(&(0..effects.len())), stores, |store, database, _| {
+    apply_part_on_follower(effects, slice::from_ref(&(0..effects.len())), stores)
+}
+
+/// Like [`apply_on_follower`], for one core's [part](effect::parts) of the effects.
+pub fn apply_part_on_follower(effects: &[u8], part: &[Range<usize>], stores: &mut Stores) -> Option<u64> {
+    apply_with(effects, part, stores, |store, database, _| {
         if !store.databases.table(database).is_empty() {
             store.flush(database);
         }

@@ -40,7 +40,7 @@ impl Engine {
                 .replica_mut()
                 .into_iter()
                 .for_each(|replica| replica.on_check_point(cutoff, term, cx)),
-            Shipment::Directive(directive) => self.on_directive(directive, cx),
+            Shipment::Directive(message) => self.on_directive_message(message, cx),
             Shipment::ReplicaOf(event) => {
                 if self.following.on_event(event, cx) {
                     self.update_refusals();

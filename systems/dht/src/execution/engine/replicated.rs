@@ -7,7 +7,8 @@
 
 use super::Engine;
 use crate::execution::checks::begin_check;
-use crate::execution::directives::relay;
+use crate::execution::directives::{UNDELEGATED_BYTES_MAX, relay};
+use crate::execution::outbox::{DirectiveMessage, Shipment};
 use crate::execution::raft_state::Replicated;
 use crate::execution::role::Role;
 use crate::execution::transaction::SnapshotStart;
@@ -75,12 +76,8 @@ impl Engine {
             replica.on_turn_end(self.settings.limits().snapshot_after, cx);
         }
         if !self.is_order_strict() {
-            while let Role::Replica { state, replica, .. } = &mut self.role
-                && let Some(directive) = replica.directives.pop()
-            {
-                state.directives.distribute(&directive, &self.cluster, &mut self.outbox);
-                self.on_directive(directive, cx);
-            }
+            self.send_directives();
+            self.run_directives(cx);
             if let Some(state) = self.role.replicated_mut() {
                 for transaction in core::mem::take(&mut state.directives.deferred) {
                     self.begin_strict_order(transaction);
@@ -93,23 +90,50 @@ impl Engine {
         self.role.replicated_mut().into_iter().for_each(|state| state.renew_lease(&self.cluster, cx));
     }
 
-    pub(super) fn on_directive(&mut self, directive: Directive, cx: &mut impl DhtContext) {
-        let state = self.role.replicated_mut().expect("only a replicated node has directives");
-        state.directives.waiting.push_back(directive);
+    /// On core 0, sends the replica's directives to the holders.
+    fn send_directives(&mut self) {
+        let bytes_max = self.settings.small_bytes_max.unwrap_or(UNDELEGATED_BYTES_MAX);
+        if let Role::Replica { state, replica, .. } = &mut self.role
+            && !state.directives.is_delegated
+        {
+            while let Some(directive) = replica.directives.pop() {
+                state.directives.enqueue(directive);
+            }
+            if state.directives.has_unsent() {
+                state.directives.send(bytes_max, &self.cluster, &mut self.outbox);
+            }
+        }
+    }
+
+    pub(super) fn on_directive_message(&mut self, message: DirectiveMessage, cx: &mut impl DhtContext) {
+        let directives =
+            &mut self.role.replicated_mut().expect("only a replicated node has directives").directives;
+        match message {
+            DirectiveMessage::Run(directive, part) => directives.waiting.push_back((directive, part)),
+            DirectiveMessage::Distribute(mut batch) => {
+                directives.distribute(&mut batch, &self.cluster, &mut self.outbox);
+                self.outbox.ship(SEQUENCER, Shipment::Directive(DirectiveMessage::Done));
+            }
+            DirectiveMessage::Done => directives.is_delegated = false,
+        }
         self.run_directives(cx);
     }
 
     fn run_directives(&mut self, cx: &mut impl DhtContext) {
         while !self.data.has_lent_stores()
             && let Some(state) = self.role.replicated_mut()
-            && let Some(directive) = state.directives.pop(self.scheduler.locks.is_idle())
+            && let Some((directive, part)) = state.directives.pop(self.scheduler.locks.is_idle())
         {
             if self.shard.core == SEQUENCER {
                 relay(&directive, &self.cluster, &mut self.outbox);
             }
             match directive {
                 Directive::Apply { effects, time } => {
-                    match self.data.apply(&effects) {
+                    let changes = match part {
+                        Some(part) => self.data.apply_part(&effects, &part),
+                        None => self.data.apply(&effects),
+                    };
+                    match changes {
                         Some(changes) => self.stats.work.commands += changes,
                         None => cx.fail("the leader has sent changes that this version does not recognize: upgrade this node"),
                     }
