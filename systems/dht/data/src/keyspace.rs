@@ -27,6 +27,7 @@ pub mod journal;
 pub(crate) mod libraries;
 pub(crate) mod lists;
 pub mod loan;
+pub mod moves;
 mod moving_slots;
 mod notifications;
 pub mod ownership;
@@ -60,7 +61,7 @@ mod watches;
 use crate::config::keyspace_events::Class;
 use crate::keyspace::store::StoreId;
 use crate::values::ValueRef;
-use effect::Effect;
+use effect::{Effect, Move};
 use events::Events;
 use journal::Journal;
 use machine::{Rng, WallTime};
@@ -268,9 +269,16 @@ impl<'a> Keyspace<'a> {
     /// Moves the value and the expiry of `from` to the different key `to`, replacing any value of `to`. Returns whether `from` existed.
     pub(crate) fn rename(&mut self, from: Key<'_>, to: Key<'_>) -> bool {
         let Some(place) = self.find(from) else { return false };
-        self.record(from, &Effect::Delete);
+        let moved = self.move_effect(from, place, to, false);
+        if moved.is_some() {
+            self.save(from);
+            self.begin_change(from);
+            self.journal.changes += 1;
+        } else {
+            self.record(from, &Effect::Delete);
+        }
         let entry = self.store(from).detach(from.database, from.name, place);
-        self.replace(to, entry);
+        self.replace(to, entry, moved);
         true
     }
 
@@ -278,7 +286,7 @@ impl<'a> Keyspace<'a> {
     pub(crate) fn copy(&mut self, from: Key<'_>, to: Key<'_>) -> bool {
         let Some(place) = self.find_and_touch(from) else { return false };
         let entry = self.table_mut(from).duplicate(place);
-        self.replace(to, entry);
+        self.replace(to, entry, self.move_effect(from, place, to, true));
         true
     }
 
@@ -323,14 +331,33 @@ impl<'a> Keyspace<'a> {
             || !self.serves(key.location.slot())
     }
 
-    /// Stores a whole value under a key. Every element is logged, instead of a reference to the source key, because during recovery the
-    /// source key may belong to another core.
-    fn replace(&mut self, key: Key<'_>, entry: Detached) {
+    /// Returns the effect that [moves] the value at `place`, or `None` if the whole value must be logged.
+    fn move_effect<'k>(
+        &self,
+        from: Key<'k>,
+        place: Place,
+        to: Key<'k>,
+        keeps_source: bool,
+    ) -> Option<Move<'k>> {
+        let slots = [from, to].map(|key| key.location.slot());
+        moves::is_allowed(&self.entry(from, place), slots, &self.stores[0]).then_some(Move {
+            from_database: from.database,
+            to_database: to.database,
+            keeps_source,
+            from: from.name,
+            to: to.name,
+        })
+    }
+
+    /// Stores a whole value under a key. Logs `moved` if it is given, and otherwise every element.
+    fn replace(&mut self, key: Key<'_>, entry: Detached, moved: Option<Move<'_>>) {
         self.remove(key);
-        self.record(key, &Effect::Delete);
+        self.record(key, &moved.map_or(Effect::Delete, Effect::Move));
         let store = &mut self.stores[usize::from(key.store)];
         let place = store.attach(key.database, key.location, key.name, entry);
-        self.journal.record_value(&store.databases.table(key.database).entry_at(place, self.now));
+        if moved.is_none() {
+            self.journal.record_value(&store.databases.table(key.database).entry_at(place, self.now));
+        }
         self.notify(Class::NEW_KEY, "new", key);
     }
 
@@ -409,11 +436,17 @@ impl<'a> Keyspace<'a> {
             }
             _ => self.save(key),
         }
+        self.begin_change(key);
+        self.journal.record(effect);
+    }
+
+    /// The part of [`record`](Self::record) that does not depend on the effect.
+    #[inline(always)]
+    fn begin_change(&mut self, key: Key<'_>) {
         let store = &mut self.stores[usize::from(key.store)];
         store.preserve(key.database, key.location);
         store.signal_change(key.database, key.name, self.journal);
         self.journal.begin_key(key.database, key.location.slot(), key.name);
-        self.journal.record(effect);
     }
 
     #[inline]

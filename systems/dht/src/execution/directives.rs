@@ -5,16 +5,19 @@
 //! nothing more until that core has distributed the batch. Messages are delivered in causal order, so the directives keep their order, and
 //! they precede any transaction that core 0 lets begin later.
 //!
+//! An entry that moves a value between cores cannot be divided. Core 0 delegates it to a transaction on all stores, so that no read finds
+//! the value under both keys or under neither.
+//!
 //! A log entry also carries a time, which advances the clock of each core that receives the entry. The remaining cores are sent the latest
 //! time separately, just before the next directive that goes to all cores. Every core therefore has the latest time before it starts to
 //! lead or gets a new lease for reads.
 
 use crate::cluster::Cluster;
 use crate::execution::outbox::{DirectiveMessage, Outbox, Shipment};
-use crate::execution::transaction::Transaction;
+use crate::execution::transaction::{Order, Purpose, Transaction};
 use crate::log::SEQUENCER;
 use crate::replication::directive::Directive;
-use dht_data::keyspace::effect::parts::{Part, divide};
+use dht_data::keyspace::effect::parts::{Obstacle, Part, divide};
 use machine::{CoreId, WallTime};
 use std::collections::VecDeque;
 
@@ -30,6 +33,10 @@ pub(super) struct Directives {
     /// On core 0, whether another core has yet to report that it is done with its directives.
     pub(super) is_delegated: bool,
     last_delegate: u16,
+    /// On core 0, whether `unsent` begins with an entry that cannot be divided.
+    is_blocked: bool,
+    /// On core 0, the number of transactions that were started for entries.
+    pub(super) crossings: u64,
     /// On core 0, the transactions that may begin strict order only after the pending directives have been sent. Directives are not sent
     /// during strict order, so a steady flow of reads could otherwise delay the directives forever.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
@@ -64,6 +71,14 @@ impl Directives {
     /// On core 0, distributes the batch, or delegates it if it has more than `bytes_max` bytes.
     pub(super) fn send(&mut self, bytes_max: usize, cluster: &Cluster, outbox: &mut Outbox) {
         assert!(!self.is_delegated, "directives must not overtake a delegated batch");
+        if core::mem::take(&mut self.is_blocked) {
+            let entry = Box::new(self.unsent.pop_front().expect("an entry blocks the batch"));
+            let mut transaction = Transaction::for_stores(Purpose::Apply { entry, is_early: false }, cluster);
+            transaction.order = Order::Strict;
+            self.is_delegated = true;
+            self.crossings += 1;
+            return self.deferred.push(transaction);
+        }
         let mut batch = core::mem::take(&mut self.unsent);
         let others = cluster.arrangement().data_cores - 1;
         if others > 0 && batch.iter().map(Directive::bytes).sum::<usize>() > bytes_max {
@@ -72,11 +87,20 @@ impl Directives {
             outbox.ship(CoreId(self.last_delegate), Shipment::Directive(DirectiveMessage::Distribute(batch)));
         } else {
             self.distribute(&mut batch, cluster, outbox);
+            self.is_blocked = !batch.is_empty();
             self.unsent = batch;
         }
     }
 
-    /// Removes the directives from `batch`, and passes them to the holders that they concern.
+    /// On core 0, ends a delegation. `rest` is empty, or begins with an entry that cannot be divided.
+    pub(super) fn on_done(&mut self, rest: VecDeque<Directive>) {
+        assert!(core::mem::take(&mut self.is_delegated), "only a delegate reports that it is done");
+        self.is_blocked = !rest.is_empty();
+        rest.into_iter().rev().for_each(|directive| self.unsent.push_front(directive));
+    }
+
+    /// Removes the directives from `batch`, and passes them to the holders that they concern. It stops at an entry that cannot be
+    /// divided.
     pub(super) fn distribute(
         &mut self,
         batch: &mut VecDeque<Directive>,
@@ -91,11 +115,11 @@ impl Directives {
                 && !effects.is_empty()
             {
                 parts.resize(holders, Part::new());
-                if divide(effects, 0..effects.len(), |slot| cluster.core_of(slot).index(), &mut parts)
-                    .is_none()
-                {
+                match divide(effects, 0..effects.len(), |slot| cluster.core_of(slot).index(), &mut parts) {
+                    Ok(()) => {}
+                    Err(Obstacle::Crossing(_)) => return batch.push_front(directive),
                     // Every core then finds the invalid effect, and stops.
-                    parts.clear();
+                    Err(Obstacle::Invalid) => parts.clear(),
                 }
             }
             let mut parts = parts.into_iter();

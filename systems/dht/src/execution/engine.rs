@@ -232,6 +232,11 @@ impl Engine {
         stats
     }
 
+    /// Returns how often a logged value has moved between cores: during the recovery, and on a follower.
+    pub(crate) fn crossings(&self) -> (u64, u64) {
+        (self.loader.crossings, self.role.replicated().map_or(0, |state| state.directives.crossings))
+    }
+
     /// Checks the conditions that hold between any two events. Simulations call this after every event.
     ///
     /// # Panics

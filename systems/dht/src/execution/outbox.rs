@@ -107,7 +107,12 @@ pub(crate) enum DirectiveMessage {
     Run(Directive, Option<Part>),
     /// The receiver distributes these directives in place of core 0, and replies with `Done`.
     Distribute(VecDeque<Directive>),
-    Done,
+    /// Core 0 may send directives again, and must begin with these.
+    Done(VecDeque<Directive>),
+    /// A transaction has applied its entry, so core 0 may send directives again.
+    Applied,
+    /// A transaction could not apply its entry.
+    Invalid,
 }
 
 impl DirectiveMessage {
@@ -115,8 +120,8 @@ impl DirectiveMessage {
     fn bytes(&self) -> usize {
         match self {
             Self::Run(directive, _) => directive.bytes(),
-            Self::Distribute(batch) => batch.iter().map(Directive::bytes).sum(),
-            Self::Done => 0,
+            Self::Distribute(batch) | Self::Done(batch) => batch.iter().map(Directive::bytes).sum(),
+            Self::Applied | Self::Invalid => 0,
         }
     }
 }

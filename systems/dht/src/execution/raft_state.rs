@@ -105,7 +105,9 @@ impl Replicated {
     }
 
     pub(super) fn on_common_changed(&mut self, old: &Common, new: &Common, source: Source) {
-        let were_outdated = source == Source::Leader || (new.has_shared_users && self.lacks_users());
+        // A transaction that applies an entry returns the stores like any other, without naming the leader as the source.
+        let is_from_leader = source == Source::Leader || self.role == RaftRole::Following;
+        let were_outdated = is_from_leader || (new.has_shared_users && self.lacks_users());
         self.has_shared_users |= new.has_shared_users;
         self.were_users_outdated |= were_outdated && !Arc::ptr_eq(&old.users, &new.users);
     }

@@ -5,6 +5,7 @@ use dht_data::commands::acl_rules::rule_context;
 use dht_data::config::Limits;
 use dht_data::config::stored_settings::Values;
 use dht_data::keyspace::common::Common;
+use dht_data::keyspace::moves::WHOLE_BYTES_MAX;
 use dht_data::keyspace::stores::Stores;
 
 #[derive(Debug)]
@@ -16,6 +17,8 @@ pub(crate) struct CoreSettings {
     pub(crate) has_changed: bool,
     /// Set while a member of the shard is known to run a release without idempotent producers.
     pub(super) refuses_producers: bool,
+    /// Set while a member of the shard might run a release that cannot apply `Effect::Move`.
+    pub(super) logs_whole_values: bool,
     /// The value of `FullConfig::small_bytes_max`.
     pub(crate) small_bytes_max: Option<usize>,
 }
@@ -27,6 +30,7 @@ impl CoreSettings {
             current: Values { limits, ..Values::default() },
             has_changed: false,
             refuses_producers: false,
+            logs_whole_values: false,
             small_bytes_max: None,
         }
     }
@@ -52,6 +56,8 @@ impl CoreSettings {
             store.hll_sparse_max = encoding.hll_sparse_max();
             store.stream_chunk_max = encoding.stream_chunk_max();
             store.message_window = (!self.refuses_producers).then_some(settings.message_window);
+            store.whole_bytes_max =
+                (!self.logs_whole_values).then_some(self.small_bytes_max.unwrap_or(WHOLE_BYTES_MAX));
             store.programs.interpreter.set_memory_max(settings.script_memory_max);
             store.users.context = rule_context(settings.grants_all_channels);
         }

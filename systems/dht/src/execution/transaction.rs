@@ -14,6 +14,7 @@ use crate::cluster::Cluster;
 use crate::execution::locks::{Access, SlotList};
 use crate::execution::monitoring::Monitored;
 use crate::replicaof::batch::Batch;
+use crate::replication::directive::Directive;
 use dht_data::acl::user::User;
 use dht_data::commands::request::{self, Request};
 use dht_data::commands::row::{CHANGES_USERS, DENYOOM, Flags, INTERNAL, PUBSUB, WRITE};
@@ -113,6 +114,12 @@ pub(super) enum Purpose {
     PrimaryBatch(Box<Batch>),
     /// Begins a checksum of the data, for comparison with other nodes. The checksum must be complete by this time.
     BeginCheck(WallTime),
+    /// On a follower, applies an entry that moves a value between cores. `is_early` is set if a core has yet to carry out an earlier
+    /// directive, in which case the entry returns to core 0.
+    Apply {
+        entry: Box<Directive>,
+        is_early: bool,
+    },
     /// Lends all stores to a step of the [migration](super::migration).
     Migration,
     /// Collects the stores for a [change of the arrangement](super::rearrangement).

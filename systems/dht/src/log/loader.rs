@@ -44,6 +44,8 @@ pub(crate) struct Loader {
     /// Present only in the offline commands that list or undo flushes.
     pub(super) flushes: Option<Flushes>,
     pub(super) unreadable: u64,
+    /// The number of values that have moved here from another core.
+    pub(crate) crossings: u64,
 }
 
 impl Loader {

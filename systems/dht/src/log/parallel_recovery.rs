@@ -3,6 +3,8 @@
 //! The reader gathers records into *rounds*. Each core [divides](dht_data::keyspace::effect::parts) a share of a round's records by their
 //! owners. The reader then passes each core its parts in the order of the log, and reads on while the cores apply them.
 //!
+//! If a value moves to a key of another core, the reader fetches it from the one core and passes it to the other.
+//!
 //! No core begins a round before all cores have applied the previous one. That bounds the buffers to three rounds. It also keeps the cores
 //! from holding data of distant moments of the log, which together could need more memory than the node ever had.
 

@@ -48,6 +48,8 @@ pub struct MemberView {
     pub stores_settings: Option<bool>,
     /// Whether the member ran a version without idempotent producers when this node last had a link to it.
     pub lacks_producers: bool,
+    /// Whether the member could apply `Effect::Move` when this node last had a link to it. It is false before the first link.
+    pub(crate) applies_moves: bool,
     pub is_disk_full: bool,
     pub is_disk_hung: bool,
     /// If the member's disk is slow, the time in which a write becomes durable.

@@ -128,6 +128,7 @@ impl Status {
     const SHARD: &str = "shard";
     const STORED_SETTINGS: &str = "stored-settings";
     const PRODUCERS: &str = "idempotent-producers";
+    const MOVES: &str = "moved-values";
 
     /// Returns the entries of `options` that describe only this node.
     pub(super) fn own_options(config: &Replication) -> impl Iterator<Item = (String, String)> {
@@ -139,6 +140,7 @@ impl Status {
             (Self::SHARD, Some(config.shard.as_deref().unwrap_or_default().to_owned())),
             (Self::STORED_SETTINGS, Some(String::new())),
             (Self::PRODUCERS, Some(String::new())),
+            (Self::MOVES, Some(String::new())),
         ];
         parts.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
     }
@@ -226,6 +228,11 @@ impl Status {
     /// Whether the sender cannot apply the effects on the idempotent producers of streams.
     pub(super) fn lacks_producers(&self) -> bool {
         self.option(Self::PRODUCERS).is_none()
+    }
+
+    /// Whether the sender can apply `Effect::Move`.
+    pub(super) fn applies_moves(&self) -> bool {
+        self.option(Self::MOVES).is_some()
     }
 
     pub(super) fn sentinel_port(&self) -> Option<u16> {

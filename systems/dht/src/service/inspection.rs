@@ -39,6 +39,13 @@ impl<C> DhtService<C> {
         Some(self.core.engine.role.topology()?.map.last_operation.as_ref()?.id)
     }
 
+    /// For simulations, returns how often a logged value has moved between cores: during the recovery, and on a follower.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn crossings(&self) -> (u64, u64) {
+        self.core.engine.crossings()
+    }
+
     /// For simulations, returns whether this node is receiving the slot of a key.
     #[doc(hidden)]
     #[must_use]

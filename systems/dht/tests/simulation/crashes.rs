@@ -3,7 +3,7 @@
 
 use crate::concurrent::{Disturbances, Run};
 use crate::history::{OPERATIONS_MAX, Required};
-use crate::{NODE, crash, durable_config, fails, racing_setup};
+use crate::{NODE, crash, durable_config, fails, racing_setup, recovered_crossings};
 use dht::{Durability, FullConfig};
 use sim::{BrokenGuarantees, Counts, Faults, Setup, for_seeds};
 use std::time::Duration;
@@ -69,9 +69,13 @@ fn crash_repeatedly(mut run: Run, promise: Promise) -> Run {
 #[test]
 fn sync_keeps_every_write_that_was_acknowledged_or_read() {
     let mut counts = Counts::new();
+    let mut crossings = 0;
     for_seeds(16, |seed| {
-        counts.add(run(seed, setup(seed, Durability::Sync), Promise::Everything).simulation.counts())
+        let run = run(seed, setup(seed, Durability::Sync), Promise::Everything);
+        counts.add(run.simulation.counts());
+        crossings += recovered_crossings(&run.simulation, NODE, run.simulation.cores());
     });
+    assert!(crossings > 0, "no value moved between cores");
     counts.assert_all(&["power cut", "kill", "log lost its tail", "on_stored logged", "on_stored saved"]);
 }
 

@@ -14,6 +14,7 @@ mod durability;
 mod eviction;
 mod functions;
 mod history;
+mod large_values;
 mod limits;
 mod long_replies;
 mod many_cores;
@@ -43,7 +44,7 @@ mod waiters;
 mod workload;
 
 use dht::{Config, DhtWithSettings as Dht, Durability, FullConfig, Limits, Settings, Spread};
-use machine::{NodeId, Seed};
+use machine::{CoreId, NodeId, Seed};
 use sim::{Client, Faults, Setup, Simulation};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -113,6 +114,11 @@ fn crash(simulation: &mut Simulation<Dht>) {
         _ => simulation.power_cut(NODE),
     }
     simulation.run_for(Duration::from_secs(1));
+}
+
+/// The number of values that have moved between cores during the last recovery of a node.
+fn recovered_crossings(simulation: &Simulation<Dht>, node: NodeId, cores: u16) -> u64 {
+    (0..cores).map(|core| simulation.shard(node, CoreId(core)).crossings().0).sum()
 }
 
 /// The node's wall-clock time.

@@ -4,7 +4,7 @@ use crate::dump::{differences, dump};
 use crate::model::HOUR_MS;
 use crate::resp::{Bytes, Connection, Reply, Request};
 use crate::workload::Workload;
-use crate::{Dht, NODE, crash, durable_config, racing_setup, wall_ms};
+use crate::{Dht, NODE, crash, durable_config, racing_setup, recovered_crossings, wall_ms};
 use dht::{Config, Durability, EvictionPolicy};
 use machine::Seed;
 use sim::{Counts, Simulation, for_seeds};
@@ -35,6 +35,9 @@ const MORE_COMMANDS: &[&str] = &[
     "RPUSH $list $blob $blob $blob $blob $blob",
     "HSET $hash $field $blob $field $blob f4 $blob f5 $blob f6 $blob",
     "SETRANGE $string 70000 $blob",
+    "RENAME $set $set",
+    "RENAME $zset $zset",
+    "RENAME $stream $stream",
     "SPOP $set",
     "SPOP $set $count",
     "SADD $set $blob $blob $blob $blob $blob",
@@ -104,6 +107,7 @@ fn evicted(simulation: &Simulation<Dht>) -> i64 {
 fn replaying_the_log_restores_the_live_data() {
     let mut counts = Counts::new();
     let mut evictions = 0;
+    let mut crossings = 0;
     for_seeds(8, |seed| {
         let mut config = durable_config(seed, durability(seed));
         let mut rng = Seed::new(seed).stream("requests");
@@ -129,7 +133,10 @@ fn replaying_the_log_restores_the_live_data() {
             // Set the clock back, so that a key or field reappears if its expiry was not logged.
             simulation.move_wall(NODE, (started_ms - workload.now_ms) * 1000);
             workload.now_ms = started_ms;
+            let cores = simulation.workload().between(1, 8) as u16;
+            simulation.set_cores(NODE, cores);
             restart_unlimited(&mut simulation, &config);
+            crossings += recovered_crossings(&simulation, NODE, cores);
             let differences = differences(&live, &dump(&mut simulation));
             assert!(differences.is_empty(), "the recovered data differ:\n{}", differences.join("\n"));
             simulation.reload(crate::restless(seed, config.clone()));
@@ -137,6 +144,7 @@ fn replaying_the_log_restores_the_live_data() {
         counts.add(simulation.counts());
     });
     counts.assert_all(&["on_stored saved"]);
+    assert!(crossings > 0, "no value moved between cores");
     assert!(evictions > 0, "no key was evicted");
 }
 

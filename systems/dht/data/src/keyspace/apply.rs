@@ -7,6 +7,7 @@ use crate::keyspace::effect::sets::SetEffect;
 use crate::keyspace::effect::sorted_sets::SortedSetEffect;
 use crate::keyspace::effect::{self, Effect, Scope};
 use crate::keyspace::journal::Journal;
+use crate::keyspace::moves;
 use crate::keyspace::ownership::Ownership;
 use crate::keyspace::pending_jobs::Job;
 use crate::keyspace::programs::logged_script;
@@ -97,6 +98,7 @@ fn apply_with(
             Effect::Flush { database, slots } => {
                 keyspace.stores.iter_mut().for_each(|store| flush(store, database, slots))
             }
+            Effect::Move(moved) => moves::apply(moved, &mut keyspace)?,
             Effect::Swap(one, other) => keyspace.swap(one, other),
             Effect::AddLibrary(encoded) => keyspace.add_library(&effect::libraries::decode(encoded)?.into()),
             Effect::RemoveLibrary(name) => _ = keyspace.remove_library(name),
@@ -148,7 +150,7 @@ impl<'a> Batch<'a> {
         match effect.scope() {
             Scope::NewKey(_) => self.keys.len() == PREFETCH_MAX,
             Scope::Key => self.effects.len() == BATCH_EFFECTS_MAX,
-            Scope::Databases | Scope::Shard => true,
+            Scope::TwoKeys(_) | Scope::Databases | Scope::Shard => true,
         }
     }
 
@@ -263,7 +265,7 @@ fn apply_to_key(effect: Effect<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -
         Effect::AddLibrary(_) | Effect::RemoveLibrary(_) | Effect::FlushLibraries => return None,
         Effect::SetOwnership(_) | Effect::Import { .. } | Effect::Upstream(_) => return None,
         Effect::AddScript(_) | Effect::FlushScripts | Effect::ChangeUsers(_) => return None,
-        Effect::DefinitionsVersion(_) | Effect::Settings(_) => return None,
+        Effect::DefinitionsVersion(_) | Effect::Settings(_) | Effect::Move(_) => return None,
     }
     Some(())
 }

@@ -43,6 +43,25 @@ impl Consumer {
     }
 }
 
+/// Gives the value and the expiry of an existing key to another key, whatever that key was before. It ignores the selected key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Move<'a> {
+    pub(super) from_database: u8,
+    pub(super) to_database: u8,
+    /// Set for COPY.
+    pub(super) keeps_source: bool,
+    pub(super) from: &'a [u8],
+    pub(super) to: &'a [u8],
+}
+
+impl Move<'_> {
+    /// The slots of the source and of the destination.
+    #[cold]
+    fn slots(self) -> [Slot; 2] {
+        [self.from, self.to].map(Slot::of)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect<'a> {
     /// Selects the key that the following effects change. The slot lets recovery skip other cores' keys without hashing them.
@@ -83,6 +102,7 @@ pub enum Effect<'a> {
     OnSet(SetEffect<'a>),
     OnSortedSet(SortedSetEffect<'a>),
     OnStream(StreamEffect<'a>),
+    Move(Move<'a>),
     /// All keys of these slots are removed from a database.
     Flush {
         database: u8,
@@ -121,6 +141,8 @@ pub enum Scope {
     NewKey(Slot),
     /// The effect changes the key that the last `Effect::Key` selected.
     Key,
+    /// The effect is an `Effect::Move` from the first slot to the second.
+    TwoKeys([Slot; 2]),
     Databases,
     /// The effect changes data that belong to no slot.
     Shard,
@@ -154,9 +176,12 @@ const ADD_PENDING_JOB: u8 = 80;
 const REMOVE_PENDING_JOB: u8 = 81;
 const SET_OWNERSHIP: u8 = 96;
 const IMPORT: u8 = 97;
+const MOVE: u8 = 112;
+const COPY: u8 = 113;
 const UPSTREAM: u8 = 120;
 
 impl<'a> Effect<'a> {
+    #[inline]
     pub fn scope(&self) -> Scope {
         match *self {
             Self::Key { slot, .. } => Scope::NewKey(slot),
@@ -165,6 +190,7 @@ impl<'a> Effect<'a> {
             Self::Push(..) | Self::Trim(..) | Self::SetElement(..) | Self::InsertElement(..) => Scope::Key,
             Self::RemoveEqual(..) | Self::AddPendingJob(..) | Self::RemovePendingJob(_) => Scope::Key,
             Self::OnSet(_) | Self::OnSortedSet(_) | Self::OnStream(_) => Scope::Key,
+            Self::Move(moved) => Scope::TwoKeys(moved.slots()),
             Self::Flush { .. } | Self::Swap(..) => Scope::Databases,
             Self::AddLibrary(_) | Self::RemoveLibrary(_) | Self::FlushLibraries => Scope::Shard,
             Self::AddScript(_) | Self::FlushScripts | Self::ChangeUsers(_) => Scope::Shard,
@@ -212,6 +238,12 @@ impl<'a> Effect<'a> {
             Self::OnSet(effect) => effect.write(into),
             Self::OnSortedSet(effect) => effect.write(into),
             Self::OnStream(effect) => effect.write(into),
+            Self::Move(Move { from_database, to_database, keeps_source, from, to }) => write(
+                &[if keeps_source { COPY } else { MOVE }, from_database, to_database],
+                &[],
+                &[from, to],
+                into,
+            ),
             Self::Flush { database, slots } => write(&[FLUSH, database], &[], &[slots], into),
             Self::Swap(one, other) => into.extend_from_slice(&[SWAP, one, other]),
             Self::AddLibrary(encoded) => write(&[ADD_LIBRARY], &[], &[encoded], into),
@@ -262,6 +294,13 @@ impl<'a> Effect<'a> {
                 Self::AddPendingJob(Consumer::read(&mut reader)?, end, reader.bytes()?)
             }
             REMOVE_PENDING_JOB => Self::RemovePendingJob(Consumer::read(&mut reader)?),
+            kind @ (MOVE | COPY) => Self::Move(Move {
+                keeps_source: kind == COPY,
+                from_database: reader.database()?,
+                to_database: reader.database()?,
+                from: reader.bytes()?,
+                to: reader.bytes()?,
+            }),
             FLUSH => Self::Flush { database: reader.database()?, slots: reader.bytes()?.try_into().ok()? },
             SWAP => Self::Swap(reader.database()?, reader.database()?),
             ADD_LIBRARY => Self::AddLibrary(reader.bytes()?),
@@ -315,6 +354,7 @@ mod tests {
         let expiry = Some(WallTime::from_micros(u64::MAX - 1));
         let slots = bitmap(&[0, 9, 16_383].into_iter().filter_map(Slot::new).collect());
         assert!(slots_of(&slots).map(Slot::number).eq([0, 9, 16_383]));
+        let moved = Move { from_database: 1, to_database: 2, keeps_source: false, from: b"old", to: b"new" };
         let effects = [
             Effect::Key { database: 15, slot: Slot::of(b"key"), name: b"key" },
             Effect::Delete,
@@ -333,6 +373,8 @@ mod tests {
             Effect::RemovePendingJob(Consumer { term: 2, client: 7 }),
             Effect::Flush { database: 3, slots: &slots },
             Effect::Swap(1, 2),
+            Effect::Move(moved),
+            Effect::Move(Move { keeps_source: true, ..moved }),
             Effect::AddLibrary(b"encoded"),
             Effect::RemoveLibrary(b"name"),
             Effect::FlushLibraries,

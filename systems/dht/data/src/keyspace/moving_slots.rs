@@ -101,6 +101,7 @@ impl Store {
     pub fn begin_outgoing(&mut self, attempt: u64, slots: &SlotRanges) {
         self.end_outgoing();
         self.moving.attempt = attempt;
+        self.moving.outgoing_slots = slots.clone();
         self.moving.outgoing = Some(self.new_copy(slots));
     }
 

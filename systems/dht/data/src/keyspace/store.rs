@@ -89,6 +89,8 @@ pub struct Store {
     pub stream_chunk_max: usize,
     /// The window of new streams. It is `None` while another node runs a release that cannot apply the effects of idempotent producers.
     pub message_window: Option<MessageWindow>,
+    /// Larger values are logged as [moves](super::moves). It is `None` unless all nodes of the shard are known to understand those.
+    pub whole_bytes_max: Option<usize>,
     pub(super) garbage: Garbage,
 }
 
@@ -120,6 +122,8 @@ pub struct Moving {
     /// The copy of the slots that are being sent to another shard. `attempt` identifies the transfer for which the copy is made.
     pub outgoing: Option<Box<Snapshot<Effects>>>,
     pub attempt: u64,
+    /// The slots of that transfer, including those of other stores.
+    pub(super) outgoing_slots: SlotRanges,
     /// A separate store that collects the keys of the slots that are being imported from another shard.
     pub(super) staging: Option<Box<Store>>,
     /// How many bytes of effects the current import has received, in total for all cores.
@@ -207,6 +211,7 @@ impl Store {
             hll_sparse_max: EncodingParameters::default().hll_sparse_max(),
             stream_chunk_max: EncodingParameters::default().stream_chunk_max(),
             message_window: Some(MessageWindow::STANDARD),
+            whole_bytes_max: None,
             garbage: Garbage::default(),
         }
     }
@@ -371,6 +376,7 @@ impl Store {
 
     /// Stops copying slots for another shard, whether or not the copy is complete.
     pub fn end_outgoing(&mut self) {
+        self.moving.outgoing_slots = SlotRanges::default();
         if let Some(copy) = self.moving.outgoing.take() {
             self.garbage.add_snapshot(*copy);
         }

@@ -54,6 +54,7 @@ impl Engine {
                 stores.iter_mut().for_each(|store| begin_check(store, cutoff));
                 self.ship_after_effects(Shipment::CheckPoint { cutoff, term: self.data.journal.term });
             }
+            Purpose::Apply { ref entry, is_early } => self.apply_to_all_stores(entry, is_early, stores),
             Purpose::BeginExport(id) => {
                 let part = Exports::begin(id, transaction, stores, self.settings.limits());
                 // A dump marks its place in the log when this part arrives.

@@ -20,8 +20,14 @@ use crate::replication::directive::Directive;
 use crate::shard_map::topology::Topology;
 use crate::timer::Timer;
 use core::time::Duration;
+use dht_data::keyspace::apply::apply_on_follower;
 use dht_data::keyspace::common::Source;
+use dht_data::keyspace::stores::Stores;
+use std::collections::VecDeque;
 use std::sync::Arc;
+
+const UNKNOWN_EFFECTS: &str =
+    "the leader has sent changes that this version does not recognize: upgrade this node";
 
 impl Engine {
     /// Makes this a core of a replicated node. It must be called before the recovery.
@@ -48,6 +54,7 @@ impl Engine {
     /// Handles a new `View`, which reports the current leader and term. Returns whether this node has stopped being the leader.
     pub(crate) fn on_view(&mut self, view: View, cx: &mut impl DhtContext) -> bool {
         self.settings.refuses_producers = view.members.iter().any(|member| member.lacks_producers);
+        self.settings.logs_whole_values = !view.members.iter().all(|member| member.applies_moves);
         self.settings.pass_to(&mut self.data.stores);
         let is_deposed = self.role.replicated_mut().is_some_and(|state| state.set_view(view));
         if is_deposed {
@@ -93,16 +100,37 @@ impl Engine {
     /// On core 0, sends the replica's directives to the holders.
     fn send_directives(&mut self) {
         let bytes_max = self.settings.small_bytes_max.unwrap_or(UNDELEGATED_BYTES_MAX);
-        if let Role::Replica { state, replica, .. } = &mut self.role
+        while let Role::Replica { state, replica, .. } = &mut self.role
             && !state.directives.is_delegated
+            && (state.directives.has_unsent() || !replica.directives.is_empty())
         {
-            while let Some(directive) = replica.directives.pop() {
-                state.directives.enqueue(directive);
+            // New directives stay in the replica's queue until the batch has been sent, because only that queue slows the leader down.
+            if !state.directives.has_unsent() {
+                while let Some(directive) = replica.directives.pop() {
+                    state.directives.enqueue(directive);
+                }
             }
-            if state.directives.has_unsent() {
-                state.directives.send(bytes_max, &self.cluster, &mut self.outbox);
-            }
+            state.directives.send(bytes_max, &self.cluster, &mut self.outbox);
         }
+    }
+
+    pub(super) fn has_waiting_directives(&self) -> bool {
+        self.role.replicated().is_some_and(|state| !state.directives.waiting.is_empty())
+    }
+
+    /// Executes a transaction with `Purpose::Apply`.
+    pub(super) fn apply_to_all_stores(&mut self, entry: &Directive, is_early: bool, stores: &mut Stores) {
+        let Directive::Apply { effects, .. } = entry else { unreachable!("only effects need all stores") };
+        stores.replay_time = self.data.now();
+        let message = if is_early {
+            DirectiveMessage::Done([entry.clone()].into())
+        } else if let Some(changes) = apply_on_follower(effects, stores) {
+            self.stats.work.commands += changes;
+            DirectiveMessage::Applied
+        } else {
+            DirectiveMessage::Invalid
+        };
+        self.outbox.ship(SEQUENCER, Shipment::Directive(message));
     }
 
     pub(super) fn on_directive_message(&mut self, message: DirectiveMessage, cx: &mut impl DhtContext) {
@@ -112,9 +140,14 @@ impl Engine {
             DirectiveMessage::Run(directive, part) => directives.waiting.push_back((directive, part)),
             DirectiveMessage::Distribute(mut batch) => {
                 directives.distribute(&mut batch, &self.cluster, &mut self.outbox);
-                self.outbox.ship(SEQUENCER, Shipment::Directive(DirectiveMessage::Done));
+                self.outbox.ship(SEQUENCER, Shipment::Directive(DirectiveMessage::Done(batch)));
             }
-            DirectiveMessage::Done => directives.is_delegated = false,
+            DirectiveMessage::Done(rest) => directives.on_done(rest),
+            DirectiveMessage::Applied => {
+                directives.on_done(VecDeque::new());
+                self.data.journal.changes += 1;
+            }
+            DirectiveMessage::Invalid => cx.fail(UNKNOWN_EFFECTS),
         }
         self.run_directives(cx);
     }
@@ -135,7 +168,7 @@ impl Engine {
                     };
                     match changes {
                         Some(changes) => self.stats.work.commands += changes,
-                        None => cx.fail("the leader has sent changes that this version does not recognize: upgrade this node"),
+                        None => cx.fail(UNKNOWN_EFFECTS),
                     }
                     self.on_effects_applied(Source::Leader);
                     self.data.journal.changes += u64::from(!effects.is_empty());

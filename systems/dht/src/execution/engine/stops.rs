@@ -71,11 +71,14 @@ impl Engine {
     /// Takes a transaction to its next stop.
     pub(super) fn advance(&mut self, mut transaction: Box<Transaction>) {
         self.join_generation(&mut transaction);
-        let Some(transaction) = self.stops().route(transaction) else { return };
+        let Some(mut transaction) = self.stops().route(transaction) else { return };
         if let Err(error) = self.long_script.check_busy()
             && transaction.can_be_refused()
         {
             return self.stops().refuse(&transaction, &error);
+        }
+        if let Purpose::Apply { is_early, .. } = &mut transaction.purpose {
+            *is_early |= self.has_waiting_directives();
         }
         match self.stops().arrive(transaction) {
             Arrival::Ready(transaction) => {
@@ -182,7 +185,7 @@ impl Engine {
     /// Whether this core keeps some progress for its stores that cannot move with them. A full disk counts too, because reads on the new
     /// holder would wait for the log.
     fn has_immovable_work(&self) -> bool {
-        self.role.replicated().is_some_and(|state| !state.directives.waiting.is_empty())
+        self.has_waiting_directives()
             || self.checks.is_hashing()
             || self.data.stores.iter().any(|store| !store.exports.is_empty())
             || (self.role.is_replicated() && !self.data.journal.is_following && self.log.refusal().is_some())

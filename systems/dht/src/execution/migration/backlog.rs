@@ -50,6 +50,10 @@ impl Backlog {
                     }
                     self.extend(encoded);
                 }
+                (Scope::TwoKeys(both), _) => assert!(
+                    !both.iter().any(|slot| slots.contains(slot.number())),
+                    "values are logged whole while their slots move"
+                ),
                 (Scope::Databases, _) => {
                     self.open_chunk();
                     self.extend(encoded);
@@ -139,7 +143,7 @@ pub(super) fn is_importable(mut effects: &[u8], slots: &SlotRanges) -> bool {
             Some(Scope::NewKey(slot)) if slots.contains(slot.number()) => has_key = true,
             Some(Scope::Key) if has_key => {}
             Some(Scope::Databases) => {}
-            Some(Scope::NewKey(_) | Scope::Key | Scope::Shard) | None => return false,
+            Some(Scope::NewKey(_) | Scope::Key | Scope::TwoKeys(_) | Scope::Shard) | None => return false,
         }
     }
     true

@@ -3,7 +3,7 @@
 use super::tasks::{Kind, Round, Section, Task};
 use crate::log::loader::{Findings, Target};
 use core::mem::take;
-use dht_data::keyspace::effect::parts::Part;
+use dht_data::keyspace::effect::parts::{Crossing, Part};
 use machine::log_reader::RecoveringCores;
 use machine::{CoreId, Parcel, Recovered};
 use std::sync::Arc;
@@ -90,6 +90,15 @@ impl Dispatching<'_> {
         for section in self.receive_from_all::<Vec<Section>>().into_iter().flatten() {
             for (parts, part) in unsent.iter_mut().zip(section.parts).filter(|(_, part)| !part.is_empty()) {
                 parts.push(part);
+            }
+            if let Some(Crossing { effect, from, to }) = section.crossing {
+                let [from, to] = [from, to].map(|core| CoreId(core as u16));
+                self.send_parts(from, &round, &mut unsent);
+                self.send_parts(to, &round, &mut unsent);
+                self.send(from, Task::TakeSource(round.clone(), effect.clone()));
+                if let Some(Some(entry)) = self.receive(from) {
+                    self.send(to, Task::FillDestination(round.clone(), effect, entry));
+                }
             }
         }
         self.all_cores().for_each(|core| self.send_parts(core, &round, &mut unsent));

@@ -4,9 +4,12 @@ use crate::log::loader::{Loading, Target};
 use crate::log::recovery::Outcome;
 use core::ops::Range;
 use dht_data::keyspace::apply::apply_part;
-use dht_data::keyspace::effect::parts::{Part, divide};
+use dht_data::keyspace::effect::parts::{Crossing, Obstacle, Part, divide};
+use dht_data::keyspace::effect::{Effect, Move};
+use dht_data::keyspace::moves;
 use machine::{Parcel, Recovered};
 use state::Slot;
+use state::table::Detached;
 use std::sync::Arc;
 
 /// Consecutive records of one kind.
@@ -26,6 +29,13 @@ pub(super) enum Kind {
 }
 
 impl Round {
+    fn move_at(&self, effect: Range<usize>) -> Move<'_> {
+        let Some(Effect::Move(moved)) = Effect::read(&mut &self.bytes[effect]) else {
+            unreachable!("only a move crosses cores")
+        };
+        moved
+    }
+
     /// Returns the records that begin in one of `shares` equal ranges of the bytes.
     fn share(&self, share: usize, shares: usize) -> &[Range<usize>] {
         let length = self.bytes.len() / shares + 1;
@@ -34,9 +44,10 @@ impl Round {
     }
 }
 
-/// The part of each core in a run of effects.
+/// The part of each core in a run of effects, and the move that follows the run.
 pub(super) struct Section {
     pub(super) parts: Vec<Part>,
+    pub(super) crossing: Option<Crossing>,
 }
 
 pub(crate) enum Task {
@@ -47,6 +58,9 @@ pub(crate) enum Task {
         cores: usize,
     },
     Apply(Arc<Round>, Vec<Part>),
+    /// Returns the value of the move in this range, as an `Option<Detached>`.
+    TakeSource(Arc<Round>, Range<usize>),
+    FillDestination(Arc<Round>, Range<usize>, Detached),
     Clear {
         keeps_settings: bool,
     },
@@ -78,6 +92,15 @@ impl Task {
                         u64::from(apply_part(&round.bytes, &part, target.stores).is_none());
                 }
             }
+            Self::TakeSource(round, effect) => {
+                let entry = moves::take_source(round.move_at(effect), target.stores);
+                target.loader.unreadable += u64::from(entry.is_none());
+                return Some(Parcel::new(entry, 0));
+            }
+            Self::FillDestination(round, effect, entry) => {
+                target.loader.crossings += 1;
+                moves::fill_destination(round.move_at(effect), entry, target.stores);
+            }
             Self::Clear { keeps_settings } => target.clear(keeps_settings),
             Self::Settle => return Some(Parcel::new(target.settle(), 0)),
             Self::End(ended) => *outcome = Some(ended),
@@ -93,11 +116,20 @@ fn divide_share(
     target: &mut Loading<'_>,
 ) -> Vec<Section> {
     let mut parts = vec![Part::new(); cores];
-    for record in round.share(target.stores[0].id.0.into(), cores) {
-        target.loader.unreadable +=
-            u64::from(divide(&round.bytes, record.clone(), &owner_of, &mut parts).is_none());
+    let mut sections = Vec::new();
+    for mut rest in round.share(target.stores[0].id.0.into(), cores).iter().cloned() {
+        while let Err(obstacle) = divide(&round.bytes, rest.clone(), &owner_of, &mut parts) {
+            let Obstacle::Crossing(crossing) = obstacle else {
+                target.loader.unreadable += 1;
+                break;
+            };
+            rest.start = crossing.effect.end;
+            sections.push(Section { parts, crossing: Some(crossing) });
+            parts = vec![Part::new(); cores];
+        }
     }
-    vec![Section { parts }]
+    sections.push(Section { parts, crossing: None });
+    sections
 }
 
 fn apply_legacy<'a>(

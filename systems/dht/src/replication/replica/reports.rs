@@ -117,6 +117,8 @@ impl Replica {
                 },
                 lacks_producers: status
                     .map_or(known.is_some_and(|known| known.lacks_producers), Status::lacks_producers),
+                applies_moves: is_me
+                    || status.map_or(known.is_some_and(|known| known.applies_moves), Status::applies_moves),
                 is_reachable: is_me || status.is_some(),
                 is_disk_full: if is_me {
                     self.health.is_disk_full

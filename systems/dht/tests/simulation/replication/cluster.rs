@@ -228,6 +228,9 @@ impl<'a> Cluster<'a> {
             self.configure(host);
             self.host(host).exits_by = None;
             self.sim.restart(host);
+            if crate::recovered_crossings(self.sim, host, cores) > 0 {
+                self.reached.insert("a recovery moved a value between cores");
+            }
         }
     }
 
@@ -448,6 +451,9 @@ impl<'a> Cluster<'a> {
         let connection = Connection::to(self.sim, leader);
         let data = dump_through(self.sim, connection);
         for follower in followers {
+            if self.sim.shard(follower, CoreId(0)).crossings().1 > 0 {
+                self.reached.insert("a follower moved a value between cores");
+            }
             let mut connection = Connection::to(self.sim, follower);
             connection.ask(self.sim, &[Request::command("READONLY"), Request::command("EXISTS key")]);
             let differences = differences(&data, &dump_through(self.sim, connection));

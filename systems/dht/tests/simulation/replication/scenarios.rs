@@ -336,3 +336,36 @@ fn a_survivor_recovers_from_a_lost_majority_and_old_members_must_join_again() {
         assert_eq!(cluster.ask(lost, "GET key"), bulk("value"));
     });
 }
+
+#[test]
+fn reads_on_a_follower_find_a_renamed_value_under_exactly_one_name() {
+    const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+    let faults = Faults { slow_lane: 200, slow_lane_max: MS, ..Faults::none() };
+    let coverage = for_clusters(4, faults, |cluster| {
+        cluster.cores_max = 6;
+        cluster.form(3);
+        let (leader, followers) = cluster.roles();
+        assert_eq!(cluster.ask(leader, "SETRANGE a 70000 x"), Reply::Integer(70_001));
+        cluster.settle();
+        let mut writer = Connection::to(cluster.sim, leader);
+        let mut reader = Connection::to(cluster.sim, followers[0]);
+        reader.ask(cluster.sim, &[Request::command("READONLY")]);
+        let reads = vec![Request::command(&format!("EXISTS {}", NAMES.join(" "))); 4];
+        let writes = Vec::from_iter((0..60).map(|step| {
+            let [from, to] = [step, step + 1].map(|index| NAMES[index % NAMES.len()]);
+            Request::transaction(&[
+                format!("APPEND {from} 1"),
+                format!("RENAME {from} {to}"),
+                format!("APPEND {to} 2"),
+            ])
+        }));
+        for write in writes.chunks(1) {
+            writer.send(cluster.sim, write);
+            assert_eq!(reader.ask(cluster.sim, &reads), vec![Reply::Integer(1); reads.len()]);
+            writer.receive(cluster.sim, &write[0]);
+        }
+        assert_eq!(cluster.ask(leader, "STRLEN a"), Reply::Integer(70_121));
+        cluster.common_data();
+    });
+    coverage.assert_all(&["a follower moved a value between cores"]);
+}
