@@ -114,7 +114,6 @@ fn pubsub_watch_functions_and_eviction_are_consistent_under_faults() {
 fn all_nodes_have_the_same_data_after_commands_of_all_types() {
     run(8, delays(), Mix::AllCommands).assert_all(&[
         "a follower moved a value between cores",
-        "a recovery moved a value between cores",
         "received a snapshot",
         "restart requested",
     ]);

@@ -365,7 +365,11 @@ fn reads_on_a_follower_find_a_renamed_value_under_exactly_one_name() {
             writer.receive(cluster.sim, &write[0]);
         }
         assert_eq!(cluster.ask(leader, "STRLEN a"), Reply::Integer(70_121));
-        cluster.common_data();
+        let data = cluster.common_data();
+        cluster.members().into_iter().for_each(|host| cluster.sim.power_cut(host));
+        cluster.repair();
+        assert_eq!(crate::dump::differences(&data, &cluster.common_data()), [""; 0]);
     });
-    coverage.assert_all(&["a follower moved a value between cores"]);
+    coverage
+        .assert_all(&["a follower moved a value between cores", "a recovery moved a value between cores"]);
 }
