@@ -87,7 +87,7 @@ impl Role {
         match self {
             Self::Replica { replica, migration, .. } => {
                 if let (Some(migration), LogInput::Batch { effects, .. }) = (migration, &input) {
-                    migration.source.on_effects(effects);
+                    effects.buffers().iter().for_each(|buffer| migration.source.on_effects(buffer));
                 }
                 replica.on_input(from, input, cx)
             }

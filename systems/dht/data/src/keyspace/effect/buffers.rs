@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 /// Short buffers are joined up to this size, which bounds the number of buffers that wait for a slow disk.
 const JOINED_MAX: usize = 1024;
 
-/// A sequence of effects, which is the concatenation of some buffers.
+/// A sequence of effects, which is the concatenation of some buffers. No buffer ends between an `Effect::Key` and the changes of its key.
 #[derive(Debug, Default)]
 pub struct EffectBuffers {
     buffers: SmallVec<[Vec<u8>; 1]>,
