@@ -463,8 +463,15 @@ impl Outbox {
         self.ship(core, shipment);
     }
 
+    pub(super) fn has_release_for(&self, core: CoreId) -> bool {
+        self.destinations[core.index()]
+            .shipments
+            .iter()
+            .any(|shipment| matches!(shipment, Shipment::Release(_)))
+    }
+
     /// Sends everything that is queued for `core`, and then `message`.
-    pub(crate) fn send_in_order(&mut self, core: CoreId, message: &Message, cx: &mut impl DhtContext) {
+    pub(super) fn send_in_order(&mut self, core: CoreId, message: &Message, cx: &mut impl DhtContext) {
         if core != self.own {
             self.flush_to(core, cx);
         }

@@ -135,7 +135,7 @@ impl Queries {
         let message = Message::Query { id, query };
         for core in asked {
             engine.stats.counters.forwarded_to_core += 1;
-            engine.outbox.send_in_order(core, &message, cx);
+            engine.send_in_order(core, &message, cx);
         }
         if needs_runtime {
             self.uncollected.push(id);

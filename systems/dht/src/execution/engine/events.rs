@@ -5,7 +5,8 @@ use crate::execution::checks::CHECK_WORK;
 use crate::execution::outbox::{RearrangementMessage, Shipment};
 use crate::execution::role::Role;
 use crate::execution::transaction::{Purpose, SnapshotStart, Transaction};
-use crate::message::{ArchivedFromSequencer, DhtContext, LogState, unarchive};
+use crate::log::SEQUENCER;
+use crate::message::{ArchivedFromSequencer, DhtContext, LogState, Message, unarchive};
 use crate::timer::Timer;
 use dht_data::protocol::buffer::Buffer;
 use machine::{CoreId, Parcel, StorageEvent, Ticket, WallTime};
@@ -216,6 +217,15 @@ impl Engine {
         while let Some(deferred) = self.publisher.ship_ready(&self.data, &mut self.outbox) {
             self.continue_deferred(deferred);
         }
+    }
+
+    /// Sends everything that is queued for `core`, and then `message`. It must be called between commands.
+    pub(crate) fn send_in_order(&mut self, core: CoreId, message: &Message, cx: &mut impl DhtContext) {
+        // Core 0 must not get a transaction's keys back in an earlier parcel than its effects, or it could log a later write first.
+        if core == SEQUENCER && self.outbox.has_release_for(core) {
+            self.log.send_effects(&mut self.data.journal, &mut self.outbox);
+        }
+        self.outbox.send_in_order(core, message, cx);
     }
 
     /// Sends everything that was queued for sending during this turn of the event loop.
