@@ -88,8 +88,8 @@ impl Dispatching<'_> {
         let Some(round) = self.state.dividing.take() else { return };
         let mut unsent = vec![Vec::new(); self.state.cores.into()];
         for section in self.receive_from_all::<Vec<Section>>().into_iter().flatten() {
-            for (parts, part) in unsent.iter_mut().zip(section.parts).filter(|(_, part)| !part.is_empty()) {
-                parts.push(part);
+            for (core, part) in section.parts {
+                unsent[core].push(part);
             }
             if let Some(Crossing { effect, from, to }) = section.crossing {
                 let [from, to] = [from, to].map(|core| CoreId(core as u16));

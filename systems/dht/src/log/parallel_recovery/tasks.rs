@@ -46,8 +46,17 @@ impl Round {
 
 /// The part of each core in a run of effects, and the move that follows the run.
 pub(super) struct Section {
-    pub(super) parts: Vec<Part>,
+    /// The parts that are not empty, each with the number of its core.
+    pub(super) parts: Vec<(usize, Part)>,
     pub(super) crossing: Option<Crossing>,
+}
+
+impl Section {
+    /// Leaves all of `parts` empty.
+    fn take(parts: &mut [Part], crossing: Option<Crossing>) -> Self {
+        let parts = parts.iter_mut().map(core::mem::take).enumerate();
+        Self { parts: parts.filter(|(_, part)| !part.is_empty()).collect(), crossing }
+    }
 }
 
 pub(crate) enum Task {
@@ -124,11 +133,10 @@ fn divide_share(
                 break;
             };
             rest.start = crossing.effect.end;
-            sections.push(Section { parts, crossing: Some(crossing) });
-            parts = vec![Part::new(); cores];
+            sections.push(Section::take(&mut parts, Some(crossing)));
         }
     }
-    sections.push(Section { parts, crossing: None });
+    sections.push(Section::take(&mut parts, None));
     sections
 }
 
