@@ -16,22 +16,24 @@ use crate::cluster::Cluster;
 use crate::execution::outbox::{DirectiveMessage, Outbox, Shipment};
 use crate::execution::transaction::{Order, Purpose, Transaction};
 use crate::log::SEQUENCER;
-use crate::replication::directive::Directive;
+use crate::replication::directive::{Directive, Directives as Queue};
 use dht_data::keyspace::effect::parts::{Obstacle, Part, divide};
 use machine::{CoreId, WallTime};
 use std::collections::VecDeque;
 
 /// Core 0 divides up to this many bytes of effects itself, which takes about as long as waking another core.
 pub(super) const UNDELEGATED_BYTES_MAX: usize = 16 * 1024;
+/// The most directives in a batch. Each entry that cannot be divided returns the rest of its batch to the queue.
+const BATCH_DIRECTIVES_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Directives {
     /// The directives that wait until no transaction uses this core's stores, each with this core's part if its effects were divided.
     pub(super) waiting: VecDeque<(Directive, Option<Part>)>,
-    /// On core 0, the batch that is sent next.
+    /// On core 0, the directives that were taken from the replica, and are sent next.
     unsent: VecDeque<Directive>,
     /// On core 0, whether another core has yet to report that it is done with its directives.
-    pub(super) is_delegated: bool,
+    is_delegated: bool,
     last_delegate: u16,
     /// On core 0, whether `unsent` begins with an entry that cannot be divided.
     is_blocked: bool,
@@ -39,8 +41,9 @@ pub(super) struct Directives {
     pub(super) crossings: u64,
     /// On core 0, the transactions that may begin strict order only after the pending directives have been sent. Directives are not sent
     /// during strict order, so a steady flow of reads could otherwise delay the directives forever.
-    #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
-    pub(super) deferred: Vec<Box<Transaction>>,
+    pub(super) deferred: VecDeque<Box<Transaction>>,
+    /// How many of the first `deferred` transactions wait only for `unsent`, and not for the replica's queue.
+    due: usize,
     /// On core 0, the time of the latest log entry that may have been sent to only some of the cores.
     unsent_time: Option<WallTime>,
 }
@@ -55,12 +58,38 @@ impl Directives {
         })
     }
 
-    pub(super) fn has_unsent(&self) -> bool {
-        !self.unsent.is_empty()
+    /// On core 0, whether a transaction must be deferred before it begins strict order.
+    pub(super) fn is_busy(&self, queue: &Queue) -> bool {
+        self.is_delegated || !queue.is_empty() || !self.unsent.is_empty() || !self.deferred.is_empty()
     }
 
-    /// On core 0, adds a directive to the next batch.
-    pub(super) fn enqueue(&mut self, directive: Directive) {
+    /// On core 0, sends the replica's directives to the holders. Returns the transactions that must begin strict order next.
+    pub(super) fn send(
+        &mut self,
+        queue: &mut Queue,
+        bytes_max: usize,
+        cluster: &Cluster,
+        outbox: &mut Outbox,
+    ) -> VecDeque<Box<Transaction>> {
+        while !self.is_delegated && self.is_busy(queue) {
+            if core::mem::take(&mut self.is_blocked) {
+                return [self.delegate_entry(cluster)].into();
+            } else if !self.unsent.is_empty() {
+                self.send_batch(bytes_max, cluster, outbox);
+            } else if self.due > 0 {
+                return self.deferred.drain(..core::mem::take(&mut self.due)).collect();
+            } else {
+                // New directives stay in the replica's queue until now, because only that queue slows the leader down.
+                while let Some(directive) = queue.pop() {
+                    self.enqueue(directive);
+                }
+                self.due = self.deferred.len();
+            }
+        }
+        VecDeque::new()
+    }
+
+    fn enqueue(&mut self, directive: Directive) {
         match directive {
             Directive::Apply { time, .. } => self.unsent_time = self.unsent_time.max(Some(time)),
             _ => self.unsent.extend(self.unsent_time.take().map(clock_directive)),
@@ -68,18 +97,20 @@ impl Directives {
         self.unsent.push_back(directive);
     }
 
-    /// On core 0, distributes the batch, or delegates it if it has more than `bytes_max` bytes.
-    pub(super) fn send(&mut self, bytes_max: usize, cluster: &Cluster, outbox: &mut Outbox) {
-        assert!(!self.is_delegated, "directives must not overtake a delegated batch");
-        if core::mem::take(&mut self.is_blocked) {
-            let entry = Box::new(self.unsent.pop_front().expect("an entry blocks the batch"));
-            let mut transaction = Transaction::for_stores(Purpose::Apply { entry, is_early: false }, cluster);
-            transaction.order = Order::Strict;
-            self.is_delegated = true;
-            self.crossings += 1;
-            return self.deferred.push(transaction);
-        }
-        let mut batch = core::mem::take(&mut self.unsent);
+    /// Returns the transaction that applies the first unsent entry.
+    fn delegate_entry(&mut self, cluster: &Cluster) -> Box<Transaction> {
+        let entry = Box::new(self.unsent.pop_front().expect("an entry blocks the batch"));
+        let mut transaction = Transaction::for_stores(Purpose::Apply { entry, is_early: false }, cluster);
+        transaction.order = Order::Strict;
+        self.is_delegated = true;
+        self.crossings += 1;
+        transaction
+    }
+
+    /// Distributes the next batch, or delegates it if it has more than `bytes_max` bytes.
+    fn send_batch(&mut self, bytes_max: usize, cluster: &Cluster, outbox: &mut Outbox) {
+        let mut batch: VecDeque<_> =
+            self.unsent.drain(..self.unsent.len().min(BATCH_DIRECTIVES_MAX)).collect();
         let others = cluster.arrangement().data_cores - 1;
         if others > 0 && batch.iter().map(Directive::bytes).sum::<usize>() > bytes_max {
             self.is_delegated = true;
@@ -87,14 +118,17 @@ impl Directives {
             outbox.ship(CoreId(self.last_delegate), Shipment::Directive(DirectiveMessage::Distribute(batch)));
         } else {
             self.distribute(&mut batch, cluster, outbox);
-            self.is_blocked = !batch.is_empty();
-            self.unsent = batch;
+            self.put_back(batch);
         }
     }
 
     /// On core 0, ends a delegation. `rest` is empty, or begins with an entry that cannot be divided.
     pub(super) fn on_done(&mut self, rest: VecDeque<Directive>) {
         assert!(core::mem::take(&mut self.is_delegated), "only a delegate reports that it is done");
+        self.put_back(rest);
+    }
+
+    fn put_back(&mut self, rest: VecDeque<Directive>) {
         self.is_blocked = !rest.is_empty();
         rest.into_iter().rev().for_each(|directive| self.unsent.push_front(directive));
     }

@@ -29,10 +29,8 @@ impl Engine {
             Shipment::ToBorrower(message) => self.on_borrower_message(from, message),
             Shipment::Release(release) => self.on_release(release, cx),
             Shipment::BeginStrictOrder(transaction) => match &mut self.role {
-                Role::Replica { state, replica, .. }
-                    if !replica.directives.is_empty() || state.directives.has_unsent() =>
-                {
-                    state.directives.deferred.push(transaction)
+                Role::Replica { state, replica, .. } if state.directives.is_busy(&replica.directives) => {
+                    state.directives.deferred.push_back(transaction)
                 }
                 _ => self.begin_strict_order(transaction),
             },

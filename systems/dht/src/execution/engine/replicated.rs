@@ -82,36 +82,21 @@ impl Engine {
         if let Some(replica) = self.role.replica_mut() {
             replica.on_turn_end(self.settings.limits().snapshot_after, cx);
         }
-        if !self.is_order_strict() {
-            self.send_directives();
+        if !self.is_order_strict()
+            && let Role::Replica { state, replica, .. } = &mut self.role
+        {
+            let bytes_max = self.settings.small_bytes_max.unwrap_or(UNDELEGATED_BYTES_MAX);
+            let ready =
+                state.directives.send(&mut replica.directives, bytes_max, &self.cluster, &mut self.outbox);
             self.run_directives(cx);
-            if let Some(state) = self.role.replicated_mut() {
-                for transaction in core::mem::take(&mut state.directives.deferred) {
-                    self.begin_strict_order(transaction);
-                }
+            for transaction in ready {
+                self.begin_strict_order(transaction);
             }
         }
         self.run_directives(cx);
         self.checks.end_turn(&mut self.data, cx);
         self.job_reviews.schedule(&self.data, &self.log, cx);
         self.role.replicated_mut().into_iter().for_each(|state| state.renew_lease(&self.cluster, cx));
-    }
-
-    /// On core 0, sends the replica's directives to the holders.
-    fn send_directives(&mut self) {
-        let bytes_max = self.settings.small_bytes_max.unwrap_or(UNDELEGATED_BYTES_MAX);
-        while let Role::Replica { state, replica, .. } = &mut self.role
-            && !state.directives.is_delegated
-            && (state.directives.has_unsent() || !replica.directives.is_empty())
-        {
-            // New directives stay in the replica's queue until the batch has been sent, because only that queue slows the leader down.
-            if !state.directives.has_unsent() {
-                while let Some(directive) = replica.directives.pop() {
-                    state.directives.enqueue(directive);
-                }
-            }
-            state.directives.send(bytes_max, &self.cluster, &mut self.outbox);
-        }
     }
 
     pub(super) fn has_waiting_directives(&self) -> bool {
