@@ -101,12 +101,13 @@ impl Engine {
     pub(crate) fn new(config: &Config, shard: ShardInfo, seed: Seed) -> Self {
         let cluster = Cluster::new(config, shard);
         let data = Dataset::new(config, &cluster, seed);
+        let settings = CoreSettings::new(config.limits, cluster.has_other_nodes());
         Self {
             shard,
             cluster,
             role: Role::default(),
             names: Arc::default(),
-            settings: CoreSettings::new(config.limits),
+            settings,
             common: Common::default(),
             data,
             outbox: Outbox::new(shard),
@@ -158,7 +159,12 @@ impl Engine {
         };
         self.recovered = summary;
         self.following.note_history(replication, &self.recovered);
-        if self.recovered.unreadable > 0 {
+        if self.recovered.unreadable > 0 && self.cluster.has_other_nodes() {
+            cx.fail(
+                "the log renames or copies a key whose slot now belongs to another node, or has records that this version does \
+                 not recognize: if the list of nodes has changed, start with the previous list and write a snapshot with BGREWRITEAOF",
+            );
+        } else if self.recovered.unreadable > 0 {
             cx.fail("the log has records that this version does not recognize; `dht check` counts them");
         }
         if is_replicated && replication.is_none() {

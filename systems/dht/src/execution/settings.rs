@@ -19,18 +19,20 @@ pub(crate) struct CoreSettings {
     pub(super) refuses_producers: bool,
     /// Set while a member of the shard might run a release that cannot apply `Effect::Move`.
     pub(super) logs_whole_values: bool,
+    has_other_nodes: bool,
     /// The value of `FullConfig::small_bytes_max`.
     pub(crate) small_bytes_max: Option<usize>,
 }
 
 impl CoreSettings {
-    pub(super) fn new(limits: Limits) -> Self {
+    pub(super) fn new(limits: Limits, has_other_nodes: bool) -> Self {
         Self {
             node: Values::default(),
             current: Values { limits, ..Values::default() },
             has_changed: false,
             refuses_producers: false,
             logs_whole_values: false,
+            has_other_nodes,
             small_bytes_max: None,
         }
     }
@@ -56,6 +58,7 @@ impl CoreSettings {
             store.hll_sparse_max = encoding.hll_sparse_max();
             store.stream_chunk_max = encoding.stream_chunk_max();
             store.message_window = (!self.refuses_producers).then_some(settings.message_window);
+            store.has_other_nodes = self.has_other_nodes;
             store.whole_bytes_max =
                 (!self.logs_whole_values).then_some(self.small_bytes_max.unwrap_or(WHOLE_BYTES_MAX));
             store.programs.interpreter.set_memory_max(settings.script_memory_max);

@@ -16,10 +16,12 @@ use state::{Entry, Slot};
 pub const WHOLE_BYTES_MAX: usize = 64 * 1024;
 
 /// Whether a move of `entry` between two slots may be logged as such. A shard that imports one of the slots has no access to the other
-/// key, so it needs the whole value. All stores of a node give the same answer.
+/// key, so it needs the whole value. So does a static node that restarts without the source's slot.
+/// All stores of a node give the same answer.
 pub(super) fn is_allowed(entry: &Entry<'_>, slots: [Slot; 2], store: &Store) -> bool {
     let bytes = entry.object().map_or_else(|| entry.as_bytes().len(), Object::bytes);
     store.whole_bytes_max.is_some_and(|max| bytes > max)
+        && (slots[0] == slots[1] || !store.has_other_nodes)
         && !slots.iter().any(|slot| store.moving.outgoing_slots.contains(slot.number()))
 }
 
@@ -94,6 +96,7 @@ mod tests {
         assert!(rename(large, |store| send(store, b"other")).len() < 50);
         assert!(rename(large - 1, |_| {}).len() > large);
         assert!(rename(large, |store| store.whole_bytes_max = None).len() > large);
+        assert!(rename(large, |store| store.has_other_nodes = true).len() > large);
         assert!(rename(large, |store| send(store, b"from")).len() > large);
         assert!(rename(large, |store| send(store, b"to")).len() > large);
     }

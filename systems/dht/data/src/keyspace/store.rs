@@ -91,6 +91,8 @@ pub struct Store {
     pub message_window: Option<MessageWindow>,
     /// Larger values are logged as [moves](super::moves). It is `None` unless all nodes of the shard are known to understand those.
     pub whole_bytes_max: Option<usize>,
+    /// Whether this is one of several static nodes, which may own other slots after a restart.
+    pub has_other_nodes: bool,
     pub(super) garbage: Garbage,
 }
 
@@ -212,6 +214,7 @@ impl Store {
             stream_chunk_max: EncodingParameters::default().stream_chunk_max(),
             message_window: Some(MessageWindow::STANDARD),
             whole_bytes_max: None,
+            has_other_nodes: false,
             garbage: Garbage::default(),
         }
     }
