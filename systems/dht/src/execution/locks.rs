@@ -7,6 +7,7 @@
 //!
 //! Slots are locked instead of keys because a slot number needs no copying, hashing or comparing of keys. Two unrelated keys share a slot
 //! with a probability of 1 in 16,384. Keys with the same hash tag always share a slot, but such keys are normally used together anyway.
+//! Only [claims](super::claims) that write can share a slot, if their keys are in different [parts](Parts) of it.
 
 use machine::id::Key;
 use machine::{CoreId, Instant, Slab};
@@ -25,6 +26,22 @@ pub(crate) enum Access {
     Exclusive,
     /// Nothing else may use the store.
     Store,
+}
+
+/// A bitmap of the parts of a slot. A second hash assigns each key to one part.
+pub(super) type Parts = u16;
+
+/// The slots of a claim, and the parts of each that it needs. A claim that only reads needs all parts.
+#[derive(Debug, Default)]
+pub(super) struct Footprint {
+    pub(super) slots: SlotList,
+    pub(super) parts: SmallVec<[Parts; 8]>,
+}
+
+impl Footprint {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Slot, Parts)> {
+        self.slots.iter().copied().zip(self.parts.iter().copied())
+    }
 }
 
 /// Identifies the transaction of a [claim](super::claims). An older transaction has a lower ID.
@@ -50,7 +67,7 @@ pub(super) struct Locks<T> {
     granted: VecDeque<Key>,
     /// The number of locks that can be recalled.
     recallable: usize,
-    /// The slots whose first waiting claim must be tried again.
+    /// The slots whose waiting claims must be tried again.
     pub(super) freed: Vec<Slot>,
     /// While this is set, everything counts as locked and no lock is granted.
     pub(super) is_paused: bool,
@@ -65,6 +82,8 @@ struct Lock<T> {
     waiter: Option<T>,
     /// The claim that holds this lock, unless it has been recalled.
     claim: Option<ClaimId>,
+    /// For a claim, the parts of each slot.
+    parts: SmallVec<[Parts; 8]>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -74,6 +93,8 @@ struct SlotLock {
     has_queue: bool,
     /// A claim waits for the slot.
     is_claimed: bool,
+    /// The parts that writing claims hold. If there are any, the slot has no other holders.
+    written: Parts,
 }
 
 impl SlotLock {
@@ -140,7 +161,14 @@ impl<T> Locks<T> {
     /// Requests a lock on `slots`, which must not contain duplicates. Once the lock is granted, [`next_granted`](Self::next_granted)
     /// returns `waiter`.
     pub(super) fn request(&mut self, access: Access, slots: SlotList, waiter: T) {
-        let key = self.locks.insert(Lock { access, slots, missing: 1, waiter: Some(waiter), claim: None });
+        let key = self.locks.insert(Lock {
+            access,
+            slots,
+            missing: 1,
+            waiter: Some(waiter),
+            claim: None,
+            parts: SmallVec::new(),
+        });
         self.gate.push_back(key);
         self.open_gate();
     }
@@ -157,6 +185,7 @@ impl<T> Locks<T> {
             missing: slots.len(),
             waiter: Some(waiter),
             claim: None,
+            parts: SmallVec::new(),
         });
         self.slots.resize(Slot::COUNT, SlotLock::default());
         for &slot in slots {
@@ -167,12 +196,27 @@ impl<T> Locks<T> {
         Ok(())
     }
 
-    /// Locks slots for a claim. [`allows`](Self::allows) must be true for each of them.
-    pub(super) fn grant_claim(&mut self, id: ClaimId, access: Access, slots: SlotList) -> Key {
+    /// Whether a claim can lock `parts` of a slot without overtaking a waiter. The core must be [open](Self::is_open).
+    pub(super) fn allows_claim(&self, slot: Slot, parts: Parts, access: Access) -> bool {
+        self.is_free(slot, access == Access::Exclusive) || {
+            let SlotLock { has_queue, written, .. } = self.slots[slot.index()];
+            !has_queue && written != 0 && written & parts == 0
+        }
+    }
+
+    /// Locks slots for a claim. [`allows_claim`](Self::allows_claim) must be true for each of them.
+    pub(super) fn grant_claim(&mut self, id: ClaimId, access: Access, footprint: Footprint) -> Key {
         self.slots.resize(Slot::COUNT, SlotLock::default());
-        slots.iter().for_each(|slot| self.slots[slot.index()].acquire(access == Access::Exclusive));
+        for (slot, parts) in footprint.iter() {
+            let state = &mut self.slots[slot.index()];
+            state.acquire(access == Access::Exclusive);
+            if state.is_exclusive {
+                state.written |= parts;
+            }
+        }
         self.recallable += 1;
-        self.locks.insert(Lock { access, slots, missing: 0, waiter: None, claim: Some(id) })
+        let Footprint { slots, parts } = footprint;
+        self.locks.insert(Lock { access, slots, missing: 0, waiter: None, claim: Some(id), parts })
     }
 
     pub(super) fn has_recallable(&self) -> bool {
@@ -230,6 +274,9 @@ impl<T> Locks<T> {
                 "a lock on the store is granted at the front of the gate"
             );
         } else {
+            for (slot, parts) in lock.slots.iter().zip(&lock.parts) {
+                self.slots[slot.index()].written &= !parts;
+            }
             for slot in lock.slots {
                 self.slots[slot.index()].holders -= 1;
                 if self.is_claimed(slot) {

@@ -107,15 +107,11 @@ impl Stops<'_> {
         Owner { waiting: claims, locks, pipelined_writes, data, cluster, outbox }
     }
 
-    /// Makes the claims give way to a transaction that is about to request a lock on `slots`. A transaction on a single slot simply waits
-    /// for them, because it holds up only the users of that slot.
+    /// Makes the claims give way to a transaction that is about to request a lock on `slots`.
     #[inline]
     fn precede_claims(&mut self, transaction: &Transaction, slots: &[Slot]) {
-        let has_claims = self.scheduler.locks.has_recallable() || !self.scheduler.claims.is_empty();
-        if has_claims
-            && (transaction.access == Access::Store || transaction.stops.len() > 1 || slots.len() > 1)
-        {
-            self.owner().give_way(transaction.access, slots);
+        if self.scheduler.locks.has_recallable() || !self.scheduler.claims.is_empty() {
+            self.owner().give_way(transaction, slots);
         }
     }
 

@@ -151,6 +151,8 @@ impl Extent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Attempt {
     Ordinary,
+    /// The transaction has got its locks by claims, so it may share its slots with the writers of other keys.
+    Claimed,
     /// The transaction has found its keys locked at the second stop of a descending route, and has started again in ascending order.
     TurnedBack,
     /// The next request is executed on a pool thread.
@@ -343,13 +345,13 @@ impl Transaction {
     }
 
     /// Whether the transaction may change `key` while it executes at its last stop. Among that core's own keys, it may change any key in
-    /// the slots that it has locked. From other cores, it has only the keys that it has borrowed.
+    /// the slots that it has locked alone. From other cores, it has only the keys that it has borrowed.
     pub(super) fn holds(&self, key: &[u8], cluster: &Cluster) -> bool {
         let slot = Slot::of(key);
         let stop = self.stops.iter().find(|stop| stop.core == cluster.core_of(slot));
         stop.filter(|_| cluster.is_on_this_node(slot)).is_some_and(|stop| match self.access {
             Access::Shared => false,
-            Access::Exclusive if cluster.is_own(slot) => {
+            Access::Exclusive if cluster.is_own(slot) && self.attempt != Attempt::Claimed => {
                 stop.loans.binary_search_by_key(&slot, |loan| loan.slot).is_ok()
             }
             Access::Exclusive => {

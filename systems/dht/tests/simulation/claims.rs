@@ -7,7 +7,7 @@ use machine::{CoreId, Metrics, Rng, Service};
 use sim::{Simulation, for_seeds};
 
 const CLIENTS: usize = 32;
-const REQUESTS: usize = 6;
+const ROUNDS: usize = 6;
 
 /// Counts the parallel transactions, the recalls and the fallbacks of several runs.
 #[derive(Debug, Default)]
@@ -30,8 +30,13 @@ impl Paths {
     }
 }
 
+/// If there are many accounts, several share a slot.
+fn name(account: usize) -> String {
+    format!("{{{}}}account{account}", account % 20)
+}
+
 fn read_all(accounts: usize) -> Request {
-    let names: Vec<_> = (0..accounts).map(|account| format!("account{account}")).collect();
+    let names: Vec<_> = (0..accounts).map(name).collect();
     Request::command(&format!("MGET {}", names.join(" ")))
 }
 
@@ -41,13 +46,13 @@ fn draw_request(rng: &mut Rng, balances: &mut [i64]) -> Request {
     match rng.below(64) {
         0 => Request::command("DBSIZE"),
         1..8 => read_all(balances.len()),
-        8..16 => Request::command(&format!("INCRBY account{} 0", rng.below(accounts))),
+        8..16 => Request::command(&format!("INCRBY {} 0", name(rng.below(accounts) as usize))),
         _ => {
             let amounts = [1, -1, 20, -20, 300, -300].into_iter().take(2 * (1 + rng.below(3) as usize));
             let changes = amounts.map(|amount| {
                 let account = rng.below(accounts) as usize;
                 balances[account] += amount;
-                format!("INCRBY account{account} {amount}")
+                format!("INCRBY {} {amount}", name(account))
             });
             Request::transaction(&changes.collect::<Vec<_>>())
         }
@@ -68,7 +73,7 @@ fn contended_transfers_are_atomic_and_survive_a_power_cut() {
         let mut balances = vec![0; [5, 30, 120][(seed % 3) as usize]];
         let audit = read_all(balances.len());
         let mut clients: Vec<_> = (0..CLIENTS).map(|_| Connection::open(&mut simulation)).collect();
-        for _ in 0..REQUESTS {
+        for _ in 0..ROUNDS {
             let requests: Vec<_> =
                 (0..CLIENTS).map(|_| draw_request(simulation.workload(), &mut balances)).collect();
             for (client, request) in clients.iter().zip(&requests) {

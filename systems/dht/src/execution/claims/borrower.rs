@@ -4,7 +4,7 @@ use super::message::{Claim, Refusal, ToBorrower};
 use crate::execution::locks::{Access, ClaimId};
 use crate::execution::outbox::Shipment;
 use crate::execution::scheduler::Stops;
-use crate::execution::transaction::{Order, Purpose, Stop, Transaction};
+use crate::execution::transaction::{Attempt, Order, Purpose, Stop, Transaction};
 use machine::{CoreId, Metrics};
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub(crate) struct Borrower {
 
 #[derive(Debug)]
 struct Pending {
-    /// The stops are in ascending order and include this core. The stop of an unanswered claim is empty.
+    /// The transaction has only the stops whose claims are answered, in the order of the answers.
     transaction: Box<Transaction>,
     id: ClaimId,
     unanswered: usize,
@@ -110,20 +110,21 @@ impl Borrower {
             stops.outbox.ship(holder, Shipment::ToBorrower(ToBorrower::Begin(transaction)));
             return None;
         }
-        if let Err(index) = transaction.stops.binary_search_by_key(&id.borrower, |stop| stop.core) {
+        if transaction.stops.iter().all(|stop| stop.core != id.borrower) {
             // A lock without slots keeps this core's stores here for the execution.
-            transaction.stops.insert(index, Stop::new(id.borrower));
+            transaction.stops.push(Stop::new(id.borrower));
         }
         let mut pending = Pending { transaction, id, unanswered: 0, recalls: 0, has_given_up: false };
-        (0..pending.transaction.stops.len()).for_each(|index| pending.claim(index, stops));
+        while let Some(stop) = pending.transaction.stops.pop() {
+            pending.claim(stop, stops);
+        }
         self.pending.insert(id.number, pending);
         None
     }
 
     fn on_answer(&mut self, number: u32, stop: Stop) -> &mut Pending {
         let pending = self.pending.get_mut(&number).expect("a transaction waits for all answers");
-        let index = pending.index_of(stop.core);
-        pending.transaction.stops[index] = stop;
+        pending.transaction.stops.push(stop);
         pending.unanswered -= 1;
         pending
     }
@@ -135,9 +136,11 @@ impl Borrower {
         if pending.has_given_up {
             self.fallbacks += 1;
             transaction.stops.retain(|stop| !stop.loans.is_empty());
+            transaction.stops.sort_unstable_by_key(|stop| stop.core);
             return Outcome::Travel(transaction);
         }
         self.executed += 1;
+        transaction.attempt = Attempt::Claimed;
         assert!(transaction.stops.iter().all(|stop| stop.lock.is_some()), "all claims are granted");
         transaction.next_stop = transaction.stops.len() - 1;
         transaction.stops.swap(own, transaction.next_stop);
@@ -165,15 +168,15 @@ impl Borrower {
 
 impl Pending {
     fn index_of(&self, core: CoreId) -> usize {
-        self.transaction.stops.binary_search_by_key(&core, |stop| stop.core).expect("the core is a stop")
+        self.transaction.stops.iter().position(|stop| stop.core == core).expect("the core has answered")
     }
 
-    fn claim(&mut self, index: usize, stops: &mut Stops<'_>) {
-        let transaction = &mut *self.transaction;
-        let core = transaction.stops[index].core;
+    fn claim(&mut self, stop: Stop, stops: &mut Stops<'_>) {
+        let transaction = &self.transaction;
+        let core = stop.core;
         let claim = Claim {
             id: self.id,
-            stop: core::mem::replace(&mut transaction.stops[index], Stop::new(core)),
+            stop,
             access: transaction.access,
             epoch: transaction.epoch,
             is_pipelined_write: transaction.is_pipelined && transaction.may_write(),
@@ -190,9 +193,10 @@ impl Pending {
             return;
         }
         let index = self.index_of(owner);
-        let stop = &mut self.transaction.stops[index];
-        stops.release_unused(core::mem::replace(stop, stop.unvisited()), self.transaction.access);
-        self.claim(index, stops);
+        let granted = self.transaction.stops.swap_remove(index);
+        let stop = granted.unvisited();
+        stops.release_unused(granted, self.transaction.access);
+        self.claim(stop, stops);
     }
 
     fn release_all(&mut self, stops: &mut Stops<'_>) {

@@ -1,18 +1,17 @@
 //! Grants, queues, recalls and refuses the claims on this core's keys.
 //!
-//! A claim locks all its slots in one step, and holds nothing on this core while it waits. It never overtakes an older claim, or a request
-//! in the queue of a slot.
+//! A claim locks all its slots in one step, and holds nothing on this core while it waits. It never overtakes an older claim on the same
+//! part of a slot, or a request in the queue of a slot.
 
 use super::message::{Claim, Refusal, ToBorrower};
 use crate::cluster::Cluster;
 use crate::execution::dataset::Dataset;
-use crate::execution::locks::{Access, ClaimId, Locks, SlotList};
+use crate::execution::locks::{Access, ClaimId, Footprint, Locks, Parts};
 use crate::execution::outbox::{Outbox, Shipment};
 use crate::execution::pipelined_writes::PipelinedWrites;
 use crate::execution::transaction::Transaction;
 use machine::Slab;
 use machine::id::Key;
-use smallvec::SmallVec;
 use state::Slot;
 use std::collections::BTreeMap;
 
@@ -27,7 +26,7 @@ const OVERTAKES_MAX: u8 = 8;
 pub(in crate::execution) struct WaitingClaims {
     claims: Slab<Waiting>,
     /// The claims on each slot, oldest first. No queue is empty.
-    queues: BTreeMap<Slot, SmallVec<[Key; 2]>>,
+    queues: BTreeMap<Slot, Vec<Queued>>,
     /// No younger claim has been granted. Claims mostly arrive in order, so this saves most searches for claims to recall.
     youngest_granted: Option<ClaimId>,
 }
@@ -35,8 +34,17 @@ pub(in crate::execution) struct WaitingClaims {
 #[derive(Debug)]
 struct Waiting {
     claim: Claim,
-    slots: SlotList,
+    footprint: Footprint,
     overtakes: u8,
+}
+
+/// A waiting claim in the queue of one of its slots.
+#[derive(Clone, Copy, Debug)]
+struct Queued {
+    id: ClaimId,
+    key: Key,
+    parts: Parts,
+    access: Access,
 }
 
 impl WaitingClaims {
@@ -61,36 +69,42 @@ pub(in crate::execution) struct Owner<'a> {
 
 impl Owner<'_> {
     pub(crate) fn on_claim(&mut self, claim: Claim) {
-        let slots = claim.stop.slots();
+        let footprint = footprint_of(&claim);
         if !self.is_available(&claim) {
             self.refuse(claim, Refusal::Unavailable);
-        } else if self.can_grant(&claim, &slots) {
-            self.grant(claim, slots);
-        } else if slots.iter().any(|slot| self.queue(*slot).len() >= QUEUE_MAX) {
+        } else if self.can_grant(&claim, &footprint) {
+            self.grant(claim, footprint);
+        } else if footprint.slots.iter().any(|slot| self.queue(*slot).len() >= QUEUE_MAX) {
             self.refuse(claim, Refusal::HotSlot);
         } else {
-            self.enqueue(claim, slots);
+            self.enqueue(claim, footprint);
         }
     }
 
-    /// Answers the waiting claims whose slots have become free.
+    /// Answers the waiting claims whose slots have become free. Each answer adds the slot to `Locks::freed` again.
     #[inline(never)]
     pub(crate) fn retry(&mut self) {
         while let Some(slot) = self.locks.freed.pop() {
-            let Some(&key) = self.queue(slot).first() else { continue };
-            let Waiting { claim, slots, .. } = self.waiting.get(key);
-            if !self.is_available(claim) {
-                self.refuse_waiting(key, Refusal::Unavailable);
-            } else if self.can_grant(claim, slots) {
-                let Waiting { claim, slots, .. } = self.dequeue(key);
-                self.grant(claim, slots);
+            let is_ready = |queued: &&Queued| {
+                self.locks.allows_claim(slot, queued.parts, queued.access) && {
+                    let Waiting { claim, footprint, .. } = self.waiting.get(queued.key);
+                    self.can_grant(claim, footprint)
+                }
+            };
+            let Some(&Queued { key, .. }) = self.queue(slot).iter().find(is_ready) else { continue };
+            let Waiting { claim, footprint, .. } = self.dequeue(key);
+            if self.is_available(&claim) {
+                self.grant(claim, footprint);
+            } else {
+                self.refuse(claim, Refusal::Unavailable);
             }
         }
     }
 
     /// Must be called before a travelling transaction requests a lock, so that it does not wait for claims that may be waiting for it.
     #[inline(never)]
-    pub(crate) fn give_way(&mut self, access: Access, slots: &[Slot]) {
+    pub(crate) fn give_way(&mut self, transaction: &Transaction, slots: &[Slot]) {
+        let access = transaction.access;
         if access == Access::Store {
             self.recall(|_, _| true);
             for key in self.waiting.claims.keys() {
@@ -98,10 +112,18 @@ impl Owner<'_> {
             }
             return;
         }
+        if let ([_], [slot]) = (&transaction.stops[..], slots) {
+            // A request on one slot holds nothing while it waits. It only makes the waiting claims depend on all holders of the slot.
+            if let Some(&Queued { id: oldest, .. }) = self.queue(*slot).first() {
+                self.recall_younger(oldest, slots);
+            }
+            return;
+        }
         if !slots.iter().all(|slot| self.locks.allows(*slot, access == Access::Exclusive)) {
             self.recall(|_, held| overlap(held, slots));
         }
-        let overtaken: Vec<Key> = slots.iter().flat_map(|slot| self.queue(*slot)).copied().collect();
+        let overtaken: Vec<Key> =
+            slots.iter().flat_map(|slot| self.queue(*slot)).map(|queued| queued.key).collect();
         for key in overtaken {
             let Some(waiting) = self.waiting.claims.get_mut(key) else { continue };
             waiting.overtakes += 1;
@@ -115,37 +137,34 @@ impl Owner<'_> {
         self.locks.is_open() && claim.epoch == self.cluster.epoch() && !self.data.journal.is_following
     }
 
-    fn can_grant(&self, claim: &Claim, slots: &[Slot]) -> bool {
-        slots.iter().all(|slot| {
-            self.locks.allows(*slot, claim.access == Access::Exclusive)
-                && self.queue(*slot).first().is_none_or(|key| claim.id <= self.waiting.get(*key).claim.id)
+    fn can_grant(&self, claim: &Claim, footprint: &Footprint) -> bool {
+        footprint.iter().all(|(slot, parts)| {
+            self.locks.allows_claim(slot, parts, claim.access)
+                && !self.queue(slot).iter().any(|other| other.id < claim.id && other.parts & parts != 0)
         })
     }
 
-    fn queue(&self, slot: Slot) -> &[Key] {
+    fn queue(&self, slot: Slot) -> &[Queued] {
         if self.locks.is_claimed(slot) { &self.waiting.queues[&slot] } else { &[] }
     }
 
-    fn enqueue(&mut self, claim: Claim, slots: SlotList) {
-        if Some(claim.id) < self.waiting.youngest_granted {
-            // A reader recalls other readers too, because a write could join the queue of the slot and stand between them.
-            self.recall(|holder, held| holder > claim.id && overlap(held, &slots));
-        }
-        let WaitingClaims { claims, queues, .. } = self.waiting;
-        for &slot in &slots {
-            let queue = queues.entry(slot).or_default();
-            let is_older = |key: &Key| claims.get(*key).is_some_and(|other| other.claim.id < claim.id);
-            queue.insert(queue.partition_point(is_older), claims.next_key());
+    fn enqueue(&mut self, claim: Claim, footprint: Footprint) {
+        let Claim { id, access, .. } = claim;
+        self.recall_younger(id, &footprint.slots);
+        let key = self.waiting.claims.next_key();
+        for (slot, parts) in footprint.iter() {
+            let queue = self.waiting.queues.entry(slot).or_default();
+            queue.insert(queue.partition_point(|other| other.id < id), Queued { id, key, parts, access });
             self.locks.set_claimed(slot, true);
         }
-        claims.insert(Waiting { claim, slots, overtakes: 0 });
+        self.waiting.claims.insert(Waiting { claim, footprint, overtakes: 0 });
     }
 
     fn dequeue(&mut self, key: Key) -> Waiting {
         let waiting = self.waiting.claims.remove(key).expect("a claim is answered once");
-        for &slot in &waiting.slots {
+        for &slot in &waiting.footprint.slots {
             let queue = self.waiting.queues.get_mut(&slot).expect("a claim waits for all its slots");
-            queue.retain(|other| *other != key);
+            queue.retain(|other| other.key != key);
             if queue.is_empty() {
                 self.waiting.queues.remove(&slot);
                 self.locks.set_claimed(slot, false);
@@ -156,7 +175,8 @@ impl Owner<'_> {
         waiting
     }
 
-    fn grant(&mut self, claim: Claim, slots: SlotList) {
+    fn grant(&mut self, claim: Claim, footprint: Footprint) {
+        let slots = &footprint.slots;
         // Any other stop may have been locked earlier, so every stop checks.
         if self.pipelined_writes.has_any_since(claim.id.began_at, slots.iter().copied()) {
             return self.refuse(claim, Refusal::PipelinedWrite);
@@ -165,7 +185,7 @@ impl Owner<'_> {
         if is_pipelined_write {
             slots.iter().for_each(|slot| self.pipelined_writes.record(*slot));
         }
-        stop.lock = Some(self.locks.grant_claim(id, access, slots));
+        stop.lock = Some(self.locks.grant_claim(id, access, footprint));
         self.waiting.youngest_granted = self.waiting.youngest_granted.max(Some(id));
         if id.borrower != stop.core {
             self.data.lend(&mut stop, access);
@@ -190,11 +210,32 @@ impl Owner<'_> {
             .ship(id.borrower, Shipment::ToBorrower(ToBorrower::Refused { number: id.number, stop, reason }));
     }
 
+    /// Also recalls the holders that do not conflict with the claim `than`, because a request in the slot's queue may stand between them.
+    fn recall_younger(&mut self, than: ClaimId, slots: &[Slot]) {
+        if Some(than) < self.waiting.youngest_granted {
+            self.recall(|holder, held| holder > than && overlap(held, slots));
+        }
+    }
+
     fn recall(&mut self, is_selected: impl Fn(ClaimId, &[Slot]) -> bool) {
         for id in self.locks.recall(is_selected) {
             self.outbox.ship(id.borrower, Shipment::ToBorrower(ToBorrower::Recalled { number: id.number }));
         }
     }
+}
+
+fn footprint_of(claim: &Claim) -> Footprint {
+    let part = |key: &[u8]| -> Parts { 1 << (twox_hash::XxHash3_64::oneshot(key) % u64::from(Parts::BITS)) };
+    let mut footprint = Footprint::default();
+    for loans in claim.stop.loans.chunk_by(|one, other| one.slot == other.slot) {
+        footprint.slots.push(loans[0].slot);
+        footprint.parts.push(if claim.access == Access::Shared {
+            Parts::MAX
+        } else {
+            loans.iter().fold(0, |parts, loan| parts | part(&loan.key))
+        });
+    }
+    footprint
 }
 
 fn overlap(slots: &[Slot], sorted: &[Slot]) -> bool {
