@@ -227,7 +227,14 @@ impl Stops<'_> {
         self.data.stores = stores.split_off(arrangement.first_store(self.cluster.own_core()));
         let snapshot =
             if let Purpose::BeginSnapshot(start) = transaction.purpose { Some(start) } else { None };
-        let lock = transaction.stops.pop().and_then(|last| last.lock);
+        let is_pipelined_write =
+            transaction.attempt == Attempt::Claimed && transaction.is_pipelined && transaction.may_write();
+        let lock = transaction.stops.pop().and_then(|last| {
+            if is_pipelined_write {
+                last.loans.iter().for_each(|loan| self.scheduler.pipelined_writes.record(loan.slot));
+            }
+            last.lock
+        });
         for mut stop in transaction.stops.drain(..).rev() {
             if transaction.access == Access::Store {
                 stop.stores = Some(Box::new(stores.split_off(arrangement.first_store(stop.core))));
@@ -238,7 +245,14 @@ impl Stops<'_> {
             let follow_up =
                 (snapshot.is_some() || !wakes.is_empty()).then(|| Box::new(FollowUp { snapshot, wakes }));
             let now = self.data.clock.reading();
-            self.release(Release { stop, access: transaction.access, now, has_changed, follow_up });
+            self.release(Release {
+                stop,
+                access: transaction.access,
+                now,
+                has_changed,
+                is_pipelined_write,
+                follow_up,
+            });
         }
         lock
     }
@@ -328,7 +342,14 @@ impl Stops<'_> {
     /// Releases a stop of a transaction that has not been executed.
     pub(super) fn release_unused(&mut self, stop: Stop, access: Access) {
         let now = self.data.clock.reading();
-        self.release(Release { stop, access, now, has_changed: false, follow_up: None });
+        self.release(Release {
+            stop,
+            access,
+            now,
+            has_changed: false,
+            is_pipelined_write: false,
+            follow_up: None,
+        });
     }
 
     /// Sends a stop's borrowed keys back to the core that owns them. Keys that were only copied are dropped instead, unless

@@ -231,6 +231,9 @@ pub(crate) struct Release {
     pub(super) now: Now,
     /// The transaction has changed something.
     pub(super) has_changed: bool,
+    /// The keys' core must record a [pipelined write](super::pipelined_writes). If a claim were recorded when it is granted, it would
+    /// conflict with itself after a recall.
+    pub(super) is_pipelined_write: bool,
     pub(super) follow_up: Option<Box<FollowUp>>,
 }
 

@@ -145,7 +145,7 @@ impl Journal {
 
     /// Notes that a command has used all slots.
     pub fn observe_all(&mut self) {
-        self.must_wait |= !self.batch_of_slot.is_empty() && self.last_batch() > self.durable;
+        self.must_wait |= self.holds_replies() && self.last_batch() > self.durable;
     }
 
     /// Makes later replies that use `slot` wait for the effects that another core has already sent to the log. If `slot` is `None`, this
@@ -247,6 +247,11 @@ impl Journal {
     #[inline]
     pub fn has_ready_keys(&self) -> bool {
         !self.ready.is_empty()
+    }
+
+    /// Whether replies and events wait for the log.
+    pub fn holds_replies(&self) -> bool {
+        !self.batch_of_slot.is_empty()
     }
 
     pub fn is_undoable(&self) -> bool {

@@ -5,7 +5,8 @@ use crate::execution::locks::{Access, ClaimId};
 use crate::execution::outbox::Shipment;
 use crate::execution::scheduler::Stops;
 use crate::execution::transaction::{Attempt, Order, Purpose, Stop, Transaction};
-use machine::{CoreId, Metrics};
+use dht_data::config::keyspace_events::KeyspaceEvents;
+use machine::{CoreId, Instant, Metrics};
 use std::collections::BTreeMap;
 
 /// A transaction with fewer stops travels, which takes fewer messages and at most one more hop.
@@ -95,11 +96,16 @@ impl Borrower {
             pending.release_all(stops);
         }
         let complete = (pending.unanswered == 0).then_some(pending.id.number);
-        complete.map(|number| self.end(number))
+        complete.map(|number| self.end(number, stops.data.clock.reading().at))
     }
 
     fn begin(&mut self, mut transaction: Box<Transaction>, stops: &mut Stops<'_>) -> Option<Outcome> {
-        let is_possible = transaction.epoch == stops.cluster.epoch() && !stops.data.journal.is_following;
+        let journal = &stops.data.journal;
+        // Events that wait for the log keep their order only on one core. Transactions on the same keys travel to the same last stop.
+        let holds_events = journal.holds_replies()
+            && (transaction.may_publish() || journal.notifications != KeyspaceEvents::default());
+        let is_possible =
+            transaction.epoch == stops.cluster.epoch() && !journal.is_following && !holds_events;
         let (true, Order::Optimistic { began_at }) = (is_possible, transaction.order) else {
             return Some(Outcome::Travel(transaction));
         };
@@ -129,12 +135,14 @@ impl Borrower {
         pending
     }
 
-    fn end(&mut self, number: u32) -> Outcome {
+    fn end(&mut self, number: u32, now: Instant) -> Outcome {
         let pending = self.pending.remove(&number).expect("a transaction ends once");
         let own = pending.index_of(pending.id.borrower);
         let mut transaction = pending.transaction;
         if pending.has_given_up {
             self.fallbacks += 1;
+            // The transaction holds no key, so earlier pipelined writes no longer conflict with it.
+            transaction.order = Order::Optimistic { began_at: now };
             transaction.stops.retain(|stop| !stop.loans.is_empty());
             transaction.stops.sort_unstable_by_key(|stop| stop.core);
             return Outcome::Travel(transaction);
@@ -174,13 +182,7 @@ impl Pending {
     fn claim(&mut self, stop: Stop, stops: &mut Stops<'_>) {
         let transaction = &self.transaction;
         let core = stop.core;
-        let claim = Claim {
-            id: self.id,
-            stop,
-            access: transaction.access,
-            epoch: transaction.epoch,
-            is_pipelined_write: transaction.is_pipelined && transaction.may_write(),
-        };
+        let claim = Claim { id: self.id, stop, access: transaction.access, epoch: transaction.epoch };
         self.unanswered += 1;
         stops.stats.counters.forwarded_to_core += u64::from(core != self.id.borrower);
         stops.outbox.ship(core, Shipment::Claim(claim));

@@ -11,7 +11,6 @@ pub(crate) struct Claim {
     pub(in crate::execution) access: Access,
     /// The epoch of the arrangement in which the receiver owns the keys.
     pub(in crate::execution) epoch: u32,
-    pub(in crate::execution) is_pipelined_write: bool,
 }
 
 /// A message to a borrower. `number` is that of the [`ClaimId`].

@@ -13,7 +13,7 @@ use crate::execution::transaction::Transaction;
 use machine::Slab;
 use machine::id::Key;
 use state::Slot;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// At most this many claims wait for one slot, and further ones are refused. Each would hold the slot for a round trip, whereas a
 /// travelling transaction needs no lock at its last stop.
@@ -61,7 +61,7 @@ impl WaitingClaims {
 pub(in crate::execution) struct Owner<'a> {
     pub(crate) waiting: &'a mut WaitingClaims,
     pub(crate) locks: &'a mut Locks<Box<Transaction>>,
-    pub(crate) pipelined_writes: &'a mut PipelinedWrites,
+    pub(crate) pipelined_writes: &'a PipelinedWrites,
     pub(crate) data: &'a mut Dataset,
     pub(crate) cluster: &'a Cluster,
     pub(crate) outbox: &'a mut Outbox,
@@ -122,7 +122,7 @@ impl Owner<'_> {
         if !slots.iter().all(|slot| self.locks.allows(*slot, access == Access::Exclusive)) {
             self.recall(|_, held| overlap(held, slots));
         }
-        let overtaken: Vec<Key> =
+        let overtaken: BTreeSet<Key> =
             slots.iter().flat_map(|slot| self.queue(*slot)).map(|queued| queued.key).collect();
         for key in overtaken {
             let Some(waiting) = self.waiting.claims.get_mut(key) else { continue };
@@ -181,10 +181,7 @@ impl Owner<'_> {
         if self.pipelined_writes.has_any_since(claim.id.began_at, slots.iter().copied()) {
             return self.refuse(claim, Refusal::PipelinedWrite);
         }
-        let Claim { id, mut stop, access, is_pipelined_write, .. } = claim;
-        if is_pipelined_write {
-            slots.iter().for_each(|slot| self.pipelined_writes.record(*slot));
-        }
+        let Claim { id, mut stop, access, .. } = claim;
         stop.lock = Some(self.locks.grant_claim(id, access, footprint));
         self.waiting.youngest_granted = self.waiting.youngest_granted.max(Some(id));
         if id.borrower != stop.core {

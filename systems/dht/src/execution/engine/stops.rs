@@ -152,7 +152,10 @@ impl Engine {
     }
 
     pub(super) fn on_release(&mut self, release: Release, cx: &mut impl DhtContext) {
-        let Release { mut stop, access, now, has_changed, follow_up } = release;
+        let Release { mut stop, access, now, has_changed, is_pipelined_write, follow_up } = release;
+        if is_pipelined_write {
+            stop.loans.iter().for_each(|loan| self.scheduler.pipelined_writes.record(loan.slot));
+        }
         let returns_stores = stop.stores.is_some();
         self.adopt_time(now);
         if let Some(stores) = stop.stores.take() {
