@@ -1,7 +1,7 @@
 //! Everything that this core sends in a turn, gathered into one parcel for each destination.
 
 use crate::arrangement::load::CoreLoad;
-use crate::execution::claims::message::{Claim, ToBorrower};
+use crate::execution::claims::message::{KeyClaim, ToBorrower};
 use crate::execution::migration::shipment::MigrationShipment;
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Plan, Release, Transaction};
@@ -46,7 +46,7 @@ pub(crate) enum Shipment {
     Replies(Buffer),
     /// The receiver is the next core on the transaction's route.
     Transaction(Box<Transaction>),
-    Claim(Claim),
+    KeyClaim(KeyClaim),
     ToBorrower(ToBorrower),
     Release(Release),
     /// The receiver begins [strict order](super::transaction::Order) for this transaction: it suspends pipelining, and passes the
@@ -280,7 +280,7 @@ impl Shipment {
     /// Returns the keys that the receiver will lend or take back.
     pub(super) fn loans(&self) -> &[Loan] {
         match self {
-            Self::Claim(Claim { stop, .. }) | Self::Release(Release { stop, .. }) => &stop.loans,
+            Self::KeyClaim(KeyClaim { stop, .. }) | Self::Release(Release { stop, .. }) => &stop.loans,
             _ => &[],
         }
     }
@@ -309,7 +309,7 @@ impl Shipment {
                 Self::Topic(change) => change.name.len(),
                 Self::WaitEnded(waiter) => waiter.request.len(),
                 Self::Release(_)
-                | Self::Claim(_)
+                | Self::KeyClaim(_)
                 | Self::ToBorrower(_)
                 | Self::ClientLoad(_)
                 | Self::QueuedBytes(_)

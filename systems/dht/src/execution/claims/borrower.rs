@@ -1,6 +1,6 @@
 //! Sends the claims of the transactions that this core will execute, and collects the answers.
 
-use super::message::{Claim, Refusal, ToBorrower};
+use super::message::{KeyClaim, Refusal, ToBorrower};
 use crate::execution::locks::{Access, ClaimId};
 use crate::execution::outbox::Shipment;
 use crate::execution::scheduler::Stops;
@@ -182,10 +182,10 @@ impl Pending {
     fn claim(&mut self, stop: Stop, stops: &mut Stops<'_>) {
         let transaction = &self.transaction;
         let core = stop.core;
-        let claim = Claim { id: self.id, stop, access: transaction.access, epoch: transaction.epoch };
+        let claim = KeyClaim { id: self.id, stop, access: transaction.access, epoch: transaction.epoch };
         self.unanswered += 1;
         stops.stats.counters.forwarded_to_core += u64::from(core != self.id.borrower);
-        stops.outbox.ship(core, Shipment::Claim(claim));
+        stops.outbox.ship(core, Shipment::KeyClaim(claim));
     }
 
     fn on_recall(&mut self, owner: CoreId, stops: &mut Stops<'_>) {

@@ -5,7 +5,7 @@ use crate::execution::transaction::{Stop, Transaction};
 use machine::Now;
 
 #[derive(Debug)]
-pub(crate) struct Claim {
+pub(crate) struct KeyClaim {
     pub(in crate::execution) id: ClaimId,
     pub(in crate::execution) stop: Stop,
     pub(in crate::execution) access: Access,

@@ -3,7 +3,7 @@
 //! A claim locks all its slots in one step, and holds nothing on this core while it waits. It never overtakes an older claim on the same
 //! part of a slot, or a request in the queue of a slot.
 
-use super::message::{Claim, Refusal, ToBorrower};
+use super::message::{KeyClaim, Refusal, ToBorrower};
 use crate::cluster::Cluster;
 use crate::execution::dataset::Dataset;
 use crate::execution::locks::{Access, ClaimId, Footprint, Locks, Parts};
@@ -33,7 +33,7 @@ pub(in crate::execution) struct WaitingClaims {
 
 #[derive(Debug)]
 struct Waiting {
-    claim: Claim,
+    claim: KeyClaim,
     footprint: Footprint,
     overtakes: u8,
 }
@@ -68,7 +68,7 @@ pub(in crate::execution) struct Owner<'a> {
 }
 
 impl Owner<'_> {
-    pub(crate) fn on_claim(&mut self, claim: Claim) {
+    pub(crate) fn on_claim(&mut self, claim: KeyClaim) {
         let footprint = footprint_of(&claim);
         if !self.is_available(&claim) {
             self.refuse(claim, Refusal::Unavailable);
@@ -133,11 +133,11 @@ impl Owner<'_> {
         }
     }
 
-    fn is_available(&self, claim: &Claim) -> bool {
+    fn is_available(&self, claim: &KeyClaim) -> bool {
         self.locks.is_open() && claim.epoch == self.cluster.epoch() && !self.data.journal.is_following
     }
 
-    fn can_grant(&self, claim: &Claim, footprint: &Footprint) -> bool {
+    fn can_grant(&self, claim: &KeyClaim, footprint: &Footprint) -> bool {
         footprint.iter().all(|(slot, parts)| {
             self.locks.allows_claim(slot, parts, claim.access)
                 && !self.queue(slot).iter().any(|other| other.id < claim.id && other.parts & parts != 0)
@@ -148,8 +148,8 @@ impl Owner<'_> {
         if self.locks.is_claimed(slot) { &self.waiting.queues[&slot] } else { &[] }
     }
 
-    fn enqueue(&mut self, claim: Claim, footprint: Footprint) {
-        let Claim { id, access, .. } = claim;
+    fn enqueue(&mut self, claim: KeyClaim, footprint: Footprint) {
+        let KeyClaim { id, access, .. } = claim;
         self.recall_younger(id, &footprint.slots);
         let key = self.waiting.claims.next_key();
         for (slot, parts) in footprint.iter() {
@@ -175,13 +175,13 @@ impl Owner<'_> {
         waiting
     }
 
-    fn grant(&mut self, claim: Claim, footprint: Footprint) {
+    fn grant(&mut self, claim: KeyClaim, footprint: Footprint) {
         let slots = &footprint.slots;
         // Any other stop may have been locked earlier, so every stop checks.
         if self.pipelined_writes.has_any_since(claim.id.began_at, slots.iter().copied()) {
             return self.refuse(claim, Refusal::PipelinedWrite);
         }
-        let Claim { id, mut stop, access, .. } = claim;
+        let KeyClaim { id, mut stop, access, .. } = claim;
         stop.lock = Some(self.locks.grant_claim(id, access, footprint));
         self.waiting.youngest_granted = self.waiting.youngest_granted.max(Some(id));
         if id.borrower != stop.core {
@@ -202,7 +202,7 @@ impl Owner<'_> {
         self.refuse(waiting.claim, reason);
     }
 
-    fn refuse(&mut self, Claim { id, stop, .. }: Claim, reason: Refusal) {
+    fn refuse(&mut self, KeyClaim { id, stop, .. }: KeyClaim, reason: Refusal) {
         self.outbox
             .ship(id.borrower, Shipment::ToBorrower(ToBorrower::Refused { number: id.number, stop, reason }));
     }
@@ -221,7 +221,7 @@ impl Owner<'_> {
     }
 }
 
-fn footprint_of(claim: &Claim) -> Footprint {
+fn footprint_of(claim: &KeyClaim) -> Footprint {
     let part = |key: &[u8]| -> Parts { 1 << (twox_hash::XxHash3_64::oneshot(key) % u64::from(Parts::BITS)) };
     let mut footprint = Footprint::default();
     for loans in claim.stop.loans.chunk_by(|one, other| one.slot == other.slot) {

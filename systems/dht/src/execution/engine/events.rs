@@ -25,7 +25,7 @@ impl Engine {
             Shipment::Requests(requests) => self.execute_forwarded(from, &requests),
             Shipment::Transaction(transaction) => self.advance(transaction),
             Shipment::Common(common, source) => _ = self.adopt_common(*common, source),
-            Shipment::Claim(claim) => self.stops().owner().on_claim(claim),
+            Shipment::KeyClaim(claim) => self.stops().owner().on_claim(claim),
             Shipment::ToBorrower(message) => self.on_borrower_message(from, message),
             Shipment::Release(release) => self.on_release(release, cx),
             Shipment::BeginStrictOrder(transaction) => match &mut self.role {
