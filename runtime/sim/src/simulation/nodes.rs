@@ -12,8 +12,8 @@ use crate::udp::UdpSockets;
 use core::time::Duration;
 use machine::buffer_budget::SharedTotal;
 use machine::id::Key;
-use machine::log_reader::RecoveringCores;
-use machine::{CoreId, DisconnectReason, Instant, Metrics, NodeId, Parcel, Service, ShardInfo};
+use machine::log_reader::{LogReader, RecoveringCores};
+use machine::{CoreId, DisconnectReason, Instant, Metrics, NodeId, Parcel, Recovered, Service, ShardInfo};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The largest offset between the monotonic clocks of two nodes.
@@ -75,26 +75,17 @@ impl<S: Service> Simulation<S> {
         });
     }
 
-    /// Replays the stored data of a node into its new cores. `logs` has the current log of each core.
-    fn recover(&self, node: NodeId, logs: &[Log], cores: &mut [Core<S>]) {
+    /// Passes on the stored data that one core recovers. `logs` has the current log of each core.
+    fn replay(&self, node: NodeId, logs: &[Log], core: usize, mut read: impl FnMut(Recovered<'_>)) {
+        let others = (0..logs.len()).filter(|other| self.setup.all_logs && *other != core);
+        let current = others.chain([core]).map(|number| &logs[number]);
+        self.node(node).earlier_logs.iter().chain(current).for_each(|log| log.replay(&mut read));
+    }
+
+    fn log_reader(&self, node: NodeId) -> Option<Box<dyn LogReader>> {
         let found = self.node(node);
-        let logs_of = |core: usize| {
-            let others = (0..logs.len()).filter(move |other| self.setup.all_logs && *other != core);
-            found.earlier_logs.iter().chain(others.chain([core]).map(|number| &logs[number]))
-        };
-        if self.setup.all_logs
-            && cores.len() > 1
-            && let Some(mut reader) =
-                S::log_reader(found.config.as_ref().unwrap_or(&self.setup.config), found.core_count)
-        {
-            let mut cores =
-                Recovering(cores.iter_mut().map(|core| (&mut core.shard, VecDeque::new())).collect());
-            logs_of(0).for_each(|log| log.replay(|recovered| reader.read(recovered, &mut cores)));
-            return reader.finish(&mut cores);
-        }
-        for (number, core) in cores.iter_mut().enumerate() {
-            logs_of(number).for_each(|log| log.replay(|recovered| core.shard.on_recover(recovered)));
-        }
+        let config = found.config.as_ref().unwrap_or(&self.setup.config);
+        (self.setup.all_logs && found.core_count > 1).then(|| S::log_reader(config, found.core_count))?
     }
 
     /// Starts a node: creates each shard, replays its log and calls `on_ready`.
@@ -107,6 +98,7 @@ impl<S: Service> Simulation<S> {
             buffered_bytes: SharedTotal::default(),
             woken_timers: self.woken_timers.0.clone(),
         };
+        let reader = self.log_reader(node);
         let mut cores = Vec::new();
         for number in 0..kept.len() {
             let shard_info = ShardInfo { node, core: CoreId(number as u16), cores: core_count };
@@ -121,10 +113,18 @@ impl<S: Service> Simulation<S> {
             );
             context.begin(self.now_on(node));
             let found = self.node(node);
-            let shard = S::start(found.config.as_ref().unwrap_or(&self.setup.config), &mut context);
+            let mut shard = S::start(found.config.as_ref().unwrap_or(&self.setup.config), &mut context);
+            if reader.is_none() {
+                self.replay(node, &kept, number, |recovered| shard.on_recover(recovered));
+            }
             cores.push(Core { shard, context, turn_at: None, busy_until: self.time });
         }
-        self.recover(node, &kept, &mut cores);
+        if let Some(mut reader) = reader {
+            let mut cores =
+                Recovering(cores.iter_mut().map(|core| (&mut core.shard, VecDeque::new())).collect());
+            self.replay(node, &kept, 0, |recovered| reader.read(recovered, &mut cores));
+            reader.finish(&mut cores);
+        }
         for (core, log) in cores.iter_mut().zip(kept) {
             assert!(
                 !core.context.log.wants_commit(),
