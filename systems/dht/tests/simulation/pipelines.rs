@@ -130,7 +130,7 @@ fn draw_pipeline(rng: &mut Rng, writes: &mut Vec<Vec<usize>>) -> Vec<Request> {
 
 #[test]
 fn a_read_sees_the_earlier_writes_of_a_pipeline() {
-    for_seeds(80, run);
+    for_seeds(160, run);
 }
 
 /// One client writes ascending numbers, each to all keys at once. Another reads the keys in a pipeline, and checks that the numbers never

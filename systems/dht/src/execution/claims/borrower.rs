@@ -6,7 +6,7 @@ use crate::execution::outbox::Shipment;
 use crate::execution::scheduler::Stops;
 use crate::execution::transaction::{Attempt, Order, Purpose, Stop, Transaction};
 use dht_data::config::keyspace_events::KeyspaceEvents;
-use machine::{CoreId, Instant, Metrics};
+use machine::{CoreId, Metrics};
 use std::collections::BTreeMap;
 
 /// A transaction with fewer stops travels, which takes fewer messages and at most one more hop.
@@ -96,7 +96,7 @@ impl Borrower {
             pending.release_all(stops);
         }
         let complete = (pending.unanswered == 0).then_some(pending.id.number);
-        complete.map(|number| self.end(number, stops.data.clock.reading().at))
+        complete.map(|number| self.end(number))
     }
 
     fn begin(&mut self, mut transaction: Box<Transaction>, stops: &mut Stops<'_>) -> Option<Outcome> {
@@ -135,14 +135,13 @@ impl Borrower {
         pending
     }
 
-    fn end(&mut self, number: u32, now: Instant) -> Outcome {
+    fn end(&mut self, number: u32) -> Outcome {
         let pending = self.pending.remove(&number).expect("a transaction ends once");
         let own = pending.index_of(pending.id.borrower);
         let mut transaction = pending.transaction;
         if pending.has_given_up {
             self.fallbacks += 1;
-            // The transaction holds no key, so earlier pipelined writes no longer conflict with it.
-            transaction.order = Order::Optimistic { began_at: now };
+            // `began_at` must stay. Requests that were sent since then may still wait among the messages for this core.
             transaction.stops.retain(|stop| !stop.loans.is_empty());
             transaction.stops.sort_unstable_by_key(|stop| stop.core);
             return Outcome::Travel(transaction);
