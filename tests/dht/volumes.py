@@ -2,6 +2,7 @@
 
 import contextlib
 import shutil
+import socket
 import time
 
 from support.ports import claim
@@ -33,6 +34,9 @@ class Volume:
         # With `everysec`, Redis delays its writes during a sync, so a kill could lose some.
         own = self.own_options if self.program == DHT else ("--appendfsync", "always")
         command = [*under, self.program, "--bind", self.resp[0], "--port", self.resp[1], *self.settings, *own]
+        if self.program != DHT:
+            # After a kill, the kernel closes the listeners of an io_uring a little later than the process ends.
+            until(lambda: socket.create_server(self.resp), "a free port").close()
         self.process = Process(command, cwd=self.path)
         until(lambda: self.process.poll() is not None or self.ask("PING") == b"PONG", "the end of the start-up")
         return self.process.poll() is None

@@ -228,7 +228,7 @@ impl<'a> Cluster<'a> {
             self.configure(host);
             self.host(host).exits_by = None;
             self.sim.restart(host);
-            if crate::recovered_crossings(self.sim, host, cores) > 0 {
+            if self.sim.is_alive(host) && crate::recovered_crossings(self.sim, host, cores) > 0 {
                 self.reached.insert("a recovery moved a value between cores");
             }
         }
