@@ -286,7 +286,7 @@ impl Shipment {
     }
 
     /// The bytes that count towards the back-pressure between cores. Values that a transaction has borrowed do not count, because they are
-    /// only moved and use no additional memory.
+    /// either moved or short.
     fn bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
