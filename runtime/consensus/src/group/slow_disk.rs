@@ -51,6 +51,12 @@ struct Outpaced {
     by: NodeId,
 }
 
+impl Outpaced {
+    fn is_conclusive(self) -> bool {
+        self.entries >= OUTPACED_ENTRIES && self.time >= OUTPACED_TIME
+    }
+}
+
 impl DiskSpeed {
     pub(crate) fn on_appended(&mut self, position: LogPosition, entry: Option<u64>) {
         self.timed.get_or_insert(TimedRecord { position, age: Duration::ZERO, entry, committed: None });
@@ -94,8 +100,7 @@ impl Group {
         if !may_hand_over || !speed.pause_left.is_zero() {
             return None;
         }
-        let outpaced =
-            speed.outpaced.take_if(|it| it.entries >= OUTPACED_ENTRIES && it.time >= OUTPACED_TIME)?;
+        let outpaced = speed.outpaced.take_if(|it| it.is_conclusive())?;
         speed.pause = (2 * speed.pause).clamp(PAUSE_MIN, PAUSE_MAX);
         speed.pause_left = speed.pause;
         Some(outpaced.by)
@@ -112,6 +117,15 @@ impl Group {
             && let Some(record) = &mut self.disk.speed.timed
         {
             record.committed = Some((record.age, follower));
+        }
+        // An idle leader completes a series at once. Its regular probes are seconds apart, so a series of them would take most of a minute,
+        // and a single slow sync of a follower would start it again.
+        if self.disk.speed.outpaced.is_some_and(|it| !it.is_conclusive())
+            && self.slow_disk_latency().is_some()
+            && self.raft().raft.raft_log.persisted == self.last_index()
+        {
+            // The library refuses the entry only while the leadership moves anyway.
+            let _ = self.raft().propose(Vec::new(), Vec::new());
         }
         if self.votes_withheld_until.is_none()
             && let Some(successor) = self.take_faster_successor()

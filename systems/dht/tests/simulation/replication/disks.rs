@@ -168,12 +168,14 @@ fn a_leader_with_a_slow_disk_hands_over_once_and_without_a_restart() {
         let delay = cluster.pick(&[300, 700, 3000]);
         cluster.sim.set_disk_delay(slow, delay * MS);
         let is_idle = cluster.sim.seed() % 2 == 0;
+        let deadline = cluster.sim.now() + 40_000 * MS;
         cluster.run_until("another node leads", |cluster| {
             if !is_idle {
                 clients.run_for(cluster, 100 * MS);
             }
             cluster.leader().is_some_and(|leader| leader != slow)
         });
+        assert!(cluster.sim.now() < deadline, "the handover has waited for a whole series of probes");
         cluster.run_for(15_000 * MS);
         let after = cluster.view(cluster.roles().0);
         assert_eq!((after.term, cluster.sim.counts().of("restart requested")), (before.term + 1, 0));
