@@ -183,6 +183,11 @@ def test_many_that_announce_much_and_send_little_are_bounded(server):
 def test_connections_that_come_and_go_leave_nothing(server):
     good = Good(server)
 
+    def descriptors():
+        return len(os.listdir(f"/proc/{server.process.pid}/fd"))
+
+    before = descriptors()
+
     def hurry():
         for count in range(500):
             sock = socket.create_connection(server.resp)
@@ -196,7 +201,7 @@ def test_connections_that_come_and_go_leave_nothing(server):
     [thread.start() for thread in threads]
     [thread.join() for thread in threads]
     good.served_and_bounded()
-    until(lambda: len(os.listdir(f"/proc/{server.process.pid}/fd")) < 200, "the descriptors to be closed")
+    until(lambda: descriptors() <= before + 20, "the descriptors to be closed")
 
 
 def test_a_key_over_its_bound_is_refused_and_the_connection_lives(server):

@@ -103,7 +103,7 @@ def test_clients_and_keys_are_counted_once_while_they_move():
 
         def has_changed_often():
             # The arrangement changes only while core 0 executes commands, and that core may have no client.
-            for key in range(10):
+            for key in range(100):
                 clients[0].incr(key)
             for client in clients[1:]:
                 client.connection.send_command("PING")

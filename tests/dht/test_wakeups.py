@@ -41,12 +41,13 @@ def calls_by_request(lines):
 
 
 @pytest.mark.io_uring
-def test_a_request_to_an_idle_server_makes_no_extra_system_calls(tmp_path):
+def test_a_request_to_an_idle_server_makes_no_extra_system_calls(tmp_path, monkeypatch):
     log = tmp_path / "calls"
     # With -D, strace runs as a grandchild, so that the server is our direct child.
     strace = ["strace", "-D", "-f", "-e", "signal=none", "-o", str(log)]
     # With --cores, each core stays pinned to its own CPU. If two cores shared a CPU, one core's reply could arrive
     # before the other core had gone to sleep, which would change the number of system calls.
+    monkeypatch.delenv("RINGWISE_TEST_CPUS", raising=False)
     cores = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
     with (
         Server("--cores", cores, "--spread", "always", under=strace) as server,
