@@ -7,8 +7,10 @@
 
 mod config_file;
 pub mod config_text;
+mod environment;
 #[doc(hidden)]
 pub mod ip_list;
+mod nginx_directives;
 mod redis_conf;
 pub mod sections;
 pub mod values;

@@ -2,6 +2,7 @@
 
 use super::config_text::{self, Lines};
 use super::redis_conf::{self, CommandLine, Defaults};
+use super::{environment, nginx_directives};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, Command, Id};
 use reactor::ExitError;
@@ -45,6 +46,7 @@ pub(super) fn with_file(
                 format!("{key} must be a plain value or a list; a section begins with [app.NAME]"),
             ));
         }
+        environment::expand_table(table).map_err(|(key, why)| invalid_at(lines.of([&*key]), why))?;
     }
     let is_redis = redis_conf::is_for(&command);
     let (mut gathered, defaults) = match &table {
@@ -61,7 +63,10 @@ pub(super) fn with_file(
         }
         Err(error) => {
             let line = error.span().map(|span| config_text::line_at(&text, span.start));
-            return Err(invalid_at(line, format!("TOML parse error: {}", error.message())));
+            let advice = line
+                .and_then(|line| syntax_advice(&command, text.lines().nth(line - 1)?))
+                .unwrap_or_default();
+            return Err(invalid_at(line, format!("TOML parse error: {}{advice}", error.message())));
         }
     };
     gathered.read_command_line(command_line).map_err(ExitError::misuse)?;
@@ -203,8 +208,25 @@ pub(super) fn arrays(table: &toml::Table) -> BTreeMap<String, Vec<String>> {
 /// Returns the error for an unknown option, with its line and the most similar option name.
 fn unknown(command: &Command, subcommand: &str, name: &str, lines: &Lines) -> String {
     let line = at_line(lines.of([name]));
-    let nearest = suggestion(command, &[command.get_name(), subcommand, &format!("--{name}")]);
+    let nearest = directive_advice(command, name)
+        .unwrap_or_else(|| suggestion(command, &[command.get_name(), subcommand, &format!("--{name}")]));
     format!("there is no option {name:?}{line}{nearest}")
+}
+
+/// Returns `; ADVICE` for a line that is not valid TOML, if the cause is recognizable.
+fn syntax_advice(command: &Command, line: &str) -> Option<String> {
+    if line.contains('\u{a0}') {
+        return Some("; the line has a no-break space".into());
+    }
+    if line.split_once('=').is_some_and(|(_, value)| value.trim_start().starts_with('$')) {
+        return Some("; put the value in quotes".into());
+    }
+    directive_advice(command, line.split_whitespace().next()?)
+}
+
+fn directive_advice(command: &Command, word: &str) -> Option<String> {
+    (command.get_name() == PROGRAM_WITH_SECTIONS)
+        .then(|| nginx_directives::advice(&redis_conf::plain_name(word)))?
 }
 
 /// Returns `; did you mean NAME?` if clap rejects `args` and suggests a similar option. Otherwise returns an empty string.

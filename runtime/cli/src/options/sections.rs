@@ -6,6 +6,7 @@ use super::config_file::{
     SECTIONS, arrays, has_name, located, one_line, read_text, settings, suggestion, values_of,
 };
 use super::redis_conf::plain_name;
+use super::{config_text, environment, nginx_directives};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use reactor::ExitError;
 use std::collections::BTreeMap;
@@ -18,24 +19,56 @@ const ROUTES: &str = "route";
 /// The name of a section, and the position of the section or of one of its routes in the file.
 #[derive(Clone, Debug)]
 pub struct Place {
+    /// The name is empty for the top level.
     pub name: String,
     /// The number of the route, counted from 1.
     route: Option<usize>,
     file: PathBuf,
     line: usize,
     key_lines: BTreeMap<String, usize>,
+    texts: Vec<(String, String)>,
 }
 
 impl Place {
+    /// Returns the place of the keys above the first section, or `None` if the file is not a regular TOML file.
+    pub fn top_level(file: &Path) -> Option<Self> {
+        let text = file.is_file().then(|| read_text(file))?.ok()?;
+        let table = DeValue::Table(DeTable::parse(&text).ok()?.into_inner());
+        Some(Self::new(file, 1, &table, |offset| config_text::line_at(&text, offset)))
+    }
+
+    fn new(file: &Path, line: usize, table: &DeValue<'_>, line_at: impl Fn(usize) -> usize) -> Self {
+        let mut key_lines = BTreeMap::new();
+        let mut texts = Vec::new();
+        for (key, value) in table.as_table().into_iter().flatten() {
+            let name = plain_name(key.get_ref());
+            for item in value.get_ref().as_array().into_iter().flatten().chain([value]) {
+                let item = item.get_ref();
+                let text = item.as_str().or_else(|| Some(item.as_integer()?.as_str()));
+                texts.extend(text.map(|text| (name.clone(), text.to_owned())));
+            }
+            key_lines.insert(name, line_at(key.span().start));
+        }
+        Self { name: String::new(), route: None, file: file.to_owned(), line, key_lines, texts }
+    }
+
+    /// Returns each string and integer with its key, before environment variables are inserted.
+    pub fn texts(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.texts.iter().map(|(key, text)| (&**key, &**text))
+    }
+
+    /// Returns the keys that the section or route itself sets.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        self.key_lines.keys().map(String::as_str)
+    }
+
     /// Returns an error at the line of `key`, or at the section's header if the section does not set the key.
     pub fn error_at(&self, key: &str, message: &str) -> ExitError {
         let line = self.key_lines.get(key).unwrap_or(&self.line);
         let route = self.route.map_or_else(String::new, |number| format!(", route {number}"));
-        ExitError::misuse(located(
-            &self.file,
-            Some(*line),
-            &format!("[{SECTIONS}.{}]{route}: {message}", self.name),
-        ))
+        let section =
+            if self.name.is_empty() { String::new() } else { format!("[{SECTIONS}.{}]{route}: ", self.name) };
+        ExitError::misuse(located(&self.file, Some(*line), &format!("{section}{message}")))
     }
 
     /// Whether the section or route itself sets `key`.
@@ -90,9 +123,9 @@ pub fn read(file: &Path, of_section: Grammar<'_>, of_route: Grammar<'_>) -> Resu
                 &format!("each route begins with [[{SECTIONS}.{}.{ROUTES}]], in double brackets", place.name),
             )
         })?;
-        let matches = of_section.parse(&section, &place)?;
+        let matches = of_section.parse(section, &place)?;
         let routes = tables
-            .iter()
+            .into_iter()
             .zip(route_places)
             .map(|(route, place)| of_route.parse(route, &place).map(|matches| (place, matches)));
         Ok(Section { routes: routes.collect::<Result<_, _>>()?, place, matches })
@@ -101,26 +134,32 @@ pub fn read(file: &Path, of_section: Grammar<'_>, of_route: Grammar<'_>) -> Resu
 }
 
 impl Grammar<'_> {
-    fn parse(&mut self, table: &toml::Table, place: &Place) -> Result<ArgMatches, ExitError> {
+    fn parse(&mut self, mut table: toml::Table, place: &Place) -> Result<ArgMatches, ExitError> {
+        environment::expand_table(&mut table).map_err(|(key, why)| place.error_at(&key, &why))?;
         let command = &self.options;
-        let mut lists = arrays(table);
+        let mut lists = arrays(&table);
         let mut words = Vec::new();
-        for (key, value) in settings(table).map_err(|(key, _)| place.error_at(&key, &not_plain(&key)))? {
+        for (key, value) in settings(&table).map_err(|(key, _)| place.error_at(&key, &not_plain(&key)))? {
             let refuse = |why: String| place.error_at(&key, &why);
             let arg = command.get_arguments().find(|arg| has_name(arg, &key)).ok_or_else(|| {
                 let within = if place.route.is_some() { " in a route" } else { "" };
                 refuse(format!(
                     "there is no option {key:?}{within}{}",
-                    suggestion(command, &[&format!("--{key}")])
+                    nginx_directives::advice(&key)
+                        .unwrap_or_else(|| suggestion(command, &[&format!("--{key}")]))
                 ))
             })?;
             if !(self.is_allowed)(arg) {
                 return Err(refuse(match place.route {
+                    Some(_) if key == "replica-address" => format!(
+                        "{key} cannot be set for one route: move it above the first route, or into another section with internal = true, \
+                         which the route names in `app`"
+                    ),
                     Some(_) => format!("{key} cannot be set for one route: move it above the first route"),
                     None => format!("{key} applies to the whole server: move it above the first section"),
                 }));
             }
-            let values = values_of(arg, &key, value, lists.remove(&key), Some(table)).map_err(refuse)?;
+            let values = values_of(arg, &key, value, lists.remove(&key), Some(&table)).map_err(refuse)?;
             words.extend(values.is_empty().then(|| format!("--{key}")));
             words.extend(values.iter().map(|value| format!("--{key}={value}")));
         }
@@ -131,7 +170,8 @@ impl Grammar<'_> {
 }
 
 fn not_plain(key: &str) -> String {
-    format!("{key} must be a plain value or a list, and the name of a section cannot have dots")
+    let advice = nginx_directives::advice(key).unwrap_or_default();
+    format!("{key} must be a plain value or a list, and the name of a section cannot have dots{advice}")
 }
 
 /// Makes an option appear in the matches only if it is given. A flag takes `true` or `false`, and a list may be empty.
@@ -151,15 +191,10 @@ fn places(file: &Path, text: &str) -> Vec<(Place, Vec<Place>)> {
     let line_at = |offset: usize| 1 + line_ends.partition_point(|end| *end < offset);
     let sections = table.get_ref().get(SECTIONS).and_then(|value| value.get_ref().as_table());
     let places = sections.into_iter().flatten().map(|(name, section)| {
-        let place = |route: Option<usize>, start: usize, value: &DeValue<'_>| {
-            let keys = value.as_table().into_iter().flat_map(|table| table.keys());
-            Place {
-                name: name.get_ref().to_string(),
-                route,
-                file: file.to_owned(),
-                line: line_at(start),
-                key_lines: keys.map(|key| (plain_name(key.get_ref()), line_at(key.span().start))).collect(),
-            }
+        let place = |route: Option<usize>, start: usize, value: &DeValue<'_>| Place {
+            name: name.get_ref().to_string(),
+            route,
+            ..Place::new(file, line_at(start), value, line_at)
         };
         let routes = section.get_ref().get(ROUTES).and_then(|value| value.get_ref().as_array());
         let routes = (1..)
