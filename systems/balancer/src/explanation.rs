@@ -3,7 +3,6 @@
 use crate::config::{Handling, Settings};
 use crate::routes::{Guard, split_script};
 use crate::routing::{RouteError, Router};
-use crate::rules::Redirect;
 use crate::selection::{Answer, Routes, Selection};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use web::Network;
@@ -52,9 +51,8 @@ fn explain_in(settings: &Settings, stripped: &str, head: &RequestHead<'_>, is_ht
     let is_refused = answer.runs && !routes.may_run(head, &selection, &answer);
     selection.guards.extend(routes.further_guards(head, &selection, &answer));
     let guards = &selection.guards;
-    let redirect = |rule: &Redirect| {
-        Some(format!("a redirect to {} with status {}", rule.location(head, is_https)?, rule.status))
-    };
+    let by_rule =
+        settings.rules.redirects.iter().find_map(|rule| Some((rule.status, rule.location(head, is_https)?)));
     let target = match (&selection.rewritten, head.path().strip_prefix(stripped)) {
         (Some((target, _)), _) => target,
         (None, Some("") | None) => "/",
@@ -65,11 +63,11 @@ fn explain_in(settings: &Settings, stripped: &str, head: &RequestHead<'_>, is_ht
             guards.iter().any(|guard| matches!(guard, Guard::Deny(list) if list.contains(&all)))
         })
     };
-    let result = match settings.rules.redirects.iter().find_map(redirect) {
+    let result = match by_rule.or_else(|| routes.slash_redirect(&selection, head)) {
         _ if everyone(Ipv4Addr::UNSPECIFIED.into()) && everyone(Ipv6Addr::UNSPECIFIED.into()) => {
             "every client is refused".into()
         }
-        Some(redirect) => redirect,
+        Some((status, url)) => format!("a redirect to {url} with status {status}"),
         None if settings.rules.maintenance.is_some() => "status 503, because maintenance mode is on".into(),
         None if is_refused => "no script runs at this path, because a route limits it to static files".into(),
         None => outcome(&settings.handling, head.method, target, selection.location.as_deref()),

@@ -58,6 +58,7 @@ mod controller;
 pub mod demo_replica;
 pub mod docker;
 mod explanation;
+mod foreign_syntax;
 pub mod health;
 mod http2;
 pub mod https;
@@ -79,6 +80,8 @@ mod timer;
 pub use config::{Config, Settings};
 #[doc(hidden)]
 pub use explanation::explain;
+#[doc(hidden)]
+pub use foreign_syntax::foreign_syntax;
 pub use http2::Http2;
 pub use replica_id::{ReplicaIndex, ReplicaInstance};
 pub use service::Balancer;

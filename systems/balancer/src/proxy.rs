@@ -42,6 +42,8 @@ mod plan;
 mod progress;
 mod queue;
 mod rate_limiter;
+mod replica_redirects;
+mod request_values;
 mod requests;
 mod responses;
 mod site_rules;

@@ -8,6 +8,7 @@ mod error_pages;
 mod headers;
 mod rate_limit;
 mod redirects;
+mod variables;
 
 pub(crate) use affinity::Affinity;
 pub use affinity::{AffinityCookie, SameSite};
@@ -18,6 +19,7 @@ pub(crate) use headers::{HeadEditor, is_same_name, values_in};
 pub use rate_limit::RateLimit;
 pub(crate) use rate_limit::{Bucket, Buckets};
 pub use redirects::Redirect;
+pub(crate) use variables::{SavedValues, Values, Variable};
 
 use crate::routing::Route;
 use std::time::Duration;

@@ -24,7 +24,7 @@ use index::{Matches, PathIndex};
 use mounts::Mounts;
 use std::sync::Arc;
 use wire::http::path::{BadPath, encode, has_dots, normalize, resolve_dots};
-use wire::http::{RequestHead, decode};
+use wire::http::{Method, RequestHead, decode};
 
 /// One core's copy of an application's routes. Its reference counts and the caches of its patterns are not shared with other cores.
 #[derive(Debug)]
@@ -162,6 +162,37 @@ impl Routes {
             None => selection.path.get(self.stripped.len()..).map(<[u8]>::to_vec),
         };
         path.filter(|path| !path.is_empty()).unwrap_or_else(|| b"/".into())
+    }
+
+    /// Returns the encoded prefix that the route or else the application removes from the request's path. It may be empty.
+    pub(crate) fn removed_prefix<'a>(&'a self, selection: &'a Selection) -> &'a str {
+        match &selection.rewritten {
+            Some((_, prefix)) if !prefix.is_empty() => prefix,
+            Some(_) | None => str::from_utf8(&self.stripped).unwrap_or_default(),
+        }
+    }
+
+    /// Returns the status and the URL that add a slash to the bare prefix, without which a page's relative links would leave the prefix.
+    /// WebSocket clients do not follow redirects.
+    pub(crate) fn slash_redirect(
+        &self,
+        selection: &Selection,
+        head: &RequestHead<'_>,
+    ) -> Option<(u16, String)> {
+        let handling = self.handling(selection.route);
+        if handling.rewrites_redirects != Some(true)
+            || handling.fixed.is_some()
+            || head.upgrade.is_some()
+            || head.path() != self.removed_prefix(selection)
+            || !self.routes[selection.route]
+                .matcher
+                .matches_path(&[&selection.path[..], b"/"].concat(), Comparison::Exact)
+        {
+            return None;
+        }
+        let mut url = [head.path(), "/"].concat();
+        url.extend(head.query().into_iter().flat_map(|query| ["?", query]));
+        Some((if matches!(head.method, Method::Get | Method::Head) { 301 } else { 308 }, url))
     }
 
     /// `found` has the routes for the normalized path. If that has a `PATH_INFO`, `of_script` has the routes for its script.

@@ -2,9 +2,9 @@
 //! port or log and starts no process, so it is safe to use while a balancer is running.
 
 use super::command_options::CheckOptions;
-use super::guard_warnings;
 use super::options::{Action, Cli, Serve};
 use super::state::State;
+use super::{guard_warnings, nginx_warnings};
 use balancer::config::{Driver, Handling};
 use balancer::routes::passwords;
 use balancer::{Config, Settings};
@@ -38,6 +38,11 @@ pub(super) fn run(options: &CheckOptions) -> Result<(), ExitError> {
         let plan = args.certificate_plan(&*tls_options::load(args.tls_config()?)?)?;
         let certificates = plan.summary().map_or_else(String::new, |line| format!("\n{line}"));
         let settings = check(&args)?;
+        if options.url.is_none() {
+            nginx_warnings::differences(&args, &settings)
+                .iter()
+                .for_each(|warning| logs::say(Level::Warn, warning));
+        }
         Ok((summary(&args, &settings) + &certificates, settings))
     });
     let (summary, settings) = checked.map_err(|why| options::placed(file, why))?;

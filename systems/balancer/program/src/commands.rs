@@ -6,6 +6,7 @@ use super::state::State;
 use super::{check, status};
 use balancer::config::Output;
 use cli::network::connect::{self, Stream};
+use cli::options::sections::Place;
 use cli::process::logs;
 use cli::security::auth;
 use cli::security::tls_options::{self, DialOptions};
@@ -112,7 +113,10 @@ pub(super) fn publish_admin_url(args: &Serve, admin: SocketAddr, state: &State) 
         let url = admin_url(args, admin.port());
         let in_file = check::read(args.common.config.as_deref())
             .is_ok_and(|file| admin_url(&file, file.admin_port) == url);
-        let is_known = in_file && std::env::var_os("RINGWISE_ADMIN_PORT").is_none();
+        // A subcommand may run in another environment.
+        let top = args.common.config.as_deref().and_then(Place::top_level);
+        let has_variables = top.is_some_and(|top| top.texts().any(|(_, text)| text.contains("${")));
+        let is_known = in_file && !has_variables && std::env::var_os("RINGWISE_ADMIN_PORT").is_none();
         state.set_admin_url((!is_known).then_some(&url));
     }
 }

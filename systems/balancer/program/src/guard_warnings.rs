@@ -1,7 +1,8 @@
-//! Finds guards and addresses that probably do not do what their author expects. They are valid, so they cause only warnings.
+//! Finds routes, guards and addresses that probably do not do what their author expects. They are valid, so they cause only warnings.
 
+use super::nginx_warnings;
 use super::options::{RouteSection, Section, Serve};
-use super::routes::{ACCESS_KEYS, sets_access};
+use super::routes::ACCESS_KEYS;
 use balancer::Settings;
 use balancer::config::Network;
 use cli::options::ip_list::IpList;
@@ -15,6 +16,7 @@ type Mistake = (&'static str, String);
 pub(super) fn find(args: &Serve, settings: &Settings) -> Vec<String> {
     let mut warnings: Vec<String> = in_lists(settings).map(|(_, why)| why).collect();
     warnings.extend(only_ipv6(args.common.addresses()));
+    warnings.extend(nginx_warnings::mistakes(args));
     let mut report = |place: &Place, (key, why): Mistake| {
         warnings.extend(place.sets(key).then(|| place.error_at(key, &why).sentence));
     };
@@ -35,11 +37,9 @@ pub(super) fn find(args: &Serve, settings: &Settings) -> Vec<String> {
         for (index, route) in section.routes.iter().enumerate() {
             let mut mistakes: Vec<Mistake> =
                 in_lists(all[index]).chain(without_effect(&[all[index]])).collect();
-            if is_guard(route) {
-                mistakes.extend(route.matcher().mistakes());
-                mistakes.extend(hidden(route, &section.routes[..index]));
-                mistakes.extend(misplaced(route, section, sections));
-            }
+            mistakes.extend(route.matcher().mistakes());
+            mistakes.extend(hidden(route, &section.routes[..index]));
+            mistakes.extend(misplaced(route, section, sections));
             mistakes.into_iter().for_each(|mistake| report(&route.place, mistake));
         }
     }
@@ -52,11 +52,6 @@ fn only_ipv6(listen: &IpList) -> Option<String> {
     (!listen.main().is_loopback() && !has_public_ipv4).then(|| {
         format!(r#"visitors cannot reach {listen} over IPv4, only over IPv6: to serve both, set listen = ["0.0.0.0", "::"]"#)
     })
-}
-
-fn is_guard(route: &RouteSection) -> bool {
-    sets_access(&route.place)
-        || ["files", "maintenance", "rate-limit", "respond"].iter().any(|key| route.place.sets(key))
 }
 
 fn in_lists(settings: &Settings) -> impl Iterator<Item = Mistake> {
@@ -103,8 +98,9 @@ fn without_effect(users: &[&Settings]) -> Vec<Mistake> {
 fn hidden(route: &RouteSection, earlier: &[RouteSection]) -> Option<Mistake> {
     let matcher = route.matcher();
     (1..).zip(earlier).filter(|(_, other)| other.matcher().includes(&matcher)).find_map(|(number, other)| {
-        let overridden = ACCESS_KEYS.into_iter().chain(["rate-limit"]).filter(|key| other.place.sets(key));
-        let key = overridden.chain(["respond", "maintenance"]).find(|key| route.place.sets(key))?;
+        let mut overridden =
+            ACCESS_KEYS.into_iter().chain(["rate-limit"]).filter(|key| other.place.sets(key));
+        let key = overridden.find(|key| route.place.sets(key))?;
         Some((
             key,
             format!("{key} never applies, because route {number} decides first; move this route above it"),
@@ -112,7 +108,7 @@ fn hidden(route: &RouteSection, earlier: &[RouteSection]) -> Option<Mistake> {
     })
 }
 
-/// Finds a guard for paths that do not reach its application.
+/// Finds a route for paths that do not reach its application.
 fn misplaced(route: &RouteSection, own: &Section, sections: &[Section]) -> Option<Mistake> {
     let matcher = route.matcher();
     if matcher.excludes(own.route.path.as_bytes()) {

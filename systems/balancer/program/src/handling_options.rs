@@ -74,6 +74,10 @@ pub(super) struct HandlingOptions {
     /// Buffer the response for a slow client, so that it occupies no replica. The header X-Accel-Buffering overrides this [default: on]
     #[arg(long, env = "RINGWISE_RESPONSE_BUFFERING", value_name = "on|off", hide_possible_values = true, value_parser = BoolishValueParser::new())]
     response_buffering: Option<bool>,
+    /// Add the prefix that strip-path removes to the redirects of replicas, and redirect the bare prefix to its final slash [default: only a
+    /// redirect to a replica's own address is rewritten]
+    #[arg(long, env = "RINGWISE_REWRITE_REDIRECTS", value_name = "on|off", hide_possible_values = true, value_parser = BoolishValueParser::new())]
+    rewrite_redirects: Option<bool>,
     /// Give each request an ID, in the header X-Request-Id of the request and the response, and in the access log
     #[arg(long, env = "RINGWISE_REQUEST_ID", value_parser = BoolishValueParser::new())]
     request_id: bool,
@@ -180,6 +184,7 @@ impl HandlingOptions {
             body_max: self.body_max.filter(|bytes| *bytes > 0).map(|bytes| bytes as u64),
             buffers_requests: self.request_buffering.unwrap_or(self.body_max.is_some() || is_fastcgi),
             streams_responses: self.response_buffering == Some(false),
+            rewrites_redirects: self.rewrite_redirects,
             adds_request_id: self.request_id,
             ..Handling::default()
         })
@@ -262,9 +267,10 @@ fn fallback(text: &str) -> Result<Fallback, String> {
     match text {
         "" | "none" => Ok(Fallback::None),
         "replicas" => Ok(Fallback::Replicas),
-        // These three are habits from nginx's `try_files`.
+        // These are habits from nginx's `try_files`.
         "=404" => Err("write `none` for status 404".into()),
         "$uri" | "$uri/" | "{path}/" => Err("omit this entry: the path and its index are always tried first".into()),
+        path if path.contains('?') => Err("omit the query: a script always gets that of the request".into()),
         list if list.contains("{path}") && [" /", " {", " ="].iter().any(|gap| list.contains(gap)) => {
             Err(r#"write several entries as a list, such as ["{path}.html", "/index.html"]"#.into())
         }

@@ -17,6 +17,7 @@ mod guard_warnings;
 mod handling_options;
 mod inspection;
 mod log_losses;
+mod nginx_warnings;
 mod option_values;
 mod options;
 mod reload;
@@ -58,11 +59,6 @@ const CLIENTS: usize = 10_000;
 /// connections but never responds.
 const CONNECT_CHECK: &str = "a replica that accepts connections counts as healthy; to check an HTTP path instead, set \
     --health-path";
-
-/// The notice about the balancer's control paths. The balancer does not forward these paths, so an application page at one of
-/// them would be unreachable.
-const OWN_PATHS: &str = "the balancer handles /rep, /add and /rm itself; to forward them to the replicas, set \
-                         --control-on-traffic-port off";
 
 /// Runs the program and exits.
 pub fn main() -> ! {
@@ -168,7 +164,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
         if uses_connect_check {
             logs::say(Level::Info, CONNECT_CHECK);
             if has_own_paths {
-                logs::say(Level::Info, OWN_PATHS);
+                logs::say(Level::Info, nginx_warnings::OWN_PATHS);
             }
         }
     };

@@ -247,7 +247,7 @@ pub(super) struct ReplicaOptions {
     /// Range of ports to assign to replicas
     #[arg(long, env = "RINGWISE_REPLICA_PORTS", default_value = "20000-29999", value_parser = ports)]
     pub(super) replica_ports: (u16, u16),
-    /// Address of an externally managed replica, with the prefix `https://` for TLS. If a host name resolves to several
+    /// Address or URL of an externally managed replica; `https://` selects TLS. If a host name resolves to several
     /// addresses, each one is a replica. A Unix socket is written as unix:PATH. Repeatable
     #[arg(long, env = "RINGWISE_REPLICA_ADDRESS", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) replica_address: Vec<String>,

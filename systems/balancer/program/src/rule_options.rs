@@ -38,12 +38,12 @@ pub(super) struct RuleOptions {
     /// `/old /new 302`. A rule with only a target redirects all requests. The default status is 308. Repeatable
     #[arg(long, env = "RINGWISE_REDIRECT", value_name = "RULE", value_parser = or_empty(str::parse::<Redirect>))]
     redirect: Vec<OrEmpty<Redirect>>,
-    /// Set (`Name: value`), add (`+Name: value`) or remove (`-Name`) a header of requests. {client-ip} is substituted.
-    /// Repeatable
+    /// Set (`Name: value`), add (`+Name: value`), remove (`-Name`) or edit (`~Name: old -> new`) a header of requests. Variables such as
+    /// {client-ip} are substituted. Repeatable
     #[arg(long, env = "RINGWISE_REQUEST_HEADER", value_name = "RULE", allow_hyphen_values = true,
           value_parser = or_empty(str::parse::<HeaderRule>))]
     request_header: Vec<OrEmpty<HeaderRule>>,
-    /// Set (`Name: value`), add (`+Name: value`) or remove (`-Name`) a header of responses. Repeatable
+    /// Like --request-header, but for responses. Repeatable
     #[arg(long, env = "RINGWISE_RESPONSE_HEADER", value_name = "RULE", allow_hyphen_values = true,
           value_parser = or_empty(str::parse::<HeaderRule>))]
     response_header: Vec<OrEmpty<HeaderRule>>,

@@ -138,7 +138,7 @@ impl Serve {
 
     /// Returns the replica addresses. An empty list or environment variable is parsed as one empty string, which is skipped.
     pub(super) fn addresses(&self) -> impl Iterator<Item = &str> {
-        self.replica.replica_address.iter().map(String::as_str).filter(|text| !text.is_empty())
+        self.replica.replica_address.iter().map(|text| text.trim()).filter(|text| !text.is_empty())
     }
 
     fn driver(&self) -> Result<Driver, ExitError> {

@@ -10,6 +10,7 @@ use machine::Address;
 use reactor::ExitError;
 use tls::{Credentials, ManagedCertificates, TlsConfig};
 
+const HTTP: &str = "http://";
 const HTTPS: &str = "https://";
 const DEFAULT_PORT: u16 = 5000;
 const HTTP_PORT: u16 = 80;
@@ -77,7 +78,10 @@ impl Serve {
     /// Returns whether connections to replicas use TLS. The setting applies to all replicas, including those added later through the `/add`
     /// endpoint.
     pub(super) fn has_replica_tls(&self) -> Result<bool, ExitError> {
-        let is_https = |address: &str| address.starts_with(HTTPS);
+        let is_https = |address: &str| after_scheme(address, HTTPS).is_some();
+        if self.replica_tls && self.addresses().any(|address| after_scheme(address, HTTP).is_some()) {
+            return Err(ExitError::misuse(format!("--replica-address has {HTTP}, but --replica-tls is on")));
+        }
         if self.replica_tls || self.driver_name()? != DriverName::Static || !self.addresses().any(is_https) {
             return Ok(self.replica_tls);
         }
@@ -129,15 +133,42 @@ impl Serve {
     }
 }
 
-/// Parses `HOST:PORT`, `unix:PATH` or `https://HOST[:PORT][/]`.
+fn after_scheme<'a>(url: &'a str, scheme: &str) -> Option<&'a str> {
+    let (start, rest) = url.split_at_checked(scheme.len())?;
+    start.eq_ignore_ascii_case(scheme).then_some(rest)
+}
+
+/// Parses `HOST:PORT`, `unix:PATH`, `http[s]://HOST[:PORT][/]`, or nginx's `http://unix:PATH[:/]`.
 pub(super) fn replica_address(text: &str) -> Result<Address, String> {
-    if let Address::Unix(path) = balancer::message::parse_address(text) {
-        return match path.len() {
-            1..=SOCKET_PATH_MAX => Ok(Address::Unix(path)),
-            _ => Err(format!("the path of a Unix socket has 1 to {SOCKET_PATH_MAX} bytes")),
-        };
+    let schemes = [(HTTP, HTTP_PORT), (HTTPS, HTTPS_PORT)];
+    let url = schemes.into_iter().find_map(|(scheme, port)| Some((after_scheme(text, scheme)?, port)));
+    let Some((rest, port)) = url else { return bare_address(text) };
+    if rest.contains('@') && !rest.starts_with("unix:/") {
+        return Err("a URL cannot have a user or a password; send them with the request-header `Authorization: Basic …`".into());
     }
-    let Some(rest) = text.strip_prefix(HTTPS) else { return values::address(text) };
-    let rest = rest.strip_suffix('/').unwrap_or(rest);
-    values::address(rest).or_else(|why| values::address(&format!("{rest}:443")).map_err(|_| why))
+    let end = match rest.strip_prefix("unix:/") {
+        Some(socket) => socket.find(':').map(|colon| "unix:/".len() + colon),
+        None => rest.find(['/', '?', '#']),
+    };
+    let (host, path) = rest.split_at(end.unwrap_or(rest.len()));
+    match path.trim_start_matches(':').trim_end_matches('/') {
+        "" => bare_address(host).or_else(|why| values::address(&format!("{host}:{port}")).map_err(|_| why)),
+        path if path.contains(['?', '#', '$']) => {
+            Err("a URL ends after the port; replicas get the request's path and query".into())
+        }
+        path => Err(format!(
+            r#"a URL cannot have a path; to put it before each request's path, add a route with rewrite = "{path}{{path}}""#
+        )),
+    }
+}
+
+fn bare_address(text: &str) -> Result<Address, String> {
+    match balancer::message::parse_address(text) {
+        Address::Unix(path) if (1..=SOCKET_PATH_MAX).contains(&path.len()) => Ok(Address::Unix(path)),
+        Address::Unix(_) => Err(format!("the path of a Unix socket has 1 to {SOCKET_PATH_MAX} bytes")),
+        _ if text.contains("://") => Err(format!(
+            "a URL begins with {HTTP} or {HTTPS}; replica-protocol selects HTTP/2, gRPC or FastCGI"
+        )),
+        Address::Ip(_) | Address::Name(..) => values::address(text),
+    }
 }

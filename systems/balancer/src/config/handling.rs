@@ -15,6 +15,8 @@ pub struct Handling {
     pub access: Access,
     /// The change to the path.
     pub rewrite: Option<Rewrite>,
+    /// Whether redirects are adapted to the stripped prefix and the client's host. By default, only a replica's own address is replaced.
+    pub rewrites_redirects: Option<bool>,
     /// The response to every request.
     pub fixed: Option<FixedResponse>,
     /// The directory whose files answer requests.
@@ -53,7 +55,8 @@ impl Handling {
     }
 
     /// Whether a request may go to a replica.
-    pub(crate) fn may_forward(&self) -> bool {
+    #[must_use]
+    pub fn may_forward(&self) -> bool {
         self.fixed.is_none()
             && self.files.as_ref().is_none_or(|files| files.falls_back_to_replicas || files.runs_scripts)
     }
@@ -65,6 +68,7 @@ impl Handling {
             && self.files.is_none()
             && self.fastcgi.is_none()
             && self.body_max.is_none()
+            && self.rewrites_redirects != Some(true)
             && !(self.lacks_replicas || self.compresses || self.buffers_requests || self.adds_request_id)
     }
 }

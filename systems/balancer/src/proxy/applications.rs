@@ -66,7 +66,10 @@ impl App {
     }
 
     fn configure(&mut self, settings: Arc<Settings>) {
-        self.routes = (!settings.handling.is_plain()).then(|| Routes::new(&settings, &self.stripped).into());
+        let has_variables =
+            settings.rules.response_headers.iter().any(|rule| rule.variables().next().is_some());
+        self.routes = (has_variables || !settings.handling.is_plain())
+            .then(|| Routes::new(&settings, &self.stripped).into());
         self.settings = settings;
     }
 

@@ -11,7 +11,7 @@ use crate::balancing::Key;
 use crate::http2::{is_grpc, is_stream};
 use crate::message::{Context, ControlAction};
 use crate::replica_id::{PoolId, ReplicaIndex};
-use crate::rules::Affinity;
+use crate::rules::{Affinity, SavedValues};
 use machine::{ConnId, Instant, Reader, User};
 use wire::http::{Asked, Body, Framing, Limits, RequestHead, RequestReader, Version};
 
@@ -213,6 +213,11 @@ impl Client {
         self.trailers.clear();
         (self.attempts, self.attempts_forgiven) = (0, 0);
         self.buffer.clear();
+    }
+
+    /// Returns the values for the variables in the rules for the response.
+    pub(super) fn saved_values(&self) -> &SavedValues {
+        self.plan.as_ref().map_or(SavedValues::NONE, |plan| &plan.values)
     }
 
     /// Returns the replicas that a retry must avoid.

@@ -181,6 +181,7 @@ impl Proxy {
             }
             self.proceed(conn, cx);
         } else if request.is_read {
+            plan.sends_fallback = request.is_substitute(&file);
             if let Some(media) = plan.redirect.as_ref().and_then(|redirect| redirect.content_type()) {
                 file.media = String::from_utf8_lossy(media).into_owned().into();
             }
@@ -225,9 +226,9 @@ impl Proxy {
         writer.end();
         let mut head = HeadEditor::new(&mut self.scratch);
         plan.edit_response(&mut head);
-        head.apply(&plan.settings.rules.response_headers, None);
+        head.apply_to_response(&plan.settings.rules.response_headers, &plan.values, plan.sends_fallback);
         if let Some(files) = plan.settings.handling.files.as_ref().filter(|_| status < 400) {
-            head.apply(&files.headers, None);
+            head.apply_to_response(&files.headers, &plan.values, plan.sends_fallback);
         }
         let body = compressing::Body {
             status,

@@ -23,7 +23,7 @@ use crate::compression::Compressor;
 use crate::config::Settings;
 use crate::routes::ForwardAuth;
 use crate::routes::passwords::Credentials;
-use crate::rules::Bucket;
+use crate::rules::{Bucket, SavedValues};
 use crate::selection::{Routes, Selection};
 use std::path::Path;
 use std::sync::Arc;
@@ -54,6 +54,9 @@ pub(crate) struct Plan {
     pub(crate) found: Option<OpenFile>,
     /// Whether a script answers in place of a static file, so that no header rule may make the response cacheable.
     pub(crate) replaces_file: bool,
+    /// Whether a fixed fallback file answers, which must not be cached under the request's URL.
+    pub(crate) sends_fallback: bool,
+    pub(crate) values: SavedValues,
     pub(crate) script: Option<Script>,
     /// Whether the body is still to be buffered.
     pub(crate) must_buffer: bool,

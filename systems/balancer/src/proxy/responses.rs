@@ -197,6 +197,7 @@ impl Proxy {
         }
         site_rules::edit_response(
             &mut self.scratch,
+            head.status,
             client,
             &self.apps[client.app],
             &self.pools[pool].view,

@@ -5,6 +5,8 @@
 use super::applications::App;
 use super::client::Client;
 use super::forwarded::is_one_of;
+use super::replica_redirects;
+use super::request_values::RequestValues;
 use crate::balancing::CoreView;
 use crate::config::Network;
 use crate::replica_id::ReplicaIndex;
@@ -40,7 +42,10 @@ impl Ruling {
         let redirect = rules
             .redirects
             .iter()
-            .find_map(|rule| Some((rule.status, rule.location(head, client.is_https)?)));
+            .find_map(|rule| Some((rule.status, rule.location(head, client.is_https)?)))
+            .or_else(|| {
+                client.plan.as_ref().and_then(|plan| plan.routes.slash_redirect(&plan.selection, head))
+            });
         if let Some((status, location)) = redirect
             && is_from_client()
         {
@@ -53,8 +58,9 @@ impl Ruling {
             return Self::Maintenance { retry_after: mode.retry_after };
         }
         if !rules.request_headers.is_empty() {
-            let origin = client.address.origin(&head.fields, trusted);
-            HeadEditor::new(&mut client.buffer).apply(&rules.request_headers, Some(origin));
+            let identity_headers = client.plan.as_ref().map_or(&[][..], |plan| &plan.routes.identity_headers);
+            let values = RequestValues { head, client: &client.address, trusted, identity_headers };
+            HeadEditor::new(&mut client.buffer).apply(&rules.request_headers, &values);
         }
         if let Some(limit) = rules.rate_limit
             && is_from_client()
@@ -72,17 +78,27 @@ impl Ruling {
 /// applied, so that no rule can remove the cookie or allow shared caches to store a response that sets it.
 pub(super) fn edit_response(
     head: &mut Vec<u8>,
+    status: u16,
     client: &Client,
     app: &App,
     view: &CoreView,
     index: ReplicaIndex,
 ) {
     let mut head = HeadEditor::new(head);
-    client.plan.iter().for_each(|plan| plan.edit_response(&mut head));
-    for rule in &app.settings_for(client.plan.as_deref()).rules.response_headers {
-        if !client.plan.as_ref().is_some_and(|plan| plan.replaces_file && rule.promotes_caching()) {
-            head.apply(core::slice::from_ref(rule), None);
-        }
+    let plan = client.plan.as_deref();
+    plan.iter().for_each(|plan| plan.edit_response(&mut head));
+    if matches!(status, 201 | 202 | 300..=303 | 307 | 308)
+        && let Some(replica) = view.replica(index)
+    {
+        replica_redirects::rewrite(&mut head, client, app, replica);
+    }
+    let rules = &app.settings_for(plan).rules.response_headers;
+    if !rules.is_empty() {
+        let is_private = plan.is_some_and(|plan| plan.replaces_file);
+        let is_substitute =
+            is_private || plan.is_some_and(|plan| plan.routes.forwards_missing_file(&plan.selection));
+        let rules = rules.iter().filter(|rule| !(is_private && rule.promotes_caching()));
+        head.apply_to_response(rules, client.saved_values(), is_substitute);
     }
     if let Some(affinity) = client.affinity
         && let Some(cookie) = &app.settings.rules.cookie

@@ -11,6 +11,7 @@ use super::client::{Client, Phase};
 use super::error_responses::OwnResponse;
 use super::guarding::Verdict;
 use super::plan::{FileRequest, Job, Plan, RequestKey, Script};
+use super::request_values::RequestValues;
 use crate::config::Settings;
 use crate::message::Context;
 use crate::rules::HeadEditor;
@@ -47,6 +48,12 @@ impl Plan {
         let is_call = client.is_grpc && (settings.replica_http2 || handling.other_app.is_some());
         let must_buffer = (script.is_some() && client.is_chunked) || (handling.buffers_requests && !is_call);
         let negotiates = handling.compresses || handling.files.is_some();
+        let values = RequestValues {
+            head,
+            client: &client.address,
+            trusted,
+            identity_headers: &routes.identity_headers,
+        };
         Self {
             key,
             file: handling
@@ -66,6 +73,8 @@ impl Plan {
             approvals: Vec::new(),
             found: None,
             replaces_file: false,
+            sends_fallback: false,
+            values: values.for_response(settings),
             script,
             must_buffer,
             expects_continue: head.expects_continue,

@@ -101,11 +101,28 @@ impl Matcher {
         };
         let has_all_paths =
             self.paths.is_empty() || self.paths.iter().any(|path| path.path == b"/" && !path.is_exact);
-        let [pattern, other_pattern] =
-            [self, other].map(|matcher| matcher.pattern.as_ref().map(Pattern::text));
-        (has_all_paths || (!other.paths.is_empty() && other.paths.iter().all(has_path)))
-            && (pattern.is_none() || pattern == other_pattern)
-            && (self.methods.is_empty() || self.methods == other.methods)
+        let anchored = other.pattern.as_ref().and_then(Pattern::directory);
+        let all_paths = |is_included: &dyn Fn(&PathCondition) -> bool| {
+            (!other.paths.is_empty() && other.paths.iter().all(is_included))
+                || anchored.as_ref().is_some_and(is_included)
+        };
+        let has_pattern = |pattern: &Pattern| {
+            other.pattern.as_ref().map(Pattern::text) == Some(pattern.text())
+                || pattern.matches_all_after(b"/")
+                || all_paths(&|inner| {
+                    if inner.is_exact {
+                        pattern.exact.is_match(&inner.path)
+                    } else {
+                        pattern.matches_all_after(&[inner.prefix(), b"/"].concat())
+                            && pattern.exact.is_match(&inner.path)
+                    }
+                })
+        };
+        let has_methods =
+            !other.methods.is_empty() && other.methods.iter().all(|method| self.methods.contains(method));
+        (has_all_paths || all_paths(&has_path))
+            && self.pattern.as_ref().is_none_or(has_pattern)
+            && (self.methods.is_empty() || has_methods)
             && self.query.is_none()
             && self.headers.is_empty()
     }
@@ -132,11 +149,16 @@ impl Matcher {
 pub struct PathCondition {
     path: Vec<u8>,
     is_exact: bool,
-    /// The path as the operator has written it.
-    pub(super) text: Box<str>,
+    text: Box<str>,
 }
 
 impl PathCondition {
+    /// Returns the path as the operator has written it.
+    #[must_use]
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
     /// Returns the normalized path without its final slash.
     #[must_use]
     pub fn prefix(&self) -> &[u8] {
@@ -198,6 +220,22 @@ impl Pattern {
         self.exact.as_str()
     }
 
+    /// Returns a prefix that all matching paths have, if the pattern begins with one.
+    fn directory(&self) -> Option<PathCondition> {
+        let text = self.text().strip_prefix('^').filter(|text| !has_outer_alternative(text))?;
+        let rest = text.trim_start_matches(|each: char| each.is_ascii_alphanumeric() || "/_-".contains(each));
+        let is_last_optional = rest.starts_with(['?', '*', '{']);
+        let literal = &text[..(text.len() - rest.len()).checked_sub(is_last_optional.into())?];
+        literal[..=literal.rfind('/')?].parse().ok()
+    }
+
+    /// Whether the pattern certainly matches every path that begins with `start`. Only an assertion can depend on the text after a match.
+    fn matches_all_after(&self, start: &[u8]) -> bool {
+        let text = self.text();
+        let open = [".*$", "(.*)$"].iter().find_map(|end| text.strip_suffix(end)).unwrap_or(text);
+        self.exact.is_match(start) && !open.contains(['$', '\\'])
+    }
+
     /// Returns the existing paths below `prefix` that consist of the pattern's words in their order, each with a final slash.
     #[must_use]
     pub fn named_paths(&self, prefix: &[u8], exists: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
@@ -238,6 +276,11 @@ impl FromStr for Pattern {
     fn from_str(text: &str) -> Result<Self, String> {
         Ok(Self { exact: compile(text, false)?, caseless: compile(text, true)? })
     }
+}
+
+/// Whether a regular expression may have a `|` outside all groups.
+fn has_outer_alternative(text: &str) -> bool {
+    text.match_indices('|').any(|(at, _)| text[..at].matches('(').count() <= text[..at].matches(')').count())
 }
 
 /// A decoded path may hold any byte, so `.` must match any byte. Otherwise `%0A` or `%FF` would evade a pattern.

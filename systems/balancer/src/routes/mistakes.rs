@@ -48,7 +48,7 @@ impl Matcher {
             let (_, advice) = signs.iter().find(|(sign, _)| sign.is_match(text.as_bytes()))?;
             Some((key, format!("the {key} {text:?} {advice}")))
         };
-        let paths = self.paths.iter().filter_map(|path| check("path", &path.text, &OF_PATHS));
+        let paths = self.paths.iter().filter_map(|path| check("path", path.text(), &OF_PATHS));
         let pattern =
             self.pattern.as_ref().and_then(|pattern| check("pattern", pattern.text(), &OF_PATTERNS));
         let unknown =

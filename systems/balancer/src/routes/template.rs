@@ -73,7 +73,7 @@ impl FromStr for Template {
             let (part, length) = match text.as_bytes() {
                 [b'$', digit @ b'0'..=b'9', ..] => (Part::Group(usize::from(digit - b'0')), 2),
                 _ if text.starts_with("{path}") => (Part::Path, "{path}".len()),
-                [b'$' | b'{', ..] => return Err("the only placeholders are {path} and $0 to $9".into()),
+                [b'$' | b'{', ..] => return Err("the only placeholders are {path} and $0 to $9; the query is appended by itself, and https-redirect leads to HTTPS".into()),
                 _ => {
                     let length = text.find(['$', '{']).unwrap_or(text.len());
                     (Part::Text(text[..length].into()), length)

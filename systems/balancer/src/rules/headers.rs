@@ -3,7 +3,9 @@
 //! The rules edit a head after the proxy has written it. They therefore also apply to the headers that the proxy adds,
 //! and the code that writes heads does no work for an application without rules.
 
+use super::variables::{HeaderValue, Values, Variable};
 use memchr::memchr;
+use regex::bytes::{NoExpand, Regex, RegexBuilder};
 use std::str::FromStr;
 use wire::http::{Unsayable, check_field, is_host};
 
@@ -24,24 +26,24 @@ const RESERVED: [&str; 12] = [
     "upgrade",
 ];
 
-/// In a rule for requests, this text stands for the client's address.
-const CLIENT_IP: &str = "{client-ip}";
-
 const LINE_END: &[u8] = b"\r\n";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 enum Action {
     Set,
     Add,
     Remove,
+    /// Replaces the first match in each line.
+    Replace(Regex),
 }
 
-/// A change to a header. `Name: value` sets it, `+Name: value` adds a line, and `-Name` removes it.
+/// A change to a header. `Name: value` sets it, `+Name: value` adds a line, `-Name` removes it, and `~Name: expression -> value` replaces
+/// a part of it.
 #[derive(Clone, Debug)]
 pub struct HeaderRule {
     action: Action,
     name: Box<str>,
-    value: Box<str>,
+    value: HeaderValue,
 }
 
 impl HeaderRule {
@@ -50,12 +52,39 @@ impl HeaderRule {
         let name = self.name.to_ascii_lowercase();
         match &*name {
             "expires" | "pragma" | "surrogate-control" | "x-accel-expires" => true,
-            "set-cookie" | "vary" => self.action != Action::Add,
+            "set-cookie" | "vary" => matches!(self.action, Action::Set | Action::Remove),
             _ => {
                 name.ends_with("cache-control")
-                    && !["no-store", "no-cache", "private"].iter().any(|word| self.value.contains(word))
+                    && !["no-store", "no-cache", "private"].iter().any(|word| self.value.text.contains(word))
             }
         }
+    }
+
+    /// Whether the rule lets a browser or a shared cache reuse the response without asking again.
+    fn grants_lifetime(&self) -> bool {
+        let (name, value) = (self.name.to_ascii_lowercase(), self.value.text.to_ascii_lowercase());
+        if name == "expires" || name == "x-accel-expires" {
+            return !matches!(&*value, "" | "0" | "-1") && !value.contains("1970");
+        }
+        if !(name.ends_with("cache-control") || name == "surrogate-control") || value.contains("no-store") {
+            return false;
+        }
+        let mut ages = value.split("age=").skip(1).peekable();
+        match ages.peek() {
+            Some(_) => ages.any(|seconds| !seconds.starts_with('0')),
+            None => (value.contains("public") || value.contains("immutable")) && !value.contains("no-cache"),
+        }
+    }
+
+    pub(crate) fn variables(&self) -> impl Iterator<Item = &Variable> {
+        self.value.variables.iter().map(|(_, variable)| variable)
+    }
+
+    /// Whether the rule sets `Host`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_for_host(&self) -> bool {
+        self.name.eq_ignore_ascii_case("host")
     }
 }
 
@@ -63,49 +92,44 @@ impl FromStr for HeaderRule {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (action, rest) = match text.split_at_checked(1) {
-            Some(("+", rest)) => (Action::Add, rest),
-            Some(("-", rest)) => (Action::Remove, rest),
-            _ => (Action::Set, text),
-        };
-        let (name, value) = match (action, rest.split_once(':')) {
-            (Action::Set | Action::Add, Some((name, value))) => (name.trim(), value.trim()),
-            (Action::Remove, None) => (rest.trim(), ""),
+        let (sign, rest) = text.split_at(usize::from(text.starts_with(['+', '-', '~'])));
+        let (action, name, value) = match (sign, rest.split_once(':')) {
+            ("", Some((name, value))) => (Action::Set, name, value),
+            ("+", Some((name, value))) => (Action::Add, name, value),
+            ("-", None) => (Action::Remove, rest, ""),
+            ("~", Some((name, change))) => {
+                let (old, new) = change.split_once(" ->").ok_or("write `~Name: expression -> value`")?;
+                let old = RegexBuilder::new(old.trim()).unicode(false).case_insensitive(true).build();
+                (Action::Replace(old.map_err(|error| error.to_string())?), name, new)
+            }
             _ => return Err(
                 "write `Name: value` to set a header, `+Name: value` to add one, or `-Name` to remove one"
                     .into(),
             ),
         };
+        let (name, value) = (name.trim(), value.trim());
         if RESERVED.iter().any(|reserved| is_same_name(name.as_bytes(), reserved)) {
-            return Err(format!("{name} is a framing or hop-by-hop header, which rules cannot change"));
+            return Err(format!(
+                "{name} is a framing or hop-by-hop header, which rules cannot change; WebSockets and keep-alive need no rule"
+            ));
         }
         check_field(name.as_bytes(), value.as_bytes()).map_err(|why| why.to_string())?;
         if name.contains('*') {
             return Err("a header name cannot contain a wildcard".into());
         }
-        if let Some(unknown) = placeholders(value).find(|each| *each != CLIENT_IP) {
-            return Err(format!("{unknown} is unknown; the only placeholder is {CLIENT_IP}"));
+        if sign == "~" && value.split('$').skip(1).any(|rest| rest.starts_with(char::is_numeric)) {
+            return Err("a replacement has no groups, so match only the text that changes".into());
         }
-        if name.eq_ignore_ascii_case("host")
-            && (action != Action::Set || value.is_empty() || !is_host(value.as_bytes()))
+        let rule = Self { action, name: name.into(), value: value.parse()? };
+        if rule.is_for_host()
+            && (!sign.is_empty() || value.is_empty() || !is_host(rule.value.text.as_bytes()))
         {
             return Err(
                 "a request needs exactly one valid host, so write a rule such as `Host: example.com`".into(),
             );
         }
-        Ok(Self { action, name: name.into(), value: value.into() })
+        Ok(rule)
     }
-}
-
-/// Returns the placeholders in a header value, such as `{client-ip}`, including their braces. A JSON object is not mistaken
-/// for a placeholder.
-fn placeholders(value: &str) -> impl Iterator<Item = &str> {
-    value.split_inclusive('}').filter_map(|part| {
-        let braced = &part[part.rfind('{')?..];
-        let name = braced[1..].strip_suffix('}')?;
-        let is_name = name.bytes().all(|byte| byte.is_ascii_alphabetic() || b"._-".contains(&byte));
-        (is_name && !name.is_empty()).then_some(braced)
-    })
 }
 
 /// Compares header names. It treats `_` as `-` like CGI and WSGI do, so that a client cannot evade a rule for `X-User` by
@@ -145,18 +169,45 @@ impl<'a> HeadEditor<'a> {
         Self(head)
     }
 
-    /// Applies the rules in order. `client_ip` is `None` for a response.
-    pub(crate) fn apply(&mut self, rules: &[HeaderRule], client_ip: Option<&str>) {
-        for HeaderRule { action, name, value } in rules {
-            let filled =
-                client_ip.filter(|_| value.contains(CLIENT_IP)).map(|ip| value.replace(CLIENT_IP, ip));
-            let value = filled.as_deref().unwrap_or(value);
-            match action {
-                Action::Set => self.set(name, value),
+    /// Applies the rules in order.
+    pub(crate) fn apply<'r>(
+        &mut self,
+        rules: impl IntoIterator<Item = &'r HeaderRule>,
+        values: &impl Values,
+    ) {
+        for rule in rules {
+            let name = &*rule.name;
+            let filled = rule.value.fill(values);
+            let value = filled.trim_ascii();
+            // As in nginx, a header whose variables are empty is not sent.
+            let is_missing = value.is_empty() && !rule.value.variables.is_empty();
+            match &rule.action {
+                Action::Set if rule.is_for_host() && (is_missing || !is_host(value)) => {}
+                Action::Set if !is_missing => self.set(name, value),
+                Action::Set | Action::Remove => self.remove(name),
+                Action::Add if is_missing => {}
                 Action::Add => self.add(name, value),
-                Action::Remove => self.remove(name),
+                Action::Replace(old) => {
+                    let lines: Vec<_> = values_in(self.0, name)
+                        .map(|line| old.replace(line, NoExpand(value)).into_owned())
+                        .collect();
+                    self.remove(name);
+                    lines.iter().for_each(|line| self.add(name, line.trim_ascii()));
+                }
             }
         }
+    }
+
+    /// Applies the rules to a response. An error or a substitute for a missing file gets no lifetime, because a cache would keep it after
+    /// the file has appeared.
+    pub(crate) fn apply_to_response<'r>(
+        &mut self,
+        rules: impl IntoIterator<Item = &'r HeaderRule>,
+        values: &impl Values,
+        is_substitute: bool,
+    ) {
+        let is_temporary = is_substitute || self.is_error();
+        self.apply(rules.into_iter().filter(|rule| !(is_temporary && rule.grants_lifetime())), values);
     }
 
     /// Whether this is the head of a response with a status of at least 400.

@@ -138,6 +138,12 @@ impl Routes {
             && self.is_for_files(selection.route, selection)
     }
 
+    /// Whether a request reaches HTTP replicas only if the static file that its route expects is missing.
+    pub(crate) fn forwards_missing_file(&self, selection: &Selection) -> bool {
+        self.handling(selection.route).files.as_ref().is_some_and(|files| files.falls_back_to_replicas)
+            && self.is_for_files(selection.route, selection)
+    }
+
     fn addresses(&self, selection: &Selection, answer: &Answer<'_>) -> Vec<Address> {
         let mut addresses = Vec::new();
         let Some(own) = self.mount_of(selection) else { return addresses };

@@ -51,6 +51,12 @@ impl FileRequest {
         file.path.strip_prefix(&self.path[..]).filter(|_| self.path.ends_with(b"/") && !self.is_rewritten)
     }
 
+    /// Whether the file stands in for every missing one. A fallback such as `{path}.html` is the requested content instead.
+    pub(crate) fn is_substitute(&self, file: &OpenFile) -> bool {
+        file.is_fallback
+            && self.files.directory.fallbacks.iter().any(|fallback| fallback.fixed() == Some(&file.path[..]))
+    }
+
     /// Returns the URL of an index file.
     pub(crate) fn index_url(&self, file: &OpenFile) -> Option<String> {
         let name = self.index_name(file).filter(|_| !file.is_fallback)?;

@@ -1,0 +1,218 @@
+//! Finds valid settings that behave differently from the nginx configuration that they resemble.
+
+use super::options::{Protocol, RouteSection, Section, Serve};
+use super::routes::ACCESS_KEYS;
+use balancer::Settings;
+use balancer::config::Handling;
+use balancer::routes::Matcher;
+use balancer::rules::HeaderRule;
+use cli::options::sections::Place;
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+const CONDITIONS: [&str; 5] = ["path", "pattern", "query", "method", "header"];
+/// A request that a route sends to another application gets these settings from the route.
+const OF_THE_ROUTE: [&str; 9] = [
+    "body-max",
+    "compress",
+    "rate-limit",
+    "redirect",
+    "request-header",
+    "response-header",
+    "response-timeout",
+    "rewrite-redirects",
+    "strip-path",
+];
+
+/// The balancer does not forward its control paths, so an application's page at one of them would be unreachable.
+pub(super) const OWN_PATHS: &str = "the balancer handles /rep, /add and /rm itself; to forward them to the replicas, set \
+                                    --control-on-traffic-port off";
+const STRIPPED: &str = "with strip-path, the Location of a replica's redirect lacks the prefix, and the prefix is not redirected to its \
+                        final slash: set rewrite-redirects = true for both, or false if the application knows its prefix";
+const FINAL_SLASH: &str = "unlike in nginx's proxy_pass, the final slash of replica-address does not remove this prefix: set strip-path = true, \
+                           or omit the slash";
+const VIRTUAL_HOST: &str = "replicas get the visitor's Host, whereas nginx sends the name in the URL: add the request-header `Host: NAME`, \
+                            or `Host: $http_host` to keep the visitor's";
+const UNUSED_REPLICAS: &str = "no request reaches the replicas, because routes inherit files and fallback: set files = \"\" in a route for them";
+const ONLY_LOCALHOST: &str = "other hosts than localhost get status 404, because there is no default server: omit host to match every host";
+
+fn top_level(args: &Serve) -> Option<Place> {
+    Place::top_level(args.common.config.as_deref()?)
+}
+
+/// Returns a sentence for each setting that is almost certainly a mistake.
+pub(super) fn mistakes(args: &Serve) -> Vec<String> {
+    let mut warnings: Vec<String> = top_level(args).iter().flat_map(in_texts).collect();
+    for section in args.sections.iter().flatten() {
+        let place = &section.place;
+        warnings.extend(in_texts(place));
+        for key in OF_THE_ROUTE.iter().filter(|key| section.route.is_internal && place.sets(key)) {
+            let why = format!(
+                "{key} has no effect in an internal application; move it to the route that leads here"
+            );
+            warnings.push(place.error_at(key, &why).sentence);
+        }
+        for (index, route) in section.routes.iter().enumerate() {
+            warnings.extend(in_texts(&route.place));
+            let found = [
+                hidden(route, &section.routes[..index]),
+                root_for_alias(route),
+                endless_redirect(route, index),
+            ];
+            warnings.extend(
+                found.into_iter().flatten().map(|(key, why)| route.place.error_at(key, &why).sentence),
+            );
+        }
+    }
+    warnings
+}
+
+fn in_texts(place: &Place) -> impl Iterator<Item = String> {
+    let mut set_headers = BTreeSet::new();
+    place.texts().filter_map(move |(key, text)| {
+        let why = balancer::foreign_syntax(key, text).or_else(|| {
+            let (name, _) = text.split_once(':')?;
+            let sets_header = key.ends_with("-header") && text.starts_with(char::is_alphabetic);
+            (sets_header && !set_headers.insert((key, name.to_ascii_lowercase()))).then(|| {
+                format!("the second rule for {name} replaces the first; write `+{name}` to send both")
+            })
+        })?;
+        Some(place.error_at(key, &why).sentence)
+    })
+}
+
+/// Finds a route, or one of its paths, whose requests all go to an earlier route. Access rules and rate limits apply nevertheless.
+fn hidden(route: &RouteSection, earlier: &[RouteSection]) -> Option<(&'static str, String)> {
+    let is_guard = |key: &str| ACCESS_KEYS.iter().chain(&["rate-limit"]).any(|guard| key.starts_with(guard));
+    let mut effects = route.place.keys().filter(|key| !CONDITIONS.contains(key)).peekable();
+    if effects.peek().is_some() && effects.all(is_guard) {
+        return None;
+    }
+    let whole = route.matcher();
+    let mut parts: Vec<_> =
+        whole.paths.iter().map(|path| Matcher { paths: vec![path.clone()], ..whole.clone() }).collect();
+    parts.push(whole);
+    (1..).zip(earlier).find_map(|(number, other)| {
+        let other = other.matcher();
+        let part = parts.iter().find(|part| other.includes(part))?;
+        let requests = part.paths.first().map_or("a request", |path| path.text());
+        let why = format!("this route never handles {requests}, because route {number} matches first; move this route above it");
+        Some(("path", why))
+    })
+}
+
+/// Finds a directory that is named like the route's prefix, such as `staticfiles` for `/static`, but does not contain that prefix.
+fn root_for_alias(route: &RouteSection) -> Option<(&'static str, String)> {
+    let RouteSection { place, keys, args } = route;
+    if !place.sets("files") || place.sets("strip-path") || place.sets("rewrite") {
+        return None;
+    }
+    let root = Path::new(args.handling.directory()?);
+    keys.path.iter().find_map(|path| {
+        let prefix = Path::new(OsStr::from_bytes(path.prefix().get(1..)?));
+        let served = root.join(prefix);
+        let is_named_alike = root.file_name()?.as_bytes().starts_with(prefix.file_name()?.as_bytes());
+        (is_named_alike && !served.exists()).then(|| {
+            (
+                "files",
+                format!("this route serves {}; for nginx's alias, set strip-path = true", served.display()),
+            )
+        })
+    })
+}
+
+/// Finds a `location` that was meant as a condition. In a later route, it may be a catch-all whose target an earlier route handles.
+fn endless_redirect(route: &RouteSection, index: usize) -> Option<(&'static str, String)> {
+    let is_for_all = index == 0 && !CONDITIONS.iter().any(|key| route.place.sets(key));
+    (is_for_all && !route.keys.location.as_ref()?.is_url()).then(|| {
+        (
+            "location",
+            "location redirects every request to this path; nginx's location is called `path`".into(),
+        )
+    })
+}
+
+/// Returns the differences from nginx that a working site may have on purpose. They are not problems, so only `check` reports them.
+pub(super) fn differences(args: &Serve, settings: &Settings) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let Some((sections, apps)) = args.sections.as_ref().zip(settings.applications.as_deref()) else {
+        let is_chosen =
+            top_level(args).is_some_and(|top| top.sets("control-on-traffic-port") || top.sets("classic"));
+        let is_site = matches!(args.names_replicas(), Ok(true)) || args.handling.directory().is_some();
+        warnings.extend((is_site && args.control_on_traffic_port && !is_chosen).then(|| OWN_PATHS.into()));
+        warnings.extend(lacks_host_rule(args, settings).then(|| VIRTUAL_HOST.into()));
+        return warnings;
+    };
+    let has_only_localhost =
+        sections.iter().all(|Section { route, .. }| route.is_internal || route.hosts == ["localhost".into()]);
+    for (Section { place, route, routes, args, .. }, app) in sections.iter().zip(apps) {
+        if route.is_internal {
+            continue;
+        }
+        let is_target = sections
+            .iter()
+            .flat_map(|other| &other.routes)
+            .any(|route| route.keys.app.as_ref() == Some(&place.name));
+        if !is_target && has_unused_replicas(&app.settings.handling) {
+            warnings.push(place.error_at("fallback", UNUSED_REPLICAS).sentence);
+        }
+        if has_only_localhost && !args.common.listen.is_loopback() {
+            warnings.push(place.error_at("host", ONLY_LOCALHOST).sentence);
+        }
+        warnings.extend(in_forwarding(place, args, &app.settings, !route.path.is_empty(), route.strips_path));
+        for (RouteSection { place, keys, .. }, loaded) in routes.iter().zip(&app.settings.handling.routes) {
+            let other = sections.iter().find(|other| keys.app.as_ref() == Some(&other.place.name));
+            let strips = keys.strip_path == Some(true);
+            if other.is_some() || strips {
+                let has_prefix = keys.path.iter().any(|path| !path.prefix().is_empty());
+                warnings.extend(in_forwarding(
+                    place,
+                    other.map_or(args, |other| &other.args),
+                    &loaded.settings,
+                    has_prefix,
+                    strips,
+                ));
+            }
+        }
+    }
+    warnings
+}
+
+fn has_unused_replicas(app: &Handling) -> bool {
+    let mut all = app.routes.iter().map(|route| &route.settings.handling).chain([app]);
+    !app.lacks_replicas && !all.any(|handling| handling.may_forward() && handling.other_app.is_none())
+}
+
+/// Examines a section or a route whose requests go to the replicas of `target`.
+fn in_forwarding(
+    place: &Place,
+    target: &Serve,
+    settings: &Settings,
+    has_prefix: bool,
+    strips: bool,
+) -> Vec<String> {
+    let handling = &settings.handling;
+    if handling.lacks_replicas || !handling.may_forward() || target.replica_protocol == Protocol::FastCgi {
+        return Vec::new();
+    }
+    let keeps_prefix = has_prefix && !place.sets("strip-path") && !place.sets("rewrite");
+    let differences = [
+        (has_prefix && strips && handling.rewrites_redirects.is_none(), "strip-path", STRIPPED),
+        (keeps_prefix && target.addresses().any(|url| url.ends_with('/')), "path", FINAL_SLASH),
+        (lacks_host_rule(target, settings), "replica-address", VIRTUAL_HOST),
+    ];
+    differences
+        .into_iter()
+        .filter(|(applies, ..)| *applies)
+        .map(|(_, key, why)| place.error_at(key, why).sentence)
+        .collect()
+}
+
+/// A URL with a domain and no port usually names a hosted service, which selects the site by `Host`.
+fn lacks_host_rule(target: &Serve, settings: &Settings) -> bool {
+    let mut hosts = target.addresses().filter_map(|url| Some(url.split_once("://")?.1));
+    hosts.any(|host| host.contains('.') && !host.contains(':') && host.contains(char::is_alphabetic))
+        && !settings.rules.request_headers.iter().any(HeaderRule::is_for_host)
+}

@@ -1,0 +1,86 @@
+//! Turns the URL in a replica's redirect into one that the client can reach.
+//!
+//! A URL with the replica's own address is useless to clients, so it is rewritten by default. A URL on the client's host may be meant for
+//! another application there, so it gets the stripped prefix only with `rewrite-redirects = true`.
+
+use super::applications::App;
+use super::client::Client;
+use super::forwarded::host_port;
+use crate::balancing::ReplicaView;
+use crate::config::Driver;
+use crate::routing::host_name;
+use crate::rules::{HeadEditor, Variable, values_in};
+
+/// The server to which a URL points.
+enum Server {
+    Replica,
+    Balancer,
+    Other,
+}
+
+/// Rewrites `Location` in a response from `replica`.
+#[cold]
+pub(super) fn rewrite(head: &mut HeadEditor<'_>, client: &Client, app: &App, replica: &ReplicaView) {
+    let url = head.values("location").next().and_then(|url| str::from_utf8(url).ok());
+    if let Some(url) = url.and_then(|url| public_url(url, client, app, replica)) {
+        head.set("Location", url);
+    }
+}
+
+fn public_url(url: &str, client: &Client, app: &App, replica: &ReplicaView) -> Option<String> {
+    let plan = client.plan.as_deref();
+    let (origin, target) = split_origin(url)?;
+    let origin =
+        match (server_of(origin, client, app, replica), app.settings_for(plan).handling.rewrites_redirects) {
+            (Server::Replica, None | Some(true)) => "",
+            (Server::Balancer, Some(true)) => origin,
+            _ => return None,
+        };
+    let prefix = plan.map_or(&*app.stripped, |plan| plan.routes.removed_prefix(&plan.selection));
+    let has_prefix =
+        target.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?', '#']));
+    // Browsers would read a path that begins with these characters as another host.
+    let rest = target.trim_start_matches(['/', '\\', '\t']);
+    Some([origin, if has_prefix { "" } else { prefix }, "/", rest].concat())
+}
+
+/// Splits a URL before its path. Returns `None` for a relative path, and for other schemes than HTTP.
+fn split_origin(url: &str) -> Option<(&str, &str)> {
+    match ["http://", "https://", "//"].iter().find_map(|scheme| url.strip_prefix(scheme)) {
+        Some(rest) => {
+            Some(url.split_at(url.len() - rest.len() + rest.find(['/', '?', '#']).unwrap_or(rest.len())))
+        }
+        None => url.starts_with('/').then_some(("", url)),
+    }
+}
+
+fn server_of(origin: &str, client: &Client, app: &App, replica: &ReplicaView) -> Server {
+    let Some((scheme, authority)) = origin.split_once("//") else { return Server::Balancer };
+    let is_https = scheme == "https:";
+    let names = |address: &str| address.eq_ignore_ascii_case(authority);
+    let is_listed = matches!(&app.settings.config.driver, Driver::Static(all) if all.iter().any(|each| names(&each.to_string())));
+    if is_https == replica.tls.is_some() && (is_listed || names(&replica.address_text)) {
+        return Server::Replica;
+    }
+    if app.settings_for(client.plan.as_deref()).handling.rewrites_redirects != Some(true) {
+        return Server::Other;
+    }
+    let request = client.saved_values();
+    let (host, port) = (host_name(authority), host_port(authority, is_https));
+    if !host.as_bytes().eq_ignore_ascii_case(request.get(&Variable::Host)) {
+        // A header rule may have given the replica this host.
+        let sent = values_in(&client.buffer, "host").next().filter(|_| !client.is_fastcgi());
+        if sent.is_some_and(|sent| sent.eq_ignore_ascii_case(authority.as_bytes())) {
+            Server::Replica
+        } else {
+            Server::Other
+        }
+    } else if host == authority || port.as_bytes() == request.get(&Variable::Port) {
+        Server::Balancer
+    } else if port == host_port(&replica.address_text, is_https) {
+        // As a replica, nginx combines the request's host with its own port.
+        Server::Replica
+    } else {
+        Server::Other
+    }
+}
