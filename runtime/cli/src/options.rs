@@ -7,7 +7,8 @@
 
 mod config_file;
 pub mod config_text;
-mod environment;
+#[doc(hidden)]
+pub mod environment;
 #[doc(hidden)]
 pub mod ip_list;
 mod nginx_directives;
@@ -194,6 +195,9 @@ pub fn run_edited<T: Parser>(
     };
     match result {
         Ok(()) => std::process::exit(0),
+        Err(why) if name == config_file::PROGRAM_WITH_SECTIONS => {
+            fatal::exit(ExitError { sentence: environment::explain(&why.sentence), ..why })
+        }
         Err(why) => fatal::exit(why),
     }
 }

@@ -16,7 +16,7 @@ const COMMA_LISTS: &[&str] = &["access-log-status", "client-output-buffer-limit"
 /// The name of the TOML table that holds the `[app.NAME]` sections, each of which configures one application. Only `PROGRAM_WITH_SECTIONS`
 /// accepts them.
 pub(super) const SECTIONS: &str = "app";
-const PROGRAM_WITH_SECTIONS: &str = "balancer";
+pub(super) const PROGRAM_WITH_SECTIONS: &str = "balancer";
 
 /// Installs a file's values as the defaults of the subcommand `name`. Also returns a warning if settings were ignored.
 ///
@@ -46,7 +46,7 @@ pub(super) fn with_file(
                 format!("{key} must be a plain value or a list; a section begins with [app.NAME]"),
             ));
         }
-        environment::expand_table(table).map_err(|(key, why)| invalid_at(lines.of([&*key]), why))?;
+        environment::expand_table(table);
     }
     let is_redis = redis_conf::is_for(&command);
     let (mut gathered, defaults) = match &table {
@@ -103,7 +103,10 @@ pub(super) fn with_file(
         }
         let values =
             values_of(&arg, &key, value, arrays.remove(&key), table.as_ref().ok()).map_err(invalid_here)?;
-        values.iter().try_for_each(|value| check_value(&arg, value)).map_err(invalid_here)?;
+        match values.iter().try_for_each(|value| check_value(&arg, value)) {
+            Err(_) if environment::is_dispensable(&key, &values) => continue,
+            checked => checked.map_err(invalid_here)?,
+        }
         command = with_defaults(command, name, arg.get_id().clone(), values);
     }
     Ok((command, ignored_warning))

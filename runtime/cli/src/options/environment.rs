@@ -1,82 +1,171 @@
 //! Inserts environment variables into the balancer's configuration file, in the syntax of Docker Compose.
 //!
 //! Strings are expanded after the file has been parsed, and inserted text is never expanded again, so a variable cannot add a setting.
-//! Where `${…}` has another meaning, it stays: in commands, in free text, and in the path of an existing file.
+//! A reference without a value stays text, which the setting's own parser accepts or refuses. It never becomes an empty string, because
+//! that would turn off a guard such as `basic-auth-file`.
 
 use super::redis_conf::plain_name;
-use std::env::VarError;
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, PoisonError};
 
-/// These keys may hold code or a regular expression, so only `${env:NAME}` is expanded in them.
-const FREE_TEXT: [&str; 5] = ["body", "fastcgi-param", "header", "pattern", "query"];
+/// A shorter value occurs in messages by chance, so it is concealed only where it is quoted.
+const DISTINCTIVE_LENGTH: usize = 4;
 
-/// Expands the strings and lists of a table, but not its inner tables. An error holds the name of the setting and a message.
-pub(super) fn expand_table(table: &mut toml::Table) -> Result<(), (String, String)> {
+/// Maps each form in which a message may quote an inserted value to the text that is shown instead.
+static INSERTED: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+static IS_CLIENT: AtomicBool = AtomicBool::new(false);
+
+/// `${NAME}`, `${NAME:-default}`, `${NAME:?message}`, or one of these without the colon.
+struct Reference<'a> {
+    name: &'a str,
+    modifier: &'a str,
+}
+
+impl<'a> Reference<'a> {
+    /// Parses the text after `${`, and also returns the text after the closing brace.
+    fn parse(text: &'a str) -> Option<(Self, &'a str)> {
+        let (inner, rest) = text.split_once('}')?;
+        let modifier = inner.trim_start_matches(|each| matches!(each, 'A'..='Z' | '0'..='9' | '_'));
+        let name = inner.strip_suffix(modifier)?;
+        let is_valid = name.starts_with(|first: char| !first.is_ascii_digit())
+            && !modifier.contains('{')
+            && (modifier.is_empty() || modifier.trim_start_matches(':').starts_with(['-', '?']));
+        is_valid.then_some((Self { name, modifier }, rest))
+    }
+
+    /// An empty variable counts as unset, because Compose passes an unset variable on as an empty one.
+    fn variable(&self) -> Option<String> {
+        std::env::var(self.name).ok().filter(|value| !value.is_empty() || self.modifier.starts_with('-'))
+    }
+
+    fn value(&self) -> Option<String> {
+        self.variable().or_else(|| self.modifier.trim_start_matches(':').strip_prefix('-').map(Into::into))
+    }
+}
+
+/// In a script, `${…}` belongs to the shell or to JavaScript.
+fn may_hold_script(key: &str) -> bool {
+    key == "body" || key.ends_with("-command")
+}
+
+/// Expands the strings and lists of a table, but not its inner tables.
+pub(super) fn expand_table(table: &mut toml::Table) {
     for (key, value) in table {
         let key = plain_name(key);
         let items = match value {
+            _ if may_hold_script(&key) => continue,
             toml::Value::Array(items) => &mut items[..],
             single => std::slice::from_mut(single),
         };
         for item in items {
-            if let toml::Value::String(text) = item
-                && text.contains("${")
-                && !key.ends_with("-command")
-                && !Path::new(text).exists()
-            {
-                *text = expand(&key, text).map_err(|why| (key.clone(), format!("{key}: {why}")))?;
+            if let toml::Value::String(text) = item {
+                *text = expand(&key, text);
             }
         }
     }
-    Ok(())
 }
 
-fn expand(key: &str, mut text: &str) -> Result<String, String> {
-    let opening = if FREE_TEXT.contains(&key) { "${env:" } else { "${" };
-    let mut expanded = String::new();
-    while let Some((before, rest)) = text.split_once(opening) {
-        if let Some(before) = before.strip_suffix('$') {
-            expanded.extend([before, &escape(key, opening)]);
-            text = rest;
+fn expand(key: &str, text: &str) -> String {
+    let mut parts = text.split("${");
+    let mut expanded = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        if let Some((reference, rest)) = Reference::parse(part)
+            && let Some(value) = reference.value()
+        {
+            let escaped = escape(key, &expanded, &value);
+            if reference.variable().is_some() {
+                remember(reference.name, &value);
+                remember(reference.name, &escaped);
+            }
+            expanded.extend([&escaped, rest]);
         } else {
-            let reference;
-            (reference, text) = rest.split_once('}').ok_or("a variable lacks its closing brace")?;
-            expanded.extend([before, &escape(key, &look_up(reference)?)]);
+            expanded.extend(["${", part]);
         }
     }
-    Ok(expanded + text)
+    expanded
 }
 
-/// Returns the value for the text between the braces. An empty variable counts as missing, because Compose passes an unset variable on as
-/// an empty one, and an empty value would turn off a guard such as `basic-auth-file`.
-fn look_up(reference: &str) -> Result<String, String> {
-    let reference = reference.strip_prefix("env:").unwrap_or(reference);
-    let modifier = reference.trim_start_matches(|each: char| each.is_ascii_alphanumeric() || each == '_');
-    let name = &reference[..reference.len() - modifier.len()];
-    let operation = modifier.strip_prefix(':').unwrap_or(modifier);
-    if name.is_empty()
-        || modifier.contains('{')
-        || !(modifier.is_empty() || operation.starts_with(['-', '?']))
-    {
-        return Err("write a variable as ${NAME} or ${NAME:-default}, without further braces".into());
-    }
-    match (std::env::var(name), operation.split_at_checked(1)) {
-        (Ok(value), _) if !value.is_empty() || modifier.starts_with(['-', '?']) => Ok(value),
-        (Err(VarError::NotUnicode(_)), _) => Err(format!("the environment variable {name} is not UTF-8")),
-        (_, Some(("-", default))) => Ok(default.into()),
-        (_, Some((_, message))) => Err(format!("the environment variable {name} is required: {message}")),
-        (_, None) => Err(format!(
-            "the environment variable {name} is unset or empty; set it, or write ${{{name}:-default}}"
-        )),
-    }
-}
-
-/// Keeps a setting that has placeholders of its own from finding one in `text`.
-fn escape(key: &str, text: &str) -> String {
-    let (brace, dollar) = match key {
-        "request-header" | "response-header" | "file-header" => ("{brace}", "{dollar}"),
-        "rewrite" | "location" | "fallback" => ("%7B", "%24"),
-        _ => return text.into(),
+/// Makes a setting take `value` literally after the text `before`.
+fn escape(key: &str, before: &str, value: &str) -> String {
+    let in_hex = |prefix: &str| {
+        let encode = |byte: u8| match byte {
+            b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' | b'_' => char::from(byte).to_string(),
+            _ => format!("{prefix}{byte:02X}"),
+        };
+        value.bytes().map(encode).collect()
     };
-    text.replace('{', brace).replace('$', dollar)
+    let is_rule = matches!(key, "request-header" | "response-header" | "file-header");
+    let has_expression = key == "header" || (is_rule && before.starts_with('~') && !before.contains(" ->"));
+    match key {
+        "pattern" | "query" => in_hex(r"\x"),
+        _ if has_expression && before.contains(':') => in_hex(r"\x"),
+        _ if is_rule => value.replace('{', "{brace}").replace('$', "{dollar}"),
+        "rewrite" | "location" if before.contains('?') => in_hex("%"),
+        "rewrite" | "location" | "fallback" => value.replace('{', "%7B").replace('$', "%24"),
+        _ => value.into(),
+    }
+}
+
+fn remember(name: &str, value: &str) {
+    let mut inserted = INSERTED.lock().unwrap_or_else(PoisonError::into_inner);
+    // A message may quote one line, one item of a list or one word.
+    for part in value.split(['\n', ',', ' ']).chain([value]).map(str::trim).filter(|part| !part.is_empty()) {
+        let quote = if part.len() < DISTINCTIVE_LENGTH { "'" } else { "" };
+        for form in [part.to_owned(), part.escape_debug().to_string(), part.to_lowercase()] {
+            inserted.insert(format!("{quote}{form}{quote}"), format!("{quote}${{{name}}}{quote}"));
+        }
+    }
+}
+
+/// Replaces each inserted value in a message with `${NAME}`, because the value may be a secret.
+#[must_use]
+pub fn conceal(mut message: &str) -> String {
+    let inserted = INSERTED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut concealed = String::new();
+    while let Some(first) = message.chars().next() {
+        let first = &message[..first.len_utf8()];
+        let longest = inserted.iter().rfind(|(value, _)| message.starts_with(value.as_str()));
+        let (found, shown) =
+            longest.map_or((first, first), |(value, shown)| (value.as_str(), shown.as_str()));
+        concealed.push_str(shown);
+        message = &message[found.len()..];
+    }
+    concealed
+}
+
+fn unset(text: &str) -> Option<String> {
+    let (reference, _) =
+        text.split("${").skip(1).filter_map(Reference::parse).find(|(each, _)| each.value().is_none())?;
+    Some(format!("the environment variable {} is unset or empty", reference.name))
+}
+
+/// Conceals the values in an error, and names the cause if the error quotes an unset variable.
+#[must_use]
+pub fn explain(error: &str) -> String {
+    let error = conceal(error);
+    unset(&error).map(|cause| format!("{error}; {cause}")).unwrap_or(error)
+}
+
+/// Returns a warning if a `${` in the file's text for `key` is not expanded.
+#[must_use]
+pub fn warning(key: &str, text: &str) -> Option<String> {
+    if may_hold_script(key) {
+        return None;
+    }
+    let is_malformed = text.split("${").skip(1).any(|part| Reference::parse(part).is_none());
+    let cause = unset(text).or_else(|| {
+        is_malformed.then(|| "a variable is written as ${NAME} or ${NAME:-default}, in capitals".into())
+    })?;
+    Some(format!("{key} keeps ${{…}} as text, because {cause}"))
+}
+
+/// Declares that this process reads the file only to find the admin port, so it does not need the server's other variables.
+pub fn read_as_client() {
+    IS_CLIENT.store(true, Relaxed);
+}
+
+/// Whether an invalid setting can be ignored.
+pub(super) fn is_dispensable(key: &str, values: &[String]) -> bool {
+    IS_CLIENT.load(Relaxed) && !key.starts_with("admin-") && values.iter().any(|value| unset(value).is_some())
 }

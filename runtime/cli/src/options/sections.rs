@@ -135,7 +135,7 @@ pub fn read(file: &Path, of_section: Grammar<'_>, of_route: Grammar<'_>) -> Resu
 
 impl Grammar<'_> {
     fn parse(&mut self, mut table: toml::Table, place: &Place) -> Result<ArgMatches, ExitError> {
-        environment::expand_table(&mut table).map_err(|(key, why)| place.error_at(&key, &why))?;
+        environment::expand_table(&mut table);
         let command = &self.options;
         let mut lists = arrays(&table);
         let mut words = Vec::new();

@@ -49,7 +49,7 @@ impl Serve {
             let problem = match prepared {
                 Ok(()) => None,
                 Err(error) if running.is_empty() || is_running || has_deploys(saved.as_ref()) => {
-                    Some(place.locate(error).sentence.into())
+                    Some(cli::options::environment::conceal(&place.locate(error).sentence).into())
                 }
                 Err(error) => return Err(place.locate(error)),
             };

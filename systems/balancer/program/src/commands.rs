@@ -34,6 +34,7 @@ const RESPONSE_MAX: u64 = 64 << 20;
 const STATUS_FAILED: u8 = 1;
 
 pub(super) fn run(command: AppCommand) -> Result<(), ExitError> {
+    cli::options::environment::read_as_client();
     if let AppCommand::Deploy { target, .. } = &command {
         check_section_exists(target)?;
     }

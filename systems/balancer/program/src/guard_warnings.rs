@@ -5,6 +5,7 @@ use super::options::{RouteSection, Section, Serve};
 use super::routes::ACCESS_KEYS;
 use balancer::Settings;
 use balancer::config::Network;
+use cli::options::environment::conceal;
 use cli::options::ip_list::IpList;
 use cli::options::sections::Place;
 use std::net::Ipv4Addr;
@@ -43,7 +44,7 @@ pub(super) fn find(args: &Serve, settings: &Settings) -> Vec<String> {
             mistakes.into_iter().for_each(|mistake| report(&route.place, mistake));
         }
     }
-    warnings
+    warnings.iter().map(|warning| conceal(warning)).collect()
 }
 
 /// Many other servers accept IPv4 on `::` too, so its effect here is easy to miss.

@@ -38,7 +38,9 @@ impl Inspector for MachineInspector {
         };
         let mut found: BTreeSet<Problem> = self.mistakes.iter().cloned().chain(recent_losses()).collect();
         let mut add = |app, summary, text: Option<String>| {
-            found.extend(text.map(|text| Problem::new(app, Kind::File, summary, text)))
+            found.extend(text.map(|text| {
+                Problem::new(app, Kind::File, summary, cli::options::environment::conceal(&text))
+            }))
         };
         // Many applications may share one large password file.
         let mut password_files = BTreeMap::new();

@@ -65,6 +65,11 @@ impl Reloader {
 
     /// Reads the configuration and returns the settings that can take effect.
     pub(super) fn reload(&mut self) -> Result<Settings, ExitError> {
+        self.read()
+            .map_err(|error| ExitError { sentence: options::environment::explain(&error.sentence), ..error })
+    }
+
+    fn read(&mut self) -> Result<Settings, ExitError> {
         let Action::Serve(args) = options::again::<Cli>()?.what else {
             return Err(ExitError::misuse("only `balancer serve` can reload its configuration"));
         };
@@ -125,7 +130,8 @@ impl Reloader {
             }
             config.driver = self.driver.clone();
         }
-        config.needs_restart = held_back;
+        config.needs_restart =
+            held_back.iter().map(|note| options::environment::conceal(note).into()).collect();
         let tls_config = args.tls_config()?;
         let plan = args.certificate_plan(&*tls_options::load(tls_config.clone())?)?;
         // These steps come after all checks, so that a failed reload neither creates a log file nor changes certificates.
