@@ -9,47 +9,65 @@ AWKWARD = "a\"', $host {scheme} ${SITE_URL} \\n # b"
 
 def test_variables_are_inserted_as_text(monkeypatch):
     config = """
-        via = "${SITE_UNSET:-off}"  # ${SITE_UNSET}
+        via = "${SITE_VIA}"  # ${SITE_UNSET}
         [app.shop]
         host = "${SITE_HOSTS}"
         replica-address = "${SITE_URL}"
-        request-header = ["X-A: ${SITE_TEXT}", "X-B: ${SITE_EMPTY:-b}${SITE_EMPTY-c} $${SITE_URL}"]
-        route = [{ path = "/config.js", body = "${SITE_URL} ${env:SITE_LINES}" }]
+        request-header = ["X-A: ${SITE_TEXT}", "X-B: ${SITE_EMPTY:-b}${SITE_EMPTY-c}", "X-C: ${SITE_V2} ${a:-b} p$${x9"]
+        route = [
+            { path = "/config.js", body = "${SITE_URL} ${env:SITE_URL}" },
+            { header = "X-Key: ^${SITE_KEY}$", rewrite = "/b?k=${SITE_KEY}" },
+        ]
     """
     with origin() as replica:
-        lines = '"\ndeny = "all'
-        values = {"URL": f"http://{replica.address}", "HOSTS": "a,b", "TEXT": AWKWARD, "EMPTY": "", "LINES": lines}
+        values = {
+            "URL": f"http://{replica.address}",
+            "HOSTS": "a,b",
+            "TEXT": AWKWARD,
+            "EMPTY": "",
+            "KEY": "a.b+c",
+            "VIA": "off",
+        }
         for name, value in values.items():
             monkeypatch.setenv(f"SITE_{name}", value)
         with serving(config) as site:
             monkeypatch.delenv("SITE_URL")
+            monkeypatch.delenv("SITE_VIA")
             site.run("reload")
             headers = site.seen("/", {"Host": "b"})["headers"]
-            assert [headers.get(name) for name in ["x-a", "x-b", "via"]] == [AWKWARD, "b ${SITE_URL}", None]
-            assert site.get("/config.js", {"Host": "a"}).body.decode() == "${SITE_URL} " + lines
+            assert [headers.get(name) for name in ["x-a", "x-b", "via"]] == [AWKWARD, "b", None]
+            assert site.get("/config.js", {"Host": "a"}).body.decode() == "${SITE_URL} ${env:SITE_URL}"
+            assert headers["x-c"] == "${SITE_V2} ${a:-b} p$${x9"
+            targets = [site.seen("/", {"Host": "a", "X-Key": key})["target"] for key in ["a.b+c", "aXbbc"]]
+            assert targets == ["/b?k=a%2Eb%2Bc", "/"]
+            assert "SITE_V2 is unset" in site.run("status")
 
 
-def test_commands_patterns_and_existing_paths_keep_their_meaning(monkeypatch):
+def test_commands_and_unset_variables_keep_their_meaning(monkeypatch):
     monkeypatch.setenv("PORT", "1")
     command = "sh -c 'exec server ${PORT} ${SITE_UNSET%a} $${A}'"
     keys = "".join(f'{kind}-command = "{command}"\n' for kind in ["replica", "worker", "release"])
-    with configured(f'[app.shop]\n{keys}files = "${{PORT}}"\nroute = [{{ query = "[${{}}]" }}]') as site:
-        site.write("${PORT}/index.html", "")
+    with configured(f'access-log = "${{SITE_UNSET}}.log"\n[app.shop]\n{keys}health-path = "/${{"') as site:
         output = site.run("check")
-        assert f"`{command}`" in output and "/${PORT}" in output and "(line" not in output
+        assert f"`{command}`" in output and "access-log keeps ${" in output and "health-path keeps ${" in output
 
 
-@pytest.mark.parametrize("section", ["", "[app.shop]", "[[app.shop.route]]"])
-def test_a_missing_variable_does_not_turn_off_a_guard(section, monkeypatch):
+@pytest.mark.parametrize(
+    "setting",
+    ['basic-auth-file = "@"', 'allow = "@"', 'header = "X-Key: ^@$"', 'request-header = "Authorization: Bearer @"'],
+)
+def test_a_missing_variable_does_not_turn_off_a_guard(setting, monkeypatch):
     monkeypatch.setenv("SITE_EMPTY", "")
-    with configured("") as site:
-        for value, message in {
-            "${SITE_UNSET}": "SITE_UNSET is unset or empty",
-            "${SITE_EMPTY}": "SITE_EMPTY is unset or empty",
-            "${SITE_EMPTY:?ask Ann}": "ask Ann",
-            "${SITE_EMPTY": "closing brace",
-            "${SITE_EMPTY:users}": "${NAME:-default}",
-        }.items():
-            site.configure(f'{section}\nbasic-auth-file = "{value}"')
-            output = site.run("check", status=2)
-            assert message in output and "(line 3)" in output
+    for name in ["SITE_UNSET", "SITE_EMPTY"]:
+        with configured("[app.shop]\nREPLICA\n[[app.shop.route]]\n" + setting.replace("@", f"${{{name}}}")) as site:
+            assert f"{name} is unset or empty" in site.run("check", status=2)
+
+
+@pytest.mark.parametrize("secret", ["hunter2", "hunter2$\n hunter3,Hunter4"])
+def test_messages_show_no_value(secret, monkeypatch):
+    monkeypatch.setenv("SITE_KEY", secret)
+    with serving("[app.shop]\nREPLICA") as site:
+        for key in ["request-header", "allow", "replica-address"]:
+            site.configure(f'[app.shop]\n{key} = "Bearer ${{SITE_KEY}}"')
+            for output in [site.run("check", status=2), site.run("reload", status=2), site.run("status")]:
+                assert "${SITE_KEY}" in output and "unter" not in output

@@ -17,11 +17,11 @@ CONFIG = """
 [app.shop]
 files = "dist"
 fallback = ["{path}.html", "/index.html"]
-response-header = ["X-Frame-Options: DENY", "Cache-Control: private, max-age=3600", "X-Origin: $http_origin"]
+response-header = ["X-Frame-Options: DENY", "Cache-Control: max-age=3600", "X-Origin: $http_origin"]
 [[app.shop.route]]
 path = "/echo"
 app = "echo"
-request-header = ["Host: $host", "X-All: VARIABLES", "X-Copy: $http_x_b3_id", "X-Text: {dollar}host $5 {}"]
+request-header = ["Host: $host", "X-All: VARIABLES", "X-Copy: $http_x_b3_id", "X-Text: {dollar}host $5 {} pa$host $$uri", "~T: a$uri"]
 [[app.shop.route]]
 path = "/edited"
 app = "echo"
@@ -32,6 +32,18 @@ app = "moving"
 strip-path = true
 rewrite-redirects = true
 request-header = "Host: backend"
+[[app.shop.route]]
+pattern = '^/old/(.*)'
+rewrite = "/new/$1"
+app = "echo"
+[[app.shop.route]]
+pattern = '^/image/(.*)'
+rewrite = "/$1.png?name=$1"
+app = "echo"
+[[app.shop.route]]
+path = "/private"
+app = "echo"
+response-header = ["Cache-Control: private, max-age=60", "Expires: Mon, 26 Jul 1997 05:00:00 GMT"]
 [app.section]
 path = "/section"
 strip-path = true
@@ -65,7 +77,7 @@ http { access_log off; absolute_redirect off; server {
     listen 127.0.0.1:PORT;
     root dist;
     add_header X-Frame-Options DENY always;
-    add_header Cache-Control "private, max-age=3600";
+    add_header Cache-Control "max-age=3600";
     add_header X-Origin $http_origin always;
     location /echo {
         proxy_pass http://REPLICA;
@@ -74,6 +86,8 @@ http { access_log off; absolute_redirect off; server {
         proxy_set_header X-Copy $http_x_b3_id;
     }
     location /edited { proxy_pass http://REPLICA; proxy_redirect http:// https://; proxy_cookie_path / /a/; }
+    location /old/ { proxy_pass http://REPLICA/new/; }
+    location /default/ { proxy_pass http://MOVING/; }
     location /route/ { proxy_pass http://MOVING/; }
     location /section/ { proxy_pass http://MOVING/; }
 } }
@@ -123,7 +137,11 @@ def test_variables_have_the_values_of_nginx(site):
         assert compare(site, path, {"Origin": "http://a"}, status_and("X-Origin")) == [200, "http://a"]
         assert compare(site, path, {}, status_and("X-Origin")) == [200, None]
     headers = site.seen("/echo", {"X-Forwarded-For": "forged"})["headers"]
-    assert headers["x-text"] == "$host $5 {}" and "forged" not in headers["x-all"]
+    assert (
+        headers["x-text"] == "$host $5 {} pa$host $$uri"
+        and headers["~t"] == "a/echo"
+        and "forged" not in headers["x-all"]
+    )
 
 
 def test_a_variable_passes_on_no_forged_user_and_no_invalid_host():
@@ -141,14 +159,14 @@ def test_a_variable_passes_on_no_forged_user_and_no_invalid_host():
 def test_errors_keep_security_headers_but_get_no_lifetime(site):
     for status in [200, 301, 304, 403, 404, 500]:
         found = compare(site, f"/echo?size=0&status={status}", {}, status_and("X-Frame-Options", "Cache-Control"))
-        assert found == [status, "DENY", "private, max-age=3600" if status < 400 else None]
+        assert found == [status, "DENY", "max-age=3600" if status < 400 else None]
 
 
 def test_a_substitute_for_a_missing_file_gets_no_lifetime(site):
     look = status_and("X-Frame-Options", "Cache-Control")
     assert look(site.get("/missing.js")) == [200, "DENY", "no-cache"]
     assert look(site.get("/missing.js", {"If-None-Match": "*"})) == [304, "DENY", "no-cache"]
-    assert look(site.get("/about")) == look(site.get("/a.js")) == [200, "DENY", "private, max-age=3600"]
+    assert look(site.get("/about")) == look(site.get("/a.js")) == [200, "DENY", "max-age=3600"]
     assert [site.get(f"/mixed/{name}.js").headers["CDN-Cache-Control"] for name in "ab"] == ["max-age=3600", None]
 
 
@@ -182,6 +200,59 @@ def test_by_default_only_the_address_of_a_replica_is_rewritten(site):
     assert response.headers["Location"] == "/other.example"
 
 
+def test_a_browser_gets_the_redirects_of_nginx_by_default(site):
+    look = status_and("Location")
+    assert compare(site, "/default?a", {"Accept": "text/html"}, look) == [301, "/default/?a"]
+    assert site.get("/off", {"Accept": "text/html"}).status == 302
+    assert compare(site, "/default/", {"X-To": "http://127.0.0.1:PORT/default/"}, look) == [302, "/default/default/"]
+    assert look(site.get("/default/", {"X-To": "HTTP://127.0.0.1:PORT/in"})) == [302, "/default/in"]
+
+
+def test_a_redirect_to_another_replica_stays():
+    with (
+        origin(Moving) as a,
+        origin(Moving) as b,
+        serving(f"[app.shop]\nkey = 'path'\nreplica-address = '{a.address},{b.address}'") as site,
+    ):
+        urls = [f"http://{each.address}/k" for each in [a, b]]
+        found = [site.get("/k", {"X-To": url + "?PORT"}).headers["Location"] for url in urls]
+        for url, location in zip(urls, found, strict=True):
+            target, port = location.split("?")
+            assert target == ("/k" if f":{port}/" in url else url)
+
+
+def test_an_error_keeps_the_restrictions_of_a_cache_rule(site):
+    look = lambda path, sent: site.get(f"{path}?size=0&status=404&Cache-Control={sent}").headers
+    assert look("/private", "public,max-age=9999")["Cache-Control"] == "private, no-cache"
+    assert "1997" in look("/private", "public")["Expires"]
+    assert [look("/echo", sent)["Cache-Control"] for sent in ["max-age=9999", "no-store"]] == ["no-cache", "no-store"]
+
+
+def test_a_group_keeps_bare_delimiters(site):
+    compare(site, "/old/a+b;c=1&d%20%253B", {}, lambda response: json.loads(response.body)["target"])
+    assert site.seen("/old/a%3bb")["target"] == "/new/a%3Bb"
+    assert site.seen("/image/a;&")["target"] == "/a%3B%26.png?name=a%3B%26"
+    assert site.get("/old/..;/secret").status == 400
+
+
+def test_check_reports_outward_links_and_hidden_fallbacks():
+    config = "[app.a]\nfiles = 'dist'\n"
+    with configured(config + "fallback = '{path}.html'") as site:
+        for name in ["dist/a/index.html", "dist/a.html", "uploads/b"]:
+            site.write(name, "")
+        (site.folder / "dist/a/storage").symlink_to("../../uploads")
+        (site.folder / "dist/loop").symlink_to(".")
+        output = site.run("check")
+        assert re.findall(r"(\w+) leaves", output) == ["storage"] and "/a is redirected" in output
+        site.configure(config + "link-targets = 'uploads'")
+        assert not re.search("leaves|redirected", site.run("check"))
+
+
+def test_a_warning_shows_no_part_of_a_password():
+    output = check("request-header = 'Authorization: Bearer k-$ecretPart99'")
+    assert "has no variable" in output and "ecretPart" not in output
+
+
 def check(config, status=0):
     with configured(config) as site:
         site.write("dist/index.html", "")
@@ -197,7 +268,10 @@ def test_check_reports_foreign_syntax():
         "fallback = '{path}.html'",
     ]
     wrong = [
-        *(f"request-header = 'X-A: {value}'" for value in ["$request_id", "$mapped", "$TOKEN", "{$A}", "{labels.1}"]),
+        *(
+            f"request-header = 'X-A: {value}'"
+            for value in ["$request_id", "$server_name", "pa$host", "$mapped", "$TOKEN", "{$A}", "{labels.1}"]
+        ),
         *(f"response-header = 'X-Frame-Options: {value}'" for value in ["DENY always", '"DENY"', "DENY;", '""']),
         *(f"body = '{value}'" for value in ["$remote_addr", "{http.request.host}", "{env.A}", "${API_URL}"]),
         "file-header = 'Expires: 30d'",
@@ -245,6 +319,11 @@ def test_check_reports_hidden_routes():
 @pytest.mark.parametrize(
     ("config", "warning", "remedy"),
     [
+        (
+            "[app.a]\nREPLICA\n[[app.a.route]]\npattern = '^/a/(.*)'\nrewrite = '/$1'",
+            "changes the prefix",
+            "response-header = '~Location: ^/ -> /a/'",
+        ),
         ("REPLICA", "/rep, /add and /rm", "control-on-traffic-port = 'off'"),
         ("[app.a]\nREPLICA\npath = '/a'\nstrip-path = true", "Location", "rewrite-redirects = false"),
         ("[app.a]\nreplica-address = 'http://127.0.0.1/'\npath = '/a'", "final slash", "strip-path = false"),
@@ -272,6 +351,7 @@ def test_a_warning_ends_with_its_remedy(config, warning, remedy):
         ("proxy_pass = 'http://a'", 2, "use replica-address"),
         ("port = ${PORT}", 2, "in quotes"),
         ("port\u00a0= 1", 2, "no-break space"),
+        ("replica-address = '$API_URL'", 2, "with braces"),
         ("server {", 2, "[app.NAME]"),
         ("[app.a]\ngzip_types = 'a'", 2, "use compress"),
         ("[[app.a.location]]", 2, "[[app.NAME.route]]"),

@@ -9,14 +9,9 @@ const HABITS: &[(&str, &str, &str)] = &[
     (
         "",
         r"\{(\$[A-Z]|env\.)[^{}]*\}",
-        "has a placeholder of Caddy; write an environment variable as ${env:NAME}",
+        "has a placeholder of Caddy; write an environment variable as ${NAME}",
     ),
-    (
-        "^fastcgi-param$",
-        r"\$\{\w+(\}|:-)",
-        "keeps ${…} as text; write an environment variable as ${env:NAME}",
-    ),
-    ("^body$", r"\$\{[A-Z_]{2,}(\}|:-)", "keeps ${…} as text; write an environment variable as ${env:NAME}"),
+    ("^body$", r"\$\{[A-Z_]{2,}(\}|:-)", "keeps ${…} as text, because it may be a script"),
     ("-header$", r"(?i):.*\S\s+always;?$", "would send nginx's `always` as text; omit it"),
     (
         "-header$",
@@ -88,34 +83,44 @@ pub fn foreign_syntax(key: &str, text: &str) -> Option<String> {
     if let Some((.., advice)) = habit {
         return Some(format!("{key} {advice}"));
     }
-    let name = unknown_reference(key, text)?;
+    let (name, is_public) = unknown_reference(key, text)?;
     let advice = match (key, name) {
-        _ if !name.contains(char::is_lowercase) => "write an environment variable as ${env:NAME}",
+        _ if !name.contains(char::is_lowercase) => "write an environment variable as ${NAME}",
         ("fastcgi-param", _) => "omit the parameters of nginx's fastcgi.conf, which scripts get anyway",
         ("redirect", _) => {
             "a redirect keeps the path and the query by itself, and https-redirect leads to HTTPS"
         }
         ("fallback", _) => "write {path} for the request's path",
+        _ if key.ends_with("-header") && Variable::of_nginx(&name[1..], "").is_some() => {
+            "within a word, write a placeholder such as {host}"
+        }
         (_, "$request_id") => "set request-id = true",
         (_, "$remote_user") => "replicas get the user in X-Forwarded-User",
         _ => "write its value instead, with a route or a section for each case",
     };
+    let name = if is_public { name } else { "of that name" };
     Some(format!("{key} has no variable {name}, and takes it as text; {advice}"))
 }
 
-fn unknown_reference<'a>(key: &str, text: &'a str) -> Option<&'a str> {
+/// Also returns whether the name may be logged. Any but a well-known name at the start of a word may be a part of a password.
+fn unknown_reference<'a>(key: &str, text: &'a str) -> Option<(&'a str, bool)> {
     static EXPRESSIONS: LazyLock<[Regex; 2]> = LazyLock::new(|| [REFERENCE, WELL_KNOWN].map(compile));
     let [reference, well_known] = &*EXPRESSIONS;
     let is_rule = key.ends_with("-header");
     reference.find_iter(text.as_bytes()).find_map(|found| {
         let name = &text[found.range()];
+        let before = &text[..found.start()];
         let is_well_known = well_known.is_match(name.as_bytes());
         let is_mistake = match name.strip_prefix('$') {
-            Some(bare) if bare.starts_with('{') || (is_rule && Variable::of_nginx(bare).is_some()) => false,
+            Some(bare)
+                if bare.starts_with('{') || (is_rule && Variable::of_nginx(bare, before).is_some()) =>
+            {
+                false
+            }
             // A password, JSON's `$schema` and OData's `/$metadata` have no variable.
             Some(_) => {
-                let is_in_word = text[..found.start()]
-                    .ends_with(|last: char| last.is_alphanumeric() || "$\\".contains(last));
+                let is_in_word =
+                    before.ends_with(|last: char| last.is_alphanumeric() || "$\\".contains(last));
                 is_well_known || !(is_in_word || matches!(key, "body" | "path"))
             }
             // The parsers of these settings refuse unknown placeholders, except for those with a number in a header rule.
@@ -124,6 +129,7 @@ fn unknown_reference<'a>(key: &str, text: &'a str) -> Option<&'a str> {
             }
             None => is_well_known && !matches!(key, "rewrite" | "location" | "fallback"),
         };
-        is_mistake.then_some(name)
+        is_mistake
+            .then_some((name, is_well_known && (before.is_empty() || before.ends_with([' ', ':', '=', '/']))))
     })
 }

@@ -173,17 +173,23 @@ impl Routes {
     }
 
     /// Returns the status and the URL that add a slash to the bare prefix, without which a page's relative links would leave the prefix.
-    /// WebSocket clients do not follow redirects.
+    /// WebSocket clients do not follow redirects, and API clients may not, so by default only requests for a page are redirected.
     pub(crate) fn slash_redirect(
         &self,
         selection: &Selection,
         head: &RequestHead<'_>,
     ) -> Option<(u16, String)> {
         let handling = self.handling(selection.route);
-        if handling.rewrites_redirects != Some(true)
-            || handling.fixed.is_some()
+        let is_read = matches!(head.method, Method::Get | Method::Head);
+        let is_for_page = || {
+            is_read
+                && handling.files.is_none()
+                && head.fields.get("accept").is_some_and(|types| types.starts_with(b"text/html"))
+        };
+        if handling.fixed.is_some()
             || head.upgrade.is_some()
             || head.path() != self.removed_prefix(selection)
+            || !handling.rewrites_redirects.unwrap_or_else(is_for_page)
             || !self.routes[selection.route]
                 .matcher
                 .matches_path(&[&selection.path[..], b"/"].concat(), Comparison::Exact)
@@ -192,7 +198,7 @@ impl Routes {
         }
         let mut url = [head.path(), "/"].concat();
         url.extend(head.query().into_iter().flat_map(|query| ["?", query]));
-        Some((if matches!(head.method, Method::Get | Method::Head) { 301 } else { 308 }, url))
+        Some((if is_read { 301 } else { 308 }, url))
     }
 
     /// `found` has the routes for the normalized path. If that has a `PATH_INFO`, `of_script` has the routes for its script.
@@ -312,7 +318,7 @@ impl Selection {
         let InnerRoute { matcher, settings, .. } = route;
         let handling = &settings.handling;
         let fill = |template: &Template| {
-            template.fill(&self.path, matcher.captures(&self.path).as_ref(), head.query())
+            template.fill(&self.path, head.path(), matcher.captures(&self.path).as_ref(), head.query())
         };
         self.location = handling.fixed.as_ref().and_then(|fixed| fixed.location.as_ref()).map(fill);
         self.rewritten = match &handling.rewrite {

@@ -4,12 +4,13 @@
 use super::command_options::CheckOptions;
 use super::options::{Action, Cli, Serve};
 use super::state::State;
-use super::{guard_warnings, nginx_warnings};
+use super::{directory_warnings, guard_warnings, nginx_warnings};
 use balancer::config::{Driver, Handling};
 use balancer::routes::passwords;
 use balancer::{Config, Settings};
 use cli::network::ports::no_port;
 use cli::options;
+use cli::options::environment::conceal;
 use cli::options::values;
 use cli::process::logs::{self, Level};
 use cli::security::tls_options;
@@ -39,9 +40,13 @@ pub(super) fn run(options: &CheckOptions) -> Result<(), ExitError> {
         let certificates = plan.summary().map_or_else(String::new, |line| format!("\n{line}"));
         let settings = check(&args)?;
         if options.url.is_none() {
-            nginx_warnings::differences(&args, &settings)
-                .iter()
-                .for_each(|warning| logs::say(Level::Warn, warning));
+            let mut warnings = nginx_warnings::differences(&args, &settings);
+            match settings.applications.as_deref() {
+                Some(apps) => warnings
+                    .extend(apps.iter().flat_map(|app| directory_warnings::find(handlings(&app.settings)))),
+                None => warnings.extend(directory_warnings::find(handlings(&settings))),
+            }
+            warnings.iter().for_each(|warning| logs::say(Level::Warn, &conceal(warning)));
         }
         Ok((summary(&args, &settings) + &certificates, settings))
     });
@@ -158,7 +163,7 @@ fn check_replicas(args: &Serve, settings: &Settings) -> Result<(), ExitError> {
         missing
             .extend(targets.map(|target| format!("--link-targets {} is not a directory", target.display())));
     }
-    missing.iter().for_each(|problem| logs::say(Level::Warn, problem));
+    missing.iter().for_each(|problem| logs::say(Level::Warn, &conceal(problem)));
     let lifecycle = &settings.lifecycle;
     lifecycle
         .release_command

@@ -74,8 +74,8 @@ pub(super) struct HandlingOptions {
     /// Buffer the response for a slow client, so that it occupies no replica. The header X-Accel-Buffering overrides this [default: on]
     #[arg(long, env = "RINGWISE_RESPONSE_BUFFERING", value_name = "on|off", hide_possible_values = true, value_parser = BoolishValueParser::new())]
     response_buffering: Option<bool>,
-    /// Add the prefix that strip-path removes to the redirects of replicas, and redirect the bare prefix to its final slash [default: only a
-    /// redirect to a replica's own address is rewritten]
+    /// Add the prefix that strip-path removes to a replica's redirects to bare paths, and redirect every request for the prefix to its final
+    /// slash [default: only for the replica's own address, and for browsers]
     #[arg(long, env = "RINGWISE_REWRITE_REDIRECTS", value_name = "on|off", hide_possible_values = true, value_parser = BoolishValueParser::new())]
     rewrite_redirects: Option<bool>,
     /// Give each request an ID, in the header X-Request-Id of the request and the response, and in the access log

@@ -12,6 +12,7 @@ mod check;
 mod command_options;
 mod commands;
 pub mod container_cleanup;
+mod directory_warnings;
 mod env_file;
 mod guard_warnings;
 mod handling_options;

@@ -6,6 +6,7 @@ use balancer::Settings;
 use balancer::config::Handling;
 use balancer::routes::Matcher;
 use balancer::rules::HeaderRule;
+use cli::options::environment;
 use cli::options::sections::Place;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -29,8 +30,10 @@ const OF_THE_ROUTE: [&str; 9] = [
 /// The balancer does not forward its control paths, so an application's page at one of them would be unreachable.
 pub(super) const OWN_PATHS: &str = "the balancer handles /rep, /add and /rm itself; to forward them to the replicas, set \
                                     --control-on-traffic-port off";
-const STRIPPED: &str = "with strip-path, the Location of a replica's redirect lacks the prefix, and the prefix is not redirected to its \
-                        final slash: set rewrite-redirects = true for both, or false if the application knows its prefix";
+const STRIPPED: &str = "with strip-path, a Location such as /login does not get the prefix, and only browsers are redirected to the prefix's \
+                        final slash: set rewrite-redirects = true to change both, or redirect = \"=/PREFIX /PREFIX/ 301\" to match nginx";
+const REWRITTEN: &str = "rewrite changes the prefix, but a replica's redirects do not get it back: add the response-header \
+                         `~Location: ^/NEW/ -> /OLD/`, or set rewrite-redirects = false";
 const FINAL_SLASH: &str = "unlike in nginx's proxy_pass, the final slash of replica-address does not remove this prefix: set strip-path = true, \
                            or omit the slash";
 const VIRTUAL_HOST: &str = "replicas get the visitor's Host, whereas nginx sends the name in the URL: add the request-header `Host: NAME`, \
@@ -72,13 +75,15 @@ pub(super) fn mistakes(args: &Serve) -> Vec<String> {
 fn in_texts(place: &Place) -> impl Iterator<Item = String> {
     let mut set_headers = BTreeSet::new();
     place.texts().filter_map(move |(key, text)| {
-        let why = balancer::foreign_syntax(key, text).or_else(|| {
-            let (name, _) = text.split_once(':')?;
-            let sets_header = key.ends_with("-header") && text.starts_with(char::is_alphabetic);
-            (sets_header && !set_headers.insert((key, name.to_ascii_lowercase()))).then(|| {
-                format!("the second rule for {name} replaces the first; write `+{name}` to send both")
-            })
-        })?;
+        let why = environment::warning(key, text).or_else(|| balancer::foreign_syntax(key, text)).or_else(
+            || {
+                let (name, _) = text.split_once(':')?;
+                let sets_header = key.ends_with("-header") && text.starts_with(char::is_alphabetic);
+                (sets_header && !set_headers.insert((key, name.to_ascii_lowercase()))).then(|| {
+                    format!("the second rule for {name} replaces the first; write `+{name}` to send both")
+                })
+            },
+        )?;
         Some(place.error_at(key, &why).sentence)
     })
 }
@@ -165,7 +170,7 @@ pub(super) fn differences(args: &Serve, settings: &Settings) -> Vec<String> {
         for (RouteSection { place, keys, .. }, loaded) in routes.iter().zip(&app.settings.handling.routes) {
             let other = sections.iter().find(|other| keys.app.as_ref() == Some(&other.place.name));
             let strips = keys.strip_path == Some(true);
-            if other.is_some() || strips {
+            if other.is_some() || strips || loses_prefix(place) {
                 let has_prefix = keys.path.iter().any(|path| !path.prefix().is_empty());
                 warnings.extend(in_forwarding(
                     place,
@@ -199,7 +204,12 @@ fn in_forwarding(
     }
     let keeps_prefix = has_prefix && !place.sets("strip-path") && !place.sets("rewrite");
     let differences = [
-        (has_prefix && strips && handling.rewrites_redirects.is_none(), "strip-path", STRIPPED),
+        (
+            has_prefix && strips && handling.rewrites_redirects.is_none() && !place.sets("redirect"),
+            "strip-path",
+            STRIPPED,
+        ),
+        (loses_prefix(place) && handling.rewrites_redirects != Some(false), "rewrite", REWRITTEN),
         (keeps_prefix && target.addresses().any(|url| url.ends_with('/')), "path", FINAL_SLASH),
         (lacks_host_rule(target, settings), "replica-address", VIRTUAL_HOST),
     ];
@@ -208,6 +218,20 @@ fn in_forwarding(
         .filter(|(applies, ..)| *applies)
         .map(|(_, key, why)| place.error_at(key, why).sentence)
         .collect()
+}
+
+/// Whether a route rewrites `/old/(.*)` to `/new/$1`, and has no rule for `Location`.
+fn loses_prefix(place: &Place) -> bool {
+    let before = |key: &str, group: &str| {
+        place
+            .texts()
+            .find(|(found, _)| *found == key)?
+            .1
+            .split_once(group)
+            .map(|(prefix, _)| prefix.trim_matches(['^', '/']))
+    };
+    before("pattern", "(").zip(before("rewrite", "$1")).is_some_and(|(old, new)| old != new)
+        && !place.texts().any(|(_, text)| text.to_ascii_lowercase().starts_with("~location"))
 }
 
 /// A URL with a domain and no port usually names a hosted service, which selects the site by `Host`.

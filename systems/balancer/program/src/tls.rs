@@ -156,9 +156,7 @@ pub(super) fn replica_address(text: &str) -> Result<Address, String> {
         path if path.contains(['?', '#', '$']) => {
             Err("a URL ends after the port; replicas get the request's path and query".into())
         }
-        path => Err(format!(
-            r#"a URL cannot have a path; to put it before each request's path, add a route with rewrite = "{path}{{path}}""#
-        )),
+_ => Err(r#"a URL cannot have a path; to put one such as /v1 before each request's path, add a route with rewrite = "/v1{path}""#.into()),
     }
 }
 
@@ -166,6 +164,9 @@ fn bare_address(text: &str) -> Result<Address, String> {
     match balancer::message::parse_address(text) {
         Address::Unix(path) if (1..=SOCKET_PATH_MAX).contains(&path.len()) => Ok(Address::Unix(path)),
         Address::Unix(_) => Err(format!("the path of a Unix socket has 1 to {SOCKET_PATH_MAX} bytes")),
+        _ if text.starts_with('$') && !text.contains(['{', ':']) => {
+            Err("write an environment variable with braces around its name".into())
+        }
         _ if text.contains("://") => Err(format!(
             "a URL begins with {HTTP} or {HTTPS}; replica-protocol selects HTTP/2, gRPC or FastCGI"
         )),

@@ -68,7 +68,7 @@ impl App {
     fn configure(&mut self, settings: Arc<Settings>) {
         let has_variables =
             settings.rules.response_headers.iter().any(|rule| rule.variables().next().is_some());
-        self.routes = (has_variables || !settings.handling.is_plain())
+        self.routes = (has_variables || !self.stripped.is_empty() || !settings.handling.is_plain())
             .then(|| Routes::new(&settings, &self.stripped).into());
         self.settings = settings;
     }

@@ -30,15 +30,17 @@ pub(super) fn rewrite(head: &mut HeadEditor<'_>, client: &Client, app: &App, rep
 fn public_url(url: &str, client: &Client, app: &App, replica: &ReplicaView) -> Option<String> {
     let plan = client.plan.as_deref();
     let (origin, target) = split_origin(url)?;
-    let origin =
+    let (origin, may_have_prefix) =
         match (server_of(origin, client, app, replica), app.settings_for(plan).handling.rewrites_redirects) {
-            (Server::Replica, None | Some(true)) => "",
-            (Server::Balancer, Some(true)) => origin,
+            (Server::Replica, None | Some(true)) => ("", false),
+            (Server::Balancer, Some(true)) => (origin, true),
             _ => return None,
         };
     let prefix = plan.map_or(&*app.stripped, |plan| plan.routes.removed_prefix(&plan.selection));
-    let has_prefix =
-        target.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?', '#']));
+    let has_prefix = may_have_prefix
+        && target
+            .strip_prefix(prefix)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?', '#']));
     // Browsers would read a path that begins with these characters as another host.
     let rest = target.trim_start_matches(['/', '\\', '\t']);
     Some([origin, if has_prefix { "" } else { prefix }, "/", rest].concat())
@@ -46,8 +48,10 @@ fn public_url(url: &str, client: &Client, app: &App, replica: &ReplicaView) -> O
 
 /// Splits a URL before its path. Returns `None` for a relative path, and for other schemes than HTTP.
 fn split_origin(url: &str) -> Option<(&str, &str)> {
-    match ["http://", "https://", "//"].iter().find_map(|scheme| url.strip_prefix(scheme)) {
-        Some(rest) => {
+    let is_http =
+        |scheme: &str| ["http:", "https:", ""].iter().any(|known| scheme.eq_ignore_ascii_case(known));
+    match url.split_once("//").filter(|(scheme, _)| is_http(scheme)) {
+        Some((_, rest)) => {
             Some(url.split_at(url.len() - rest.len() + rest.find(['/', '?', '#']).unwrap_or(rest.len())))
         }
         None => url.starts_with('/').then_some(("", url)),
@@ -56,10 +60,17 @@ fn split_origin(url: &str) -> Option<(&str, &str)> {
 
 fn server_of(origin: &str, client: &Client, app: &App, replica: &ReplicaView) -> Server {
     let Some((scheme, authority)) = origin.split_once("//") else { return Server::Balancer };
-    let is_https = scheme == "https:";
+    let is_https = scheme.eq_ignore_ascii_case("https:");
     let names = |address: &str| address.eq_ignore_ascii_case(authority);
-    let is_listed = matches!(&app.settings.config.driver, Driver::Static(all) if all.iter().any(|each| names(&each.to_string())));
-    if is_https == replica.tls.is_some() && (is_listed || names(&replica.address_text)) {
+    // A header rule may have given the replica this host.
+    let was_sent = !client.is_fastcgi()
+        && values_in(&client.buffer, "host")
+            .next()
+            .is_some_and(|sent| sent.eq_ignore_ascii_case(authority.as_bytes()));
+    // A redirect to another replica, such as the leader, would become a loop if it were rewritten.
+    let is_own_name = matches!(&app.settings.config.driver, Driver::Static(all)
+        if (all.len() == 1 || was_sent) && all.iter().any(|each| names(&each.to_string())));
+    if is_https == replica.tls.is_some() && (is_own_name || names(&replica.address_text)) {
         return Server::Replica;
     }
     if app.settings_for(client.plan.as_deref()).handling.rewrites_redirects != Some(true) {
@@ -68,13 +79,7 @@ fn server_of(origin: &str, client: &Client, app: &App, replica: &ReplicaView) ->
     let request = client.saved_values();
     let (host, port) = (host_name(authority), host_port(authority, is_https));
     if !host.as_bytes().eq_ignore_ascii_case(request.get(&Variable::Host)) {
-        // A header rule may have given the replica this host.
-        let sent = values_in(&client.buffer, "host").next().filter(|_| !client.is_fastcgi());
-        if sent.is_some_and(|sent| sent.eq_ignore_ascii_case(authority.as_bytes())) {
-            Server::Replica
-        } else {
-            Server::Other
-        }
+        if was_sent { Server::Replica } else { Server::Other }
     } else if host == authority || port.as_bytes() == request.get(&Variable::Port) {
         Server::Balancer
     } else if port == host_port(&replica.address_text, is_https) {

@@ -32,16 +32,34 @@ impl Template {
     }
 
     /// Fills the template, and appends the request's query. The inserted text is percent-encoded, so it cannot add a query or a line. A path
-    /// begins with exactly one slash, so it cannot name another host.
-    pub(crate) fn fill(&self, path: &[u8], groups: Option<&Captures<'_>>, query: Option<&str>) -> String {
+    /// begins with exactly one slash, so it cannot name another host. `sent` is the path before normalization.
+    pub(crate) fn fill(
+        &self,
+        path: &[u8],
+        sent: &str,
+        groups: Option<&Captures<'_>>,
+        query: Option<&str>,
+    ) -> String {
         let mut filled = String::new();
-        for part in &self.0 {
+        for (index, part) in self.0.iter().enumerate() {
+            // Servlet containers ignore the rest of a segment after a semicolon, which could be a suffix such as `.png`.
+            let ends_segment = self
+                .0
+                .get(index + 1)
+                .is_none_or(|next| matches!(next, Part::Text(text) if text.starts_with(['/', '?'])));
+            let mut append = |text: &[u8]| {
+                if ends_segment {
+                    insert(text, sent, &mut filled);
+                } else {
+                    encode(text, &mut filled);
+                }
+            };
             match part {
                 Part::Text(text) => filled.push_str(text),
-                Part::Path => encode(path, &mut filled),
+                Part::Path => append(path),
                 Part::Group(number) => {
                     let group = groups.and_then(|groups| groups.get(*number));
-                    encode(group.map_or(&[], |group| group.as_bytes()), &mut filled);
+                    append(group.map_or(&[], |group| group.as_bytes()));
                 }
             }
         }
@@ -53,6 +71,23 @@ impl Template {
             filled.push_str(query);
         }
         filled
+    }
+}
+
+/// Appends a part of the path. Before the query, a delimiter stays bare unless the client has encoded it anywhere, so data never becomes a
+/// delimiter.
+fn insert(part: &[u8], sent: &str, filled: &mut String) {
+    let start = filled.len();
+    encode(part, filled);
+    if filled[start..].contains('%') && !filled.contains('?') {
+        let sent = sent.to_ascii_uppercase();
+        let mut text = filled.split_off(start);
+        for (escape, bare) in [("%26", "&"), ("%27", "'"), ("%2B", "+"), ("%3B", ";"), ("%3D", "=")] {
+            if !sent.contains(escape) {
+                text = text.replace(escape, bare);
+            }
+        }
+        filled.push_str(&text);
     }
 }
 

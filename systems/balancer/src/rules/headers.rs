@@ -26,6 +26,9 @@ const RESERVED: [&str; 12] = [
     "upgrade",
 ];
 
+/// An `Expires` in one of these years forbids caching.
+const PAST_YEARS: std::ops::Range<u16> = 1900..2026;
+
 const LINE_END: &[u8] = b"\r\n";
 
 #[derive(Clone, Debug)]
@@ -64,7 +67,11 @@ impl HeaderRule {
     fn grants_lifetime(&self) -> bool {
         let (name, value) = (self.name.to_ascii_lowercase(), self.value.text.to_ascii_lowercase());
         if name == "expires" || name == "x-accel-expires" {
-            return !matches!(&*value, "" | "0" | "-1") && !value.contains("1970");
+            let is_past = value
+                .split([' ', '-'])
+                .skip(1)
+                .any(|word| word.parse().is_ok_and(|year: u16| PAST_YEARS.contains(&year)));
+            return !(is_past || matches!(&*value, "" | "0" | "-1"));
         }
         if !(name.ends_with("cache-control") || name == "surrogate-control") || value.contains("no-store") {
             return false;
@@ -92,7 +99,9 @@ impl FromStr for HeaderRule {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (sign, rest) = text.split_at(usize::from(text.starts_with(['+', '-', '~'])));
+        // A header's name may begin with a tilde.
+        let has_sign = text.starts_with(['+', '-']) || (text.starts_with('~') && text.contains(" ->"));
+        let (sign, rest) = text.split_at(usize::from(has_sign));
         let (action, name, value) = match (sign, rest.split_once(':')) {
             ("", Some((name, value))) => (Action::Set, name, value),
             ("+", Some((name, value))) => (Action::Add, name, value),
@@ -207,7 +216,30 @@ impl<'a> HeadEditor<'a> {
         is_substitute: bool,
     ) {
         let is_temporary = is_substitute || self.is_error();
-        self.apply(rules.into_iter().filter(|rule| !(is_temporary && rule.grants_lifetime())), values);
+        for rule in rules {
+            if is_temporary && rule.grants_lifetime() {
+                self.apply_without_lifetime(rule);
+            } else {
+                self.apply([rule], values);
+            }
+        }
+    }
+
+    /// Keeps the restrictions of a rule: its `private`, and the removal of the lifetime that a replica has granted.
+    fn apply_without_lifetime(&mut self, rule: &HeaderRule) {
+        let name = &*rule.name;
+        let present =
+            values_in(self.0, name).map(String::from_utf8_lossy).collect::<String>().to_ascii_lowercase();
+        let is_private =
+            present.contains("private") || rule.value.text.to_ascii_lowercase().contains("private");
+        if present.contains("no-store") {
+            return;
+        }
+        if is_private {
+            self.set(name, "private, no-cache");
+        } else if !present.is_empty() && !matches!(rule.action, Action::Add) {
+            self.set(name, if name.to_ascii_lowercase().ends_with("expires") { "0" } else { "no-cache" });
+        }
     }
 
     /// Whether this is the head of a response with a status of at least 400.

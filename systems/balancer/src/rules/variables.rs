@@ -23,7 +23,7 @@ const NAMES: [(&str, &[&str], Variable); 9] = [
     ("{client-ip}", &["remote_addr"], Variable::ClientIp),
     ("{forwarded-for}", &["proxy_add_x_forwarded_for"], Variable::ForwardedFor),
     ("{scheme}", &["scheme"], Variable::Scheme),
-    ("{host}", &["host", "server_name"], Variable::Host),
+    ("{host}", &["host"], Variable::Host),
     ("{port}", &["server_port"], Variable::Port),
     ("{method}", &["request_method"], Variable::Method),
     ("{uri}", &["request_uri"], Variable::Uri),
@@ -32,8 +32,14 @@ const NAMES: [(&str, &[&str], Variable); 9] = [
 ];
 
 impl Variable {
-    /// Looks up a name without its `$`.
-    pub(crate) fn of_nginx(name: &str) -> Option<Self> {
+    /// Looks up a name without its `$`. Within a literal word, such as a password, it is text. Only a path may follow a word, as in
+    /// `example.com$request_uri`.
+    pub(crate) fn of_nginx(name: &str, before: &str) -> Option<Self> {
+        let before_word = before.trim_end_matches(|each: char| each.is_ascii_alphanumeric() || each == '_');
+        let is_in_word = before.ends_with(char::is_alphanumeric) && !before_word.ends_with('$');
+        if before.ends_with('$') || (is_in_word && !matches!(name, "uri" | "request_uri")) {
+            return None;
+        }
         match name.strip_prefix("http_") {
             Some(header) => Some(Self::Header(header.replace('_', "-").into())),
             None => {
@@ -113,17 +119,19 @@ impl HeaderValue {
 impl FromStr for HeaderValue {
     type Err = String;
 
-    fn from_str(mut rest: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut rest = text;
         let mut value = Self::default();
         while let Some(token) = first_token(rest) {
+            let before = &text[..text.len() - rest.len()];
             rest = &rest[token.len()..];
             let offset = value.text.len();
-            match (token, token.strip_prefix('$').and_then(Variable::of_nginx)) {
+            match (token, token.strip_prefix('$').and_then(|name| Variable::of_nginx(name, before))) {
                 ("{dollar}", _) => value.text.push('$'),
                 ("{brace}" | "{", _) => value.text.push('{'),
                 (_, Some(variable)) => value.variables.push((offset, variable)),
                 _ if token.starts_with('{') => {
-                    value.variables.push((offset, Variable::of_placeholder(token)?))
+                    value.variables.push((offset, Variable::of_placeholder(token)?));
                 }
                 _ => value.text.push_str(token),
             }
