@@ -43,6 +43,10 @@ pub const NEEDS_RESTART: &str = "a process of another user before the next full 
 /// With [`USER`], the path of a FIFO that becomes the child's standard output and standard error. The user needs no access to it.
 pub const OUTPUT: &str = "==output";
 
+/// Sends SIGTERM only to the program, or to the command for which its shell waits, if that process handles the signal. Otherwise the whole
+/// process group gets it, as without this option. It is not meant for an isolated child.
+pub const MAIN_PROCESS: &str = "==main-process";
+
 /// Whether an entry of the environment is an option.
 #[must_use]
 pub fn is_option(name: &str) -> bool {

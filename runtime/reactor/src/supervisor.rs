@@ -22,6 +22,7 @@ mod exec;
 mod inbox;
 mod isolation;
 mod lease;
+mod main_process;
 mod memory;
 mod memory_group;
 pub(crate) mod packet_socket;

@@ -7,6 +7,7 @@
 use super::inbox::Inbox;
 use super::isolation::{remove_folder, remove_now};
 use super::lease::ChildLease;
+use super::main_process;
 use super::memory::{MemoryLimit, WATCH_EVERY, WATCH_TIME_DIVISOR};
 use super::packet_socket;
 use super::process_table::{
@@ -18,7 +19,7 @@ use super::spawn::{self, ChildDefaults};
 use super::{CHILDREN_MAX, CLEANUP_MAX, MESSAGE_MAX};
 use crate::syscall::check;
 use crate::timers::clock;
-use machine::child_options::{LEASE_EXPIRED, lease_extension, lease_grace};
+use machine::child_options::{self, LEASE_EXPIRED, MAIN_PROCESS, lease_extension, lease_grace};
 use machine::{ChildEvent, ChildId, Command, PipeKind};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -78,13 +79,17 @@ struct OwnedChild {
     program: libc::pid_t,
     memory: Option<MemoryLimit>,
     lease: Option<ChildLease>,
+    has_main_process: bool,
     started_at: Instant,
 }
 
 impl OwnedChild {
-    /// Signals the child program's process group. `pid` is the supervisor's direct child, which is either the child
-    /// program or its watcher. If there is a watcher, SIGKILL terminates the whole process tree.
+    /// Signals the child program's process group, or its [`MAIN_PROCESS`]. `pid` is the supervisor's direct child, which is either the
+    /// child program or its watcher. If there is a watcher, SIGKILL terminates the whole process tree.
     fn signal(&self, pid: libc::pid_t, signal: i32) {
+        if signal == libc::SIGTERM && self.has_main_process && main_process::terminate(pid) {
+            return;
+        }
         if signal == libc::SIGKILL && pid != self.program {
             process_tree::end(pid);
         } else if signal == libc::SIGTERM && pid != self.program && self.lease.is_some() {
@@ -309,6 +314,7 @@ impl Supervisor {
                     program,
                     memory,
                     lease,
+                    has_main_process: child_options::get(command, MAIN_PROCESS).is_some(),
                     started_at: Instant::now(),
                 };
                 self.children.insert(started.pid, owned);
