@@ -202,6 +202,7 @@ def test_a_container_that_hangs_is_replaced(engine):
         kills = ["--filter", "event=kill", "--filter", f"container={container}", "--format", "{{.Actor.Attributes.signal}}"]
         signals = engine.docker("events", "--since", "1", "--until", str(time.time()), *kills)[1].split()
         assert signals[:2] == ["2", "9"], signals
+        assert "Server-1 was killed" in balancer.process.logged()
 
 
 def test_the_output_of_containers_is_logged(engine):

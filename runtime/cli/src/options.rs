@@ -72,7 +72,7 @@ pub struct Common {
     #[arg(long, env = "RINGWISE_LOG_FORMAT", default_value = "text")]
     pub log_format: logs::Format,
     /// How long requests in flight may take to finish after SIGTERM. After this time the program exits, even if clients have
-    /// not read their responses. The balancer may need up to --stop-timeout longer, to stop its replicas
+    /// not read their responses
     #[arg(long, env = "RINGWISE_DRAIN_TIMEOUT", default_value = "10s", value_parser = values::span)]
     pub drain_timeout: Duration,
     /// Start sending TCP keep-alive probes when a client's connection has been idle for this long. A client that answers none

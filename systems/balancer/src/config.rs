@@ -368,6 +368,13 @@ pub struct Settings {
     /// [`Timeouts::drain`]. Ordinary requests to that version may run for this timeout or the drain timeout, whichever is
     /// longer.
     pub websocket_drain: Option<Duration>,
+    /// How long WebSockets and idle streams may delay the stop of a replica or of the balancer, unless `websocket_drain` applies. By
+    /// default, they count as requests. A service that wraps the balancer must forward `on_parcel` if this is set.
+    #[doc(hidden)]
+    pub stream_drain: Option<Duration>,
+    /// Replaces [`Timeouts::stop`] for workers.
+    #[doc(hidden)]
+    pub worker_stop: Option<Duration>,
     /// The applications, each with its own route and replicas. With `None`, all requests go to the replicas that these settings describe.
     /// Once the value is `Some`, a reload must not change it to `None`.
     pub applications: Option<Arc<[Application]>>,
@@ -382,7 +389,7 @@ pub struct Settings {
     /// settings of an individual application.
     pub buffer_memory: usize,
     /// The number of stalled uploads and downloads of each replica, over all cores, that do not count towards
-    /// [`Config::replica_max`]. With the default of 0, that limit is strict.
+    /// [`Config::replica_max`]. With the default of 0, that limit is strict, and open streams count too.
     #[doc(hidden)]
     pub stalled_max: u32,
     /// Whether the cores share their counts, queues and idle connections. Otherwise each core counts alone, with a portion of each limit.
@@ -453,6 +460,8 @@ impl From<Config> for Settings {
             socket_directory: None,
             has_bash: false,
             websocket_drain: None,
+            stream_drain: None,
+            worker_stop: None,
             applications: None,
             host: None,
             http2: true,

@@ -14,6 +14,7 @@ mod host_calls;
 mod hot_upgrade;
 mod inspections;
 mod jobs;
+mod limit_counters;
 mod operation;
 mod pool;
 mod problem_list;
@@ -36,6 +37,7 @@ use crate::replicas::{Replica, ReplicaRegistry};
 use confirmations::Confirmations;
 use host_calls::HostCalls;
 use inspections::Inspections;
+use limit_counters::LimitCounters;
 use machine::{ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, Ticket};
 use problem_list::ProblemList;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,6 +75,7 @@ pub(crate) struct Controller {
     pub(crate) pools: BTreeMap<PoolId, Box<Pool>>,
     pub(crate) problems: ProblemList,
     inspections: Inspections,
+    limit_counters: LimitCounters,
     last_pool: PoolId,
     free_pools: Vec<PoolId>,
     /// The pools that may have pending actions or a new deadline.
@@ -112,6 +115,7 @@ impl Controller {
             pools: BTreeMap::new(),
             problems: ProblemList::new(&settings.config),
             inspections: Inspections::default(),
+            limit_counters: LimitCounters::default(),
             last_pool: PoolId::DEFAULT,
             free_pools: Vec::new(),
             changed: BTreeSet::new(),
@@ -275,6 +279,11 @@ impl Controller {
     }
 
     fn on_container_events(&mut self, cx: &mut impl Context) {
+        for instance in
+            self.engine.as_mut().map(|engine| core::mem::take(&mut engine.killed)).unwrap_or_default()
+        {
+            self.registries_mut().for_each(|registry| registry.on_container_killed(instance));
+        }
         for event in self.engine.as_mut().map(Engine::take_events).unwrap_or_default() {
             let is_affected = |replica: &Replica| match &event {
                 ContainerEvent::Started(instance, _) | ContainerEvent::Removed(instance) => {

@@ -87,7 +87,8 @@ enum Step {
     ReadStartLog(ReplicaInstance, Box<str>, String),
     /// Removes a container that failed to start. Holds the reason for the failure.
     RemoveFailed(ReplicaInstance, String),
-    Stop(ReplicaInstance, Box<str>),
+    /// Holds the end of the grace period.
+    Stop(ReplicaInstance, Box<str>, Instant),
     Remove(ReplicaInstance),
 }
 
@@ -116,6 +117,8 @@ pub struct Engine {
     config: Docker,
     /// The time between the stop signal and SIGKILL, in whole seconds.
     grace: Duration,
+    /// The replicas whose containers have outlasted their grace period. The controller takes them.
+    pub(crate) killed: Vec<ReplicaInstance>,
     stop_signal: Signal,
     output: Option<LogSink>,
     version: Option<ApiVersion>,
@@ -146,6 +149,7 @@ impl Engine {
         Self {
             config: config.clone(),
             grace: whole_seconds(grace),
+            killed: Vec::new(),
             stop_signal,
             output: None,
             version: None,
@@ -255,7 +259,7 @@ impl Engine {
         match mode {
             StopMode::Graceful => {
                 let path = format!("/containers/{id}/stop?t={}", self.grace.as_secs());
-                self.call(Step::Stop(replica, id.into()), "POST", &path, None, cx);
+                self.call(Step::Stop(replica, id.into(), cx.now() + self.grace), "POST", &path, None, cx);
             }
             StopMode::Kill => self.delete(Step::Remove(replica), id, cx),
         }
@@ -277,7 +281,7 @@ impl Engine {
         };
         let deadline = match step {
             Step::WatchEvents | Step::FollowOutput(_) => None,
-            Step::Stop(..) => Some(cx.now() + self.grace + RESPONSE_TIMEOUT),
+            Step::Stop(.., killed_at) => Some(killed_at + RESPONSE_TIMEOUT),
             _ => Some(cx.now() + RESPONSE_TIMEOUT),
         };
         let to = Address::Unix(self.config.socket.clone());

@@ -11,7 +11,7 @@
 //! - failed health checks keep new requests away from a replica but do not end those in flight;
 //! - a replica gets its stop signal before SIGKILL, unless the operator uses `/kill`;
 //! - at most `replica_max` requests are in flight to a replica, over all cores; the rest are queued in order. The program
-//!   exempts a bounded number of stalled transfers from its default limit (`proxy::stalls`);
+//!   exempts open streams and a bounded number of stalled transfers from its default limit (`proxy::streams`, `proxy::stalls`);
 //! - a request is retried only if none of its body was sent, or if all that was sent is buffered;
 //! - a non-idempotent request is retried only if the connection attempt failed;
 //! - memory per connection is bounded: reading from one side pauses while the other side cannot accept more;

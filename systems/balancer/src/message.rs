@@ -6,7 +6,8 @@
 
 #![allow(missing_docs, reason = "rkyv derives archived types, whose fields have no documentation")]
 
-use machine::{Address, CoreId, Parcel, Tls};
+use crate::replica_id::{PoolId, ReplicaIndex};
+use machine::{Address, CoreId, Instant, Parcel, Tls};
 use rkyv::{Archive, Serialize};
 
 /// A message between two cores. The fields `index` and `id` together identify a [`ReplicaInstance`](crate::ReplicaInstance).
@@ -57,12 +58,25 @@ impl<C: machine::Context<Message = Message>> Context for C {}
 
 /// Sends a handle to shared state to all cores, in order with this core's messages. A single core keeps its own instance.
 pub(crate) fn share<T: Clone + Send + 'static>(handle: &T, cx: &mut impl Context) {
-    if cx.shard().cores == 1 {
-        return;
+    if cx.shard().cores > 1 {
+        broadcast(handle, cx);
     }
+}
+
+/// Sends a parcel to all cores, including this one, in order with this core's messages.
+pub(crate) fn broadcast<T: Clone + Send + 'static>(value: &T, cx: &mut impl Context) {
     for core in 0..cx.shard().cores {
-        cx.send_parcel(CoreId(core), Parcel::new(handle.clone(), size_of::<T>()));
+        cx.send_parcel(CoreId(core), Parcel::new(value.clone(), size_of::<T>()));
     }
+}
+
+/// Follows a [`ReplicaChange::Drain`] if the replica will be stopped, and is not merely unhealthy. It is a parcel, because that enum is
+/// released.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Leaving {
+    pub(crate) pool: PoolId,
+    pub(crate) index: ReplicaIndex,
+    pub(crate) since: Instant,
 }
 
 /// A change to a pool, which holds the replicas of one version of one application.

@@ -18,13 +18,13 @@ pub(crate) type FileName = (Vec<u8>, Vec<u8>);
 pub enum Kind {
     /// A certificate is missing, has expired or cannot be renewed.
     Certificate,
-    /// An operation, such as a deploy or a reload, has failed.
+    /// An operation, such as a deploy or a reload, has failed, or a process had to be killed.
     Operation,
     /// A replica or a worker is down.
     Replica,
     /// A directory or a file is unusable.
     File,
-    /// A request has failed.
+    /// A request has failed, or has reached a limit.
     Request,
     /// A log is losing lines.
     Log,

@@ -49,6 +49,7 @@ mod responses;
 mod site_rules;
 mod stalls;
 mod steps;
+mod streams;
 mod timeouts;
 mod uploads;
 mod upstream;
@@ -58,7 +59,7 @@ use crate::compression::LongResponses;
 use crate::config::{Config, Settings};
 use crate::connection_table::ConnectionTable;
 use crate::https::Https;
-use crate::message::{ArchivedPoolChange, Context};
+use crate::message::{ArchivedPoolChange, Context, Leaving};
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::timer::Timers;
@@ -80,7 +81,9 @@ pub(crate) use plan::PROXY_WORK;
 use plan::{Jobs, SpoolDisk};
 use rate_limiter::RateLimiter;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
+use streams::Shutdown;
 use upstream::Upstream;
 
 /// How long an idle client connection stays open for one more request after a new process has taken over in a hot
@@ -125,6 +128,8 @@ pub(crate) struct Proxy {
     /// Replicas that may have both a free place and a queued request, so their queues must be checked.
     freed: Vec<(PoolId, ReplicaIndex)>,
     next_ticket: u64,
+    /// The tickets that were issued between the last two periodic checks.
+    checked_tickets: Range<u64>,
     pub(crate) timers: Timers,
     pub(crate) rate_limiter: RateLimiter,
     jobs: Jobs,
@@ -146,7 +151,7 @@ pub(crate) struct Proxy {
     pub(crate) idle: Vec<(PoolId, ReplicaInstance)>,
     /// Replicas to which requests failed too often.
     pub(crate) failing: Vec<(PoolId, ReplicaInstance)>,
-    is_shutting_down: bool,
+    shutdown: Option<Shutdown>,
 }
 
 impl Proxy {
@@ -167,6 +172,7 @@ impl Proxy {
             unplaced: VecDeque::new(),
             freed: Vec::new(),
             next_ticket: 0,
+            checked_tickets: 0..0,
             timers: Timers::default(),
             rate_limiter: RateLimiter::default(),
             jobs: plan::new_jobs(),
@@ -184,7 +190,7 @@ impl Proxy {
             received: Vec::new(),
             idle: Vec::new(),
             failing: Vec::new(),
-            is_shutting_down: false,
+            shutdown: None,
         }
     }
 
@@ -254,7 +260,7 @@ impl Proxy {
     /// were closed immediately, a request that the client is just sending could be lost. Closing after a response is
     /// safe, because the response announces the close to the client.
     pub(crate) fn shut_down(&mut self, has_successor: bool, cx: &mut impl Context) {
-        self.is_shutting_down = true;
+        self.shutdown = Some(Shutdown { since: cx.now(), has_successor });
         for ticket in self.rate_limiter.isolate() {
             self.on_token_response(ticket, 0, cx);
         }
@@ -276,11 +282,38 @@ impl Proxy {
         let clients: Vec<(ConnId, Phase)> =
             self.clients.iter().map(|(conn, client)| (conn, client.phase)).collect();
         for (conn, phase) in clients {
+            self.report_interruption(conn, cx);
             match phase {
                 Phase::Preparing | Phase::Buffering | Phase::Gathering | Phase::Queued | Phase::Sent => {
                     self.reject(conn, 503, "The balancer is shutting down", cx)
                 }
                 _ => self.abort_client(conn, cx),
+            }
+        }
+    }
+
+    pub(crate) fn on_leaving(&mut self, Leaving { pool, index, since }: Leaving) {
+        if let Some(replica) = self.pools[pool].view.replica_mut(index) {
+            replica.leaving_since = Some(since);
+        }
+    }
+
+    fn end_overdue_streams(&mut self, cx: &mut impl Context) {
+        let is_any_leaving = self
+            .pools
+            .iter()
+            .flat_map(|pool| pool.view.replicas())
+            .any(|replica| replica.leaving_since.is_some());
+        if is_any_leaving || self.shutdown.is_some() {
+            for conn in streams::overdue(
+                &self.upstreams,
+                &self.clients,
+                &self.pools,
+                &self.apps,
+                self.shutdown,
+                cx.now(),
+            ) {
+                self.cut_response(conn, cx);
             }
         }
     }
@@ -296,10 +329,15 @@ impl Proxy {
     pub(crate) fn change_pool(&mut self, id: PoolId, change: &ArchivedPoolChange, cx: &mut impl Context) {
         self.pools.change(id, change, &mut self.apps);
         if matches!(change, ArchivedPoolChange::CloseTunnels) {
-            let tunnels =
-                self.clients.iter().filter(|(_, client)| client.phase == Phase::Tunnel && client.pool == id);
-            let conns: Vec<ConnId> = tunnels.map(|(conn, _)| conn).collect();
-            conns.into_iter().for_each(|conn| self.close_client(conn, cx));
+            // Such an application is down until its old version has stopped.
+            let is_urgent = self.apps[self.pools[id].app].settings.lifecycle.stops_first;
+            let must_end = |client: &Client| {
+                client.phase == Phase::Tunnel
+                    || (is_urgent && client.phase == Phase::Responding && client.is_subscription)
+            };
+            let streams = self.clients.iter().filter(|(_, client)| client.pool == id && must_end(client));
+            let conns: Vec<ConnId> = streams.map(|(conn, _)| conn).collect();
+            conns.into_iter().for_each(|conn| self.cut_response(conn, cx));
         }
         self.place_unplaced(cx);
     }

@@ -58,6 +58,10 @@ pub(crate) enum Action {
     /// Resolve a host name, and pass the result to [`ReplicaRegistry::on_resolved`].
     LookUp(Ticket, Box<str>),
     SendChange(ReplicaInstance, ReplicaChange),
+    /// Notify every core that the replica has been draining since this time, and will be stopped.
+    SendLeaving(ReplicaInstance, Instant),
+    /// Report that the replica with this name has outlasted its stop timeout.
+    ReportKill(Box<str>),
     /// Notify every core whether any replica is serving or expected to serve soon.
     SendExpected(bool),
     /// Log a warning.

@@ -8,7 +8,9 @@ use crate::balancing::{CoreView, Rotation, SharedPool, Waiter};
 use crate::config::{Config, Settings};
 use crate::control::JSON;
 use crate::controller::Controller;
-use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, parse_join_address, share};
+use crate::message::{
+    ArchivedMessage, ArchivedReplicaChange, Context, Leaving, Message, parse_join_address, share,
+};
 use crate::proxy::{
     BUFFER_WORK, ClientPort, OwnRequest, PROXY_WORK, Place, Proxy, ReceivedRequest, SharedLogins,
 };
@@ -230,6 +232,10 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     }
 
     fn on_parcel(&mut self, _: CoreId, parcel: Parcel, _: &mut impl Context) {
+        let parcel = match parcel.open::<Leaving>() {
+            Ok(leaving) => return self.proxy.on_leaving(leaving),
+            Err(other) => other,
+        };
         match parcel.open::<(PoolId, Arc<SharedPool>)>() {
             Ok((pool, shared)) => self.proxy.pools[pool].view.shared = shared,
             Err(other) => {
@@ -260,7 +266,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                 cx.set_timer(Timer::Cleanup.id(), CLEANUP_INTERVAL);
             }
             Some(Timer::SlowStart) => self.continue_slow_starts(cx),
-            Some(Timer::StallCheck) => self.proxy.check_stalls(cx),
+            Some(Timer::RequestCheck) => self.proxy.check_requests(cx),
             Some(Timer::Compression) => self.proxy.run_compression_steps(cx),
             Some(Timer::Unplaced) => self.proxy.place_unplaced(cx),
             Some(Timer::AccessLog) => self.proxy.access_log.flush(),
@@ -305,6 +311,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
 
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context) {
         if let Some(controller) = &mut self.controller {
+            controller.on_metrics(cores, cx.now());
             self.admin.on_metrics(ticket, cores, controller, &mut self.proxy, cx);
         }
         self.after_event(cx);

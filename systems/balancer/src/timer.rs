@@ -19,7 +19,8 @@ pub(crate) enum Timer {
     Unplaced,
     /// Flushes the access log.
     AccessLog,
-    StallCheck,
+    /// Looks for stalled transfers, long-lived requests and delays.
+    RequestCheck,
     /// Runs the queued compression steps.
     Compression,
 }
@@ -32,7 +33,7 @@ impl Timer {
         Self::DrainOver,
         Self::Unplaced,
         Self::AccessLog,
-        Self::StallCheck,
+        Self::RequestCheck,
         Self::Compression,
     ];
 

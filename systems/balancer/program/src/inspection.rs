@@ -62,8 +62,16 @@ impl Inspector for MachineInspector {
         if settings.buffer_disk > 0 && apps.iter().flat_map(|(_, app)| handlings(app)).any(buffers) {
             add("", "the directory for buffers is unusable", self.buffer_problem());
         }
-        found.into_iter().collect()
+        found.into_iter().chain(descriptor_problem()).collect()
     }
+}
+
+fn descriptor_problem() -> Option<Problem> {
+    const EMFILE: i32 = 24;
+    let text =
+        "new connections wait, because all file descriptors are in use; raise LimitNOFILE or `ulimit -Hn`";
+    let error = std::fs::File::open("/").err()?;
+    (error.raw_os_error() == Some(EMFILE)).then(|| Problem::new("", Kind::Request, text, text))
 }
 
 impl MachineInspector {

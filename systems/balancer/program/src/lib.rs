@@ -29,6 +29,7 @@ mod sections;
 mod settings;
 mod state;
 mod status;
+mod stop_times;
 mod tls;
 
 use acme::CertificateManager;

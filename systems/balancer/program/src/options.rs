@@ -10,6 +10,7 @@ use super::option_values::{
 };
 use super::route_options::RouteKeys;
 use super::rule_options::RuleOptions;
+use super::stop_times::with_drain_default;
 use balancer::access_log::{AccessLogFormat, LogField, Sample};
 use balancer::balancing::Algorithm;
 use balancer::balancing::hash_ring::HashPair;
@@ -94,6 +95,7 @@ pub(super) struct BeReplica {
 }
 
 #[derive(Args, Clone)]
+#[command(mut_args = with_drain_default)]
 pub(super) struct Serve {
     #[command(flatten)]
     pub(super) common: ServerOptions,
@@ -175,7 +177,7 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_REPLICAS", default_value_t = REPLICAS)]
     pub(super) replicas: usize,
     /// Maximum number of requests in flight to one replica.
-    /// Further requests are queued [default: 256 or 32 per core if that is more, plus four times as many stalled transfers]
+    /// Further requests are queued [default: 256 or 32 per core if that is more, not counting open streams and stalled transfers]
     #[arg(long, env = "RINGWISE_REPLICA_MAX", value_name = "COUNT")]
     pub(super) replica_max: Option<u32>,
     /// Maximum number of replicas that are started at the same time. The same limit applies to stopping replicas, except at
@@ -337,14 +339,14 @@ pub(super) struct TimeoutOptions {
     #[arg(long, env = "RINGWISE_START_TIMEOUT", value_parser = interval)]
     pub(super) start_timeout: Option<Duration>,
     /// Time between the stop signal and SIGKILL, rounded up to whole seconds for containers; with 0, SIGKILL follows
-    /// immediately
-    #[arg(long, env = "RINGWISE_STOP_TIMEOUT", default_value = "5s", value_parser = delay)]
-    pub(super) stop_timeout: Duration,
+    /// immediately [default: 90s for workers, otherwise 5s]
+    #[arg(long, env = "RINGWISE_STOP_TIMEOUT", value_parser = delay)]
+    pub(super) stop_timeout: Option<Duration>,
     /// Period during which a new replica's load limit (--load-factor) grows from a tenth to its full value; 0 for none
     #[arg(long, env = "RINGWISE_SLOW_START", default_value = "1s", value_parser = delay)]
     pub(super) slow_start: Duration,
     /// How long WebSockets and other client connections may stay open after a hot upgrade (SIGUSR2). After a deploy, the
-    /// same limit applies to WebSockets that are connected to the old version. 0 closes them immediately [default: same
+    /// same limit applies to the WebSockets and idle streams of the old version. 0 closes them immediately [default: same
     /// as --drain-timeout]
     #[arg(long, env = "RINGWISE_WEBSOCKET_DRAIN_TIMEOUT", value_parser = delay)]
     pub(super) websocket_drain_timeout: Option<Duration>,

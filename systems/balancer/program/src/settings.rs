@@ -6,6 +6,7 @@ use super::handling_options::Replicas;
 use super::option_values::{KeyOption, NEVER, words};
 use super::options::{DriverName, Protocol, Serve};
 use super::state::State;
+use super::stop_times::StopTimes;
 use super::tls::replica_address;
 use balancer::access_log::{AccessLogConfig, LogSink};
 use balancer::balancing::Algorithm;
@@ -54,7 +55,7 @@ const REPLICA_MAX: u32 = 256;
 /// Without `--replica-max`, a replica may have this many stalled transfers in addition to [`REPLICA_MAX`] requests.
 const STALLED_MAX: u32 = 1024;
 
-/// Both defaults grow in proportion beyond this many cores. Sites with many WebSockets on large machines rely on that.
+/// Both defaults grow in proportion beyond this many cores.
 const BASE_CORES: u32 = 8;
 
 fn default_for_cores(limit: u32, cores: usize) -> u32 {
@@ -252,24 +253,29 @@ impl Serve {
             idle: timeouts.idle_timeout,
             queue: timeouts.queue_timeout,
             start: timeouts.start_timeout.unwrap_or(start),
-            stop: timeouts.stop_timeout,
-            drain: self.common.drain_timeout,
+            stop: self.stop_times().replicas,
+            drain: self.stop_times().requests,
             slow_start: timeouts.slow_start,
         }
     }
 
-    /// How long clients may keep their connections after an upgrade.
-    pub(super) fn websocket_drain(&self) -> Duration {
-        self.timeouts.websocket_drain_timeout.unwrap_or(self.common.drain_timeout.min(NEVER))
+    fn stop_times(&self) -> StopTimes {
+        StopTimes::new(self.common.drain_timeout, self.timeouts.stop_timeout)
     }
 
-    /// The longest time from SIGTERM to the exit: requests finish first, and then the replicas are stopped.
+    /// How long clients may keep their connections after an upgrade.
+    pub(super) fn websocket_drain(&self) -> Duration {
+        self.timeouts.websocket_drain_timeout.unwrap_or(self.stop_times().requests)
+    }
+
+    /// The longest time from SIGTERM to the exit: requests finish first, and then the processes are stopped. It allows for
+    /// workers even if there are none, because a reload may add some.
     pub(super) fn shutdown_timeout(&self) -> Duration {
-        let drain = self.common.drain_timeout.min(NEVER);
-        let stop = self.of_each_application().map(|args| args.timeouts.stop_timeout);
+        let drain = self.stop_times().requests;
+        let stop = self.of_each_application().map(|args| args.stop_times().workers);
         match self.driver_name() {
             Ok(DriverName::Static) if self.sections.is_none() => drain + KILL_TIME,
-            _ => drain + stop.fold(self.timeouts.stop_timeout, Duration::max) + KILL_TIME,
+            _ => drain + stop.fold(self.stop_times().workers, Duration::max) + KILL_TIME,
         }
     }
 
@@ -346,7 +352,9 @@ impl Serve {
         settings.stalled_max =
             if self.replica_max.is_some() { 0 } else { default_for_cores(STALLED_MAX, cores) };
         settings.websocket_drain = self.timeouts.websocket_drain_timeout;
-        settings.shutdown_drain = Some(self.common.drain_timeout);
+        settings.shutdown_drain = Some(self.stop_times().requests);
+        settings.stream_drain = Some(self.stop_times().streams);
+        settings.worker_stop = Some(self.stop_times().workers);
         settings.health_timeout = self.health.health_timeout.unwrap_or(settings.health_timeout);
         settings.restart_after =
             self.health.restart_after.or(settings.restart_after).filter(|after| *after < NEVER);

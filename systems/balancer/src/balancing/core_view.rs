@@ -142,6 +142,7 @@ impl CoreView {
             tls,
             is_http2,
             rotation: Rotation::In,
+            leaving_since: None,
             shared: self.shared.replica(instance, shard.cores),
             core: shard.core,
             idle: Vec::new(),
@@ -264,7 +265,7 @@ impl CoreView {
         self.replica(index).map_or(0, |replica| replica.shared.stalled())
     }
 
-    /// Whether stalled requests may be exempt from the in-flight limit.
+    /// Whether stalled requests and open streams may be exempt from the in-flight limit.
     pub(crate) fn exempts_stalled(&self) -> bool {
         self.limits.stalled > 0
     }
@@ -279,11 +280,40 @@ impl CoreView {
         self.stalled(index).saturating_sub(self.limits.stalled)
     }
 
+    pub(crate) fn is_full(&self, index: ReplicaIndex) -> bool {
+        self.load(index).in_flight >= self.limits.in_flight
+    }
+
+    /// Records a response for the recognition of long polls, which matters only near the limit.
+    #[inline]
+    pub(crate) fn record_answer(&self, index: ReplicaIndex, sent_at: Instant, now: Instant) {
+        if let Some(replica) = self.replica(index)
+            && replica.shared.counts().0 >= self.limits.in_flight / 2
+        {
+            replica.shared.record_answer(sent_at, now);
+        }
+    }
+
+    /// Releases the place of a request that stays in flight. The caller must then admit queued requests.
+    pub(crate) fn park(&self, index: ReplicaIndex) {
+        let Some(replica) = self.replica(index) else { return };
+        replica.shared.parked.fetch_add(1, Relaxed);
+        replica.shared.release_place();
+        self.shared.total().fetch_sub(1, Relaxed);
+    }
+
+    /// Gives a parked request a place again, even beyond the limit.
+    pub(crate) fn unpark(&self, index: ReplicaIndex) {
+        let Some(replica) = self.replica(index) else { return };
+        replica.shared.force_place();
+        replica.shared.parked.fetch_sub(1, Relaxed);
+        self.shared.total().fetch_add(1, Relaxed);
+    }
+
     /// Whether any replica has stalled requests, or is at its in-flight limit and could gain room from finding some.
     pub(crate) fn needs_stall_checks(&self) -> bool {
-        let is_full = |index| self.load(index).in_flight >= self.limits.in_flight;
         self.replicas().any(|replica| {
-            replica.shared.stalled() > 0 || self.exempts_stalled() && is_full(replica.instance.index)
+            replica.shared.stalled() > 0 || self.exempts_stalled() && self.is_full(replica.instance.index)
         })
     }
 
@@ -319,9 +349,13 @@ impl CoreView {
 
     /// Stops counting a request as in flight. Returns true if requests are queued for its place.
     #[must_use]
-    pub(crate) fn finish(&mut self, index: ReplicaIndex) -> bool {
+    pub(crate) fn finish(&mut self, index: ReplicaIndex, is_parked: bool) -> bool {
         let Some(replica) = self.replica_mut(index) else { return false };
         replica.sent -= 1;
+        if is_parked {
+            replica.shared.parked.fetch_sub(1, Relaxed);
+            return false;
+        }
         let is_wanted = replica.shared.release_place();
         self.shared.total().fetch_sub(1, Relaxed);
         is_wanted

@@ -5,6 +5,7 @@ use super::shared::{Position, Rank, SharedReplica, Waiter};
 use crate::replica_id::ReplicaInstance;
 use machine::{Address, ConnId, CoreId, Instant, Tls};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Whether a replica gets requests.
@@ -31,6 +32,8 @@ pub struct ReplicaView {
     pub(crate) tls: Option<Tls>,
     pub(crate) is_http2: bool,
     pub(crate) rotation: Rotation,
+    /// When the replica began to drain in order to be stopped.
+    pub(crate) leaving_since: Option<Instant>,
     pub(crate) shared: Arc<SharedReplica>,
     pub(super) core: CoreId,
     /// The pool of idle connections, with the most recently used one last.
@@ -80,6 +83,11 @@ impl ReplicaView {
     /// Returns the clients and tickets of this core's waiting requests, in arrival order.
     pub(crate) fn waiting(&self) -> Vec<(ConnId, u64)> {
         self.waiting.iter().map(|(ticket, (conn, _))| (*conn, *ticket)).collect()
+    }
+
+    /// Returns the clients of this core's queued requests that have one of these tickets.
+    pub(crate) fn queued_among(&self, tickets: Range<u64>) -> impl Iterator<Item = ConnId> {
+        self.waiting.range(tickets).filter_map(|(_, (conn, position))| position.map(|_| *conn))
     }
 
     /// Ranks this core's queued requests. `rank` gets their clients in arrival order, and returns `None` for no change.

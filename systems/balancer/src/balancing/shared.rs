@@ -30,6 +30,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn load_instant(nanos: &AtomicU64) -> Instant {
+    Instant::from_nanos(nanos.load(Relaxed))
+}
+
 /// The shared state of a pool. Core 0 creates it, and sends it to all cores before the pool's first replica.
 #[derive(Debug, Default)]
 pub(crate) struct SharedPool {
@@ -110,6 +114,10 @@ struct Requests {
     counts: AtomicU64,
     /// When the replica last got a request while it had none.
     busy_since_ns: AtomicU64,
+    /// When the replica last answered while it was nearly full.
+    answered_at_ns: AtomicU64,
+    /// When the newest of those answered requests was sent.
+    newest_answered_ns: AtomicU64,
 }
 
 /// The shared state of one run of a replica.
@@ -121,6 +129,8 @@ pub(crate) struct SharedReplica {
     stalls: Mutex<VecDeque<Instant>>,
     /// The length of `stalls`, for readers without the lock.
     stalled: AtomicU32,
+    /// The number of requests in flight that have given up their places, such as WebSockets.
+    pub(super) parked: AtomicU32,
     pub(crate) failures: FailureCounts,
     /// The number of idle connections of each core. Other cores read it only when a request lacks a connection.
     idle: Box<[Padded<AtomicU32>]>,
@@ -134,26 +144,48 @@ impl SharedReplica {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.requests.0.counts.load(Relaxed) == 0
+        self.requests.0.counts.load(Relaxed) == 0 && self.parked.load(Relaxed) == 0
     }
 
     pub(super) fn is_busy(&self, now: Instant) -> bool {
-        let since = || Instant::ZERO + Duration::from_nanos(self.requests.0.busy_since_ns.load(Relaxed));
-        !self.is_idle() && now >= since() + BUSY_AFTER
+        !self.is_idle() && now >= load_instant(&self.requests.0.busy_since_ns) + BUSY_AFTER
+    }
+
+    pub(super) fn record_answer(&self, sent_at: Instant, now: Instant) {
+        self.requests.0.answered_at_ns.store(now.nanos_since(Instant::ZERO), Relaxed);
+        self.requests.0.newest_answered_ns.fetch_max(sent_at.nanos_since(Instant::ZERO), Relaxed);
+    }
+
+    /// Whether an unanswered request seems to wait its turn in an overloaded replica, unlike a long poll: the replica has answered within
+    /// the last `span`, but no request that was sent `span` after this one.
+    pub(crate) fn is_in_backlog(&self, sent_at: Instant, span: Duration, now: Instant) -> bool {
+        now < load_instant(&self.requests.0.answered_at_ns) + span
+            && load_instant(&self.requests.0.newest_answered_ns) < sent_at + span
+    }
+
+    /// Each parked request adds a place. A long poll holds a place until it is recognized, so a fixed number would limit their rate.
+    fn places(&self, limits: Limits) -> u32 {
+        limits.in_flight.saturating_add(self.parked.load(Relaxed))
     }
 
     fn has_room(&self, counts: u64, limits: Limits) -> bool {
-        (counts as u32) < limits.in_flight.saturating_add(self.stalled().min(limits.stalled))
+        let taken = counts as u32;
+        taken < limits.in_flight
+            || taken < self.places(limits).saturating_add(self.stalled().min(limits.stalled))
     }
 
     /// Takes a place, unless none is free or the request would overtake queued ones.
     pub(super) fn take_place(&self, limits: Limits, now: Instant) -> bool {
         let take = |counts| (counts < WAITING && self.has_room(counts, limits)).then_some(counts + 1);
         let before = self.requests.0.counts.fetch_update(Relaxed, Relaxed, take);
-        if before == Ok(0) {
+        if before == Ok(0) && self.parked.load(Relaxed) == 0 {
             self.requests.0.busy_since_ns.store(now.nanos_since(Instant::ZERO), Relaxed);
         }
         before.is_ok()
+    }
+
+    pub(super) fn force_place(&self) {
+        self.requests.0.counts.fetch_add(1, Relaxed);
     }
 
     /// Returns whether requests are queued.
@@ -251,7 +283,7 @@ impl SharedReplica {
         }
         let mut cores = (borrower.0..self.idle.len() as u16).chain(0..borrower.0);
         let connections = self.counts().0 + cores.clone().map(idle).sum::<u32>();
-        if connections <= limits.in_flight.saturating_add(limits.stalled) {
+        if connections <= self.places(limits).saturating_add(limits.stalled) {
             return None;
         }
         cores.find(|core| idle(*core) > 0).map(CoreId)

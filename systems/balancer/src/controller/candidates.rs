@@ -20,7 +20,7 @@ impl Controller {
         let active = app.active;
         if app.configured.settings.lifecycle.stops_first {
             app.hold = Some(Hold::Operation);
-            // Requests wait from now on, so WebSockets must not delay the stop.
+            // Requests wait from now on, so WebSockets and event streams must not delay the stop.
             cx.send_to_all_cores(Message::PoolChanged { pool: active.0, change: PoolChange::CloseTunnels });
             self.apply_history(name, cx);
         }

@@ -1,12 +1,13 @@
 //! Keeps the [list of problems](crate::problems) up to date with the controller's state, the certificates and the inspections.
 
 use super::inspections::Waiter;
+use super::limit_counters::COLLECTION;
 use super::{App, Controller, Pool};
 use crate::config::Role;
 use crate::message::Context;
 use crate::problems::{Kind, Problem};
 use crate::replicas::ReplicaState;
-use machine::{Parcel, WallTime};
+use machine::{BufferPressure, Instant, Metrics, Parcel, WallTime};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,7 +27,14 @@ impl Controller {
     pub(crate) fn on_inspected(&mut self, result: Parcel, cx: &mut impl Context) {
         let waiters = self.inspections.finish(result, &mut self.problems, cx.now());
         self.update_problems(cx);
+        if waiters.is_empty() {
+            cx.collect_metrics(COLLECTION);
+        }
         waiters.into_iter().for_each(|waiter| self.resume(waiter, cx));
+    }
+
+    pub(crate) fn on_metrics(&mut self, cores: &[Metrics], now: Instant) {
+        self.limit_counters.report_increases(cores, &mut self.problems, now);
     }
 
     fn resume(&self, waiter: Waiter, cx: &mut impl Context) {
@@ -53,6 +61,10 @@ impl Controller {
             self.pools.values().flat_map(|pool| of_pool(pool)).chain(self.apps.values().flat_map(of_app));
         all.extend(of_events.chain(self.of_reloads()).map(Problem::already_logged));
         all.extend(self.of_certificates(cx.wall_time()));
+        if cx.buffer_pressure() > BufferPressure::Low {
+            let text = "transfers are slowed down, because over a quarter of --buffer-memory is in use";
+            all.push(Problem::new("", Kind::Request, text, text));
+        }
         self.problems.set_conditions(all, |name| self.apps.contains_key(name), cx.now());
     }
 

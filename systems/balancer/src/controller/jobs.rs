@@ -6,7 +6,7 @@
 use super::applications::Hold;
 use super::operation::Stage;
 use super::{App, Controller, Phase, Pool, log};
-use crate::config::{Driver, HealthCheck, Role, Version, Words};
+use crate::config::{Driver, HealthCheck, Role, Settings, Version, Words};
 use crate::health::CheckFailure;
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaInstance};
@@ -44,6 +44,19 @@ impl Pool {
     }
 }
 
+fn job_settings(app: &App, version: &Version, role: Role, driver: Driver) -> Settings {
+    let mut settings = app.settings_of(version);
+    settings.role = role;
+    settings.config.driver = driver;
+    settings.config.replicas = 1;
+    settings.config.health.check = HealthCheck::Connect;
+    settings.config.timeouts.start = settings.config.timeouts.start.max(2 * SETTLING_TIME);
+    if let (Role::Worker(_), Some(timeout)) = (role, settings.worker_stop) {
+        settings.config.timeouts.stop = timeout;
+    }
+    settings
+}
+
 impl Controller {
     /// Opens the pool of a worker or a release command. `imported` is its state from before a hot upgrade.
     pub(super) fn open_job(
@@ -55,12 +68,7 @@ impl Controller {
         imported: &[u8],
         cx: &mut impl Context,
     ) -> PoolId {
-        let mut settings = app.settings_of(version);
-        settings.role = role;
-        settings.config.driver = Driver::Process { command, ports: (0, 0) };
-        settings.config.replicas = 1;
-        settings.config.health.check = HealthCheck::Connect;
-        settings.config.timeouts.start = settings.config.timeouts.start.max(2 * SETTLING_TIME);
+        let settings = job_settings(app, version, role, Driver::Process { command, ports: (0, 0) });
         let id = self.open_pool(&app.configured.name, Some(version.clone()), settings, imported, cx);
         app.pools.push(id);
         id
@@ -78,6 +86,13 @@ impl Controller {
         let (mut current, earlier): (Vec<PoolId>, Vec<PoolId>) = workers.partition(|id| {
             self.pools[id].number() == version.number && !self.pools[id].registry.is_retiring()
         });
+        // A reload may have changed how the running workers are to be stopped.
+        for id in &current {
+            if let Some(pool) = self.pool_mut(*id) {
+                let driver = pool.settings.config.driver.clone();
+                pool.reload(job_settings(app, &version, pool.settings.role, driver), cx.now());
+            }
+        }
         if current.is_empty() && earlier.is_empty() && self.phase == Phase::Running {
             for (index, command) in version.code.workers.iter().enumerate() {
                 current.push(self.open_job(app, &version, Role::Worker(index), command.clone(), &[], cx));

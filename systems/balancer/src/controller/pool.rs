@@ -8,7 +8,8 @@ use crate::config::{Driver, HealthCheck, Role, Run, Settings, Version};
 use crate::docker::{Engine, Template};
 use crate::health::CheckStyle;
 use crate::health::{ProbeResult, Probes};
-use crate::message::{Context, Message, PoolChange, share};
+use crate::message::{Context, Leaving, Message, PoolChange, broadcast, share};
+use crate::problems::{Kind, Problem};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::{Action, ReplicaRegistry, ReplicaState};
 use crate::routing::Route;
@@ -265,6 +266,12 @@ impl Controller {
                 });
                 pool.changes += 1;
             }
+            Action::SendLeaving(replica, since) => {
+                if pool.settings.stream_drain.is_some() {
+                    broadcast(&Leaving { pool: id, index: replica.index, since }, cx);
+                }
+            }
+            Action::ReportKill(name) => self.report_kill(pool, &name, cx.now()),
             Action::LookUp(ticket, host) => {
                 self.last_lookup += 1;
                 self.lookups.insert(self.last_lookup, (id, ticket));
@@ -283,6 +290,19 @@ impl Controller {
             }
             Action::AllStopped => pool.has_stopped = true,
         }
+    }
+
+    fn report_kill(&mut self, pool: &Pool, name: &str, now: Instant) {
+        let version = pool.version.as_ref().map(|version| format!(" of {} v{}", pool.app, version.number));
+        let text = format!(
+            "{name}{} was killed, because it had not exited {} s after its stop signal, so its work may be lost; \
+             check --stop-timeout and --stop-signal",
+            version.unwrap_or_default(),
+            pool.settings.config.timeouts.stop.as_secs_f64()
+        );
+        // The list drops the problems of a removed application.
+        let app = if self.apps.contains_key(&pool.app) { &*pool.app } else { "" };
+        self.problems.add_failure(Problem::new(app, Kind::Operation, &text, &text), None, now);
     }
 
     fn start_container(

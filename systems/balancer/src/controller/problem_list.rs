@@ -8,13 +8,17 @@ use std::time::Duration;
 
 /// The conditions of one kind that are listed for an application. The others are only counted.
 const CONDITIONS_MAX: usize = 16;
-/// The failures of one kind that are kept for an application. A further one replaces the oldest with the same summary, if
+/// The failed files that are kept for an application. A further one replaces the oldest with the same summary, if
 /// there is one, so that requests for many paths in one unreadable directory cannot hide a refused link.
-const FAILURES_MAX: usize = 8;
+const FILE_FAILURES_MAX: usize = 8;
+/// The same for each other kind. The limits that any visitor can reach must not displace the other failures.
+const FAILURES_MAX: usize = 32;
 /// A failure that cannot be checked again is listed for this long.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(300);
 /// A file that stays unusable is listed for this long after its last request. It may be closed on purpose, and any visitor can request it.
 const FILE_FAILURE_LIFETIME: Duration = Duration::from_secs(3600);
+/// A killed process is listed for this long. No repair brings its work back.
+const KILL_LIFETIME: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
 struct Failure {
@@ -57,10 +61,11 @@ impl ProblemList {
                 repaired.insert(&*ended.app);
             }
         }
-        self.failures.retain(|(app, _), failures| {
+        self.failures.retain(|(app, kind), failures| {
             let is_repaired = repaired.contains(&**app) || repaired.contains("");
             failures.retain(|failure| match failure.file {
                 Some(_) => now.since(failure.at) < FILE_FAILURE_LIFETIME,
+                None if *kind == Kind::Operation => now.since(failure.at) < KILL_LIFETIME,
                 None => !is_repaired && now.since(failure.at) < FAILURE_LIFETIME,
             });
             !failures.is_empty() && (app.is_empty() || exists(app))
@@ -73,7 +78,8 @@ impl ProblemList {
         log(self.warn, "", &problem);
         let failures = self.failures.entry((problem.app.clone(), problem.kind)).or_default();
         failures.retain(|earlier| earlier.problem.summary != problem.summary || earlier.file != file);
-        if failures.len() == FAILURES_MAX {
+        let max = if file.is_some() { FILE_FAILURES_MAX } else { FAILURES_MAX };
+        if failures.len() == max {
             let similar = failures.iter().position(|earlier| earlier.problem.summary == problem.summary);
             failures.remove(similar.unwrap_or(0));
         }
@@ -100,7 +106,7 @@ impl ProblemList {
         let first = Problem::new(app, Kind::Certificate, "", "");
         let conditions = self.conditions.range(first..).take_while(|problem| *problem.app == *app);
         let mut all: Vec<_> = conditions.map(|problem| (problem.kind, visible(problem))).collect();
-        for kind in [Kind::File, Kind::Request] {
+        for kind in [Kind::Operation, Kind::File, Kind::Request] {
             let failures = self.failures.get(&(app.into(), kind)).into_iter().flatten();
             all.extend(failures.map(|failure| {
                 (kind, format!("{} s ago, {}", now.since(failure.at).as_secs(), visible(&failure.problem)))
@@ -176,9 +182,11 @@ mod tests {
         many(Kind::File).for_each(|problem| list.add_failure(problem, Some(FileName::default()), START));
         many(Kind::Request).for_each(|problem| list.add_failure(problem, None, START));
         let later = START + FAILURE_LIFETIME;
-        for (now, exists, count) in
-            [(START, true, 2 * FAILURES_MAX), (later, true, FAILURES_MAX), (later, false, 0)]
-        {
+        for (now, exists, count) in [
+            (START, true, FILE_FAILURES_MAX + FAILURES_MAX),
+            (later, true, FILE_FAILURES_MAX),
+            (later, false, 0),
+        ] {
             list.set_conditions(Vec::new(), |_| exists, now);
             assert_eq!(list.of("shop", true, now).len(), count);
         }

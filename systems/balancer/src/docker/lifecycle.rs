@@ -30,7 +30,7 @@ impl Engine {
             }
             Step::ReadStartLog(replica, id, how) => self.remove_failed(replica, &id, &how, cx),
             Step::RemoveFailed(replica, why) => self.report_failed_start(replica, &why),
-            Step::Stop(replica, id) => self.delete(Step::Remove(replica), &id, cx),
+            Step::Stop(replica, id, _) => self.delete(Step::Remove(replica), &id, cx),
             Step::Remove(replica) => self.events.push(ContainerEvent::Removed(replica)),
         }
     }
@@ -78,7 +78,10 @@ impl Engine {
                 self.remove_failed(*replica, id, &with_last_log_line(how, &call.decoder.response.body), cx);
             }
             Step::RemoveFailed(replica, why) => self.report_failed_start(*replica, why),
-            Step::Stop(replica, id) => self.delete(Step::Remove(*replica), id, cx),
+            Step::Stop(replica, id, killed_at) => {
+                self.killed.extend((is_success && cx.now() >= *killed_at).then_some(*replica));
+                self.delete(Step::Remove(*replica), id, cx);
+            }
             Step::Remove(replica) => self.events.push(ContainerEvent::Removed(*replica)),
         }
     }

@@ -114,6 +114,8 @@ pub(super) struct Client {
     pub(super) fin_hides_truncation: bool,
     pub(super) is_idempotent: bool,
     pub(super) is_grpc: bool,
+    /// Whether the response is an event stream that the client can request again.
+    pub(super) is_subscription: bool,
     pub(super) body: Body,
     pub(super) is_chunked: bool,
     /// The trailers received so far after a chunked body.
@@ -138,6 +140,10 @@ pub(super) struct Client {
     /// The number that identifies the request's current queue entry. This client's entries with any other number are stale.
     pub(super) ticket: u64,
     pub(super) received_at: Instant,
+    /// When the request was last sent to a replica.
+    pub(super) sent_at: Instant,
+    /// When the request or its response last advanced, apart from heartbeats.
+    pub(super) active_at: Instant,
     /// The access log entry of the request, if it is logged.
     pub(super) log: Option<Box<Entry>>,
     /// When to probe whether the client has disconnected.
@@ -178,6 +184,7 @@ impl Client {
             fin_hides_truncation: false,
             is_idempotent: false,
             is_grpc: false,
+            is_subscription: false,
             body: Body::new(Framing::None, limits),
             is_chunked: false,
             trailers: Vec::new(),
@@ -193,6 +200,8 @@ impl Client {
             queued_for: None,
             ticket: 0,
             received_at: now,
+            sent_at: now,
+            active_at: now,
             log: None,
             probe_at: None,
             deadline: now,
@@ -210,6 +219,7 @@ impl Client {
         self.is_chunked = head.framing == Framing::Chunked;
         self.is_grpc = self.is_chunked && head.fields.get("content-type").is_some_and(is_grpc);
         self.is_body_sent = false;
+        self.is_subscription = false;
         self.trailers.clear();
         (self.attempts, self.attempts_forgiven) = (0, 0);
         self.buffer.clear();
@@ -231,6 +241,11 @@ impl Client {
         self.is_grpc
             && self.upstream.is_some_and(is_stream)
             && (self.phase == Phase::Responding || self.phase == Phase::Sent && !self.body.is_done())
+    }
+
+    /// Whether the request may stay open for as long as its client wants.
+    pub(super) fn is_stream(&self) -> bool {
+        self.phase == Phase::Tunnel || self.is_subscription || self.is_streaming_call()
     }
 
     pub(super) fn is_waiting(&self, ticket: u64) -> bool {

@@ -153,7 +153,7 @@ impl Proxy {
             return self.close_client(conn, cx);
         }
         client.resume(conn, cx);
-        let span = if self.is_shutting_down { LINGER } else { self.config.timeouts.idle };
+        let span = if self.shutdown.is_some() { LINGER } else { self.config.timeouts.idle };
         self.set_deadline(conn, cx.now() + span, cx);
     }
 

@@ -214,7 +214,7 @@ impl Proxy {
         cx: &mut impl Context,
     ) {
         let Some(client) = self.clients.get_mut(conn) else { return };
-        client.keep_alive &= client.body.is_done() && !client.has_ended() && !self.is_shutting_down;
+        client.keep_alive &= client.body.is_done() && !client.has_ended() && self.shutdown.is_none();
         let Some(plan) = client.plan.as_deref_mut() else { return };
         let (status, length) = (response.status, response.body.len());
         self.scratch.clear();

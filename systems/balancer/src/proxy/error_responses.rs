@@ -97,6 +97,28 @@ impl Proxy {
         app.failure_log.report(&app.name, replica.map(|replica| &*replica.name), failure, cx);
     }
 
+    /// Names the setting that has refused, delayed or ended a visitor's request in the list of problems.
+    #[cold]
+    pub(super) fn report_limit(
+        &mut self,
+        conn: ConnId,
+        outcome: &'static str,
+        setting: &'static str,
+        cx: &mut impl Context,
+    ) {
+        let Some(client) = self.clients.get(conn).filter(|client| client.is_traffic) else { return };
+        let app = &mut self.apps[client.app];
+        let effect = format_args!("a request {outcome} because of {setting}");
+        app.failure_log.report(&app.name, None, Failure { effect, cause: "", file: None }, cx);
+    }
+
+    /// Reports a request that has outlasted the drain timeout, unless it is a stream.
+    pub(super) fn report_interruption(&mut self, conn: ConnId, cx: &mut impl Context) {
+        if self.clients.get(conn).is_some_and(|client| client.phase != Phase::Idle && !client.is_stream()) {
+            self.report_limit(conn, "was interrupted", "--drain-timeout", cx);
+        }
+    }
+
     /// Sends an error that is the normal answer to a request, such as 404 for a missing file.
     pub(super) fn send_refusal(&mut self, conn: ConnId, status: u16, message: &str, cx: &mut impl Context) {
         if let Some(entry) = self.clients.get_mut(conn).and_then(|client| client.log.as_mut()) {
@@ -137,6 +159,11 @@ impl Proxy {
             entry.error = Some(message.into());
         }
         client.keep_alive = false;
+        match status {
+            413 => self.report_limit(conn, "was refused", "--body-max", cx),
+            414 | 431 => self.report_limit(conn, "was refused", "--head-max or --headers-max", cx),
+            _ => {}
+        }
         self.send_own(conn, self.error_response(conn, status, message), cx);
     }
 
@@ -173,7 +200,7 @@ impl Proxy {
         if matches!(client.phase, Phase::Responding | Phase::Tunnel) {
             return self.abort_client(conn, cx);
         }
-        if !client.keep_alive || !client.body.is_done() || self.is_shutting_down {
+        if !client.keep_alive || !client.body.is_done() || self.shutdown.is_some() {
             self.write_response(conn, response, false, cx);
             return self.close_client(conn, cx);
         }

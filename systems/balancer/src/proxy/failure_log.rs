@@ -18,6 +18,7 @@ const FILES_MAX: usize = 4;
 pub(super) struct Failure<'a> {
     /// One of a few fixed phrases, which everybody may see.
     pub(super) effect: Arguments<'a>,
+    /// This is empty if the effect names the cause.
     pub(super) cause: &'a str,
     /// The file that could not be opened, if that is the cause.
     pub(super) file: Option<FileName>,
@@ -65,7 +66,8 @@ impl FailureLog {
             0 => String::new(),
             count => format!(" (failures since the last such warning: {count})"),
         };
-        let message = format!("{effect}{place}: {cause}{others}");
+        let separator = if cause.is_empty() { "" } else { ": " };
+        let message = format!("{effect}{place}{separator}{cause}{others}");
         cx.send_to_core(
             CoreId(0),
             Message::RequestFailed { app: app.into(), effect: effect.to_string(), message, file },

@@ -37,7 +37,7 @@ impl Proxy {
         let Some(Placement { index, has_place }) = placement else {
             return self.await_replica(conn, self.pools[pool].view.is_expecting(), cx);
         };
-        self.timers.schedule(Timer::StallCheck, stalls::CHECK_INTERVAL, cx);
+        self.timers.schedule(Timer::RequestCheck, stalls::CHECK_INTERVAL, cx);
         let core = cx.shard().core;
         if has_place && view.lender(index, core).is_none() {
             return self.send_request(conn, index, cx);
@@ -151,11 +151,30 @@ impl Proxy {
         }
     }
 
-    /// Finds the stalled requests, and gives their places to queued requests.
-    pub(crate) fn check_stalls(&mut self, cx: &mut impl Context) {
+    /// Runs periodically while this core has requests at replicas.
+    pub(crate) fn check_requests(&mut self, cx: &mut impl Context) {
         if self.pools.iter().any(|pool| pool.view.has_requests()) {
-            self.timers.schedule(Timer::StallCheck, stalls::CHECK_INTERVAL, cx);
+            self.timers.schedule(Timer::RequestCheck, stalls::CHECK_INTERVAL, cx);
         }
+        self.end_overdue_streams(cx);
+        self.report_delays(cx);
+        self.check_stalls(cx);
+    }
+
+    /// Reports each request that has stayed in a replica's queue from one check to the next, once.
+    fn report_delays(&mut self, cx: &mut impl Context) {
+        let latest = self.checked_tickets.end..self.next_ticket;
+        let tickets = core::mem::replace(&mut self.checked_tickets, latest);
+        let replicas = self.pools.iter().flat_map(|pool| pool.view.replicas());
+        let delayed: Vec<ConnId> =
+            replicas.flat_map(|replica| replica.queued_among(tickets.clone())).collect();
+        for conn in delayed {
+            self.report_limit(conn, "was delayed", "--replica-max", cx);
+        }
+    }
+
+    /// Finds the stalled and the long-lived requests, and gives their places to queued requests.
+    fn check_stalls(&mut self, cx: &mut impl Context) {
         if !self.pools.iter().any(|pool| pool.view.needs_stall_checks()) {
             return;
         }
@@ -191,6 +210,7 @@ impl Proxy {
         if wait_ns == 0 {
             self.proceed(conn, cx);
         } else {
+            self.report_limit(conn, "was refused", "--rate-limit", cx);
             self.send_retry_later(conn, 429, "Rate limit exceeded", Duration::from_nanos(wait_ns), cx);
         }
     }

@@ -35,7 +35,7 @@ impl Proxy {
         }
         let client = Client::new(port, address, self.config.limits, cx.now());
         self.clients.insert(conn, client);
-        let span = if self.is_shutting_down { LINGER } else { self.config.timeouts.idle };
+        let span = if self.shutdown.is_some() { LINGER } else { self.config.timeouts.idle };
         self.set_deadline(conn, cx.now() + span, cx);
     }
 
@@ -141,7 +141,7 @@ impl Proxy {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.begin_message(head, self.config.limits);
         client.version = head.version;
-        client.keep_alive = head.persistent && !self.is_shutting_down;
+        client.keep_alive = head.persistent && self.shutdown.is_none();
         let is_control =
             self.config.control_on_traffic_port && !self.apps.has_routes() && is_control_path(head.path());
         client.is_traffic &= !is_control;
@@ -252,6 +252,8 @@ impl Proxy {
         client.upstream = Some(to);
         client.queued_for = None;
         client.phase = Phase::Sent;
+        client.sent_at = cx.now();
+        client.active_at = client.sent_at;
         if client.attempts < ATTEMPTS_MAX {
             client.tried[client.attempts] = index;
         }
@@ -322,6 +324,7 @@ impl Proxy {
             }
         };
         client.is_body_sent = true;
+        client.active_at = cx.now();
         client.uploaded += piece.used as u64;
         client.trailers.extend_from_slice(&bytes[piece.trailers]);
         let is_complete = client.body.is_done();

@@ -3,7 +3,7 @@
 use super::client::{Client, Phase};
 use super::site_rules;
 use super::timeouts::TUNNEL_IDLE;
-use super::{AppIndex, Proxy, compressing, forwarded, headers};
+use super::{AppIndex, Proxy, compressing, forwarded, headers, streams};
 use crate::compression::Compressor;
 use crate::config::response_limits;
 use crate::http2::is_stream;
@@ -162,7 +162,7 @@ impl Proxy {
             input.consume(input.bytes().len());
             return false;
         }
-        client.keep_alive &= client.body.is_done() && !client.has_ended() && !self.is_shutting_down;
+        client.keep_alive &= client.body.is_done() && !client.has_ended() && self.shutdown.is_none();
         let (framing, wants_buffering) = headers::write_response(
             &mut self.scratch,
             &head,
@@ -192,6 +192,11 @@ impl Proxy {
         let pool = upstream.pool;
         let (index, is_error) = (upstream.replica.index, head.status >= 500);
         let is_complete = upstream.is_complete();
+        let has_events = streams::is_event_stream(&head);
+        client.is_subscription = has_events && client.is_idempotent;
+        if (has_events || framing == Framing::Tunnel) && upstream.park(&self.pools[pool].view) {
+            self.freed.push((pool, index));
+        }
         if upstream.fastcgi.is_some() {
             client.complete_script_head(&mut self.scratch, head.status, &self.date.at(cx.wall_time()));
         }
@@ -279,6 +284,9 @@ impl Proxy {
         upstream.trailers.extend_from_slice(&bytes[piece.trailers]);
         let trailers = is_complete.then_some(&upstream.trailers[..]);
         let payload = &bytes[piece.payload];
+        if !(client.is_subscription && streams::is_heartbeat(payload)) {
+            client.active_at = cx.now();
+        }
         client.output.prepare_for(to, payload, &mut self.response_buffers, &self.spool_disk, cx);
         client.write_response_body(to, payload, upstream.is_chunked, trailers, cx);
         input.consume(piece.used);
@@ -334,7 +342,9 @@ impl Proxy {
         let took = cx.now().since(client.received_at);
         let is_request_complete = client.body.is_done() && !client.is_sending_spool();
         if let Some(upstream) = self.upstreams.get(conn) {
-            self.pools[upstream.pool].responses.count_response(upstream.replica.index);
+            let pool = &mut self.pools[upstream.pool];
+            pool.responses.count_response(upstream.replica.index);
+            pool.view.record_answer(upstream.replica.index, client.sent_at, cx.now());
             self.metrics.latencies.record(took);
             if client.app != AppIndex::DEFAULT {
                 self.apps[client.app].metrics.record(took);

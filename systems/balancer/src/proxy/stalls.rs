@@ -2,7 +2,7 @@
 //!
 //! A request is *stalled* if its upload is incomplete or its download waits for the client, and the transfer has hardly
 //! advanced for a second. Up to `Settings::stalled_max` such requests do not count towards a replica's limit. A request
-//! that only waits for the replica's response always counts.
+//! that only waits for the replica's response is never stalled, but the same check may park it (`streams`).
 //!
 //! A request can be recognized as stalled only after it was sent, so the queue may hold many more that will stall. Their number
 //! is large only with HTTP/2, which allows many requests on each connection. Connections therefore take turns in the queue, and
@@ -13,6 +13,7 @@
 use super::applications::Pools;
 use super::client::{Client, Phase};
 use super::progress::Transfer;
+use super::streams;
 use super::upstream::Upstream;
 use crate::balancing::{Rank, ReplicaView};
 use crate::connection_table::ConnectionTable;
@@ -32,11 +33,13 @@ pub(super) struct Stalled {
     by_replica: BTreeMap<(PoolId, ReplicaIndex), Vec<(Instant, ConnId)>>,
     /// The HTTP/2 connections that carry these requests.
     sessions: BTreeSet<SocketAddr>,
+    /// The replicas that were full when the check began.
+    full: BTreeSet<(PoolId, ReplicaIndex)>,
 }
 
 impl Stalled {
     pub(super) fn replicas(&self) -> impl Iterator<Item = (PoolId, ReplicaIndex)> {
-        self.by_replica.keys().copied()
+        self.by_replica.keys().chain(&self.full).copied()
     }
 
     /// Reorders the queues of replicas with many stalled requests. Returns the clients that must time out to make room.
@@ -65,7 +68,8 @@ impl Stalled {
         victims
     }
 
-    /// Updates the progress of all transfers, and each replica's number of stalled requests.
+    /// Updates the progress of all transfers, and each replica's number of stalled requests. Parks the long-lived requests of full
+    /// replicas.
     pub(super) fn find(
         upstreams: &mut ConnectionTable<Upstream>,
         clients: &ConnectionTable<Client>,
@@ -73,6 +77,10 @@ impl Stalled {
         cx: &impl Context,
     ) -> Self {
         let mut stalled = Self::default();
+        for (id, pool) in pools.iter_mut() {
+            let indices = pool.view.replicas().map(|replica| replica.instance.index);
+            stalled.full.extend(indices.filter(|index| pool.view.is_full(*index)).map(|index| (id, index)));
+        }
         for (_, upstream) in upstreams.iter_mut() {
             let Some(conn) = upstream.client else { continue };
             let Some(client) = clients.get(conn) else { continue };
@@ -83,6 +91,13 @@ impl Stalled {
                 && client.phase != Phase::Tunnel
                 && !client.is_streaming_call()
                 && (upstream.is_paused || !client.body.is_done());
+            if can_stall || upstream.body.as_ref().is_some_and(|body| body.missing_length().is_some()) {
+                upstream.unpark(view);
+            } else if stalled.full.contains(&(upstream.pool, upstream.replica.index))
+                && streams::is_long_lived(upstream, client, view, cx.now())
+            {
+                upstream.park(view);
+            }
             let before = upstream.transfer;
             upstream.transfer = can_stall
                 .then(|| Transfer::observe(before, client.uploaded + cx.progress(conn).taken, cx.now()));

@@ -60,14 +60,34 @@ impl Proxy {
         }
         match self.slow_reader(conn, cx) {
             Some(slow) if slow.until > cx.now() => self.set_deadline(conn, slow.until, cx),
-            slow => self.time_out(conn, slow, cx),
+            slow => {
+                self.report_timeout(conn, slow.as_ref(), cx);
+                self.time_out(conn, slow, cx);
+            }
         }
     }
 
     /// Ends a request as if its timeout had expired.
     pub(super) fn time_out_early(&mut self, conn: ConnId, cx: &mut impl Context) {
+        self.report_limit(conn, "had stalled, and was ended", "--replica-max", cx);
         let slow = self.slow_reader(conn, cx);
         self.time_out(conn, slow, cx);
+    }
+
+    fn report_timeout(&mut self, conn: ConnId, slow: Option<&SlowReader>, cx: &mut impl Context) {
+        let Some(client) = self.clients.get(conn) else { return };
+        let setting = match client.phase {
+            Phase::Idle if client.reader.has_begun() => "--head-timeout",
+            Phase::Buffering => "--body-timeout",
+            Phase::Sent if !client.body.is_done() && slow.is_none() => "--body-timeout",
+            Phase::Preparing | Phase::Sent | Phase::Responding => "--response-timeout",
+            Phase::Queued if client.queued_for.is_some() => "--replica-max and --queue-timeout",
+            Phase::Queued => "--queue-timeout",
+            Phase::Idle | Phase::Gathering | Phase::Tunnel | Phase::ReceivingOwn | Phase::AwaitingOwn => {
+                return;
+            }
+        };
+        self.report_limit(conn, "timed out", setting, cx);
     }
 
     fn time_out(&mut self, conn: ConnId, slow: Option<SlowReader>, cx: &mut impl Context) {

@@ -5,7 +5,7 @@ use super::Proxy;
 use super::client::{ATTEMPTS_MAX, Client, Phase};
 use super::place::Place;
 use super::progress::Transfer;
-use crate::balancing::{ReplicaView, Rotation};
+use crate::balancing::{CoreView, ReplicaView, Rotation};
 use crate::config::response_limits;
 use crate::http2::is_stream;
 use crate::message::Context;
@@ -46,6 +46,8 @@ pub(super) struct Upstream {
     pub(super) is_paused: bool,
     /// The progress of the current request, if the last check for stalls found that it could stall.
     pub(super) transfer: Option<Transfer>,
+    /// Whether the current request has given up its place. See `streams`.
+    pub(super) is_parked: bool,
     idle_since: Instant,
 }
 
@@ -66,7 +68,24 @@ impl Upstream {
             is_reused: false,
             is_paused: false,
             transfer: None,
+            is_parked: false,
             idle_since: now,
+        }
+    }
+
+    /// Gives up the request's place, unless the limit is strict. Returns whether that has freed a place.
+    pub(super) fn park(&mut self, view: &CoreView) -> bool {
+        let can_park = view.exempts_stalled() && !self.is_parked;
+        if can_park {
+            self.is_parked = true;
+            view.park(self.replica.index);
+        }
+        can_park
+    }
+
+    pub(super) fn unpark(&mut self, view: &CoreView) {
+        if core::mem::take(&mut self.is_parked) {
+            view.unpark(self.replica.index);
         }
     }
 
@@ -129,9 +148,7 @@ impl Proxy {
         cx: &mut impl Context,
     ) {
         let Some(upstream) = self.upstreams.get(conn) else { return };
-        if upstream.client.is_none() {
-            return self.end_upstream(conn, cx);
-        }
+        let Some(client) = upstream.client else { return self.end_upstream(conn, cx) };
         let message = match reason {
             DisconnectReason::Untrusted => "The TLS connection to the replica failed",
             _ if upstream.is_connected => UNANSWERED,
@@ -141,6 +158,14 @@ impl Proxy {
             return self.fail_upstream(conn, message, cx);
         }
         let Upstream { pool, replica: instance, .. } = *upstream;
+        let limit = match reason {
+            DisconnectReason::TimedOut => Some("--connect-timeout"),
+            DisconnectReason::Exhausted => Some("LimitNOFILE (`ulimit -Hn`) or net.ipv4.ip_local_port_range"),
+            _ => None,
+        };
+        if let Some(setting) = limit {
+            self.report_limit(client, "could not reach its replica", setting, cx);
+        }
         let health = &self.apps[self.pools[pool].app].settings.config.health;
         if let Some(replica) = self.pools[pool].view.replica(instance.index)
             && replica.shared.failures.on_connect_failed(health)
@@ -174,6 +199,7 @@ impl Proxy {
         }
         let Upstream { pool, replica: instance, .. } = *upstream;
         let transfer = upstream.transfer.take();
+        let is_parked = core::mem::take(&mut upstream.is_parked);
         upstream.client = None;
         upstream.body = None;
         upstream.trailers.clear();
@@ -183,7 +209,7 @@ impl Proxy {
             cx.resume(conn);
         }
         self.keep_idle(conn, pool, instance, cx);
-        self.finish_request(pool, instance, transfer);
+        self.finish_request(pool, instance, transfer, is_parked);
     }
 
     fn keep_idle(&mut self, conn: ConnId, pool: PoolId, instance: ReplicaInstance, cx: &mut impl Context) {
@@ -222,7 +248,12 @@ impl Proxy {
         let Some(upstream) = self.upstreams.remove(conn) else { return };
         if upstream.client.is_some() {
             cx.abort(conn);
-            return self.finish_request(upstream.pool, upstream.replica, upstream.transfer);
+            return self.finish_request(
+                upstream.pool,
+                upstream.replica,
+                upstream.transfer,
+                upstream.is_parked,
+            );
         }
         cx.close(conn);
         if let Some(replica) = self.pools[upstream.pool].view.replica_mut(upstream.replica.index) {
@@ -252,13 +283,19 @@ impl Proxy {
         None
     }
 
-    fn finish_request(&mut self, pool: PoolId, instance: ReplicaInstance, transfer: Option<Transfer>) {
+    fn finish_request(
+        &mut self,
+        pool: PoolId,
+        instance: ReplicaInstance,
+        transfer: Option<Transfer>,
+        is_parked: bool,
+    ) {
         if let Some(since) = transfer.and_then(Transfer::stalled_since)
             && let Some(replica) = self.pools[pool].view.replica(instance.index)
         {
             replica.shared.update_stall(Some(since), None);
         }
-        if self.pools[pool].view.finish(instance.index) {
+        if self.pools[pool].view.finish(instance.index, is_parked) {
             self.freed.push((pool, instance.index));
         }
         if self.pools[pool].view.replica(instance.index).is_some_and(ReplicaView::is_drained) {
@@ -297,7 +334,14 @@ impl Proxy {
             .iter()
             .filter(|(_, upstream)| upstream.pool == pool && upstream.replica.index == index);
         let conns: Vec<ConnId> = to_replica.map(|(conn, _)| conn).collect();
+        let drain = self.apps[self.pools[pool].app].settings.config.timeouts.drain;
+        let leaving_since = self.pools[pool].view.replica(index).and_then(|replica| replica.leaving_since);
+        let is_overdue = leaving_since.is_some_and(|since| cx.now().since(since) >= drain);
         for conn in conns {
+            if is_overdue && let Some(client) = self.upstreams.get(conn).and_then(|upstream| upstream.client)
+            {
+                self.report_interruption(client, cx);
+            }
             self.fail_upstream(conn, "The replica died", cx);
         }
         self.pools[pool].view.remove(index);

@@ -73,6 +73,7 @@ impl ReplicaRegistry {
         if replica.state.has_joined() {
             self.actions.push(Action::CancelProbes(replica.instance));
             self.actions.push(Action::SendChange(replica.instance, ReplicaChange::Drain));
+            self.actions.push(Action::SendLeaving(replica.instance, now));
             replica.enter(ReplicaState::Draining { until }, now);
         } else {
             self.stop(index, now);
@@ -99,7 +100,7 @@ impl ReplicaRegistry {
         // Just after a hot upgrade, the previous process may have requests in flight that this process's cores know nothing
         // about. During that time, the replicas of a version that is being removed therefore wait for their drain timeout, even if they
         // seem idle.
-        let is_shared = self.is_retiring && self.rollout.begins_at.is_some();
+        let is_shared = self.is_retiring && self.serves_requests && self.rollout.begins_at.is_some();
         for index in 0..self.replicas.len() {
             if let ReplicaState::Draining { until } = self.replicas[index].state
                 && (until <= now || (self.is_idle(index) && !is_shared))
@@ -113,6 +114,13 @@ impl ReplicaRegistry {
     pub(super) fn room_to_stop(&self) -> usize {
         let stopping = self.replicas.iter().filter(|replica| replica.state.is_stopping()).count();
         self.config.start_batch.saturating_sub(stopping)
+    }
+
+    /// Reports that the Docker Engine had to kill a container, if it belongs to this registry.
+    pub(crate) fn on_container_killed(&mut self, instance: ReplicaInstance) {
+        if let Some(index) = self.find(instance) {
+            self.actions.push(Action::ReportKill(self.replicas[index].name.clone()));
+        }
     }
 
     /// Kills a replica, which is then replaced like any dead replica. Returns false if no replica has that name.

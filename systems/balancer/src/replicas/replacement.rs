@@ -159,6 +159,7 @@ impl ReplicaRegistry {
         let replica = &mut self.replicas[index];
         if let Some(child) = replica.child {
             self.actions.push(Action::Signal(child, Signal::Kill));
+            self.actions.push(Action::ReportKill(replica.name.clone()));
         }
         replica.enter(ReplicaState::Killed, now);
     }

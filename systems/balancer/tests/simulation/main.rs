@@ -12,6 +12,7 @@ mod hang_up;
 mod health;
 mod http2;
 mod many_cores;
+mod open_streams;
 mod requests;
 mod rules;
 mod slow_connections;

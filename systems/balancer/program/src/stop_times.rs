@@ -1,0 +1,49 @@
+//! How long requests, streams and processes may take to end.
+
+use super::option_values::NEVER;
+use clap::Arg;
+use cli::options::values;
+use std::time::Duration;
+
+/// The default for requests equals that of `--response-timeout`.
+const REQUESTS: Duration = Duration::from_secs(60);
+const STREAMS: Duration = Duration::from_secs(10);
+/// A replica gets its signal after its requests have ended, so it has little left to do.
+const REPLICAS: Duration = Duration::from_secs(5);
+/// The default for workers equals that of systemd.
+const WORKERS: Duration = Duration::from_secs(90);
+
+/// Stands for an absent `--drain-timeout`. All servers share that option's field, which is released and so cannot become an `Option`.
+const UNSET: Duration = Duration::MAX;
+
+/// Gives `--drain-timeout` the balancer's help and default, and leaves other options unchanged.
+pub(super) fn with_drain_default(arg: Arg) -> Arg {
+    if arg.get_id() != "drain_timeout" {
+        return arg;
+    }
+    let parse = |text: &str| if text == "default" { Ok(UNSET) } else { values::span(text) };
+    arg.default_value("default").hide_default_value(true).value_parser(parse).help(
+        "How long requests in flight may take to finish before their replica is stopped, or after SIGTERM \
+         [default: 60s, but 10s for WebSockets and idle streams]",
+    )
+}
+
+/// The values of `--drain-timeout` and `--stop-timeout` for each thing that they limit.
+pub(super) struct StopTimes {
+    pub(super) requests: Duration,
+    pub(super) streams: Duration,
+    pub(super) replicas: Duration,
+    pub(super) workers: Duration,
+}
+
+impl StopTimes {
+    pub(super) fn new(drain: Duration, stop: Option<Duration>) -> Self {
+        let drain = (drain != UNSET).then(|| drain.min(NEVER));
+        Self {
+            requests: drain.unwrap_or(REQUESTS),
+            streams: drain.unwrap_or(STREAMS),
+            replicas: stop.unwrap_or(REPLICAS),
+            workers: stop.unwrap_or(WORKERS),
+        }
+    }
+}

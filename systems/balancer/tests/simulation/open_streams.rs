@@ -1,0 +1,141 @@
+//! Tests that streams and long polls neither use up a replica nor delay its stop, while running work still finishes.
+
+use super::{TRAFFIC, fetch, take_head};
+use balancer::config::Driver;
+use balancer::{Balancer, Settings};
+use machine::{Address, NodeId};
+use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+const REPLICA_MAX: usize = 4;
+const SECOND: Duration = Duration::from_secs(1);
+
+const WEBSOCKET: &str =
+    "GET /socket HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
+const EVENTS: &str = "GET /events HTTP/1.1\r\nHost: a\r\n\r\n";
+const POSTED_EVENTS: &str = "POST /events HTTP/1.1\r\nHost: a\r\n\r\n";
+const UNANSWERED: &str = "GET /unanswered HTTP/1.1\r\nHost: a\r\n\r\n";
+const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+
+struct Site {
+    sim: Simulation<Balancer<Settings>>,
+    /// The replica's connection for each request that it has received.
+    received: Rc<RefCell<Vec<Client>>>,
+}
+
+impl Site {
+    fn new(seed: u64, configure: impl FnOnce(&mut Settings)) -> Self {
+        let place = Address::Ip(([10, 1, 0, 1], 80).into());
+        let mut settings = super::sharing(super::config(Driver::Static(vec![place.clone()]), 1));
+        settings.config.replica_max = REPLICA_MAX as u32;
+        settings.stalled_max = 1;
+        settings.stream_drain = Some(10 * SECOND);
+        configure(&mut settings);
+        let cores = if seed.is_multiple_of(2) { 1 } else { 3 };
+        let mut sim = Simulation::new(seed, Setup::new(settings).cores(cores).faults(Faults::none()));
+        let received = Rc::<RefCell<Vec<Client>>>::default();
+        let log = received.clone();
+        sim.serve_at(place, move |conn: Client, input: &mut Vec<u8>, output: &mut Say| {
+            let Some(head) = take_head(input) else { return };
+            log.borrow_mut().push(conn);
+            let response = match head.split(' ').nth(1) {
+                Some("/socket") => "HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
+                Some("/events") => "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n",
+                Some("/") => OK,
+                _ => return,
+            };
+            output.bytes(response.as_bytes());
+        });
+        sim.run_for(SECOND);
+        Self { sim, received }
+    }
+
+    fn open(&mut self, request: &str) -> Client {
+        let client = self.sim.connect(NodeId(0), TRAFFIC);
+        self.sim.send(client, request);
+        self.sim.run_for(SECOND / 50);
+        client
+    }
+
+    fn reply(&mut self, request: usize, text: &str) {
+        let conn = self.received.borrow()[request];
+        if !self.sim.is_closed(conn) {
+            self.sim.send(conn, text);
+        }
+    }
+
+    /// Checks that an overloaded replica, which answers slowly and in order, never gets more requests than its limit.
+    fn check_limit(&mut self) {
+        let earlier = self.received.borrow().len();
+        for _ in 0..4 * REPLICA_MAX {
+            self.open(UNANSWERED);
+        }
+        for answered in earlier..earlier + 3 * REPLICA_MAX {
+            assert_eq!(self.received.borrow().len(), answered + REPLICA_MAX);
+            self.reply(answered, OK);
+            self.sim.run_for(SECOND / 2);
+        }
+    }
+}
+
+#[test]
+fn streams_and_long_polls_count_only_towards_a_strict_limit() {
+    for_seeds(2, |seed| {
+        for request in [WEBSOCKET, EVENTS, UNANSWERED] {
+            for (stalled_max, status) in [(1, 200), (0, 503)] {
+                let mut site = Site::new(seed, |settings| settings.stalled_max = stalled_max);
+                let clients = [request; 5 * REPLICA_MAX].map(|request| site.open(request));
+                assert_eq!(fetch(&mut site.sim, TRAFFIC, "GET", "/", "").0, status, "{request}");
+                clients.into_iter().for_each(|client| site.sim.reset(client));
+                site.sim.run_for(SECOND);
+                site.check_limit();
+            }
+        }
+    });
+}
+
+#[test]
+fn a_late_download_counts_again() {
+    let mut site = Site::new(0, |_| {});
+    for _ in 0..REPLICA_MAX {
+        site.open(UNANSWERED);
+    }
+    site.sim.run_for(2 * SECOND);
+    for _ in 0..REPLICA_MAX {
+        site.open(UNANSWERED);
+    }
+    let sent = site.received.borrow().len();
+    assert!(sent > REPLICA_MAX);
+    for request in 0..sent {
+        site.reply(request, "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n");
+    }
+    site.sim.run_for(SECOND);
+    assert_eq!(fetch(&mut site.sim, TRAFFIC, "GET", "/", "").0, 503);
+}
+
+#[test]
+fn a_stop_ends_idle_streams_and_waits_for_running_work() {
+    for_seeds(2, |seed| {
+        for (is_shutdown, websocket_drain) in [(false, None), (false, Some(25 * SECOND)), (true, None)] {
+            let mut site = Site::new(seed, |settings| settings.websocket_drain = websocket_drain);
+            let clients =
+                [WEBSOCKET, EVENTS, EVENTS, POSTED_EVENTS, UNANSWERED].map(|request| site.open(request));
+            if is_shutdown {
+                site.sim.drain_within(NodeId(0), 60 * SECOND);
+            } else {
+                assert_eq!(fetch(&mut site.sim, TRAFFIC, "DELETE", "/rm", r#"{"n":1}"#).0, 200);
+            }
+            for has_ended in [false, websocket_drain.is_none()] {
+                site.reply(1, ": heartbeat\n\n");
+                site.reply(2, ": comment\ndata: progress\n\n");
+                site.sim.run_for(8 * SECOND);
+                assert_eq!(
+                    clients.map(|client| site.sim.is_closed(client)),
+                    [has_ended, has_ended, false, false, false]
+                );
+            }
+        }
+    });
+}

@@ -1,0 +1,141 @@
+"""Tests that open streams leave room for pages, as in nginx, and that the list of problems names each limit that is reached.
+
+With `--full -s`, the first test opens 10,000 streams, or as many as `ulimit -Hn` allows, and prints the speed of pages.
+"""
+
+import contextlib
+import re
+import resource
+import socket
+import subprocess
+
+import pytest
+from support.ports import claim
+from support.processes import Process
+from support.programs import BALANCER
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+from support.web_servers import start_server
+
+from balancer.manual_replica import proxied, read_until
+from balancer.routed import configured, fetch
+from balancer.server import Balancer
+
+REPLICA = r"""
+let open = 0;
+const hold = (socket) => {
+  open += 1;
+  socket.on("error", () => {}).on("end", () => socket.destroy()).on("close", () => (open -= 1)).resume();
+};
+const types = { "/events": "text/event-stream", "/lines": "application/x-ndjson" };
+require("http").createServer((request, response) => {
+  if (request.url === "/") return response.end(String(open));
+  hold(request.socket);
+  if (request.url in types) response.writeHead(200, { "Content-Type": types[request.url] }).write(":\n\n");
+}).on("upgrade", (_, socket) => {
+  hold(socket);
+  socket.write("HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n");
+}).listen(process.argv.at(-1), "127.0.0.1", 4096);
+"""
+NGINX = """
+daemon off; worker_processes auto; pid nginx.pid; error_log nginx.log;
+events { worker_connections 30000; }
+http {
+    access_log off;
+    map $http_upgrade $upgrade { default upgrade; '' ''; }
+    upstream replica { server REPLICA; keepalive 64; }
+    server {
+        listen 127.0.0.1:PORT backlog=4096;
+        location / {
+            proxy_pass http://replica;
+            proxy_http_version 1.1;
+            proxy_set_header Upgrade $http_upgrade;
+            proxy_set_header Connection $upgrade;
+        }
+    }
+}
+"""
+GET = "GET / HTTP/1.1\r\nHost: a\r\n\r\n"
+POST = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2000\r\n\r\n"
+
+
+@pytest.fixture
+def descriptors():
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    yield hard
+    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
+@contextlib.contextmanager
+def sending(address, request, count):
+    with contextlib.ExitStack() as stack:
+        for _ in range(count):
+            stack.enter_context(socket.create_connection(address, WAIT_SECONDS_MAX)).sendall(request.encode())
+        yield
+
+
+def page_speed(address):
+    report = subprocess.check_output(
+        ["wrk", "-t1", "-c16", "-d5", "--latency", f"http://127.0.0.1:{address[1]}/"], text=True
+    )
+    assert "Non-2xx" not in report and "Socket errors" not in report, report
+    return ", ".join(" ".join(pair) for pair in re.findall(r"(?m)^\s*(50%|99%|Requests/sec:)\s+(\S+)", report))
+
+
+@pytest.mark.parametrize("kind", ["websockets", "events", "lines", "polls"])
+def test_open_streams_leave_room_for_pages(kind, tmp_path, descriptors, full):
+    count = min(10_000, descriptors // 2 - 100) if full else 400
+    replica, nginx = ("127.0.0.1", claim()), ("127.0.0.1", claim())
+    upstream = f"127.0.0.1:{replica[1]}"
+    start_server(["node", "-e", REPLICA, str(replica[1])], replica[1])
+    (tmp_path / "nginx.conf").write_text(NGINX.replace("REPLICA", upstream).replace("PORT", str(nginx[1])))
+    start_server(["nginx", "-p", tmp_path, "-c", "nginx.conf"], nginx[1])
+    upgrade = "Connection: upgrade\r\nUpgrade: websocket\r\n" if kind == "websockets" else ""
+    with Balancer("--replica-address", upstream) as balancer:
+        for name, address in [("nginx", nginx), ("balancer", balancer.http)]:
+            with sending(address, f"GET /{kind} HTTP/1.1\r\nHost: a\r\n{upgrade}\r\n", count):
+                until(lambda: int(fetch(replica, "/").body) == count, f"all streams to pass {name}")
+                if full:
+                    print(f"\npages behind {name} beside {count} {kind}: {page_speed(address)}")
+                assert fetch(address, "/").body == b"%d" % count
+            until(lambda: fetch(replica, "/").body == b"0", "the streams to end")
+
+
+@pytest.mark.parametrize("setting", ['stop-first = true\ndrain-timeout = "5m"', ""], ids=["stop-first", "default"])
+def test_an_idle_event_stream_does_not_prolong_a_deploy(setting):
+    config = '[app.chat]\nreplicas = 1\nreplica-command = "node chat.js {port}"\nresponse-timeout = 0\n'
+    with configured(config + setting) as site:
+        site.write("chat.js", REPLICA)
+        with Balancer("--config", "balancer.toml", folder=site.folder) as site.balancer, site.connect() as stream:
+            stream.sendall(b"GET /events HTTP/1.1\r\nHost: a\r\n\r\n")
+            read_until(stream, b":\n\n\r\n")
+            # This request keeps the old version running, so only the rule for streams can end the stream.
+            with sending(site.balancer.http, "POST /polls HTTP/1.1\r\nHost: a\r\n\r\n", 1):
+                until(lambda: site.get("/").body == b"2", "the request to arrive")
+                deploy = Process([BALANCER, "deploy", "chat", "--config", "balancer.toml"], cwd=site.folder)
+                assert stream.recv(1) == b""
+                assert site.balancer.metric("balancer_in_flight") == 1
+            assert deploy.wait(WAIT_SECONDS_MAX) == 0
+
+
+LIMITS = {
+    "--replica-max 1": GET,
+    "--queue-timeout 0 --replica-max 1": GET,
+    "--response-timeout 50ms": GET,
+    "--rate-limit 1/h --rate-limit-burst 1": GET,
+    "--max-connections-per-address 4": "",
+    "--head-timeout 500ms": "GET /",
+    "--head-max 1kb": GET.replace("/", "/" * 2000, 1),
+    "--body-timeout 50ms": POST,
+    "--body-max 1kb": POST,
+}
+
+
+@pytest.mark.parametrize("options", LIMITS)
+def test_a_limit_that_is_reached_is_named(options):
+    with proxied(*options.split()) as (_, balancer, _):
+        is_named = lambda: options.split()[0] in fetch(balancer.admin, "/problems", source="127.0.0.2").body.decode()
+        assert not is_named()
+        with sending(balancer.http, LIMITS[options], 5):
+            until(is_named, "the problem")
