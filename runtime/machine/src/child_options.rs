@@ -43,9 +43,9 @@ pub const NEEDS_RESTART: &str = "a process of another user before the next full 
 /// With [`USER`], the path of a FIFO that becomes the child's standard output and standard error. The user needs no access to it.
 pub const OUTPUT: &str = "==output";
 
-/// Sends SIGTERM only to the program, or to the command for which its shell waits, if that process handles the signal. Otherwise the whole
-/// process group gets it, as without this option. It is not meant for an isolated child.
-pub const MAIN_PROCESS: &str = "==main-process";
+/// After a signal, reports the child's exit only when its whole process group has exited. SIGTERM spares the descendants of a process that
+/// handles it, for as long as that process runs. This option is not meant for an isolated child.
+pub const GROUP_STOP: &str = "==group-stop";
 
 /// Whether an entry of the environment is an option.
 #[must_use]

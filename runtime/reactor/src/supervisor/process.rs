@@ -4,10 +4,10 @@
 //! which it registers new clients for a hot upgrade. The supervisor never blocks on a client. Reports for a slow client are queued, and
 //! that client's requests are not read while its queue is long. Once all sockets have closed, the supervisor kills all its descendants.
 
+use super::group_stop::GroupStop;
 use super::inbox::Inbox;
 use super::isolation::{remove_folder, remove_now};
 use super::lease::ChildLease;
-use super::main_process;
 use super::memory::{MemoryLimit, WATCH_EVERY, WATCH_TIME_DIVISOR};
 use super::packet_socket;
 use super::process_table::{
@@ -19,7 +19,7 @@ use super::spawn::{self, ChildDefaults};
 use super::{CHILDREN_MAX, CLEANUP_MAX, MESSAGE_MAX};
 use crate::syscall::check;
 use crate::timers::clock;
-use machine::child_options::{self, LEASE_EXPIRED, MAIN_PROCESS, lease_extension, lease_grace};
+use machine::child_options::{self, GROUP_STOP, LEASE_EXPIRED, lease_extension, lease_grace};
 use machine::{ChildEvent, ChildId, Command, PipeKind};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -79,17 +79,14 @@ struct OwnedChild {
     program: libc::pid_t,
     memory: Option<MemoryLimit>,
     lease: Option<ChildLease>,
-    has_main_process: bool,
+    group_stop: Option<GroupStop>,
     started_at: Instant,
 }
 
 impl OwnedChild {
-    /// Signals the child program's process group, or its [`MAIN_PROCESS`]. `pid` is the supervisor's direct child, which is either the
-    /// child program or its watcher. If there is a watcher, SIGKILL terminates the whole process tree.
+    /// Signals the child program's process group. `pid` is the supervisor's direct child, which is either the child
+    /// program or its watcher. If there is a watcher, SIGKILL terminates the whole process tree.
     fn signal(&self, pid: libc::pid_t, signal: i32) {
-        if signal == libc::SIGTERM && self.has_main_process && main_process::terminate(pid) {
-            return;
-        }
         if signal == libc::SIGKILL && pid != self.program {
             process_tree::end(pid);
         } else if signal == libc::SIGTERM && pid != self.program && self.lease.is_some() {
@@ -314,7 +311,7 @@ impl Supervisor {
                     program,
                     memory,
                     lease,
-                    has_main_process: child_options::get(command, MAIN_PROCESS).is_some(),
+                    group_stop: child_options::get(command, GROUP_STOP).map(|_| GroupStop::default()),
                     started_at: Instant::now(),
                 };
                 self.children.insert(started.pid, owned);
@@ -326,11 +323,14 @@ impl Supervisor {
         }
     }
 
-    fn signal(&self, child: ChildId, signal: i32) {
+    fn signal(&mut self, child: ChildId, signal: i32) {
         if let Some(pid) = self.pids.get(&child)
-            && let Some(owned) = self.children.get(pid)
+            && let Some(owned) = self.children.get_mut(pid)
         {
-            owned.signal(*pid, signal);
+            match &mut owned.group_stop {
+                Some(stop) => stop.signal(*pid, signal, &mut self.processes),
+                None => owned.signal(*pid, signal),
+            }
         }
     }
 
@@ -398,22 +398,42 @@ impl Supervisor {
     /// Reaps all exited processes, including orphaned grandchildren, and reports exited children to their owners.
     fn reap(&mut self) {
         while let Some((pid, end)) = next_exited() {
-            let Some(owned) = self.children.remove(&pid) else {
+            let Some(owned) = self.children.get_mut(&pid) else {
                 reap_one(pid);
                 continue;
             };
+            if let Some(stop) = owned.group_stop.as_mut().filter(|stop| stop.has_begun()) {
+                stop.leader_exit = Some(end);
+                reap_one(pid);
+                continue;
+            }
             // Kill the rest of the group before reaping its leader. Once the leader has been reaped, the group's ID
             // could be reused.
             kill_group(pid, libc::SIGKILL);
             reap_one(pid);
-            self.pids.remove(&owned.child);
-            owned.folder.as_deref().map(remove_folder);
-            let excess = owned.memory.as_ref().and_then(MemoryLimit::excess);
-            let expired = owned.lease.is_some_and(ChildLease::has_expired).then(|| LEASE_EXPIRED.into());
-            let end = expired.or(excess).map_or(end, |sentence| ChildEvent::Unstarted(sentence.into()));
-            for owner in owned.owners {
-                self.report(owner, owned.child, end.clone(), Vec::new());
-            }
+            self.report_exit(pid, end);
+        }
+        let ended: Vec<_> = self
+            .children
+            .iter_mut()
+            .filter_map(|(pid, owned)| {
+                Some((*pid, owned.group_stop.as_mut()?.advance(*pid, &mut self.processes)?))
+            })
+            .collect();
+        for (pid, end) in ended {
+            self.report_exit(pid, end);
+        }
+    }
+
+    fn report_exit(&mut self, pid: libc::pid_t, end: ChildEvent) {
+        let Some(owned) = self.children.remove(&pid) else { return };
+        self.pids.remove(&owned.child);
+        owned.folder.as_deref().map(remove_folder);
+        let excess = owned.memory.as_ref().and_then(MemoryLimit::excess);
+        let expired = owned.lease.is_some_and(ChildLease::has_expired).then(|| LEASE_EXPIRED.into());
+        let end = expired.or(excess).map_or(end, |sentence| ChildEvent::Unstarted(sentence.into()));
+        for owner in owned.owners {
+            self.report(owner, owned.child, end.clone(), Vec::new());
         }
     }
 

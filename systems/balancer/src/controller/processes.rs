@@ -6,7 +6,7 @@ use crate::config::{Driver, Role, Run};
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::ReplicaState;
-use machine::child_options::{MAIN_PROCESS, NEEDS_RESTART, OUTPUT, USER};
+use machine::child_options::{GROUP_STOP, NEEDS_RESTART, OUTPUT, USER};
 use machine::{Address, ChildEvent, ChildId, Command, Limit};
 
 /// The shell's arguments for a command whose output is captured. They are followed by the path of the output FIFO and then by
@@ -169,7 +169,7 @@ impl Controller {
         }
         let shell = self.shell_for(&env);
         if matches!(settings.role, Role::Worker(_)) {
-            env.push((MAIN_PROCESS.into(), Box::default()));
+            env.push((GROUP_STOP.into(), Box::default()));
         }
         let prefix = match (user, fifo) {
             (Some(user), _) => {

@@ -110,18 +110,18 @@ fn stalled_transfers_count_towards_a_strict_limit() {
 }
 
 #[test]
-fn recent_requests_that_wait_for_a_response_count_towards_the_limit() {
+fn requests_that_wait_for_a_response_count_towards_the_limit() {
     for_seeds(2, |seed| {
         let mut sim = simulation(seed, STALLED_MAX);
         let stalled = send(&mut sim, 2 * REPLICA_MAX, UPLOAD);
         // Cores reorder the queue at different moments, so a later request could overtake a queued upload.
-        sim.run_for(SETTLE);
+        sim.run_until(|sim| replica_connections(sim) == stalled.len());
         send(&mut sim, 4 * REPLICA_MAX, UNANSWERED);
-        sim.run_for(Duration::from_millis(300));
+        sim.run_for(SETTLE);
         assert_eq!(replica_connections(&sim), 3 * REPLICA_MAX);
-        // A stalled request has no place that it could free. A second later, the others would count as long polls.
+        // A stalled request has no place that it could free.
         stalled.into_iter().for_each(|client| sim.reset(client));
-        sim.run_for(Duration::from_millis(300));
+        sim.run_for(SETTLE);
         assert_eq!(replica_connections(&sim), REPLICA_MAX);
     });
 }
