@@ -37,6 +37,22 @@ require("http").createServer((request, response) => {
   socket.write("HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n");
 }).listen(process.argv.at(-1), "127.0.0.1", 4096);
 """
+GRPC_REPLICA = """
+require("http2").createServer().on("stream", (call) => {
+  call.on("error", () => {}).respond({ "content-type": "application/grpc" });
+}).listen(process.argv.at(-1), "127.0.0.1");
+"""
+GRPC_CLIENT = """
+let open = 0;
+const channels = Array.from({ length: 8 }, () => require("http2").connect(process.argv.at(-1)));
+for (let call = 0; call < 400; call++) {
+  const headers = { ":method": "POST", ":path": "/chat.Room/Join", "content-type": "application/grpc" };
+  channels[call % 8].request(headers).on("response", (head) => {
+    if (head[":status"] !== 200 || "grpc-status" in head) process.exit(1);
+    if (++open === 400) process.exit(0);
+  });
+}
+"""
 NGINX = """
 daemon off; worker_processes auto; pid nginx.pid; error_log nginx.log;
 events { worker_connections 30000; }
@@ -83,7 +99,7 @@ def page_speed(address):
     return ", ".join(" ".join(pair) for pair in re.findall(r"(?m)^\s*(50%|99%|Requests/sec:)\s+(\S+)", report))
 
 
-@pytest.mark.parametrize("kind", ["websockets", "events", "lines", "polls"])
+@pytest.mark.parametrize("kind", ["websockets", "events", "lines"])
 def test_open_streams_leave_room_for_pages(kind, tmp_path, descriptors, full):
     count = min(10_000, descriptors // 2 - 100) if full else 400
     replica, nginx = ("127.0.0.1", claim()), ("127.0.0.1", claim())
@@ -100,6 +116,24 @@ def test_open_streams_leave_room_for_pages(kind, tmp_path, descriptors, full):
                     print(f"\npages behind {name} beside {count} {kind}: {page_speed(address)}")
                 assert fetch(address, "/").body == b"%d" % count
             until(lambda: fetch(replica, "/").body == b"0", "the streams to end")
+
+
+def test_grpc_streams_do_not_use_up_a_replica():
+    port = claim()
+    start_server(["node", "-e", GRPC_REPLICA, str(port)], port)
+    with Balancer("--replica-address", f"127.0.0.1:{port}", "--replica-protocol", "http2") as balancer:
+        subprocess.run(["node", "-e", GRPC_CLIENT, balancer.site], check=True, timeout=WAIT_SECONDS_MAX)
+
+
+def test_unanswered_requests_count_towards_the_default_limit():
+    port = claim()
+    start_server(["node", "-e", REPLICA, str(port)], port)
+    with (
+        Balancer("--replica-address", f"127.0.0.1:{port}", "--cores", "1", "--queue-timeout", "2s") as balancer,
+        sending(balancer.http, "GET /polls HTTP/1.1\r\nHost: a\r\n\r\n", 300),
+    ):
+        until(lambda: b"timed out because of --replica-max" in fetch(balancer.admin, "/problems").body, "the problem")
+        until(lambda: fetch(("127.0.0.1", port), "/").body == b"256", "the replica to be at its limit")
 
 
 @pytest.mark.parametrize("setting", ['stop-first = true\ndrain-timeout = "5m"', ""], ids=["stop-first", "default"])

@@ -20,36 +20,97 @@ from balancer.releases import SHOP, new_site
 from balancer.routed import configured
 from balancer.server import Balancer
 
-STUBBORN = """worker-command = "sh -c 'trap \\"\\" TERM; echo working; exec sleep 600'"\n"""
+STUBBORN = """worker-command = "sh -c '(trap \\"\\" INT TERM; echo working; exec sleep 600) & wait'"\n"""
 WORKER = """
-import signal, subprocess
+import os, signal, subprocess, sys, time
+def record(event):
+    with open("../events", "a") as events:
+        events.write(f"{os.getpgrp()} {event}\\n")
+signals = []
 task = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
-signal.signal(signal.SIGTERM, lambda *_: task.stdin.close())
-print("working", flush=True)
-print("task ended with", task.wait(), flush=True)
+signal.signal(signal.SIGTERM, lambda *_: (signals.append(1), task.stdin.close()))
+record("begun")
+task.wait()
+time.sleep(float(sys.argv[1]))
+print("finishing", flush=True)
+record(f"status={task.returncode},signals={len(signals)}")
 """
+# Like npm, this wrapper handles the signal and exits, but the signal does not reach the worker.
+LAUNCHER = """
+import os, signal, subprocess, sys
+signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+subprocess.run(sys.argv[1:])
+"""
+WRAPPERS = {
+    "none": "{0}",
+    "loop": "sh -c 'while true; do {0}; done'",
+    "pipe": "sh -c '{0} | cat'",
+    "two": "sh -c '{0} & {0} & wait'",
+    "flock": "flock lock {0}",
+    "launcher": sys.executable + " -S launcher.py {0}",
+}
 
 
-@pytest.mark.parametrize("wrapper", ["{}", "sh -c '{}; true'"])
-def test_sigterm_spares_the_tasks_of_a_worker(wrapper):
-    command = wrapper.format(f"{sys.executable} -S worker.py")
-    with new_site(SHOP + f'worker-command = "{command}"') as site:
-        (site.folder / "one/worker.py").write_text(WORKER)
-        with site.serving() as balancer:
-            until(lambda: "working" in balancer.process.logged(), "the task to begin")
-            site.run("restart", "shop")
-            until(lambda: "task ended with 0" in balancer.process.logged(), "the task to succeed")
+@contextlib.contextmanager
+def working(wrapper, seconds, settings=""):
+    """Yields a site whose workers need `seconds` to stop, and a function that returns their groups and events."""
+    command = wrapper.format(f"{sys.executable} -S worker.py {seconds}")
+    with new_site(SHOP + settings + f'worker-command = "{command}"') as site:
+        for name, text in {"one/worker.py": WORKER, "one/launcher.py": LAUNCHER, "events": ""}.items():
+            (site.folder / name).write_text(text)
+        events = lambda: [line.split() for line in (site.folder / "events").read_text().splitlines()]
+        with site.serving():
+            until(lambda: len(events()) == wrapper.count("{0}"), "the tasks to begin")
+            yield site, events
 
 
-def test_a_killed_worker_and_an_interrupted_request_are_reported():
+@pytest.mark.parametrize("wrapper", WRAPPERS.values(), ids=list(WRAPPERS))
+def test_a_worker_finishes_its_task_before_its_successor_starts(wrapper):
+    count = wrapper.count("{0}")
+    with working(wrapper, 0.1) as (site, events):
+        assert "still finishing its work; `balancer status`" in site.run("deploy", "shop")
+        until(lambda: len(events()) == 3 * count, lambda: f"the new workers: {events()}")
+        groups, names = zip(*events(), strict=True)
+        assert names[count:] == ("status=0,signals=1",) * count + ("begun",) * count
+        assert groups[0] != groups[-1]
+
+
+@pytest.mark.extended
+def test_requests_wait_for_a_long_task_during_a_stop_first_deploy():
+    with working("{0}", 33, "stop-first = true\n") as (site, events):
+        site.configure(SHOP + "stop-first = true")
+        deploy = site.start("deploy", "shop")
+        until(lambda: not site.status()["replicas"], "the replica to stop")
+        with socket.create_connection(site.balancer.http, 33 + WAIT_SECONDS_MAX) as visitor:
+            visitor.sendall(b"GET / HTTP/1.1\r\nHost: shop.example\r\n\r\n")
+            assert visitor.recv(4096).startswith(b"HTTP/1.1 200")
+        assert events()[-1][1] == "status=0,signals=1"
+        assert deploy.wait(WAIT_SECONDS_MAX) == 0
+
+
+def test_check_warns_that_sigint_interrupts_tasks():
+    for signal in ["INT", "TERM"]:
+        with new_site(SHOP + STUBBORN + f'stop-signal = "{signal}"') as site:
+            assert ("SIGINT also interrupts" in site.run("check")) == (signal == "INT")
+
+
+def test_a_hot_upgrade_with_a_current_supervisor_needs_no_restart():
+    with working("{0}", 0) as (site, _):
+        site.balancer.upgrade()
+        assert "full restart" not in site.run("status")
+
+
+@pytest.mark.parametrize("signal", ["INT", "TERM"])
+def test_a_killed_worker_and_an_interrupted_request_are_reported(signal):
+    shop = SHOP + f'stop-signal = "{signal}"\n'
     with (
-        new_site(SHOP + STUBBORN) as site,
+        new_site(shop + STUBBORN) as site,
         site.serving() as balancer,
         socket.create_connection(balancer.http) as upload,
     ):
         upload.sendall(b"POST /upload HTTP/1.1\r\nHost: shop.example\r\nContent-Length: 2\r\n\r\na")
         until(lambda: {"working", "uploading"} <= set(site.run("logs", "shop").split()), "the work to begin")
-        site.configure(SHOP + 'stop-timeout = "100ms"\ndrain-timeout = "100ms"')
+        site.configure(shop + 'stop-timeout = "100ms"\ndrain-timeout = "100ms"')
         site.run("deploy", "shop")
         for text in ["worker-1 of shop v1 was killed", "--stop-timeout", "interrupted because of --drain-timeout"]:
             until(lambda text=text: text in site.run("status") and text in balancer.process.logged(), text)

@@ -76,6 +76,8 @@ pub(crate) struct Controller {
     pub(crate) problems: ProblemList,
     inspections: Inspections,
     limit_counters: LimitCounters,
+    /// Whether a hot upgrade may have kept the supervisor of a release that ignores `GROUP_STOP`.
+    has_old_supervisor: bool,
     last_pool: PoolId,
     free_pools: Vec<PoolId>,
     /// The pools that may have pending actions or a new deadline.
@@ -116,6 +118,7 @@ impl Controller {
             problems: ProblemList::new(&settings.config),
             inspections: Inspections::default(),
             limit_counters: LimitCounters::default(),
+            has_old_supervisor: false,
             last_pool: PoolId::DEFAULT,
             free_pools: Vec::new(),
             changed: BTreeSet::new(),

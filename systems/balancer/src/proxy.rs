@@ -28,6 +28,7 @@ mod downloads;
 mod error_responses;
 mod failure_log;
 mod fastcgi;
+mod feeds;
 mod forward_auth;
 mod forwarded;
 mod framing;
@@ -73,6 +74,7 @@ pub(crate) use caller::Caller;
 pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
 use client::{Client, Phase};
 use error_responses::DateCache;
+use feeds::Feed;
 use forward_auth::Approvals;
 use logins::PasswordChecks;
 use machine::{ConnId, Metrics, Rng, Seed, ShardInfo};
@@ -333,7 +335,9 @@ impl Proxy {
             let is_urgent = self.apps[self.pools[id].app].settings.lifecycle.stops_first;
             let must_end = |client: &Client| {
                 client.phase == Phase::Tunnel
-                    || (is_urgent && client.phase == Phase::Responding && client.is_subscription)
+                    || (is_urgent
+                        && client.phase == Phase::Responding
+                        && client.subscription == Some(Feed::Events))
             };
             let streams = self.clients.iter().filter(|(_, client)| client.pool == id && must_end(client));
             let conns: Vec<ConnId> = streams.map(|(conn, _)| conn).collect();

@@ -14,7 +14,7 @@ use cli::options::environment::conceal;
 use cli::options::values;
 use cli::process::logs::{self, Level};
 use cli::security::tls_options;
-use machine::Address;
+use machine::{Address, Signal};
 use reactor::ExitError;
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -117,6 +117,13 @@ fn check(args: &Serve) -> Result<Settings, ExitError> {
                     return Err(ExitError::misuse(&**problem));
                 }
                 check_replicas(args, &app.settings).map_err(|error| section.place.locate(error))?;
+                if !section.lifecycle.workers.is_empty()
+                    && app.settings.config.stop_signal == Signal::Interrupt
+                {
+                    let why = "SIGINT also interrupts the processes that a worker's tasks have started; \
+                               set stop-signal = \"TERM\" to let them finish";
+                    logs::say(Level::Warn, &section.place.error_at("worker-command", why).sentence);
+                }
             }
         }
         None => check_replicas(args, &settings)?,

@@ -61,6 +61,9 @@ pub(super) fn run(command: AppCommand) -> Result<(), ExitError> {
     let response =
         Admin::find(&target.server)?.ask(Method::Post, &format!("{}/{action}", path_of(&target.app)))?;
     logs::print(&format!("{}\n", response["message"].as_str().unwrap_or_default()));
+    if let Some(note) = response["note"].as_str() {
+        let _ = writeln!(io::stderr(), "{note}");
+    }
     Ok(())
 }
 

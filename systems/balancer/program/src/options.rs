@@ -331,9 +331,9 @@ pub(super) struct TimeoutOptions {
     #[arg(long, env = "RINGWISE_IDLE_TIMEOUT", default_value = "60s", value_parser = timeout)]
     pub(super) idle_timeout: Duration,
     /// Maximum time that a request is queued while its replica is at --replica-max, or while all replicas are busy or
-    /// starting. With 0, such a request gets status 503 immediately
-    #[arg(long, env = "RINGWISE_QUEUE_TIMEOUT", default_value = "30s", value_parser = delay)]
-    pub(super) queue_timeout: Duration,
+    /// starting. With 0, such a request gets status 503 immediately [default: 30s, plus the longest stop with stop-first]
+    #[arg(long, env = "RINGWISE_QUEUE_TIMEOUT", value_parser = delay)]
+    pub(super) queue_timeout: Option<Duration>,
     /// Time within which a new replica must become healthy; at least 10ms [default: 60s with your own command or image,
     /// otherwise 10s]
     #[arg(long, env = "RINGWISE_START_TIMEOUT", value_parser = interval)]

@@ -159,6 +159,9 @@ impl Serve {
         if lifecycle.stops_first && !place.sets("replicas") {
             args.replicas = 1;
         }
+        if lifecycle.stops_first && args.timeouts.queue_timeout.is_none() {
+            args.timeouts.queue_timeout = Some(args.stop_times().stop_first_queue());
+        }
         let SectionKeys { host, path, strip_path, internal, .. } = keys;
         if host.is_empty() && matches.contains_id("host") {
             return Err(place.error_at("host", "the list of hosts is empty; omit it to match every host"));

@@ -6,7 +6,7 @@ use super::handling_options::Replicas;
 use super::option_values::{KeyOption, NEVER, words};
 use super::options::{DriverName, Protocol, Serve};
 use super::state::State;
-use super::stop_times::StopTimes;
+use super::stop_times::{QUEUE, StopTimes};
 use super::tls::replica_address;
 use balancer::access_log::{AccessLogConfig, LogSink};
 use balancer::balancing::Algorithm;
@@ -251,7 +251,7 @@ impl Serve {
             connect: timeouts.connect_timeout,
             response: timeouts.response_timeout,
             idle: timeouts.idle_timeout,
-            queue: timeouts.queue_timeout,
+            queue: timeouts.queue_timeout.unwrap_or(QUEUE),
             start: timeouts.start_timeout.unwrap_or(start),
             stop: self.stop_times().replicas,
             drain: self.stop_times().requests,
@@ -259,7 +259,7 @@ impl Serve {
         }
     }
 
-    fn stop_times(&self) -> StopTimes {
+    pub(super) fn stop_times(&self) -> StopTimes {
         StopTimes::new(self.common.drain_timeout, self.timeouts.stop_timeout)
     }
 

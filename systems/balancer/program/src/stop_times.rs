@@ -13,6 +13,9 @@ const REPLICAS: Duration = Duration::from_secs(5);
 /// The default for workers equals that of systemd.
 const WORKERS: Duration = Duration::from_secs(90);
 
+/// The default of `--queue-timeout`.
+pub(super) const QUEUE: Duration = Duration::from_secs(30);
+
 /// Stands for an absent `--drain-timeout`. All servers share that option's field, which is released and so cannot become an `Option`.
 const UNSET: Duration = Duration::MAX;
 
@@ -45,5 +48,10 @@ impl StopTimes {
             replicas: stop.unwrap_or(REPLICAS),
             workers: stop.unwrap_or(WORKERS),
         }
+    }
+
+    /// Returns the default of `--queue-timeout` with `stop-first`, where requests also wait for the old version to stop.
+    pub(super) fn stop_first_queue(&self) -> Duration {
+        (QUEUE + self.workers.max(self.requests + self.replicas)).min(NEVER)
     }
 }

@@ -284,16 +284,6 @@ impl CoreView {
         self.load(index).in_flight >= self.limits.in_flight
     }
 
-    /// Records a response for the recognition of long polls, which matters only near the limit.
-    #[inline]
-    pub(crate) fn record_answer(&self, index: ReplicaIndex, sent_at: Instant, now: Instant) {
-        if let Some(replica) = self.replica(index)
-            && replica.shared.counts().0 >= self.limits.in_flight / 2
-        {
-            replica.shared.record_answer(sent_at, now);
-        }
-    }
-
     /// Releases the place of a request that stays in flight. The caller must then admit queued requests.
     pub(crate) fn park(&self, index: ReplicaIndex) {
         let Some(replica) = self.replica(index) else { return };

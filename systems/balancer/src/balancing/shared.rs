@@ -30,10 +30,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn load_instant(nanos: &AtomicU64) -> Instant {
-    Instant::from_nanos(nanos.load(Relaxed))
-}
-
 /// The shared state of a pool. Core 0 creates it, and sends it to all cores before the pool's first replica.
 #[derive(Debug, Default)]
 pub(crate) struct SharedPool {
@@ -43,6 +39,11 @@ pub(crate) struct SharedPool {
 }
 
 impl SharedPool {
+    /// Whether any requests other than open streams are unfinished.
+    pub(crate) fn has_requests(&self) -> bool {
+        self.total().load(Relaxed) > 0
+    }
+
     /// The number of requests, in flight or queued, of all replicas.
     pub(super) fn total(&self) -> &AtomicU32 {
         &self.total.0
@@ -114,10 +115,6 @@ struct Requests {
     counts: AtomicU64,
     /// When the replica last got a request while it had none.
     busy_since_ns: AtomicU64,
-    /// When the replica last answered while it was nearly full.
-    answered_at_ns: AtomicU64,
-    /// When the newest of those answered requests was sent.
-    newest_answered_ns: AtomicU64,
 }
 
 /// The shared state of one run of a replica.
@@ -148,30 +145,12 @@ impl SharedReplica {
     }
 
     pub(super) fn is_busy(&self, now: Instant) -> bool {
-        !self.is_idle() && now >= load_instant(&self.requests.0.busy_since_ns) + BUSY_AFTER
-    }
-
-    pub(super) fn record_answer(&self, sent_at: Instant, now: Instant) {
-        self.requests.0.answered_at_ns.store(now.nanos_since(Instant::ZERO), Relaxed);
-        self.requests.0.newest_answered_ns.fetch_max(sent_at.nanos_since(Instant::ZERO), Relaxed);
-    }
-
-    /// Whether an unanswered request seems to wait its turn in an overloaded replica, unlike a long poll: the replica has answered within
-    /// the last `span`, but no request that was sent `span` after this one.
-    pub(crate) fn is_in_backlog(&self, sent_at: Instant, span: Duration, now: Instant) -> bool {
-        now < load_instant(&self.requests.0.answered_at_ns) + span
-            && load_instant(&self.requests.0.newest_answered_ns) < sent_at + span
-    }
-
-    /// Each parked request adds a place. A long poll holds a place until it is recognized, so a fixed number would limit their rate.
-    fn places(&self, limits: Limits) -> u32 {
-        limits.in_flight.saturating_add(self.parked.load(Relaxed))
+        let since = || Instant::ZERO + Duration::from_nanos(self.requests.0.busy_since_ns.load(Relaxed));
+        !self.is_idle() && now >= since() + BUSY_AFTER
     }
 
     fn has_room(&self, counts: u64, limits: Limits) -> bool {
-        let taken = counts as u32;
-        taken < limits.in_flight
-            || taken < self.places(limits).saturating_add(self.stalled().min(limits.stalled))
+        (counts as u32) < limits.in_flight.saturating_add(self.stalled().min(limits.stalled))
     }
 
     /// Takes a place, unless none is free or the request would overtake queued ones.
@@ -283,7 +262,7 @@ impl SharedReplica {
         }
         let mut cores = (borrower.0..self.idle.len() as u16).chain(0..borrower.0);
         let connections = self.counts().0 + cores.clone().map(idle).sum::<u32>();
-        if connections <= self.places(limits).saturating_add(limits.stalled) {
+        if connections <= limits.in_flight.saturating_add(limits.stalled) {
             return None;
         }
         cores.find(|core| idle(*core) > 0).map(CoreId)

@@ -61,6 +61,13 @@ impl Controller {
             self.pools.values().flat_map(|pool| of_pool(pool)).chain(self.apps.values().flat_map(of_app));
         all.extend(of_events.chain(self.of_reloads()).map(Problem::already_logged));
         all.extend(self.of_certificates(cx.wall_time()));
+        if self.has_old_supervisor
+            && self.apps.values().any(|app| !app.history.active.code.workers.is_empty())
+        {
+            let text =
+                "stopping a worker may kill its child processes until the balancer has had a full restart";
+            all.push(Problem::new("", Kind::Configuration, text, text));
+        }
         if cx.buffer_pressure() > BufferPressure::Low {
             let text = "transfers are slowed down, because over a quarter of --buffer-memory is in use";
             all.push(Problem::new("", Kind::Request, text, text));

@@ -64,7 +64,7 @@ impl Controller {
                 Order::Abort => {
                     requester.respond(
                         200,
-                        success_body(&format!("the release command of {name} was stopped"), app),
+                        success_body(&format!("the release command of {name} was stopped"), app, false),
                         cx,
                     );
                     self.retire(id, cx.now());
@@ -82,7 +82,11 @@ impl Controller {
             if order != Order::Abort || !can_abort {
                 return Err((409, format!("Another {running} of {name} is in progress")));
             }
-            requester.respond(200, success_body(&format!("the {running} of {name} was aborted"), app), cx);
+            requester.respond(
+                200,
+                success_body(&format!("the {running} of {name} was aborted"), app, false),
+                cx,
+            );
             self.end_operation(name, Err((409, format!("The {running} of {name} was aborted"))), cx);
             return Ok(());
         }
@@ -94,7 +98,7 @@ impl Controller {
             };
             requester.respond(
                 200,
-                success_body(&format!("{name} {what}, so it needs no new version"), app),
+                success_body(&format!("{name} {what}, so it needs no new version"), app, false),
                 cx,
             );
             return Ok(());
@@ -362,7 +366,8 @@ impl Controller {
             (_, None) => format!("version {} of {name} is active", app.history.active.number),
         };
         log(self.settings.config.inform, "", &message);
-        requester.respond(200, success_body(&message, app), cx);
+        let is_finishing = app.pools.iter().any(|id| self.pools[id].is_finishing_work());
+        requester.respond(200, success_body(&message, app, is_finishing), cx);
     }
 }
 
@@ -381,9 +386,14 @@ fn scale_problem(config: &Config, replicas: usize) -> Option<String> {
     (replicas > max).then(|| format!("The option {option} allows at most {max} replicas"))
 }
 
-fn success_body(message: &str, app: &App) -> String {
-    format!(
-        "{}\n",
-        json!({ "message": message, "status": "successful", "version": app.history.active.number })
-    )
+fn success_body(message: &str, app: &App, is_finishing: bool) -> String {
+    let mut body =
+        json!({ "message": message, "status": "successful", "version": app.history.active.number });
+    if is_finishing {
+        body["note"] =
+            "the old version is still finishing its work; `balancer status` and the log will report \
+                        any process that is killed and any request that is interrupted"
+                .into();
+    }
+    format!("{body}\n")
 }

@@ -20,6 +20,9 @@ struct Exported {
     /// All containers, including those that the old process is still draining.
     containers: Vec<Box<str>>,
     last_id: u32,
+    /// Whether the supervisor is known to support `GROUP_STOP`.
+    #[serde(default)]
+    stops_groups: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -87,8 +90,13 @@ impl Controller {
             let workers = app.pools.iter().filter_map(export_worker).collect();
             (name.clone(), ExportedApp { history: app.history.clone(), registries, workers })
         });
-        serde_json::to_string(&Exported { apps: apps.collect(), containers, last_id: self.run_ids.last() })
-            .ok()
+        serde_json::to_string(&Exported {
+            apps: apps.collect(),
+            containers,
+            last_id: self.run_ids.last(),
+            stops_groups: !self.has_old_supervisor,
+        })
+        .ok()
     }
 
     pub(crate) fn import_state(&mut self, state: &[u8]) {
@@ -102,6 +110,7 @@ impl Controller {
     pub(super) fn take_over(&mut self, cx: &mut impl Context) {
         let state = core::mem::take(&mut self.imported);
         let mut exported: Exported = serde_json::from_slice(&state).unwrap_or_default();
+        self.has_old_supervisor = !state.is_empty() && !exported.stops_groups;
         self.run_ids.skip_to(exported.last_id);
         self.inherited_containers = exported.containers;
         let Some(applications) = self.settings.applications.clone() else {

@@ -28,6 +28,7 @@ pub(crate) struct Pool {
     /// This pool's entries in `Controller::probe_owners` and `Controller::deadlines`. They are recorded here so that they can
     /// be removed from those indices.
     indexed_probes: Vec<ConnId>,
+    shared: Arc<SharedPool>,
     indexed_deadline: Option<Instant>,
     /// If the pool is being retired, the time at which its remaining WebSockets are closed.
     tunnel_deadline: Option<Instant>,
@@ -69,6 +70,12 @@ impl Pool {
         self.registry.replicas().is_empty() && self.host_calls == 0
     }
 
+    /// Whether the pool has been replaced, but still has requests or a worker.
+    pub(super) fn is_finishing_work(&self) -> bool {
+        let has_worker = matches!(self.settings.role, Role::Worker(_)) && !self.has_ended();
+        self.registry.is_retiring() && (has_worker || self.shared.has_requests())
+    }
+
     fn log(&self, logger: Option<fn(&str)>, message: &str) {
         let subject = self.version.as_ref().map(|version| format!("{} v{}", self.app, version.number));
         log(logger, &subject.unwrap_or_default(), message);
@@ -95,8 +102,9 @@ impl Controller {
             let change = PoolChange::Open { app: app.into(), version: version.number };
             cx.send_to_all_cores(Message::PoolChanged { pool: id.0, change });
         }
+        let shared = Arc::new(SharedPool::default());
         if self.settings.shares_counts {
-            share(&(id, Arc::new(SharedPool::default())), cx);
+            share(&(id, shared.clone()), cx);
         }
         let mut registry =
             ReplicaRegistry::new(&settings, cx.shard().cores, &seed).with_ids(self.run_ids.clone());
@@ -117,6 +125,7 @@ impl Controller {
             registry,
             probes: Probes::default(),
             indexed_probes: Vec::new(),
+            shared,
             indexed_deadline: None,
             tunnel_deadline: None,
             changes: 0,

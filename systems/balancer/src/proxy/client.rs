@@ -4,6 +4,7 @@ use super::AppIndex;
 use super::buffering::Output;
 use super::caller::Caller;
 use super::change_log::Change;
+use super::feeds::Feed;
 use super::forwarded::ClientAddress;
 use super::plan::Plan;
 use crate::access_log::Entry;
@@ -114,8 +115,8 @@ pub(super) struct Client {
     pub(super) fin_hides_truncation: bool,
     pub(super) is_idempotent: bool,
     pub(super) is_grpc: bool,
-    /// Whether the response is an event stream that the client can request again.
-    pub(super) is_subscription: bool,
+    /// The format of the response, if it is a feed that the client can request again.
+    pub(super) subscription: Option<Feed>,
     pub(super) body: Body,
     pub(super) is_chunked: bool,
     /// The trailers received so far after a chunked body.
@@ -184,7 +185,7 @@ impl Client {
             fin_hides_truncation: false,
             is_idempotent: false,
             is_grpc: false,
-            is_subscription: false,
+            subscription: None,
             body: Body::new(Framing::None, limits),
             is_chunked: false,
             trailers: Vec::new(),
@@ -219,7 +220,7 @@ impl Client {
         self.is_chunked = head.framing == Framing::Chunked;
         self.is_grpc = self.is_chunked && head.fields.get("content-type").is_some_and(is_grpc);
         self.is_body_sent = false;
-        self.is_subscription = false;
+        self.subscription = None;
         self.trailers.clear();
         (self.attempts, self.attempts_forgiven) = (0, 0);
         self.buffer.clear();
@@ -245,7 +246,7 @@ impl Client {
 
     /// Whether the request may stay open for as long as its client wants.
     pub(super) fn is_stream(&self) -> bool {
-        self.phase == Phase::Tunnel || self.is_subscription || self.is_streaming_call()
+        self.phase == Phase::Tunnel || self.subscription.is_some() || self.is_streaming_call()
     }
 
     pub(super) fn is_waiting(&self, ticket: u64) -> bool {

@@ -1,9 +1,10 @@
 //! Reads responses from replicas and forwards them to clients.
 
 use super::client::{Client, Phase};
+use super::feeds::{Feed, is_heartbeat};
 use super::site_rules;
 use super::timeouts::TUNNEL_IDLE;
-use super::{AppIndex, Proxy, compressing, forwarded, headers, streams};
+use super::{AppIndex, Proxy, compressing, forwarded, headers};
 use crate::compression::Compressor;
 use crate::config::response_limits;
 use crate::http2::is_stream;
@@ -192,9 +193,10 @@ impl Proxy {
         let pool = upstream.pool;
         let (index, is_error) = (upstream.replica.index, head.status >= 500);
         let is_complete = upstream.is_complete();
-        let has_events = streams::is_event_stream(&head);
-        client.is_subscription = has_events && client.is_idempotent;
-        if (has_events || framing == Framing::Tunnel) && upstream.park(&self.pools[pool].view) {
+        let feed = Feed::of(&head);
+        client.subscription = feed.filter(|_| client.is_idempotent);
+        if (feed == Some(Feed::Events) || framing == Framing::Tunnel) && upstream.park(&self.pools[pool].view)
+        {
             self.freed.push((pool, index));
         }
         if upstream.fastcgi.is_some() {
@@ -284,7 +286,7 @@ impl Proxy {
         upstream.trailers.extend_from_slice(&bytes[piece.trailers]);
         let trailers = is_complete.then_some(&upstream.trailers[..]);
         let payload = &bytes[piece.payload];
-        if !(client.is_subscription && streams::is_heartbeat(payload)) {
+        if !(client.subscription.is_some() && is_heartbeat(payload)) {
             client.active_at = cx.now();
         }
         client.output.prepare_for(to, payload, &mut self.response_buffers, &self.spool_disk, cx);
@@ -342,9 +344,7 @@ impl Proxy {
         let took = cx.now().since(client.received_at);
         let is_request_complete = client.body.is_done() && !client.is_sending_spool();
         if let Some(upstream) = self.upstreams.get(conn) {
-            let pool = &mut self.pools[upstream.pool];
-            pool.responses.count_response(upstream.replica.index);
-            pool.view.record_answer(upstream.replica.index, client.sent_at, cx.now());
+            self.pools[upstream.pool].responses.count_response(upstream.replica.index);
             self.metrics.latencies.record(took);
             if client.app != AppIndex::DEFAULT {
                 self.apps[client.app].metrics.record(took);

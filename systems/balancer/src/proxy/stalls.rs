@@ -2,7 +2,7 @@
 //!
 //! A request is *stalled* if its upload is incomplete or its download waits for the client, and the transfer has hardly
 //! advanced for a second. Up to `Settings::stalled_max` such requests do not count towards a replica's limit. A request
-//! that only waits for the replica's response is never stalled, but the same check may park it (`streams`).
+//! that only waits for the replica's response head always counts.
 //!
 //! A request can be recognized as stalled only after it was sent, so the queue may hold many more that will stall. Their number
 //! is large only with HTTP/2, which allows many requests on each connection. Connections therefore take turns in the queue, and
@@ -94,7 +94,7 @@ impl Stalled {
             if can_stall || upstream.body.as_ref().is_some_and(|body| body.missing_length().is_some()) {
                 upstream.unpark(view);
             } else if stalled.full.contains(&(upstream.pool, upstream.replica.index))
-                && streams::is_long_lived(upstream, client, view, cx.now())
+                && streams::is_long_lived(upstream, client, cx.now())
             {
                 upstream.park(view);
             }

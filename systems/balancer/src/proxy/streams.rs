@@ -1,22 +1,20 @@
 //! Recognizes the requests that stay open for a long time, so that they neither use up a replica nor delay its stop.
 //!
 //! Such a request is *parked*: it gives up its place at the replica. The head of the response reveals a WebSocket or an event stream. gRPC
-//! streams, long polls and other endless responses can only be recognized by their age, which `stalls` checks while a replica is full. A
+//! streams and other endless responses can only be recognized by their age, which `stalls` checks while a replica is full. A
 //! parked request takes a place again if it turns out to be a download or waits for its client, so that stalled transfers stay bounded.
 
 use super::applications::{Apps, Pools};
 use super::client::{Client, Phase};
 use super::upstream::Upstream;
-use crate::balancing::CoreView;
 use crate::connection_table::ConnectionTable;
 use machine::{ConnId, Instant};
 use std::time::Duration;
-use wire::http::{Framing, ResponseHead};
 
 /// The age at which a request may be parked without a sign in its response.
 const LONG_LIVED: Duration = Duration::from_secs(1);
 
-/// An event stream or a gRPC stream is idle after this time without a message.
+/// A feed or a gRPC stream is idle after this time without a message.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug)]
@@ -25,32 +23,10 @@ pub(super) struct Shutdown {
     pub(super) has_successor: bool,
 }
 
-#[inline]
-pub(super) fn is_event_stream(head: &ResponseHead<'_>) -> bool {
-    const MEDIA_TYPE: &[u8] = b"text/event-stream";
-    let media_type = || head.fields.get("content-type")?.get(..MEDIA_TYPE.len());
-    matches!(head.framing, Framing::Chunked | Framing::UntilClose)
-        && media_type().is_some_and(|media| media.eq_ignore_ascii_case(MEDIA_TYPE))
-}
-
-/// Whether a part of an event stream has only comments, which servers send to keep the connection open.
-pub(super) fn is_heartbeat(payload: &[u8]) -> bool {
-    payload.split(|byte| matches!(byte, b'\r' | b'\n')).all(|line| matches!(line, [] | [b':', ..]))
-}
-
-/// Whether a request that is neither a download nor waiting for its client has turned out to be a stream or a long poll.
-pub(super) fn is_long_lived(upstream: &Upstream, client: &Client, view: &CoreView, now: Instant) -> bool {
-    let index = upstream.replica.index;
-    // Many stalled transfers can slow a replica down, so its silence then proves nothing.
-    let is_long_poll = || {
-        !view.has_many_stalled(index)
-            && view
-                .replica(index)
-                .is_some_and(|replica| !replica.shared.is_in_backlog(client.sent_at, LONG_LIVED, now))
-    };
-    upstream.is_connected
-        && now.since(client.sent_at) >= LONG_LIVED
-        && (upstream.body.is_some() || client.is_streaming_call() || is_long_poll())
+/// Whether a request that is neither a download nor waiting for its client has turned out to be a stream. A request without a response head
+/// never has, because a long poll cannot be distinguished from a request to an overloaded replica.
+pub(super) fn is_long_lived(upstream: &Upstream, client: &Client, now: Instant) -> bool {
+    upstream.body.is_some() && now.since(client.sent_at) >= LONG_LIVED
 }
 
 /// Returns the clients whose streams must end, because their replica or the balancer is about to stop. A WebSocket has no natural end.
@@ -67,16 +43,17 @@ pub(super) fn overdue(
         let pool = &pools[upstream.pool];
         let settings = &apps[pool.app].settings;
         let usual = settings.stream_drain?;
-        let grace = settings.websocket_drain.unwrap_or(usual);
+        let client = clients.get(upstream.client?)?;
+        let is_tunnel = client.phase == Phase::Tunnel;
+        let grace = settings.websocket_drain.filter(|grace| is_tunnel || *grace > usual).unwrap_or(usual);
         let of_replica = pool.view.replica(upstream.replica.index)?.leaving_since.map(|since| since + grace);
         // Without a successor, the site is down until the shutdown has ended.
         let of_shutdown = shutdown.map(|Shutdown { since, has_successor }| {
             since + if has_successor { grace } else { grace.min(usual) }
         });
         of_replica.into_iter().chain(of_shutdown).find(|deadline| *deadline <= now)?;
-        let client = clients.get(upstream.client?)?;
         let is_idle = client.is_stream() && !upstream.is_paused && now.since(client.active_at) >= IDLE_AFTER;
-        upstream.client.filter(|_| client.phase == Phase::Tunnel || is_idle)
+        upstream.client.filter(|_| is_tunnel || is_idle)
     });
     overdue.collect()
 }

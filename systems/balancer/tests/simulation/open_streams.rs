@@ -1,4 +1,4 @@
-//! Tests that streams and long polls neither use up a replica nor delay its stop, while running work still finishes.
+//! Tests that streams neither use up a replica nor delay its stop, while running work still finishes.
 
 use super::{TRAFFIC, fetch, take_head};
 use balancer::config::Driver;
@@ -16,6 +16,8 @@ const WEBSOCKET: &str =
     "GET /socket HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
 const EVENTS: &str = "GET /events HTTP/1.1\r\nHost: a\r\n\r\n";
 const POSTED_EVENTS: &str = "POST /events HTTP/1.1\r\nHost: a\r\n\r\n";
+const RECORDS: &str = "GET /records HTTP/1.1\r\nHost: a\r\n\r\n";
+const ENDLESS: &str = "GET /endless HTTP/1.1\r\nHost: a\r\n\r\n";
 const UNANSWERED: &str = "GET /unanswered HTTP/1.1\r\nHost: a\r\n\r\n";
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
 
@@ -43,6 +45,8 @@ impl Site {
             let response = match head.split(' ').nth(1) {
                 Some("/socket") => "HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
                 Some("/events") => "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n",
+                Some("/records") => "HTTP/1.1 200 OK\r\nContent-Type: application/x-ndjson\r\n\r\n",
+                Some("/endless") => "HTTP/1.1 200 OK\r\n\r\n",
                 Some("/") => OK,
                 _ => return,
             };
@@ -66,24 +70,24 @@ impl Site {
         }
     }
 
-    /// Checks that an overloaded replica, which answers slowly and in order, never gets more requests than its limit.
+    /// Checks that an overloaded replica, which answers slowly, never gets more requests than its limit.
     fn check_limit(&mut self) {
         let earlier = self.received.borrow().len();
-        for _ in 0..4 * REPLICA_MAX {
+        for _ in 0..2 * REPLICA_MAX {
             self.open(UNANSWERED);
         }
-        for answered in earlier..earlier + 3 * REPLICA_MAX {
+        for answered in earlier..earlier + REPLICA_MAX {
             assert_eq!(self.received.borrow().len(), answered + REPLICA_MAX);
             self.reply(answered, OK);
-            self.sim.run_for(SECOND / 2);
+            self.sim.run_for(2 * SECOND);
         }
     }
 }
 
 #[test]
-fn streams_and_long_polls_count_only_towards_a_strict_limit() {
+fn streams_count_only_towards_a_strict_limit() {
     for_seeds(2, |seed| {
-        for request in [WEBSOCKET, EVENTS, UNANSWERED] {
+        for request in [WEBSOCKET, EVENTS, RECORDS, ENDLESS] {
             for (stalled_max, status) in [(1, 200), (0, 503)] {
                 let mut site = Site::new(seed, |settings| settings.stalled_max = stalled_max);
                 let clients = [request; 5 * REPLICA_MAX].map(|request| site.open(request));
@@ -97,22 +101,17 @@ fn streams_and_long_polls_count_only_towards_a_strict_limit() {
 }
 
 #[test]
-fn a_late_download_counts_again() {
-    let mut site = Site::new(0, |_| {});
-    for _ in 0..REPLICA_MAX {
-        site.open(UNANSWERED);
+fn a_short_websocket_timeout_does_not_end_other_streams() {
+    let mut site = Site::new(0, |settings| {
+        settings.stream_drain = Some(15 * SECOND);
+        settings.websocket_drain = Some(SECOND);
+    });
+    let clients = [WEBSOCKET, EVENTS].map(|request| site.open(request));
+    assert_eq!(fetch(&mut site.sim, TRAFFIC, "DELETE", "/rm", r#"{"n":1}"#).0, 200);
+    for (seconds, closed) in [(13, [true, false]), (3, [true, true])] {
+        site.sim.run_for(seconds * SECOND);
+        assert_eq!(clients.map(|client| site.sim.is_closed(client)), closed);
     }
-    site.sim.run_for(2 * SECOND);
-    for _ in 0..REPLICA_MAX {
-        site.open(UNANSWERED);
-    }
-    let sent = site.received.borrow().len();
-    assert!(sent > REPLICA_MAX);
-    for request in 0..sent {
-        site.reply(request, "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n");
-    }
-    site.sim.run_for(SECOND);
-    assert_eq!(fetch(&mut site.sim, TRAFFIC, "GET", "/", "").0, 503);
 }
 
 #[test]
@@ -120,20 +119,21 @@ fn a_stop_ends_idle_streams_and_waits_for_running_work() {
     for_seeds(2, |seed| {
         for (is_shutdown, websocket_drain) in [(false, None), (false, Some(25 * SECOND)), (true, None)] {
             let mut site = Site::new(seed, |settings| settings.websocket_drain = websocket_drain);
-            let clients =
-                [WEBSOCKET, EVENTS, EVENTS, POSTED_EVENTS, UNANSWERED].map(|request| site.open(request));
+            let clients = [WEBSOCKET, EVENTS, EVENTS, POSTED_EVENTS, UNANSWERED, RECORDS, RECORDS, ENDLESS]
+                .map(|request| site.open(request));
             if is_shutdown {
                 site.sim.drain_within(NodeId(0), 60 * SECOND);
             } else {
                 assert_eq!(fetch(&mut site.sim, TRAFFIC, "DELETE", "/rm", r#"{"n":1}"#).0, 200);
             }
             for has_ended in [false, websocket_drain.is_none()] {
-                site.reply(1, ": heartbeat\n\n");
+                site.reply(1, ": heartbeat\n\nevent: ping\n\n");
+                site.reply(6, "1\n");
                 site.reply(2, ": comment\ndata: progress\n\n");
                 site.sim.run_for(8 * SECOND);
                 assert_eq!(
                     clients.map(|client| site.sim.is_closed(client)),
-                    [has_ended, has_ended, false, false, false]
+                    [has_ended, has_ended, false, false, false, has_ended, false, false]
                 );
             }
         }
