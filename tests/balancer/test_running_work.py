@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from support.installs import python_with
 from support.ports import claim
+from support.process_tree import alive
 from support.programs import ROOT
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
@@ -79,8 +80,9 @@ def test_a_worker_finishes_its_task_before_its_successor_starts(wrapper):
 def test_requests_wait_for_a_long_task_during_a_stop_first_deploy():
     with working("{0}", 33, "stop-first = true\n") as (site, events):
         site.configure(SHOP + "stop-first = true")
+        replica = site.get()["pid"]
         deploy = site.start("deploy", "shop")
-        until(lambda: not site.status()["replicas"], "the replica to stop")
+        until(lambda: not alive([replica]), "the replica to stop")
         with socket.create_connection(site.balancer.http, 33 + WAIT_SECONDS_MAX) as visitor:
             visitor.sendall(b"GET / HTTP/1.1\r\nHost: shop.example\r\n\r\n")
             assert visitor.recv(4096).startswith(b"HTTP/1.1 200")
