@@ -10,7 +10,7 @@ import sys
 import pytest
 from support.processes import Process
 from support.timeouts import WAIT_SECONDS_MAX
-from support.waiting import until
+from support.waiting import until, until_steady
 
 from balancer.routed import configured
 from balancer.server import Balancer
@@ -180,3 +180,28 @@ def test_versions_and_link_targets_give_only_what_the_user_can_read(site):
         change(site, "rm current; mkdir -p current/public; ln -s ../../../open/public current/public/link")
         until(lambda: site.get("/b.txt").status == 200, "the first version")
         assert [site.get(path).status for path in ["/a.txt", "/link/a.txt", "/link/b.txt"]] == [404, 404, 200]
+
+
+@pytest.mark.parametrize(
+    ("owner", "command"),
+    [
+        ("root", "chmod 600 disk/uploads/deep/b.txt; chown -h nobody www/storage"),
+        ("root", "chmod 600 disk/uploads/deep/b.txt; chown nobody www"),
+        ("root", "mv disk/uploads closed; ln -s ../closed/uploads disk"),
+        ("nobody", "chmod 700 disk"),
+        ("nobody", "chmod 700 disk/uploads"),
+        ("nobody", "chmod 744 disk/uploads/deep"),
+        ("nobody", "chmod 640 disk/uploads/deep/b.txt"),
+    ],
+)
+def test_a_link_in_use_is_refused_at_once_after_a_change(site, owner, command):
+    site.configure('[app.shop]\nfiles = "www"\nlink-targets = "disk"')
+    site.write("disk/uploads/deep/b.txt", "text")
+    as_root = lambda line: subprocess.run(["sh", "-ec", line], cwd=site.folder, check=True)
+    with start(site):
+        as_root(f"mkdir www; ln -s ../disk/uploads www/storage; chown -h {owner} www/storage")
+        # A link gets a shortcut only if it has not changed for a moment.
+        until_steady(lambda: bodies(site, "/storage/deep/b.txt"), seconds=0.05)
+        assert bodies(site, "/storage/deep/b.txt") == {"text"}
+        as_root(command)
+        assert bodies(site, "/storage/deep/b.txt") == {None}

@@ -11,10 +11,12 @@ mod conditions;
 mod directory;
 mod fallback;
 pub mod links;
+mod local;
 mod media_types;
 mod opening;
 mod permissions;
 mod recent_reads;
+mod shortcuts;
 mod store;
 
 pub use body::{BlockingRead, FileBody, Next};

@@ -1,10 +1,11 @@
-//! Finds the file that answers a request. No lookup is cached, so a changed file or symbolic link takes effect with the next request.
+//! Finds the file that answers a request. A changed file or symbolic link takes effect with the next request.
 
 use super::charset::Charset;
 use super::fallback::Fallback;
 use super::links::Walk;
 use super::media_types;
 use super::opening::{CheckedRoot, Entry, Root, Stamp};
+use super::shortcuts::Shortcuts;
 use crate::encoding::{Encoding, Encodings};
 use std::borrow::Cow;
 use std::fs::File;
@@ -32,6 +33,7 @@ pub struct Directory {
     /// Whether it found no symbolic link and no mount point on the way to the directory.
     supports_direct_lookups: AtomicBool,
     checked_root: CheckedRoot,
+    shortcuts: Shortcuts,
 }
 
 /// The result of a lookup.
@@ -95,6 +97,7 @@ impl Directory {
             supports_cached_lookups: false.into(),
             supports_direct_lookups: false.into(),
             checked_root: CheckedRoot::default(),
+            shortcuts: Shortcuts::default(),
         }
     }
 
@@ -110,6 +113,10 @@ impl Directory {
         if !self.supports_cached_lookups.load(Relaxed) {
             return None;
         }
+        if let Some(shortcut) = self.shortcuts.find(path) {
+            let root = Root::Linked { shortcut, open_other: &|other| self.cached_entry(other) };
+            return self.find_in(&root, path, encodings, &[]).ok();
+        }
         // A direct lookup cannot tell a missing file from a missing directory, so only a file is a final result.
         if self.supports_direct_lookups.load(Relaxed)
             && let Ok(found @ Found::File(_)) = self.find_in(&Root::Direct(&self.root), path, encodings, &[])
@@ -117,6 +124,19 @@ impl Directory {
             return Some(found);
         }
         self.find_in(&Root::open_cached(&self.root, &self.checked_root)?, path, encodings, &[]).ok()
+    }
+
+    /// Opens the precompressed copy of a link to a file. The copy may be a link too.
+    fn cached_entry(&self, path: &[u8]) -> io::Result<Entry> {
+        match self.shortcuts.find(path) {
+            Some(shortcut) => {
+                Root::Linked { shortcut, open_other: &|_| Err(io::ErrorKind::WouldBlock.into()) }.entry(path)
+            }
+            None if self.supports_direct_lookups.load(Relaxed) => Root::Direct(&self.root).entry(path),
+            None => Root::open_cached(&self.root, &self.checked_root)
+                .ok_or(io::ErrorKind::WouldBlock)?
+                .entry(path),
+        }
     }
 
     /// Looks up a [normalized](wire::http::path::normalize) path. This call may block.
@@ -148,7 +168,7 @@ impl Directory {
             }
         };
         self.checked_root.record(&walk)?;
-        let root = Root::blocking(walk, &self.link_targets);
+        let root = Root::blocking(walk, &self.link_targets, Some(&self.shortcuts));
         self.supports_cached_lookups.store(root.supports_cached_lookups(), Relaxed);
         self.supports_direct_lookups.store(Root::supports_direct_lookups(&self.root), Relaxed);
         Ok((self.find_in(&root, path, encodings, releases)?, root.into_refusal()))
@@ -177,7 +197,10 @@ impl Directory {
             // Between two direct lookups, a deploy may replace the directory by one that has the file.
             Root::Direct(_) => return Ok(absence),
             Root::Cached { .. } if self.release.is_some() => return Err(io::ErrorKind::WouldBlock.into()),
-            Root::Cached { .. } | Root::Blocking { .. } => {}
+            Root::Linked { .. } if self.release.is_some() || !self.fallbacks.is_empty() => {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
+            Root::Cached { .. } | Root::Linked { .. } | Root::Blocking { .. } => {}
         }
         if let Some(file) = self.find_in_releases(path, encodings, releases) {
             return Ok(Found::File(file));
@@ -199,6 +222,7 @@ impl Directory {
             let root = Root::blocking(
                 Walk::to_former_target(&release.join(inner), current).ok()?,
                 &self.link_targets,
+                None,
             );
             let Ok(Found::File(file)) = self.resolve(&root, path) else { return None };
             representation(&root, file, encodings).ok()

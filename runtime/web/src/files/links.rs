@@ -18,6 +18,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
 
 const LOCATE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 pub(super) const SEARCH: OFlags = LOCATE.union(OFlags::DIRECTORY);
@@ -60,6 +61,45 @@ pub fn read(path: &Path, purpose: Purpose, kib_max: u64) -> io::Result<Vec<u8>> 
     Ok(bytes)
 }
 
+/// Where the links of a path have led. [`OpenFile`](super::OpenFile) describes the fields.
+#[derive(Debug, Default)]
+pub(super) struct LinkTarget {
+    pub(super) inside: Option<Vec<u8>>,
+    pub(super) outside: Option<Vec<u8>>,
+}
+
+impl LinkTarget {
+    /// Changes both paths. Returns `None` if `change` does.
+    pub(super) fn map(&self, change: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Option<Self> {
+        let apply = |path: Option<&[u8]>| path.map_or(Some(None), |path| change(path).map(Some));
+        Some(Self { inside: apply(self.inside.as_deref())?, outside: apply(self.outside.as_deref())? })
+    }
+}
+
+/// The state in which a walk has found a link or a directory.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Evidence {
+    pub(super) path: PathBuf,
+    device: u64,
+    inode: u64,
+    /// The Unix time of the last change, which includes a new name, owner, mode or access control list.
+    pub(super) changed: Duration,
+}
+
+impl Evidence {
+    fn new(path: PathBuf, stat: &Stat) -> Self {
+        Self { path, device: stat.st_dev, inode: stat.st_ino, changed: change_time(stat) }
+    }
+
+    pub(super) fn matches(&self, stat: &Stat) -> bool {
+        self.device == stat.st_dev && self.inode == stat.st_ino && self.changed == change_time(stat)
+    }
+}
+
+fn change_time(stat: &Stat) -> Duration {
+    Duration::new(stat.st_ctime.max(0).unsigned_abs(), stat.st_ctime_nsec as u32)
+}
+
 /// A position in the file system, and the links that have led there.
 #[derive(Clone)]
 pub(super) struct Walk {
@@ -72,6 +112,10 @@ pub(super) struct Walk {
     /// The whole path as it stood at each link, with the links before that one resolved.
     pub(super) links: Vec<PathBuf>,
     pub(super) foreign_links: Vec<ForeignLink>,
+    /// Each link with its directory, and each directory that was searched after a foreign link.
+    pub(super) evidence: Vec<Evidence>,
+    /// The number of names after the last link in the latest path, or `None` if that path has no link.
+    pub(super) plain_names: Option<usize>,
 }
 
 /// A link that an untrusted user controls.
@@ -87,6 +131,12 @@ pub(super) struct ForeignLink {
 pub(super) struct End {
     pub(super) name: OsString,
     stat: Option<Stat>,
+}
+
+impl End {
+    pub(super) fn is_file(&self) -> bool {
+        self.stat.is_some_and(|stat| type_of(&stat) == FileType::RegularFile)
+    }
 }
 
 fn is_trusted(user: u32) -> bool {
@@ -108,6 +158,8 @@ impl Walk {
             real_path,
             links: Vec::new(),
             foreign_links: Vec::new(),
+            evidence: Vec::new(),
+            plain_names: None,
         })
     }
 
@@ -139,11 +191,27 @@ impl Walk {
         self.follow_names(path.iter())
     }
 
+    /// Leaves the last `levels` directories, which were entered after the last link. Takes the evidence of the directory above them.
+    pub(super) fn go_back(&mut self, levels: usize) -> Result<Evidence, Errno> {
+        (0..levels).try_for_each(|_| self.enter("..".as_ref()))?;
+        if self.foreign_links.is_empty() {
+            return self.examine_directory();
+        }
+        self.evidence.truncate(self.evidence.len() - levels);
+        Ok(self.evidence.pop().expect("each search after a foreign link leaves evidence"))
+    }
+
+    fn examine_directory(&self) -> Result<Evidence, Errno> {
+        Ok(Evidence::new(self.real_path.clone(), &fstat(&self.directory)?))
+    }
+
     fn follow_names<'a>(&mut self, names: impl DoubleEndedIterator<Item = &'a OsStr>) -> io::Result<End> {
         let mut names: Vec<OsString> = names.rev().map(Into::into).collect();
+        self.plain_names = None;
         loop {
             let name = names.pop().unwrap_or_else(|| ".".into());
-            if name != "/" {
+            if name != "/" && !self.foreign_links.is_empty() {
+                self.evidence.push(self.examine_directory()?);
                 self.require(Access::EXEC_OK, &self.directory)?;
             }
             let is_last = names.is_empty() && name != "/" && name != "..";
@@ -160,6 +228,7 @@ impl Walk {
                     Err(error) => return Err(error.into()),
                 }
             }
+            self.plain_names = Some(self.plain_names.unwrap_or(usize::MAX).min(names.len()));
             self.links.push(
                 [self.real_path.as_os_str(), &name]
                     .into_iter()
@@ -208,7 +277,10 @@ impl Walk {
             found if is_last || found == FileType::Directory => return Ok(name.into()),
             _ => return Err(Errno::NOTDIR),
         }
-        let mover = fstat(&self.directory)?.st_uid;
+        let parent = fstat(&self.directory)?;
+        self.evidence.push(Evidence::new(self.real_path.clone(), &parent));
+        self.evidence.push(Evidence::new(self.real_path.join(name), &stat));
+        let mover = parent.st_uid;
         let mover = (self.purpose == Purpose::Publish && mover != stat.st_uid).then_some(mover);
         for user in mover.into_iter().chain([stat.st_uid]).filter(|user| !is_trusted(*user)) {
             self.foreign_links.push(ForeignLink { user, path: self.real_path.join(name), is_last });

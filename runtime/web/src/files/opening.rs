@@ -1,31 +1,24 @@
 //! Opens a path below a directory, so that no symbolic link leads outside it, even while somebody changes the directory.
 //!
-//! Only a blocking lookup checks [links](super::links). A cached lookup follows none within the directory, and accepts those above it only
-//! if they still lead to the directory that was checked.
+//! Only a blocking lookup checks [links](super::links). A cached lookup needs a [shortcut](super::shortcuts) for those within the
+//! directory, and accepts those above it only if they still lead to the directory that was checked.
 
-use super::links::{SEARCH, Walk};
+use super::links::{LinkTarget, SEARCH, Walk};
+use super::local::{DIRECT, is_local, is_tmpfs, open_directly, open_from_cache};
+use super::shortcuts::{Shortcut, Shortcuts, ValidShortcut};
 use machine::Seed;
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fstatfs, openat2};
+use rustix::fs::{CWD, Mode, ResolveFlags, openat2};
 use rustix::io::Errno;
 use std::cell::OnceCell;
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Component::{CurDir, Normal};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use wire::http::path::resolve_dots;
-
-/// `NONBLOCK` keeps a FIFO from blocking the call.
-const READ: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
-
-/// The file systems that open a cached path without waiting: ext4, XFS, Btrfs, F2FS, ZFS, tmpfs and overlayfs. NFS and FUSE do not.
-const LOCAL_FILE_SYSTEMS: [u32; 7] =
-    [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1, TMPFS, 0x794c_7630];
-const TMPFS: u32 = 0x0102_1994;
 
 /// Distinguishes a file from other files, and from its earlier contents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,13 +44,6 @@ pub(super) struct Stamp {
     pub(super) nanos: i64,
 }
 
-/// Where the links of a path have led. [`OpenFile`](super::OpenFile) describes the fields.
-#[derive(Default)]
-pub(super) struct LinkTarget {
-    pub(super) inside: Option<Vec<u8>>,
-    pub(super) outside: Option<Vec<u8>>,
-}
-
 pub(super) enum Entry {
     File {
         file: File,
@@ -70,9 +56,6 @@ pub(super) enum Entry {
     Missing,
 }
 
-/// Without these flags, a path could lead outside the directory, or onto a file system that blocks.
-const DIRECT: ResolveFlags = ResolveFlags::NO_SYMLINKS.union(ResolveFlags::NO_XDEV);
-
 /// A directory, and the way to open paths below it. Except with `Blocking`, a call that would block fails with `WouldBlock`.
 pub(super) enum Root<'a> {
     /// The directory is not opened, which saves two system calls. Any symbolic link or mount point gives `WouldBlock`.
@@ -84,8 +67,15 @@ pub(super) enum Root<'a> {
         /// `CACHED`, except on tmpfs, which has no disk to wait for and does not cache the absence of a file.
         resolve: ResolveFlags,
     },
+    Linked {
+        shortcut: ValidShortcut,
+        /// Opens a path that does not pass through the shortcut's link.
+        open_other: &'a dyn Fn(&[u8]) -> io::Result<Entry>,
+    },
     Blocking {
         walk: Walk,
+        /// Receives the links that were accepted.
+        shortcuts: Option<&'a Shortcuts>,
         /// The other directories into which links may lead.
         link_targets: &'a [PathBuf],
         /// The reason why a link was not followed.
@@ -140,8 +130,12 @@ impl<'a> Root<'a> {
         is_same.then_some(Self::Cached { descriptor, user: (user != 0).then_some(user), resolve })
     }
 
-    pub(super) fn blocking(walk: Walk, link_targets: &'a [PathBuf]) -> Self {
-        Self::Blocking { walk, link_targets, refusal: OnceCell::new() }
+    pub(super) fn blocking(
+        walk: Walk,
+        link_targets: &'a [PathBuf],
+        shortcuts: Option<&'a Shortcuts>,
+    ) -> Self {
+        Self::Blocking { walk, shortcuts, link_targets, refusal: OnceCell::new() }
     }
 
     pub(super) fn into_refusal(self) -> Option<String> {
@@ -165,7 +159,7 @@ impl<'a> Root<'a> {
     pub(super) fn real_path(&self) -> Option<&Path> {
         match self {
             Self::Blocking { walk, .. } => Some(&walk.real_path),
-            Self::Direct(_) | Self::Cached { .. } => None,
+            Self::Direct(_) | Self::Cached { .. } | Self::Linked { .. } => None,
         }
     }
 
@@ -175,17 +169,16 @@ impl<'a> Root<'a> {
             Path::new(OsStr::from_bytes(path.get(1..).filter(|rest| !rest.is_empty()).unwrap_or(b".")));
         let mut target = LinkTarget::default();
         let opened = match self {
-            // The kernel does not confine this lookup, so it must not rely on the caller's normalization.
-            Self::Direct(root) if relative.components().all(|part| matches!(part, Normal(_) | CurDir)) => {
-                let whole = [root.as_os_str().as_bytes(), b"/", relative.as_os_str().as_bytes()].concat();
-                open_from_cache(CWD, OsStr::from_bytes(&whole).as_ref(), DIRECT | ResolveFlags::CACHED)
-            }
-            Self::Direct(_) => Err(Errno::WOULDBLOCK),
+            Self::Direct(root) => open_directly(root, relative),
+            Self::Linked { shortcut, open_other } => match shortcut.open(path, &mut target) {
+                Some(opened) => opened,
+                None => return open_other(path),
+            },
             Self::Cached { descriptor, resolve, .. } => {
                 open_from_cache(descriptor, relative, ResolveFlags::BENEATH | DIRECT | *resolve)
             }
-            Self::Blocking { walk, link_targets, refusal } => {
-                open_within(walk, relative, link_targets, &mut target).map_err(|error| {
+            Self::Blocking { walk, shortcuts, link_targets, refusal } => {
+                open_within(walk, relative, link_targets, *shortcuts, &mut target).map_err(|error| {
                     Errno::from_io_error(&error).unwrap_or_else(|| {
                         refusal.get_or_init(|| error.to_string());
                         Errno::NOENT
@@ -220,18 +213,12 @@ impl<'a> Root<'a> {
     }
 }
 
-fn open_from_cache(from: impl AsFd, path: &Path, resolve: ResolveFlags) -> Result<OwnedFd, Errno> {
-    openat2(from, path, READ, Mode::empty(), resolve).map_err(|error| match error {
-        Errno::NOENT | Errno::NOTDIR => error,
-        _ => Errno::WOULDBLOCK,
-    })
-}
-
 /// An error without an error number describes a link that was refused.
 fn open_within(
     root: &Walk,
     relative: &Path,
     allowed: &[PathBuf],
+    shortcuts: Option<&Shortcuts>,
     target: &mut LinkTarget,
 ) -> io::Result<OwnedFd> {
     let mut walk = root.clone();
@@ -243,9 +230,11 @@ fn open_within(
     if !links.is_empty() {
         target.inside = links.iter().chain([&resolved]).rev().find_map(inner);
     }
+    let mut bounds = Vec::new();
     if !resolved.starts_with(&root.real_path) {
         let named = allowed.iter().find_map(|directory| {
-            Some(directory.join(resolved.strip_prefix(Walk::to_directory(directory).ok()?.real_path).ok()?))
+            bounds.push(Walk::to_directory(directory).ok()?);
+            Some(directory.join(resolved.strip_prefix(&bounds.last()?.real_path).ok()?))
         });
         let named = named.ok_or_else(|| {
             io::Error::other(format!(
@@ -254,16 +243,15 @@ fn open_within(
         })?;
         target.outside = Some(named.into_os_string().into_encoded_bytes());
     }
-    Ok(walk.open(&end)?.ok_or(Errno::NXIO)?)
-}
-
-/// This call may block.
-pub(super) fn is_local(file: impl AsFd) -> bool {
-    fstatfs(file).is_ok_and(|system| LOCAL_FILE_SYSTEMS.contains(&(system.f_type as u32)))
-}
-
-fn is_tmpfs(file: impl AsFd) -> bool {
-    fstatfs(file).is_ok_and(|system| system.f_type as u32 == TMPFS)
+    let file = walk.open(&end)?.ok_or(Errno::NXIO)?;
+    if let Some(shortcuts) = shortcuts.filter(|_| end.is_file() && walk.plain_names.is_some()) {
+        bounds.push(root.clone());
+        let path: PathBuf = Path::new("/").join(relative).iter().collect();
+        if let Some(shortcut) = Shortcut::new(path.as_os_str().as_bytes(), walk, &end.name, target, &bounds) {
+            shortcuts.insert(shortcut);
+        }
+    }
+    Ok(file)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Decides whether another user may access a file, by the rules of acl(5). The kernel would answer that question only for a process that
 //! can become the user.
 
-use rustix::fs::{Access, PROC_SUPER_MAGIC, fstat, fstatfs, getxattr};
+use rustix::fs::{Access, PROC_SUPER_MAGIC, fgetxattr, fstat, fstatfs, getxattr};
 use rustix::io::Errno;
 use std::cell::LazyCell;
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -10,6 +10,7 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 const NAMED_USER: u16 = 0x02;
 const OWNING_GROUP: u16 = 0x04;
 const NAMED_GROUP: u16 = 0x08;
+const LIST_ATTRIBUTE: &str = "system.posix_acl_access";
 /// A longer access control list denies access.
 const LIST_BYTES_MAX: usize = 4096;
 
@@ -51,11 +52,24 @@ pub(super) fn allows(user: u32, access: Access, file: &OwnedFd) -> Result<bool, 
     Ok(entry.map_or(for_others, |entry| grants(entry.permissions) && for_group))
 }
 
+/// Returns true if [`allows`] would, whichever groups `user` has. The file must be local, and open for reading.
+pub(super) fn plainly_allows(user: u32, access: Access, file: &OwnedFd) -> bool {
+    fstat(file).is_ok_and(|stat| {
+        let for_all = Access::from_bits_truncate((stat.st_mode & (stat.st_mode >> 3) & 7) as _);
+        stat.st_uid == user
+            || (for_all.contains(access)
+                && matches!(
+                    fgetxattr(file, LIST_ATTRIBUTE, &mut [0u8; 0][..]),
+                    Err(Errno::NODATA | Errno::NOTSUP)
+                ))
+    })
+}
+
 fn access_list(file: &OwnedFd) -> Result<Vec<ListEntry>, Errno> {
     let mut bytes = [0; LIST_BYTES_MAX];
     // `fgetxattr` refuses a descriptor that was opened with `O_PATH`.
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    let length = match getxattr(path, "system.posix_acl_access", &mut bytes[..]) {
+    let length = match getxattr(path, LIST_ATTRIBUTE, &mut bytes[..]) {
         Err(Errno::NODATA | Errno::NOTSUP | Errno::NOENT) => 0,
         other => other?,
     };

@@ -3,7 +3,8 @@
 //! Overlayfs and ZFS refuse `RWF_NOWAIT`, and `mincore` gives a true answer only to a user who owns the file or may write to it. A block of
 //! such a file is therefore read on the thread pool once in every second in which it is requested.
 
-use super::opening::{Identity, is_local};
+use super::local::is_local;
+use super::opening::Identity;
 use machine::{Instant, Seed};
 use std::fs::File;
 use std::io;

@@ -121,7 +121,8 @@ impl Plan {
         app: &App,
     ) -> Verdict {
         let Self { routes, selection, examines_answer, .. } = self;
-        if !core::mem::take(examines_answer) || (copy.is_none() && routes.is_only_address(selection, answer))
+        if !core::mem::take(examines_answer)
+            || (copy.is_none() && routes.plainly_adds_no_guard(selection, answer))
         {
             return Verdict::Proceed;
         }

@@ -46,16 +46,34 @@ impl Routes {
         self.mounts.of_route(selection.route).next()
     }
 
-    /// Whether a static file has no address besides the request's path, and so no further guards. This spares most requests the search.
-    pub(crate) fn is_only_address(&self, selection: &Selection, answer: &Answer<'_>) -> bool {
+    /// Whether a static file has no further guards, whatever the request's headers. This spares most requests the search.
+    pub(crate) fn plainly_adds_no_guard(&self, selection: &Selection, answer: &Answer<'_>) -> bool {
         let Some(own) = self.mount_of(selection) else { return false };
+        let has_one_address = |file: &[u8]| {
+            original_of(file).is_none()
+                && self.mounts.roots_of(&[&own.root, file].concat()).all(|root| root == own.root)
+        };
+        let is_covered = |target: &[u8]| {
+            let found = self.matching_path(&[&self.stripped, target].concat());
+            self.handling(selection.route).rewrite.is_none()
+                && has_one_address(target)
+                && found
+                    .exact
+                    .iter()
+                    .chain(&found.loose)
+                    .all(|route| self.guards.are_among(*route, &selection.guards))
+        };
         !answer.runs
-            && answer.link_target.or(answer.outside).or(original_of(answer.path)).is_none()
             && split_script(&selection.path).is_none()
             && without_volume_version(answer.path) == answer.path
             && selection.rewritten.is_none()
             && selection.path.strip_prefix(&*self.stripped) == Some(answer.path)
-            && self.mounts.roots_of(&[&own.root, answer.path].concat()).all(|root| root == own.root)
+            && has_one_address(answer.path)
+            && answer.outside.is_none_or(|location| self.mounts.roots_of(location).next().is_none())
+            && answer
+                .link_target
+                .map(without_volume_version)
+                .is_none_or(|target| target == answer.path || is_covered(target))
     }
 
     /// Returns the guards of a file that the request does not have yet.

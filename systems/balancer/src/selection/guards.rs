@@ -61,6 +61,14 @@ impl GuardTable {
         self.kinds.iter().any(|kind| kind.0.len() > 1)
     }
 
+    /// Whether `guards` has every guard that a route sets.
+    pub(super) fn are_among(&self, route: usize, guards: &[Guard]) -> bool {
+        self.kinds
+            .iter()
+            .filter_map(|kind| kind.deciding(&[route])?.1.as_ref())
+            .all(|guard| guards.contains(guard))
+    }
+
     /// Adds the guards of `routes`, which are in ascending order, without repeating any.
     pub(super) fn add(&self, routes: &[usize], guards: &mut Vec<Guard>) {
         self.add_unless(routes, |_, _| false, guards);

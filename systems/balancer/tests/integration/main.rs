@@ -2,5 +2,6 @@
 
 mod balancing;
 mod control;
+mod inner_links;
 mod partial_input;
 mod test_context;
