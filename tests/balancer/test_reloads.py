@@ -6,7 +6,6 @@ import random
 import socket
 import sys
 import threading
-import time
 from collections import Counter
 
 import pytest
@@ -150,9 +149,6 @@ def test_replicas_follow_the_addresses_of_a_host_name(tmp_path):
             for present in (hosts, hosts[1:], hosts[:2], hosts[2:]):
                 name(present)
                 clients.reach_only([f"{host}:{port}" for host in present])
-            name([])  # after a failed lookup, the last known addresses stay in use
-            time.sleep(1)
-            clients.reach_only([f"{host}:{port}" for host in present])
         assert not clients.failed, clients.failed[:5]
 
 

@@ -14,7 +14,7 @@ pub(crate) mod detached;
 mod dial;
 mod handshake_queue;
 mod input_buffer;
-mod known_hosts;
+pub(crate) mod known_hosts;
 mod output_buffer;
 mod peer_user;
 mod polled_input;

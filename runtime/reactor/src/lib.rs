@@ -68,6 +68,8 @@ mod work;
 pub use cluster::ClusterConfig;
 pub use config::{MetricsHook, ReloadFn, RuntimeConfig};
 #[doc(hidden)]
+pub use connections::known_hosts::disable_last_addresses;
+#[doc(hidden)]
 pub use cores::ceiling::{FILES_PER_CORE, MEMORY_PER_CORE, fit_default_cores, limit_default_cores};
 pub use cores::cgroup;
 pub use cores::pinning::{allowed_cores, core_count, default_cores, has_cpu_quota, wake_without_preempting};

@@ -215,8 +215,13 @@ impl Controller {
     pub(crate) fn on_resolved(&mut self, ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>, now: Instant) {
         if let Some((id, ticket)) = self.lookups.remove(&ticket.0)
             && let Some(pool) = self.pool_mut(id)
+            && let Some((host, new)) = pool.registry.on_resolved(ticket, found, now)
         {
-            pool.registry.on_resolved(ticket, found, now);
+            for (id, pool) in &mut self.pools {
+                if pool.registry.contest(&host, &new, now) {
+                    self.changed.insert(*id);
+                }
+            }
         }
     }
 

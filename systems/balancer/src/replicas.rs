@@ -11,6 +11,7 @@
 mod addition;
 mod health_checks;
 mod health_reports;
+mod host_name;
 mod hot_upgrade;
 mod removal;
 mod replacement;

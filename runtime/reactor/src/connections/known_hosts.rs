@@ -9,6 +9,7 @@ use machine::Instant;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,6 +21,13 @@ const ABSENCE_MAX: Duration = Duration::from_secs(60);
 const NO_SUCH_NAME: &str = "Name or service not known";
 /// Beyond this number, each new name replaces another one.
 const HOSTS_MAX: usize = 4096;
+
+static IS_DISABLED: AtomicBool = AtomicBool::new(false);
+
+/// Makes every dial of this process to a host name depend on a successful lookup. Call it before the runtime starts.
+pub fn disable_last_addresses() {
+    IS_DISABLED.store(true, Relaxed);
+}
 
 #[derive(Default)]
 struct Host {
@@ -52,7 +60,7 @@ fn hosts() -> MutexGuard<'static, BTreeMap<Box<str>, Host>> {
 /// Keeps the results of all further lookups of `name`.
 pub(super) fn remember(name: &str) {
     let mut hosts = hosts();
-    if !hosts.contains_key(name) {
+    if !IS_DISABLED.load(Relaxed) && !hosts.contains_key(name) {
         if hosts.len() == HOSTS_MAX {
             hosts.pop_first();
         }

@@ -159,6 +159,8 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     plan.hot_upgrade = true;
     plan.reload = Some(Box::new(move || reloader.reload()));
     plan.supervisor = Some(supervisor);
+    // A server that takes over the address of a stopped `forward-auth` service must not get to approve requests.
+    reactor::disable_last_addresses();
     let gatherer = plan.metrics.clone();
     let ready = move || {
         let ready = format!("READY balancer http={traffic} admin={admin}{tls} pid={}", std::process::id());

@@ -4,7 +4,7 @@
 //! cannot tell a replica that hangs from one that is busy with a slow request, so failed checks only stop new requests. The
 //! replica is restarted only if it stays unhealthy for much longer (`--restart-after`).
 
-use super::replica::{Replica, ReplicaState};
+use super::replica::{Presence, Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
 use crate::config::HealthCheck;
 use crate::docker::StopMode;
@@ -89,11 +89,37 @@ impl ReplicaRegistry {
         self.tick(now);
     }
 
+    /// Handles a lookup after which a replica still has its address.
+    pub(super) fn on_address_kept(&mut self, index: usize, now: Instant) {
+        let replica = &mut self.replicas[index];
+        if replica.presence == Presence::Returned {
+            replica.presence = Presence::Unbroken;
+            self.actions.push(Action::CancelProbes(replica.instance));
+            self.on_check_passed(index, now);
+        }
+    }
+
+    /// Records whether a failed check shows that the server has gone. A timeout of a serving replica may only mean that it is busy.
+    fn note_absence(&mut self, index: usize, failure: &CheckFailure, now: Instant) {
+        let replica = &mut self.replicas[index];
+        let is_silent = matches!(failure, CheckFailure::DidNot(_));
+        let may_be_busy = replica.state.is_available() && replica.checks.is_overdue(now);
+        if (is_silent && !may_be_busy) || replica.presence == Presence::Returned {
+            replica.presence = Presence::Away;
+        }
+        if replica.state.is_available() {
+            self.look_up_name_of(index, now);
+        }
+    }
+
     fn on_check_passed(&mut self, index: usize, now: Instant) {
+        let needs_lookup =
+            self.replicas[index].presence != Presence::Unbroken && self.look_up_name_of(index, now);
         let replica = &mut self.replicas[index];
         replica.checks.misses = 0;
         replica.checks.schedule(now + self.config.health.interval);
         match replica.state {
+            _ if needs_lookup => replica.presence = Presence::Returned,
             ReplicaState::Starting { .. } => self.on_started(index, now),
             ReplicaState::Suspect => replica.enter(ReplicaState::Healthy, now),
             ReplicaState::Unhealthy { .. } => {
@@ -117,6 +143,7 @@ impl ReplicaRegistry {
     }
 
     fn on_check_failed(&mut self, index: usize, failure: CheckFailure, now: Instant) {
+        self.note_absence(index, &failure, now);
         let is_static = self.is_static();
         let config = &self.config.health;
         let replica = &mut self.replicas[index];

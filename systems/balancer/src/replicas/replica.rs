@@ -5,7 +5,7 @@ use crate::health::{CheckFailure, CheckSchedule};
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
 use machine::{Address, ChildId, CoreId, Instant};
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The lifecycle state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +91,15 @@ impl ReplicaState {
     }
 }
 
+/// Whether the server at an address has stopped answering at some point. If so, another server may be there now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Presence {
+    Unbroken,
+    Away,
+    /// A health check has passed again. It counts once a lookup has kept the address.
+    Returned,
+}
+
 /// One replica.
 #[derive(Clone, Debug)]
 pub struct Replica {
@@ -106,6 +115,7 @@ pub struct Replica {
     pub(super) is_at_ipv6_localhost: bool,
     /// The address of a static replica as it was configured or added. It may be a host name.
     pub(super) written: Option<Address>,
+    pub(super) presence: Presence,
     pub(crate) child: Option<ChildId>,
     pub(crate) container: Option<Box<str>>,
     /// The fingerprint of the settings with which the current run was started.
@@ -132,7 +142,7 @@ pub struct Replica {
     pub(super) is_initial: bool,
     /// Whether the replica is being removed for good, for example by `/rm` or because its addition failed. It is not restarted.
     pub(super) is_leaving: bool,
-    /// The replica's address has disappeared from the configuration or from DNS. The replica is removed once another replica serves.
+    /// The replica's address has disappeared from the configuration. The replica is removed once another replica serves.
     pub(super) is_obsolete: bool,
     pub(crate) last_error: Option<String>,
 }
@@ -148,6 +158,7 @@ impl Replica {
             address: None,
             is_at_ipv6_localhost: false,
             written: None,
+            presence: Presence::Unbroken,
             child: None,
             container: None,
             started_with: None,
@@ -165,6 +176,10 @@ impl Replica {
             is_obsolete: false,
             last_error: None,
         }
+    }
+
+    pub(super) fn ip(&self) -> Option<IpAddr> {
+        if let Some(Address::Ip(at)) = &self.address { Some(at.ip()) } else { None }
     }
 
     /// Returns the address to connect to.

@@ -5,7 +5,7 @@
 //! removes only the addresses that differ from the previous configuration or lookup. Manual changes are therefore
 //! preserved.
 //!
-//! A replica whose address has disappeared is *obsolete*. An obsolete replica stays in rotation until a non-obsolete
+//! A replica whose address has left the configuration is *obsolete*. It stays in rotation until a non-obsolete
 //! replica is serving, because the new address may be slow to respond or may never respond.
 
 use super::{ReplicaRegistry, taken_names};
@@ -46,14 +46,13 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Handles the addresses that were removed from the configuration: marks their replicas as obsolete, and stops
-    /// resolving the host names among them. Manually added replicas are unaffected, because they are not in `before`.
+    /// Handles the addresses that were removed from the configuration: marks their replicas as obsolete.
+    /// Manually added replicas are unaffected, because they are not in `before`.
     pub(super) fn drop_old_addresses(&mut self, before: &[Address], after: &[Address]) {
         let is_gone = |written: &Address| before.contains(written) && !after.contains(written);
         for replica in &mut self.replicas {
             replica.is_obsolete |= replica.written.as_ref().is_some_and(is_gone);
         }
-        self.watched_names.retain(|name| !is_gone(&name.written));
     }
 
     /// Removes obsolete replicas once a non-obsolete replica is serving. If an obsolete replica is not serving itself,
@@ -119,7 +118,7 @@ impl ReplicaRegistry {
         let names = self.watched_names.iter();
         Some(ExportedAddresses {
             configured: configured.iter().map(ToString::to_string).collect(),
-            names: names.map(|name| (name.written.to_string(), name.addresses().collect())).collect(),
+            names: names.map(|name| (name.written.to_string(), name.host.addresses().collect())).collect(),
         })
     }
 

@@ -1,54 +1,33 @@
 //! Periodically resolves the host names of static replicas, which are external servers. Each address of a name is one replica.
 //!
-//! DNS servers may omit an address briefly, and some return only a subset each time. An address is therefore dropped
-//! only after several consecutive lookups without it.
+//! [`HostName`] decides when an address is dropped. A name without addresses keeps one replica, which reports the problem.
 
-use super::replica::{Replica, ReplicaState};
+use super::host_name::{HostName, answer_of};
+use super::replica::{Presence, Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
-use crate::control::{REPLICAS_MAX, replica_names};
+use crate::control::replica_names;
 use machine::{Address, Instant, Ticket};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
-/// An address is dropped when this many consecutive lookups omit it.
-const MISSED_MAX: u32 = 3;
+/// A lookup that has found no address is repeated after at most this long.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A host name that is resolved periodically.
 #[derive(Debug)]
 pub(super) struct WatchedName {
     ticket: Ticket,
     pub(super) written: Address,
-    host: Box<str>,
+    pub(super) host: HostName,
     port: u16,
-    /// The known addresses, each with the number of consecutive lookups that omitted it.
-    known: Vec<(IpAddr, u32)>,
     /// When the next lookup is due, or `None` while one is in progress.
     next_lookup: Option<Instant>,
-    /// The last lookup failed, and the failure has been reported.
-    is_failing: bool,
 }
 
 impl WatchedName {
-    pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        self.known.iter().map(|(address, _)| *address)
-    }
-
     /// Brings the next lookup forward to `at`, unless a lookup is in progress or is due earlier.
     pub(super) fn look_up_by(&mut self, at: Instant) {
         self.next_lookup = self.next_lookup.map(|next| next.min(at));
-    }
-
-    /// Records the result of a lookup. Returns the new addresses and the dropped addresses.
-    fn update(&mut self, found: &[IpAddr]) -> (Vec<IpAddr>, Vec<IpAddr>) {
-        let new = found.iter().copied().filter(|address| self.addresses().all(|known| known != *address));
-        let new: Vec<IpAddr> = new.collect();
-        for (address, missed) in &mut self.known {
-            *missed = if found.contains(address) { 0 } else { *missed + 1 };
-        }
-        let gone = self.known.iter().filter(|(_, missed)| *missed >= MISSED_MAX);
-        let gone = gone.map(|(address, _)| *address).collect();
-        self.known.retain(|(_, missed)| *missed < MISSED_MAX);
-        self.known.extend(new.iter().map(|address| (*address, 0)));
-        (new, gone)
     }
 }
 
@@ -69,11 +48,9 @@ impl ReplicaRegistry {
         self.watched_names.push(WatchedName {
             ticket: Ticket(self.last_ticket),
             written: written.clone(),
-            host: host.clone(),
+            host: HostName::new(host, known),
             port: *port,
-            known: known.into_iter().map(|address| (address, 0)).collect(),
             next_lookup: Some(now),
-            is_failing: false,
         });
     }
 
@@ -89,7 +66,7 @@ impl ReplicaRegistry {
         for name in &mut self.watched_names {
             if name.next_lookup.is_some_and(|at| at <= now) {
                 name.next_lookup = None;
-                self.actions.push(Action::LookUp(name.ticket, name.host.clone()));
+                self.actions.push(Action::LookUp(name.ticket, name.host.text.clone()));
             }
         }
     }
@@ -99,44 +76,108 @@ impl ReplicaRegistry {
         names.filter_map(|name| name.next_lookup).min()
     }
 
-    /// Handles the result of a lookup.
-    pub(crate) fn on_resolved(&mut self, ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>, now: Instant) {
-        let Some(index) = self.watched_names.iter().position(|name| name.ticket == ticket) else { return };
-        self.watched_names[index].next_lookup = Some(now + self.config.resolve_interval);
-        if self.has_exported() {
-            return;
-        }
-        match found {
-            Ok(found) if !found.is_empty() => self.follow_name(index, found, now),
-            Ok(_) => self.on_lookup_failed(index, "the lookup returned no addresses", now),
-            Err(why) => self.on_lookup_failed(index, &why, now),
-        }
-        self.tick(now);
+    /// Brings the lookup of a replica's host name forward to `now`. Returns false if the replica has no such name.
+    pub(super) fn look_up_name_of(&mut self, index: usize, now: Instant) -> bool {
+        let Some(name) = self.watched_names.iter_mut().find(|name| self.replicas[index].is_at(&name.written))
+        else {
+            return false;
+        };
+        name.look_up_by(now);
+        true
     }
 
-    /// Adds replicas for a name's new addresses, and marks the replicas at dropped addresses as obsolete, so that they are removed once
-    /// another replica serves.
-    fn follow_name(&mut self, index: usize, mut found: Vec<IpAddr>, now: Instant) {
-        // If a name has both IPv4 and IPv6 addresses, only the IPv4 addresses are used. Both kinds are assumed to
-        // belong to the same servers, like 127.0.0.1 and ::1.
-        if found.iter().any(IpAddr::is_ipv4) {
-            found.retain(IpAddr::is_ipv4);
-        }
-        found.truncate(REPLICAS_MAX);
-        let name = &mut self.watched_names[index];
-        name.is_failing = false;
-        let (written, port) = (name.written.clone(), name.port);
-        let (new, gone) = name.update(&found);
-        for address in new {
-            self.add_address_of(&written, Address::Ip(SocketAddr::new(address, port)), now);
-        }
-        for replica in self.replicas.iter_mut().filter(|replica| replica.is_at(&written)) {
-            let Some(Address::Ip(at)) = &replica.address else { continue };
-            if found.contains(&at.ip()) {
-                replica.is_obsolete = false;
-            } else if gone.contains(&at.ip()) {
-                replica.is_obsolete = true;
+    /// Handles the new addresses of a name in any pool. Other names with one of them must confirm it. Returns whether there are any.
+    pub(crate) fn contest(&mut self, host: &str, new: &[IpAddr], now: Instant) -> bool {
+        let mut is_affected = false;
+        for name in &mut self.watched_names {
+            if name.host.contest(host, new) {
+                name.look_up_by(now);
+                is_affected = true;
             }
+        }
+        is_affected
+    }
+
+    /// Handles the result of a lookup. If the name has new addresses, returns the arguments for [`Self::contest`].
+    pub(crate) fn on_resolved(
+        &mut self,
+        ticket: Ticket,
+        found: Result<Vec<IpAddr>, Box<str>>,
+        now: Instant,
+    ) -> Option<(Box<str>, Vec<IpAddr>)> {
+        let index = self.watched_names.iter().position(|name| name.ticket == ticket)?;
+        let pause_max = if found.is_ok() { Duration::MAX } else { RETRY_INTERVAL };
+        self.watched_names[index].next_lookup = Some(now + self.config.resolve_interval.min(pause_max));
+        if self.has_exported() {
+            return None;
+        }
+        let name = &self.watched_names[index].host;
+        let host = name.text.clone();
+        let answer = answer_of(&found);
+        let why = match found {
+            Ok(_) => format!("{host} no longer has its address"),
+            Err(why) => format!("{host} could not be looked up: {why}"),
+        };
+        if answer.is_none() && name.failing_since.is_none() && name.addresses().next().is_some() {
+            self.actions.push(Action::Warn(format!("{why}; its previous addresses stay in use for now")));
+        }
+        let new = self.follow_name(index, answer.as_deref(), &why, now);
+        self.tick(now);
+        (!new.is_empty()).then_some((host, new))
+    }
+
+    /// Makes the replicas of a name match its addresses, and returns the new addresses. `why` explains a missing address.
+    fn follow_name(
+        &mut self,
+        index: usize,
+        answer: Option<&[IpAddr]>,
+        why: &str,
+        now: Instant,
+    ) -> Vec<IpAddr> {
+        let name = &mut self.watched_names[index];
+        let (written, port) = (name.written.clone(), name.port);
+        let own = || self.replicas.iter().filter(|replica| replica.is_at(&written));
+        let interrupted: Vec<IpAddr> =
+            own().filter(|replica| replica.presence != Presence::Unbroken).filter_map(Replica::ip).collect();
+        // A name that was removed from the configuration can only lose addresses.
+        let is_wanted = self.config.driver.has_address(&written) || own().any(|replica| !replica.is_obsolete);
+        let (new, dropped) = name.host.update(answer, &interrupted, now);
+        for address in new.iter().filter(|_| is_wanted) {
+            self.add_address_of(&written, Address::Ip(SocketAddr::new(*address, port)), now);
+        }
+        for index in 0..self.replicas.len() {
+            let replica = &mut self.replicas[index];
+            match replica.ip() {
+                _ if !replica.is_at(&written) => {}
+                Some(ip) if dropped.contains(&ip) => self.drop_address(index, &written, why, now),
+                Some(_) => {
+                    replica.is_obsolete &= !is_wanted;
+                    self.on_address_kept(index, now);
+                }
+                None => self.fail_without_address(index, why, now),
+            }
+        }
+        new
+    }
+
+    /// Removes a replica. Its requests may finish, because their connections were made to the right server.
+    fn drop_address(&mut self, index: usize, written: &Address, why: &str, now: Instant) {
+        let Replica { name, addition, is_obsolete, .. } = self.replicas[index].clone();
+        if let Some(number) = addition {
+            return self.cancel_addition(number, index, "lost its address", now);
+        }
+        self.drain(index, now);
+        if !is_obsolete && !self.replicas.iter().any(|replica| replica.is_at(written)) {
+            let successor = self.replicas.len();
+            self.insert(&name, None, now).written = Some(written.clone());
+            self.start(successor, now);
+            self.fail_without_address(successor, why, now);
+        }
+    }
+
+    fn fail_without_address(&mut self, index: usize, why: &str, now: Instant) {
+        if matches!(self.replicas[index].state, ReplicaState::Starting { .. }) {
+            self.on_start_failed(index, &format!("has no address, because {why}"), now);
         }
     }
 
@@ -148,6 +189,9 @@ impl ReplicaRegistry {
         }
         let is_waiting = |replica: &&mut Replica| replica.is_at(written) && replica.address.is_none();
         if let Some(replica) = self.replicas.iter_mut().find(is_waiting) {
+            if let Some(error) = &mut replica.last_error {
+                *error = format!("has not passed a health check at {address}");
+            }
             replica.address = Some(address);
             return replica.checks.schedule(now);
         }
@@ -158,28 +202,5 @@ impl ReplicaRegistry {
         };
         let replica = self.insert(&name, None, now);
         (replica.written, replica.address) = (Some(written.clone()), Some(address));
-    }
-
-    /// Handles a failed lookup. The name's replicas keep their addresses, and a replica without an address fails to start.
-    fn on_lookup_failed(&mut self, index: usize, why: &str, now: Instant) {
-        let name = &mut self.watched_names[index];
-        let is_first = !core::mem::replace(&mut name.is_failing, true);
-        let name = &self.watched_names[index];
-        let is_waiting = |replica: &Replica| replica.is_at(&name.written) && replica.address.is_none();
-        match self.replicas.iter().position(is_waiting) {
-            Some(waiting) if matches!(self.replicas[waiting].state, ReplicaState::Starting { .. }) => {
-                let why = format!("has no address, because {} could not be looked up: {why}", name.host);
-                self.on_start_failed(waiting, &why, now);
-            }
-            Some(_) => {}
-            None if is_first => {
-                let message = format!(
-                    "{} could not be looked up, so its previous addresses stay in use: {why}",
-                    name.host
-                );
-                self.actions.push(Action::Warn(message));
-            }
-            None => {}
-        }
     }
 }

@@ -189,9 +189,29 @@ fn replicas_follow_the_addresses_of_a_name() {
         resolve_to(&[1, 2], &[1, 2]);
         resolve_to(&[2, 3, 4], &[2, 3, 4]);
         resolve_to(&[5], &[5]);
-        // If the lookup returns nothing, the existing replicas stay.
-        resolve_to(&[], &[5]);
+        // The old address is dropped if the name disappears, and also if nothing answers at its new address.
+        for addresses in [vec![], vec![ip(99)]] {
+            sim.set_addresses("web", addresses);
+            sim.run_for(LOOKUPS);
+            assert_eq!((fetch(&mut sim, TRAFFIC, "GET", "/", "").0, names(&sim).len()), (503, 1));
+            sim.set_addresses("web", vec![ip(5)]);
+            sim.run_for(LOOKUPS);
+            assert_eq!(answering(&mut sim), set(&[5]));
+        }
     });
+}
+
+#[test]
+fn a_replaced_name_loses_its_addresses_and_gains_none() {
+    let mut sim = simulation(1, config_of_name("web"));
+    sim.set_addresses("web", vec![ip(1)]);
+    sim.run_for(LOOKUPS);
+    sim.reload(config(&[99]));
+    sim.run_for(LOOKUPS);
+    assert_eq!(answering(&mut sim), set(&[1]));
+    sim.set_addresses("web", vec![ip(2)]);
+    sim.run_for(LOOKUPS);
+    assert_eq!((fetch(&mut sim, TRAFFIC, "GET", "/", "").0, names(&sim).len()), (503, 1));
 }
 
 #[test]
@@ -216,7 +236,7 @@ fn name_is_still_resolved_after_one_replica_is_removed() {
         assert_eq!(fetch(&mut sim, TRAFFIC, "DELETE", "/rm", r#"{"n":1,"hostnames":["Server-1"]}"#).0, 200);
         sim.set_addresses("web", vec![ip(1)]);
         sim.run_for(LOOKUPS);
-        assert_eq!(answering(&mut sim), set(&[2]), "the obsolete replica should serve while no other exists");
+        assert_eq!(fetch(&mut sim, TRAFFIC, "GET", "/", "").0, 503, "the removed address should not return");
         sim.set_addresses("web", vec![ip(3)]);
         sim.run_for(LOOKUPS);
         assert_eq!(answering(&mut sim), set(&[3]));
