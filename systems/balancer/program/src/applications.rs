@@ -18,7 +18,7 @@ impl Serve {
     /// applications that already have a running version.
     ///
     /// One broken application must not keep the balancer from restarting or from deploying the others. So a missing directory, env
-    /// file or user is an error only if a reload adds the application, or if no application at all can run.
+    /// file or user is an error only if a reload adds the application.
     pub(super) fn all_settings(
         &self,
         (traffic, admin): (SocketAddr, SocketAddr),
@@ -42,11 +42,7 @@ impl Serve {
                 Err(error) if sections.len() == 1 && !is_running => return Err(error),
                 Err(error) => (None, Some(error.sentence.into())),
             };
-            let prepared = args
-                .read_replica_files(&mut own, state)
-                .and_then(|()| pin_directory(&mut own))
-                .and_then(|()| find_user(&own));
-            let problem = match prepared {
+            let problem = match args.prepare_version(&mut own, state) {
                 Ok(()) => None,
                 Err(error) if running.is_empty() || is_running || has_deploys(saved.as_ref()) => {
                     Some(cli::options::environment::conceal(&place.locate(error).sentence).into())
@@ -54,25 +50,37 @@ impl Serve {
                 Err(error) => return Err(place.locate(error)),
             };
             let mut app = Application::new(&place.name, route.clone(), own);
-            if let Driver::Docker(docker) = &app.settings.config.driver {
-                app.image_id = args.replica.engine.sweep().image_id(&docker.image);
-            }
+            app.image_id = args.image_id(&app.settings);
             app.problem = unreadable.or(problem);
             app.saved = saved;
             Ok(app)
         };
         let applications: Arc<[Application]> = sections.iter().map(application).collect::<Result<_, _>>()?;
-        let cannot_run = |app: &Application| app.problem.is_some() && !has_deploys(app.saved.as_ref());
-        if running.is_empty()
-            && applications.iter().all(cannot_run)
-            && let Some(problem) = applications.first().and_then(|app| app.problem.as_deref())
-        {
-            return Err(ExitError::misuse(problem));
-        }
         settings.applications = Some(applications);
         settings.has_bash = Path::new("/bin/bash").exists();
         settings.config.control_on_traffic_port = false;
         Ok(settings)
+    }
+
+    /// Returns the application of these options without its problem, if that has ended.
+    pub(super) fn repair(&self, app: &Application, state: &State) -> Option<Application> {
+        let mut settings = Settings::clone(&app.settings);
+        self.prepare_version(&mut settings, state).ok()?;
+        let mut repaired = Application::new(&app.name, app.route.clone(), settings);
+        repaired.saved = state.load(&app.name).ok()?;
+        repaired.image_id = self.image_id(&repaired.settings);
+        Some(repaired)
+    }
+
+    fn prepare_version(&self, settings: &mut Settings, state: &State) -> Result<(), ExitError> {
+        self.read_replica_files(settings, state)?;
+        find_user(settings)?;
+        pin_directory(settings)
+    }
+
+    fn image_id(&self, settings: &Settings) -> Option<Box<str>> {
+        let Driver::Docker(docker) = &settings.config.driver else { return None };
+        self.replica.engine.sweep().image_id(&docker.image)
     }
 
     fn read_replica_files(&self, settings: &mut Settings, state: &State) -> Result<(), ExitError> {
@@ -126,6 +134,16 @@ impl Section {
         });
         own.handling.routes = loaded.collect::<Result<_, _>>()?;
         Ok(own)
+    }
+}
+
+/// Fails if there are applications, and none of them can run.
+pub(super) fn require_one_usable(settings: &Settings) -> Result<(), ExitError> {
+    let all = settings.applications.as_deref().unwrap_or_default();
+    let cannot_run = |app: &Application| app.problem.is_some() && !has_deploys(app.saved.as_ref());
+    match all.first().and_then(|app| app.problem.as_deref()) {
+        Some(problem) if all.iter().all(cannot_run) => Err(ExitError::misuse(problem)),
+        _ => Ok(()),
     }
 }
 

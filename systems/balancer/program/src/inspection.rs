@@ -6,7 +6,7 @@ use super::log_losses::recent_losses;
 use super::options::Serve;
 use super::state::State;
 use balancer::Settings;
-use balancer::config::{Handling, Host as _, Inspector};
+use balancer::config::{Application, Handling, Host as _, Inspector};
 use balancer::problems::{Kind, Problem};
 use cli::process::logs::{self, Level};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,13 +21,24 @@ pub(super) fn attach(settings: &mut Settings, args: &Serve, state: &Arc<State>) 
         Problem::new("", Kind::Configuration, "a setting is probably a mistake", text).already_logged()
     };
     let mistakes = warnings.iter().map(mistake).collect();
-    settings.inspector = Some(Arc::new(MachineInspector { state: state.clone(), mistakes }));
+    let apps = settings.applications.as_deref().unwrap_or_default().iter();
+    let broken = apps.zip(args.of_each_application()).filter(|(app, _)| app.problem.is_some());
+    let broken = broken.map(|(app, args)| (app.name.clone(), args.clone())).collect();
+    settings.inspector = Some(Arc::new(MachineInspector { state: state.clone(), mistakes, broken }));
 }
 
-#[derive(Debug)]
 struct MachineInspector {
     state: Arc<State>,
     mistakes: Vec<Problem>,
+    /// The options of the applications that have a problem.
+    broken: BTreeMap<Box<str>, Serve>,
+}
+
+/// Omits the options, which may hold secrets.
+impl std::fmt::Debug for MachineInspector {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MachineInspector").finish_non_exhaustive()
+    }
 }
 
 impl Inspector for MachineInspector {
@@ -63,6 +74,10 @@ impl Inspector for MachineInspector {
             add("", "the directory for buffers is unusable", self.buffer_problem());
         }
         found.into_iter().chain(descriptor_problem()).collect()
+    }
+
+    fn repair(&self, app: &Application) -> Option<Application> {
+        self.broken.get(&app.name)?.repair(app, &self.state)
     }
 }
 

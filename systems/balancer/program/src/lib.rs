@@ -83,8 +83,8 @@ pub fn main() -> ! {
 fn serve(mut args: Serve) -> Result<(), ExitError> {
     logs::want(args.common.log_level, args.common.log_format);
     let pages = args.rules_of_sections().flat_map(|rules| rules.pages()).collect();
-    // One application's missing page must not keep the others from starting.
-    if args.sections.as_ref().is_some_and(|sections| sections.len() > 1) {
+    // One application's missing page must not keep the others from starting, nor a site from coming back.
+    if args.has_served() || args.sections.as_ref().is_some_and(|sections| sections.len() > 1) {
         args.rules_of_sections().for_each(|rules| rules.drop_unreadable_pages(|_| true));
     }
     let (args, common) = (&args, &args.common);
@@ -95,7 +95,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     // The supervisor must be forked before any file is opened or any thread is started.
     let last_act = if args.has_containers() {
         match args.replica.engine.sweep().find_engine() {
-            Err(error) if args.has_only_containers() => return Err(error),
+            Err(error) if args.has_only_containers() && !args.has_served() => return Err(error),
             Err(error) => logs::say(Level::Warn, &error.sentence),
             Ok(_) => {}
         }
@@ -133,6 +133,9 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
         state.lock(handover.is_some())?;
     }
     let mut settings = args.all_settings((traffic, admin), count, &state, &BTreeSet::new())?;
+    if !args.has_served() {
+        applications::require_one_usable(&settings)?;
+    }
     state.check_writable(&settings)?;
     inspection::attach(&mut settings, args, &state);
     commands::publish_admin_url(args, admin, &state);
@@ -180,6 +183,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
         access_log::start();
         certificates.start();
         if let Some(network) = &network {
+            state.record_start();
             state.follow_containers(network);
         }
         let wait = move || {

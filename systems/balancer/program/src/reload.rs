@@ -5,6 +5,7 @@
 //! keep their old values. If the file changes such a setting, a warning reports that the change needs a restart.
 
 use super::acme::CertificateManager;
+use super::applications::require_one_usable;
 use super::commands::publish_admin_url;
 use super::inspection;
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
@@ -118,6 +119,9 @@ impl Reloader {
             &self.state,
             &self.running.clone().unwrap_or_default(),
         )?;
+        if self.running.as_ref().is_none_or(BTreeSet::is_empty) {
+            require_one_usable(&settings)?;
+        }
         settings.container_output = args.container_output(&self.state)?;
         let config = &mut settings.config;
         if drivers[0] != DriverName::Static && args.sections.is_none() {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `apps/NAME.json` | the deployed versions and the replica count of an application |
 //! | `logs/NAME.log`, `logs/NAME.old` | the recent output of its replicas |
+//! | `run` | it exists once a balancer with applications has started |
 //! | `run/ID.out`, `run/ID.sock` | the FIFO and the Unix socket of a process |
 //! | `lock` | nothing; the running balancer holds a lock on it |
 //! | `admin-url` | the admin port, if the configuration file does not determine it |
@@ -44,6 +45,13 @@ struct Saved<T> {
 }
 
 impl Serve {
+    /// Whether a balancer with applications has started with this state directory before. A missing file or Docker Engine is then
+    /// probably late, and not a mistake in the configuration.
+    pub(super) fn has_served(&self) -> bool {
+        self.sections.is_some()
+            && self.state_directory().is_ok_and(|directory| directory.join("run").is_dir())
+    }
+
     /// Returns the state directory without creating it. By default, each configuration file has a directory of its own.
     pub(super) fn state_directory(&self) -> Result<PathBuf, ExitError> {
         let unknown = || {
@@ -208,6 +216,13 @@ impl State {
             parent.ancestors().take(created + 1).try_for_each(|directory| File::open(directory)?.sync_all())
         };
         write().map_err(|error| format!("cannot write {}: {error}; see --state-directory", path.display()))
+    }
+
+    /// Makes [`Serve::has_served`] true, unless the directory cannot be written.
+    pub(super) fn record_start(&self) {
+        if let Ok(directory) = self.path("run") {
+            let _ = create_private_folder(&directory);
+        }
     }
 
     pub(super) fn admin_url(&self) -> Option<String> {

@@ -1,6 +1,6 @@
 //! The trait through which the program adds to the list of problems.
 
-use super::Settings;
+use super::{Application, Settings};
 use crate::problems::Problem;
 use std::fmt::Debug;
 
@@ -8,4 +8,11 @@ use std::fmt::Debug;
 pub trait Inspector: Debug + Send + Sync {
     /// Returns the current conditions. It may block, because it runs on the thread pool.
     fn inspect(&self, settings: &Settings) -> Vec<Problem>;
+
+    /// Reads the files of an application with a [problem](Application::problem) again, and returns it if the problem has ended. The
+    /// configuration file is not read, because it may have changes that nobody has reloaded. This call may block too.
+    #[doc(hidden)]
+    fn repair(&self, _app: &Application) -> Option<Application> {
+        None
+    }
 }

@@ -3,12 +3,12 @@
 
 use super::host_calls::Save;
 use super::operation::Operation;
-use super::{Controller, Pool, log};
+use super::{Controller, Phase, Pool, log};
 use crate::config::{Application, History, Role, Settings, Version};
 use crate::message::{Context, Message, PoolChange};
 use crate::metrics;
 use crate::replica_id::PoolId;
-use machine::Metrics;
+use machine::{Instant, Metrics, WallTime};
 use std::collections::BTreeSet;
 
 /// The status and the message of an error response.
@@ -25,6 +25,13 @@ pub(super) enum Hold {
     Cleanup,
 }
 
+/// The next step towards starting a first version whose release command has not succeeded yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReleaseAttempt {
+    Due(Instant),
+    Running(PoolId),
+}
+
 /// Core 0's state of an application.
 #[derive(Debug)]
 pub(crate) struct App {
@@ -38,8 +45,9 @@ pub(crate) struct App {
     /// Why the latest operation, such as a deploy or a rollback, failed, if it did.
     pub(crate) last_failure: Option<String>,
     pub(super) hold: Option<Hold>,
-    /// Whether the release command has failed for the first version. Only a deploy runs it again.
-    pub(super) has_failed_release: bool,
+    /// How often the release command has failed for the first version.
+    pub(super) failed_releases: u32,
+    pub(super) release_attempt: Option<ReleaseAttempt>,
     pub(crate) restarts: u64,
 }
 
@@ -55,7 +63,8 @@ impl App {
             operation: None,
             last_failure: None,
             hold: None,
-            has_failed_release: false,
+            failed_releases: 0,
+            release_attempt: None,
             restarts: 0,
         }
     }
@@ -79,6 +88,23 @@ impl App {
     pub(crate) fn is_changed(&self) -> bool {
         !self.configured.runs_nothing()
             && self.history.serving().all(|version| version.differs_from(&self.configured))
+    }
+
+    /// Returns the version for a further attempt at the first release, or `None` if the configuration allows none.
+    pub(super) fn version_to_release(&self, now: WallTime) -> Option<Version> {
+        if !self.history.has_deploys() {
+            return self.configured.problem.is_none().then(|| Version::new(1, &self.configured, now));
+        }
+        // The configuration may describe a version whose deploy has failed. Its migrations must not run unattended.
+        let (active, settings) = (&self.history.active, &self.configured.settings);
+        let other = settings
+            .replica_directory
+            .as_deref()
+            .filter(|path| active.code.directory.as_deref() != Some(path));
+        let mut words = settings.lifecycle.release_command.iter().flatten();
+        let runs_other = other.is_some_and(|directory| words.any(|word| word.contains(directory)));
+        (self.configured.problem.is_none() && !runs_other)
+            .then(|| Version { is_incomplete: false, ..active.clone() })
     }
 
     fn held_back(&self) -> Option<String> {
@@ -109,7 +135,7 @@ impl Controller {
                 && let Some(problem) = &configured.problem
             {
                 let message = format!(
-                    "the application is not started: {problem}; correct this, and run `balancer reload`"
+                    "the application is not started: {problem}; it starts as soon as this is corrected"
                 );
                 log(self.settings.config.warn, name, &message);
                 app.last_failure = Some(message);
@@ -132,6 +158,10 @@ impl Controller {
             if is_fresh {
                 self.begin_first_release(name, cx);
             }
+            let app = self.app_mut(name);
+            if app.history.active.is_incomplete && app.history.has_deploys() && app.failed_releases == 0 {
+                app.release_attempt.get_or_insert(ReleaseAttempt::Due(cx.now()));
+            }
             self.apply_history(name, cx);
         }
         for name in removed {
@@ -143,6 +173,27 @@ impl Controller {
         }
     }
 
+    /// Takes the applications whose directories, env files or users have appeared, and starts those that were waiting for them.
+    pub(super) fn on_applications_repaired(&mut self, repaired: &[Application], cx: &mut impl Context) {
+        if let Some(all) = &mut self.settings.applications
+            && !repaired.is_empty()
+            && self.phase == Phase::Running
+        {
+            *all = all
+                .iter()
+                .map(|old| repaired.iter().find(|new| new.name == old.name).unwrap_or(old).clone())
+                .collect();
+            for app in repaired {
+                log(
+                    self.settings.config.inform,
+                    &app.name,
+                    "the directory, env file and user are usable now",
+                );
+            }
+            self.update_applications(false, cx);
+        }
+    }
+
     /// Handles an application that ran nothing or could not start before this reload, and that needs replicas after it. If
     /// the application has had no deploy, its first version has never run. That version is then replaced with a version made from the
     /// current configuration, and this method returns true.
@@ -151,7 +202,7 @@ impl Controller {
             && (app.configured.runs_nothing() || app.history.active.is_incomplete)
             && !configured.runs_nothing()
             && !app.history.has_deploys()
-            && !app.has_failed_release
+            && app.failed_releases == 0
             && configured.problem.is_none()
         {
             app.history = History::at_start(configured, cx.clocks().wall);
@@ -177,7 +228,8 @@ impl Controller {
         let change = PoolChange::Activate { canary: app.canary.map(|pool| pool.0), share };
         cx.send_to_all_cores(Message::PoolChanged { pool: app.active.0, change });
         let mut needed = self.provide_workers(&mut app, cx);
-        let release = if let Some(Hold::FirstRelease(id)) = app.hold { Some(id) } else { None };
+        let release =
+            if let Some(ReleaseAttempt::Running(id)) = app.release_attempt { Some(id) } else { None };
         let candidate = app.operation.as_ref().and_then(|operation| operation.candidate);
         needed.extend([Some(app.active), app.canary, candidate, release].into_iter().flatten());
         for id in app.pools.iter().filter(|id| !needed.contains(id)) {

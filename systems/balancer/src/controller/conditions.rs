@@ -25,7 +25,12 @@ impl Controller {
     }
 
     pub(crate) fn on_inspected(&mut self, result: Parcel, cx: &mut impl Context) {
-        let waiters = self.inspections.finish(result, &mut self.problems, cx.now());
+        let (waiters, repaired) = self.inspections.finish(result, &mut self.problems, cx.now());
+        self.on_applications_repaired(&repaired, cx);
+        if self.apps.values().any(|app| app.history.active.is_incomplete && app.configured.problem.is_some())
+        {
+            self.inspections.hasten();
+        }
         self.update_problems(cx);
         if waiters.is_empty() {
             cx.collect_metrics(COLLECTION);

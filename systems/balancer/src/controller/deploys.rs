@@ -56,20 +56,25 @@ impl Controller {
             return Err((503, UNAVAILABLE.to_owned()));
         }
         let app = self.app(name)?;
+        let is_held = matches!(app.hold, Some(Hold::FirstRelease(_)));
+        let is_retrying = app.release_attempt.is_some()
+            && app.history.active.is_incomplete
+            && app.operation.is_none()
+            && app.canary.is_none();
+        if order == Order::Abort && (is_held || is_retrying) {
+            requester.respond(
+                200,
+                success_body(&format!("the release command of {name} was stopped"), app, false),
+                cx,
+            );
+            self.abort_first_release(name, cx.now());
+            return Ok(());
+        }
         // A deploy waits for a first version that is being released.
         let mut is_new = is_new;
-        if let Some(Hold::FirstRelease(id)) = app.hold {
+        if is_held {
             match order {
                 Order::Deploy(_) if !app.is_changed() => is_new = true,
-                Order::Abort => {
-                    requester.respond(
-                        200,
-                        success_body(&format!("the release command of {name} was stopped"), app, false),
-                        cx,
-                    );
-                    self.retire(id, cx.now());
-                    return Ok(());
-                }
                 _ => return Err((409, format!("The release command of {name} is running"))),
             }
         }

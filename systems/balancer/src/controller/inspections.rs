@@ -3,7 +3,7 @@
 //! An operator's request waits for an inspection that begins after it, so the response already reflects a repair.
 
 use super::problem_list::ProblemList;
-use crate::config::Settings;
+use crate::config::{Application, Settings};
 use crate::control::Requester;
 use crate::message::Context;
 use crate::problems::{FileName, Kind, Problem};
@@ -15,7 +15,7 @@ use web::encoding::Encodings;
 pub(crate) const INSPECTION: Ticket = Ticket(3);
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Failed requests bring the next inspection forward, but not below this interval.
+/// Failed requests and applications that lack a file bring the next inspection forward, but not below this interval.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// No request waits for an inspection that has run for this long, because a network file system may hang.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -48,6 +48,7 @@ enum State {
 struct Findings {
     conditions: Vec<Problem>,
     repaired: Vec<(Box<str>, FileName)>,
+    repaired_apps: Vec<Application>,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +62,8 @@ pub(crate) struct Inspections {
     next: Vec<Waiter>,
     /// Whether something has changed since the running inspection began.
     is_outdated: bool,
+    /// Whether the settings have been replaced since the running inspection began.
+    is_reloaded: bool,
 }
 
 impl Inspections {
@@ -82,6 +85,11 @@ impl Inspections {
         if let State::Idle { pause, .. } = &mut self.state {
             *pause = INTERVAL_MIN.min(*pause);
         }
+    }
+
+    pub(crate) fn on_reload(&mut self) {
+        self.is_reloaded = true;
+        self.hasten();
     }
 
     pub(crate) fn next_tick(&self) -> Option<Instant> {
@@ -117,13 +125,17 @@ impl Inspections {
         let Some(inspector) = settings.inspector.clone() else { return core::mem::take(self).next };
         self.state = State::Running { since: cx.now() };
         self.is_outdated = false;
+        self.is_reloaded = false;
         self.current = core::mem::take(&mut self.next);
         let settings = settings.clone();
         let mut repaired = list.failed_files();
         let inspect = move || {
             repaired.retain(|(app, file)| !still_fails(&settings, app, file));
+            let apps = settings.applications.as_deref().unwrap_or_default().iter();
+            let repaired_apps =
+                apps.filter(|app| app.problem.is_some()).filter_map(|app| inspector.repair(app)).collect();
             Parcel::new(
-                Findings { conditions: inspector.inspect(&settings), repaired },
+                Findings { conditions: inspector.inspect(&settings), repaired, repaired_apps },
                 size_of::<Findings>(),
             )
         };
@@ -131,15 +143,21 @@ impl Inspections {
         Vec::new()
     }
 
-    /// Takes the result of an inspection, and returns the requests that have waited for it.
-    pub(crate) fn finish(&mut self, result: Parcel, list: &mut ProblemList, now: Instant) -> Vec<Waiter> {
-        let Findings { conditions, repaired } = result.open().expect("an inspection returns its findings");
+    /// Takes the result of an inspection. Returns the requests that have waited for it, and the applications whose problem has ended.
+    pub(crate) fn finish(
+        &mut self,
+        result: Parcel,
+        list: &mut ProblemList,
+        now: Instant,
+    ) -> (Vec<Waiter>, Vec<Application>) {
+        let Findings { conditions, repaired, repaired_apps } =
+            result.open().expect("an inspection returns its findings");
         self.conditions = conditions;
         repaired.into_iter().for_each(|(app, file)| list.remove_file(app, &file));
         let interval = if self.is_outdated { INTERVAL_MIN } else { INTERVAL };
         self.state =
             State::Idle { since: now, pause: if self.next.is_empty() { interval } else { Duration::ZERO } };
-        core::mem::take(&mut self.current)
+        (core::mem::take(&mut self.current), if self.is_reloaded { Vec::new() } else { repaired_apps })
     }
 }
 

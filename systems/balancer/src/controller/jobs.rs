@@ -3,7 +3,8 @@
 //! Each has a pool of its own with one process, so it is started, stopped, restarted and logged like a replica. It counts as healthy once it
 //! has run for [`SETTLING_TIME`].
 
-use super::applications::Hold;
+use super::applications::{Hold, ReleaseAttempt};
+use super::host_calls::Save;
 use super::operation::Stage;
 use super::{App, Controller, Phase, Pool, log};
 use crate::config::{Driver, HealthCheck, Role, Settings, Version, Words};
@@ -16,6 +17,10 @@ use std::time::Duration;
 
 /// A process that exits sooner has failed to start, so it is restarted with a growing delay.
 const SETTLING_TIME: Duration = Duration::from_secs(1);
+
+/// The delay after a failed first release, whose database may still be starting. It doubles with each failure, up to [`RETRY_MAX`].
+const RETRY_FIRST: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(10);
 
 impl Pool {
     /// Takes the place of a health check.
@@ -107,10 +112,100 @@ impl Controller {
         let version = app.history.active.clone();
         let command = app.configured.settings.lifecycle.release_command.clone();
         if let Some(command) = command.filter(|_| !app.history.has_deploys() && !version.is_incomplete) {
-            app.hold =
-                Some(Hold::FirstRelease(self.open_job(&mut app, &version, Role::Release, command, &[], cx)));
+            let id = self.open_job(&mut app, &version, Role::Release, command, &[], cx);
+            app.hold = Some(Hold::FirstRelease(id));
+            app.release_attempt = Some(ReleaseAttempt::Running(id));
         }
         self.apps.insert(name, app);
+    }
+
+    /// Repeats a failed first release if `id` is the application's active pool. Requests do not wait for this attempt, but a deploy does.
+    /// Returns the time at which this method must be called again.
+    pub(super) fn retry_first_release(
+        &mut self,
+        name: &str,
+        id: PoolId,
+        cx: &mut impl Context,
+    ) -> Option<Instant> {
+        let app = self.apps.get(name).filter(|app| app.active == id && self.phase == Phase::Running)?;
+        let Some(ReleaseAttempt::Due(at)) = app.release_attempt else { return None };
+        if at > cx.now() {
+            return Some(at);
+        }
+        let is_idle = app.operation.is_none() && self.has_stopped_enough(name);
+        if !app.history.active.is_incomplete || !is_idle {
+            return None;
+        }
+        let version = app.version_to_release(cx.clocks().wall)?;
+        let (name, mut app) = self.apps.remove_entry(name)?;
+        let command = app.configured.settings.lifecycle.release_command.clone();
+        let job = command.map(|command| self.open_job(&mut app, &version, Role::Release, command, &[], cx));
+        app.release_attempt = job.map(ReleaseAttempt::Running);
+        self.apps.insert(name.clone(), app);
+        if job.is_none() {
+            self.complete_first_version(&name, version, cx);
+            self.apply_history(&name, cx);
+        }
+        None
+    }
+
+    /// Replaces the incomplete active version. The caller must then call [`Controller::apply_history`].
+    fn complete_first_version(&mut self, name: &str, version: Version, cx: &mut impl Context) {
+        let app = self.app_mut(name);
+        app.history.active = version;
+        app.last_failure = None;
+        app.failed_releases = 0;
+        let unused = app.active;
+        if app.history.has_deploys() {
+            let history = app.history.clone();
+            self.save(Save { app: name.into(), history, requester: None }, cx);
+        }
+        self.retire(unused, cx.now());
+        log(self.settings.config.inform, name, "the application is starting");
+    }
+
+    /// Handles the end of the first version's release command. `is_held` is true for the first attempt.
+    fn on_first_release_ended(&mut self, pool: &Pool, is_held: bool, cx: &mut impl Context) {
+        let name = &*pool.app;
+        let app = self.app_mut(name);
+        let is_aborted = app.release_attempt.take().is_none();
+        match (&pool.release_outcome, pool.version.clone()) {
+            (Ok(()), _) if is_held => {}
+            (Ok(()), Some(version)) if app.operation.is_none() => {
+                self.complete_first_version(name, version, cx)
+            }
+            // A deploy has begun meanwhile. If it fails, the first version gets another attempt.
+            (Ok(()), _) => app.release_attempt = Some(ReleaseAttempt::Due(cx.now())),
+            (Err(why), _) => {
+                let advice =
+                    if is_aborted { "deploy it" } else { "the command is repeated until it succeeds" };
+                let why = format!(
+                    "The release command of {name} {why}, so the application is not started (see `balancer logs {name}`); {advice}"
+                );
+                let delay = RETRY_MAX.min(RETRY_FIRST * 2u32.saturating_pow(app.failed_releases));
+                app.release_attempt = (!is_aborted).then(|| ReleaseAttempt::Due(cx.now() + delay));
+                app.failed_releases += 1;
+                app.history.active.is_incomplete = true;
+                let is_new = app.last_failure.replace(why.clone()).as_ref() != Some(&why);
+                if is_held && app.operation.is_some() {
+                    self.end_operation(name, Err((422, why)), cx);
+                } else if is_new {
+                    log(self.settings.config.warn, "", &why);
+                }
+            }
+        }
+    }
+
+    /// Stops the first version's release command, and its repetitions.
+    pub(super) fn abort_first_release(&mut self, name: &str, now: Instant) {
+        let app = self.app_mut(name);
+        app.failed_releases += 1;
+        app.last_failure = Some(format!(
+            "The release command of {name} was stopped, so the application is not started; deploy it"
+        ));
+        if let Some(ReleaseAttempt::Running(id)) = app.release_attempt.take() {
+            self.retire(id, now);
+        }
     }
 
     /// Handles the pool of a worker or a release command that has closed. Its output is complete by then.
@@ -119,18 +214,9 @@ impl Controller {
         let Some(app) = self.apps.get_mut(name).filter(|_| !self.is_stopping) else { return };
         let failure =
             pool.release_outcome.as_ref().err().map(|why| format!("The release command of {name} {why}"));
-        if app.hold.take_if(|hold| *hold == Hold::FirstRelease(id)).is_some() {
-            if let Some(why) = failure {
-                let why = format!(
-                    "{why}, so the application is not started; see `balancer logs {name}`, and deploy again"
-                );
-                (app.history.active.is_incomplete, app.has_failed_release) = (true, true);
-                app.last_failure = Some(why.clone());
-                match app.operation {
-                    Some(_) => self.end_operation(name, Err((422, why)), cx),
-                    None => log(self.settings.config.warn, "", &why),
-                }
-            }
+        let is_held = app.hold.take_if(|hold| *hold == Hold::FirstRelease(id)).is_some();
+        if is_held || app.release_attempt == Some(ReleaseAttempt::Running(id)) {
+            self.on_first_release_ended(&pool, is_held, cx);
         } else if let Some(operation) =
             app.operation.as_mut().filter(|operation| operation.candidate == Some(id))
             && let Stage::Releasing { next } = &operation.stage

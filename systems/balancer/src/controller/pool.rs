@@ -200,7 +200,8 @@ impl Controller {
             self.pools.insert(id, pool);
         }
         self.continue_cleanup(&name, cx);
-        let operation = self.continue_operation(&name, id, cx);
+        let operation =
+            self.continue_operation(&name, id, cx).or_else(|| self.retry_first_release(&name, id, cx));
         if let Some(pool) = self.pools.get_mut(&id) {
             pool.indexed_deadline =
                 [pool.registry.next_tick(), pool.tunnel_deadline, operation].into_iter().flatten().min();

@@ -108,7 +108,7 @@ impl Controller {
     fn apply_settings(&mut self, settings: &Settings, is_plain: bool, cx: &mut impl Context) {
         self.settings = settings.clone();
         self.reloads.last_failure = None;
-        self.inspections.hasten();
+        self.inspections.on_reload();
         if settings.applications.is_none()
             && let Some(pool) = self.pool_mut(PoolId::DEFAULT)
         {
