@@ -80,6 +80,7 @@ impl LinkTarget {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Evidence {
     pub(super) path: PathBuf,
+    pub(super) is_link: bool,
     device: u64,
     inode: u64,
     /// The Unix time of the last change, which includes a new name, owner, mode or access control list.
@@ -88,7 +89,8 @@ pub(super) struct Evidence {
 
 impl Evidence {
     fn new(path: PathBuf, stat: &Stat) -> Self {
-        Self { path, device: stat.st_dev, inode: stat.st_ino, changed: change_time(stat) }
+        let is_link = type_of(stat) == FileType::Symlink;
+        Self { path, is_link, device: stat.st_dev, inode: stat.st_ino, changed: change_time(stat) }
     }
 
     pub(super) fn matches(&self, stat: &Stat) -> bool {
@@ -112,7 +114,7 @@ pub(super) struct Walk {
     /// The whole path as it stood at each link, with the links before that one resolved.
     pub(super) links: Vec<PathBuf>,
     pub(super) foreign_links: Vec<ForeignLink>,
-    /// Each link with its directory, and each directory that was searched after a foreign link.
+    /// Each link with its directory, each directory that was searched after a foreign link, and each detour that `..` has ended.
     pub(super) evidence: Vec<Evidence>,
     /// The number of names after the last link in the latest path, or `None` if that path has no link.
     pub(super) plain_names: Option<usize>,
@@ -201,8 +203,13 @@ impl Walk {
         Ok(self.evidence.pop().expect("each search after a foreign link leaves evidence"))
     }
 
-    fn examine_directory(&self) -> Result<Evidence, Errno> {
+    pub(super) fn examine_directory(&self) -> Result<Evidence, Errno> {
         Ok(Evidence::new(self.real_path.clone(), &fstat(&self.directory)?))
+    }
+
+    /// Whether a check of the evidence passes through `directory`, and so proves that no link has replaced it.
+    pub(super) fn has_evidence_within(&self, directory: &Path) -> bool {
+        self.evidence.iter().any(|each| each.path.starts_with(directory))
     }
 
     fn follow_names<'a>(&mut self, names: impl DoubleEndedIterator<Item = &'a OsStr>) -> io::Result<End> {
@@ -213,6 +220,8 @@ impl Walk {
             if name != "/" && !self.foreign_links.is_empty() {
                 self.evidence.push(self.examine_directory()?);
                 self.require(Access::EXEC_OK, &self.directory)?;
+            } else if name == ".." && !self.has_evidence_within(&self.real_path) {
+                self.evidence.push(self.examine_directory()?);
             }
             let is_last = names.is_empty() && name != "/" && name != "..";
             if is_last {

@@ -218,7 +218,7 @@ fn open_within(
     root: &Walk,
     relative: &Path,
     allowed: &[PathBuf],
-    shortcuts: Option<&Shortcuts>,
+    mut shortcuts: Option<&Shortcuts>,
     target: &mut LinkTarget,
 ) -> io::Result<OwnedFd> {
     let mut walk = root.clone();
@@ -233,7 +233,8 @@ fn open_within(
     let mut bounds = Vec::new();
     if !resolved.starts_with(&root.real_path) {
         let named = allowed.iter().find_map(|directory| {
-            bounds.push(Walk::to_directory(directory).ok()?);
+            // A shortcut would not notice that a missing directory has appeared.
+            bounds.push(Walk::to_directory(directory).inspect_err(|_| shortcuts = None).ok()?);
             Some(directory.join(resolved.strip_prefix(&bounds.last()?.real_path).ok()?))
         });
         let named = named.ok_or_else(|| {

@@ -32,6 +32,19 @@ fn now() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
+/// Whether the permission is independent of the user's groups, whose changes leave no evidence. This call may block.
+fn may_always_search(user: u32, directory: &Path) -> bool {
+    open(directory, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
+        .is_ok_and(|opened| plainly_allows(user, Access::EXEC_OK, &opened))
+}
+
+/// Opens a directory if it is unchanged, and its path still has no link.
+fn reopen(directory: &Evidence) -> Option<OwnedFd> {
+    let resolve = ResolveFlags::NO_SYMLINKS | ResolveFlags::CACHED;
+    let opened = openat2(CWD, &directory.path, SEARCH, Mode::empty(), resolve).ok()?;
+    directory.matches(&fstat(&opened).ok()?).then_some(opened)
+}
+
 #[derive(Debug)]
 pub(super) struct Shortcut {
     /// The requested path up to its last link.
@@ -68,18 +81,24 @@ impl Shortcut {
         let is_divided = bounds
             .iter()
             .any(|bound| bound.real_path != directory.path && bound.real_path.starts_with(&directory.path));
-        let evidence: BTreeSet<Evidence> =
+        let mut evidence: BTreeSet<Evidence> =
             bounds.iter().chain([&walk]).flat_map(|walk| walk.evidence.clone()).collect();
+        for bound in bounds {
+            if !directory.path.starts_with(&bound.real_path) && !walk.has_evidence_within(&bound.real_path) {
+                evidence.insert(bound.examine_directory().ok()?);
+            }
+        }
+        let users: BTreeSet<u32> = walk.foreign_links.iter().map(|link| link.user).collect();
         let created = now();
         let is_reliable = |each: &Evidence| {
             each.changed + SETTLING_TIME < created
                 && open(&each.path, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())
                     .is_ok_and(is_local)
+                && (each.is_link || users.iter().all(|user| may_always_search(*user, &each.path)))
         };
         if (is_divided && plain_names > 0) || !evidence.iter().chain([&directory]).all(is_reliable) {
             return None;
         }
-        let users: BTreeSet<u32> = walk.foreign_links.iter().map(|link| link.user).collect();
         Some(Self {
             prefix: prefix.to_vec(),
             target: target.map(|whole| whole.strip_suffix(&path[prefix.len()..]).map(<[u8]>::to_vec))?,
@@ -123,16 +142,15 @@ pub(super) struct ValidShortcut {
 
 impl ValidShortcut {
     fn new(shortcut: Arc<Shortcut>) -> Option<Self> {
-        let directory = if shortcut.is_direct {
-            None
-        } else {
-            let resolve = ResolveFlags::NO_SYMLINKS | ResolveFlags::CACHED;
-            Some(openat2(CWD, &shortcut.directory.path, SEARCH, Mode::empty(), resolve).ok()?)
-        };
-        let is_valid = directory
-            .as_ref()
-            .is_none_or(|opened| fstat(opened).is_ok_and(|stat| shortcut.directory.matches(&stat)))
-            && shortcut.evidence.iter().all(|each| lstat(&each.path).is_ok_and(|stat| each.matches(&stat)));
+        let directory = if shortcut.is_direct { None } else { Some(reopen(&shortcut.directory)?) };
+        // `lstat` would follow a new link above its path, but each link's directory is evidence too, and comes first.
+        let is_valid = shortcut.evidence.iter().all(|each| {
+            if each.is_link {
+                lstat(&each.path).is_ok_and(|stat| each.matches(&stat))
+            } else {
+                reopen(each).is_some()
+            }
+        });
         is_valid.then_some(Self { shortcut, directory })
     }
 

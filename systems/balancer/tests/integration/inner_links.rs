@@ -8,10 +8,13 @@ use web::files::{Directory, Found};
 const TREE: &str = "
     mkdir -p one/public/css shared/uploads/deep shared/other/deep private/deep
     touch one/public/css/a.png shared/uploads/deep/a.png shared/other/deep/a.png private/deep/a.png
+    mkdir -p one/public/a/b spare
+    ln -s ../../css one/public/a/b/link; mkdir shared/detour; ln -s ../../shared/detour/../other one/public/winding
     ln -s one current; ln -s shared allowed; ln -s ../shared one/storage
     cd one/public; ln -s ../storage/uploads storage; ln -s css inner; ln -s inner/a.png file.png; ln -s ../.. up";
 
-const LINKED: [&str; 3] = ["/storage/deep/a.png", "/inner/a.png", "/file.png"];
+const LINKED: [&str; 5] =
+    ["/a/b/link/a.png", "/winding/deep/a.png", "/storage/deep/a.png", "/inner/a.png", "/file.png"];
 const OTHERS: [&str; 8] = [
     "/storage",
     "/storage/deep/",
@@ -42,6 +45,9 @@ fn describe(found: Found) -> String {
 fn cached_lookups_follow_inner_links_like_blocking_ones() {
     for change in [
         "true",
+        "mv one/public/a private; ln -s ../../private/a one/public",
+        "rmdir shared/detour; ln -s ../private/deep shared/detour",
+        "rmdir spare; ln -s shared spare",
         "rm one/public/storage one/public/inner",
         "ln -sfn ../../private one/public/storage",
         "ln -sfn ../storage/other one/public/storage",
@@ -56,7 +62,7 @@ fn cached_lookups_follow_inner_links_like_blocking_ones() {
         run(TREE, top.path());
         let [warm, reference] = [(); 2].map(|()| {
             let mut directory = Directory::new(top.path().join("current/public"));
-            directory.link_targets = vec![top.path().join("allowed")];
+            directory.link_targets = vec![top.path().join("spare"), top.path().join("allowed")];
             directory
         });
         let find = |directory: &Directory, path: &str| {
