@@ -8,6 +8,7 @@ import argparse
 import math
 import random
 import re
+import shutil
 from functools import partial
 from pathlib import Path
 
@@ -27,6 +28,7 @@ HEADERS = [
 ]
 RANDOM_FILES = {"icon.png": 2000, "photo.jpg": 150_000, "film.mp4": 20_000_000}
 TEXT_FILES = {"app.js": 100_000, "api.json": 2000, "page.html": 30_000}
+LINKS = {"inner": "../images", "storage": "../../uploads", "link.png": "icon.png"}
 ROUTES = [f"^/old{number}/.*\\.php$" for number in range(30)]
 OTHER_HOSTS = [f"other{number}" for number in range(100)]
 NGINX_FILES = """types {{ text/html html; text/javascript js; application/json json; }} default_type image/png;
@@ -67,6 +69,7 @@ compress = true
 [[app.shop.route]]
 path = "/static"
 files = "{root}"
+link-targets = "{root.parent}/uploads"
 """
 
 
@@ -82,6 +85,11 @@ def start_origin(bed: Testbed) -> Server:
     text, rng = Path(argparse.__file__).read_bytes(), random.Random(1)
     for name, size in (RANDOM_FILES | TEXT_FILES).items():
         (root / "static" / name).write_bytes(text[:size] if name in TEXT_FILES else rng.randbytes(size))
+    for directory in [root / "images", bed.folder / "uploads"]:
+        directory.mkdir()
+        shutil.copy(root / "static/icon.png", directory)
+    for name, target in LINKS.items():
+        (root / "static" / name).symlink_to(target)
     bed.folder.chmod(0o755)  # If root starts nginx, its workers run as another user.
     process = nginx(bed, (NGINX_FILES + ORIGIN).format(port=port, root=root), port, CLIENT_CPUS)
     await_start(process, lambda: Http(("127.0.0.1", port)).text("GET", "/ok"))
@@ -136,8 +144,14 @@ LOADS = [
     ("upload", "an upload of 150 kB", load("/upload", 3000, connections=4, upload="photo.jpg")),
     ("visitors", "500 visitors with 10 icons each", load("/static/icon.png", 16_666, connections=500, streams=5)),
 ]
+LINK_LOADS = [
+    ("inner", "an icon behind an inner link", load("/static/inner/icon.png", 60_000, streams=8)),
+    ("outside", "an icon in `link-targets`", load("/static/storage/icon.png", 60_000, streams=8)),
+    ("file", "a link to an icon", load("/static/link.png", 60_000, streams=8)),
+]
 SETUPS = [
     Setup("a site", ["balancer", "nginx"], site, tools="nginx openssl", rows=[
-        Special(f"balancer-site-{name}", title, each, "h2load") for name, title, each in LOADS
+        *(Special(f"balancer-site-{name}", title, each, "h2load") for name, title, each in LOADS),
+        *(Special(f"balancer-link-{name}", title, each, "h2load") for name, title, each in LINK_LOADS),
     ]),
 ]  # fmt: skip
