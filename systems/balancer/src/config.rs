@@ -16,7 +16,7 @@ pub(crate) use lifecycle::Role;
 #[doc(hidden)]
 pub use lifecycle::{Lifecycle, Words};
 pub use versions::{Application, History};
-pub(crate) use versions::{Canary, Scale, Version, WHOLE_SHARE};
+pub(crate) use versions::{Canary, PendingRelease, Scale, Version, WHOLE_SHARE};
 
 use crate::access_log::{AccessLogConfig, LogSelection, LogSink};
 use crate::balancing::key_owners::Algorithm;

@@ -112,6 +112,17 @@ pub(crate) struct Version {
     /// Set if the version was created while the application had a [problem](Application::problem), or if its release command failed. Such a version runs no replicas.
     #[serde(default)]
     pub(crate) is_incomplete: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) pending_release: Option<PendingRelease>,
+}
+
+/// The release command of a first version, from its first start until it succeeds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum PendingRelease {
+    /// The command is recorded because the configuration may later describe another version, whose migrations must not run unattended.
+    Repeated(Words),
+    /// The command was aborted, or a later version has been released.
+    Cancelled,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -170,10 +181,11 @@ impl History {
         (!serving.is_empty()).then_some(Message::Directories { pool, serving, previous })
     }
 
-    /// Makes `version` the active version, and ends the canary.
+    /// Makes `version` the active version, and ends the canary. A version that has never run is not kept for rollbacks.
     pub(crate) fn activate(&mut self, version: Version) {
         self.canary = None;
         self.previous.push(core::mem::replace(&mut self.active, version));
+        self.previous.retain(|version| !version.is_incomplete);
         if self.previous.len() > PREVIOUS_MAX {
             self.previous.remove(0);
         }
@@ -189,7 +201,25 @@ impl Version {
             code: Code::of(app),
             health_check,
             is_incomplete: app.problem.is_some(),
+            pending_release: None,
         }
+    }
+
+    /// Returns the release command that is repeated until it succeeds.
+    pub(crate) fn repeated_release(&self) -> Option<&Words> {
+        match self.pending_release.as_ref()? {
+            PendingRelease::Repeated(command) => Some(command),
+            PendingRelease::Cancelled => None,
+        }
+    }
+
+    /// Returns false if there was nothing to cancel.
+    pub(crate) fn cancel_release(&mut self) -> bool {
+        let is_repeated = self.repeated_release().is_some();
+        if is_repeated {
+            self.pending_release = Some(PendingRelease::Cancelled);
+        }
+        is_repeated
     }
 
     /// Whether the configured code or health check differs from this version's.

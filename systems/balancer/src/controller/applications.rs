@@ -8,7 +8,7 @@ use crate::config::{Application, History, Role, Settings, Version};
 use crate::message::{Context, Message, PoolChange};
 use crate::metrics;
 use crate::replica_id::PoolId;
-use machine::{Instant, Metrics, WallTime};
+use machine::{Instant, Metrics};
 use std::collections::BTreeSet;
 
 /// The status and the message of an error response.
@@ -25,11 +25,13 @@ pub(super) enum Hold {
     Cleanup,
 }
 
-/// The next step towards starting a first version whose release command has not succeeded yet.
+/// The next step towards starting a first version that has a release command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReleaseAttempt {
     Due(Instant),
     Running(PoolId),
+    /// The version starts as soon as no operation is in progress.
+    Succeeded,
 }
 
 /// Core 0's state of an application.
@@ -90,21 +92,22 @@ impl App {
             && self.history.serving().all(|version| version.differs_from(&self.configured))
     }
 
-    /// Returns the version for a further attempt at the first release, or `None` if the configuration allows none.
-    pub(super) fn version_to_release(&self, now: WallTime) -> Option<Version> {
-        if !self.history.has_deploys() {
-            return self.configured.problem.is_none().then(|| Version::new(1, &self.configured, now));
+    /// Whether the active version is only a placeholder, because the configuration had a problem.
+    fn awaits_repair(&self) -> bool {
+        let active = &self.history.active;
+        active.is_incomplete && active.pending_release.is_none() && !self.history.has_deploys()
+    }
+
+    /// Schedules the repetition of a release command that an earlier process has begun, or reports that there will be none.
+    fn resume_first_release(&mut self, now: Instant) {
+        if self.history.active.repeated_release().is_some() {
+            self.release_attempt.get_or_insert(ReleaseAttempt::Due(now));
+        } else if self.history.active.is_incomplete && !self.awaits_repair() {
+            let name = &self.configured.name;
+            self.last_failure.get_or_insert_with(|| {
+                format!("The release command of {name} has not succeeded, so the application is not started; deploy it")
+            });
         }
-        // The configuration may describe a version whose deploy has failed. Its migrations must not run unattended.
-        let (active, settings) = (&self.history.active, &self.configured.settings);
-        let other = settings
-            .replica_directory
-            .as_deref()
-            .filter(|path| active.code.directory.as_deref() != Some(path));
-        let mut words = settings.lifecycle.release_command.iter().flatten();
-        let runs_other = other.is_some_and(|directory| words.any(|word| word.contains(directory)));
-        (self.configured.problem.is_none() && !runs_other)
-            .then(|| Version { is_incomplete: false, ..active.clone() })
     }
 
     fn held_back(&self) -> Option<String> {
@@ -131,7 +134,7 @@ impl Controller {
             let new = || App::new(configured, History::at_start(configured, cx.clocks().wall));
             let app = self.apps.entry(name.clone()).or_insert_with(new);
             app.configured = configured.clone();
-            if app.history.active.is_incomplete
+            if app.awaits_repair()
                 && let Some(problem) = &configured.problem
             {
                 let message = format!(
@@ -158,10 +161,7 @@ impl Controller {
             if is_fresh {
                 self.begin_first_release(name, cx);
             }
-            let app = self.app_mut(name);
-            if app.history.active.is_incomplete && app.history.has_deploys() && app.failed_releases == 0 {
-                app.release_attempt.get_or_insert(ReleaseAttempt::Due(cx.now()));
-            }
+            self.app_mut(name).resume_first_release(cx.now());
             self.apply_history(name, cx);
         }
         for name in removed {
@@ -202,7 +202,7 @@ impl Controller {
             && (app.configured.runs_nothing() || app.history.active.is_incomplete)
             && !configured.runs_nothing()
             && !app.history.has_deploys()
-            && app.failed_releases == 0
+            && app.history.active.pending_release.is_none()
             && configured.problem.is_none()
         {
             app.history = History::at_start(configured, cx.clocks().wall);

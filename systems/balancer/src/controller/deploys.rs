@@ -57,17 +57,14 @@ impl Controller {
         }
         let app = self.app(name)?;
         let is_held = matches!(app.hold, Some(Hold::FirstRelease(_)));
-        let is_retrying = app.release_attempt.is_some()
-            && app.history.active.is_incomplete
-            && app.operation.is_none()
-            && app.canary.is_none();
+        let is_retrying = app.history.active.repeated_release().is_some() && app.operation.is_none();
         if order == Order::Abort && (is_held || is_retrying) {
             requester.respond(
                 200,
                 success_body(&format!("the release command of {name} was stopped"), app, false),
                 cx,
             );
-            self.abort_first_release(name, cx.now());
+            self.abort_first_release(name, cx);
             return Ok(());
         }
         // A deploy waits for a first version that is being released.
@@ -160,6 +157,7 @@ impl Controller {
                 if let Some(problem) = &app.configured.problem {
                     return Err((400, problem.to_string()));
                 }
+                next.active.cancel_release();
                 next.last_number += 1;
                 let version = Version::new(next.last_number, &app.configured, cx.clocks().wall);
                 match share {

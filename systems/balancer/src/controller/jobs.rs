@@ -7,7 +7,7 @@ use super::applications::{Hold, ReleaseAttempt};
 use super::host_calls::Save;
 use super::operation::Stage;
 use super::{App, Controller, Phase, Pool, log};
-use crate::config::{Driver, HealthCheck, Role, Settings, Version, Words};
+use crate::config::{Driver, HealthCheck, PendingRelease, Role, Settings, Version, Words};
 use crate::health::CheckFailure;
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaInstance};
@@ -112,6 +112,7 @@ impl Controller {
         let version = app.history.active.clone();
         let command = app.configured.settings.lifecycle.release_command.clone();
         if let Some(command) = command.filter(|_| !app.history.has_deploys() && !version.is_incomplete) {
+            app.history.active.pending_release = Some(PendingRelease::Repeated(command.clone()));
             let id = self.open_job(&mut app, &version, Role::Release, command, &[], cx);
             app.hold = Some(Hold::FirstRelease(id));
             app.release_attempt = Some(ReleaseAttempt::Running(id));
@@ -119,49 +120,57 @@ impl Controller {
         self.apps.insert(name, app);
     }
 
-    /// Repeats a failed first release if `id` is the application's active pool. Requests do not wait for this attempt, but a deploy does.
-    /// Returns the time at which this method must be called again.
+    /// Repeats a failed first release, or starts its version after a success, if `id` is the application's active pool. Requests do not
+    /// wait for a repetition, but a deploy does. Returns the time at which this method must be called again.
     pub(super) fn retry_first_release(
         &mut self,
         name: &str,
         id: PoolId,
         cx: &mut impl Context,
     ) -> Option<Instant> {
-        let app = self.apps.get(name).filter(|app| app.active == id && self.phase == Phase::Running)?;
-        let Some(ReleaseAttempt::Due(at)) = app.release_attempt else { return None };
-        if at > cx.now() {
-            return Some(at);
-        }
-        let is_idle = app.operation.is_none() && self.has_stopped_enough(name);
-        if !app.history.active.is_incomplete || !is_idle {
-            return None;
-        }
-        let version = app.version_to_release(cx.clocks().wall)?;
-        let (name, mut app) = self.apps.remove_entry(name)?;
-        let command = app.configured.settings.lifecycle.release_command.clone();
-        let job = command.map(|command| self.open_job(&mut app, &version, Role::Release, command, &[], cx));
-        app.release_attempt = job.map(ReleaseAttempt::Running);
-        self.apps.insert(name.clone(), app);
-        if job.is_none() {
-            self.complete_first_version(&name, version, cx);
-            self.apply_history(&name, cx);
+        let app = self.apps.get(name).filter(|app| {
+            app.active == id && app.history.active.pending_release.is_some() && app.operation.is_none()
+        })?;
+        match (app.release_attempt?, self.phase) {
+            (ReleaseAttempt::Succeeded, Phase::Running | Phase::Upgrading) if !self.is_stopping => {
+                self.complete_first_version(name, cx);
+            }
+            (ReleaseAttempt::Due(at), Phase::Running) if at > cx.now() => return Some(at),
+            (ReleaseAttempt::Due(_), Phase::Running)
+                if self.has_stopped_enough(name) && !app.configured.runs_nothing() =>
+            {
+                let command = app.history.active.repeated_release()?.clone();
+                let version = app.history.active.clone();
+                let (name, mut app) = self.apps.remove_entry(name)?;
+                let job = self.open_job(&mut app, &version, Role::Release, command, &[], cx);
+                app.release_attempt = Some(ReleaseAttempt::Running(job));
+                self.apps.insert(name, app);
+            }
+            _ => {}
         }
         None
     }
 
-    /// Replaces the incomplete active version. The caller must then call [`Controller::apply_history`].
-    fn complete_first_version(&mut self, name: &str, version: Version, cx: &mut impl Context) {
+    /// Saves a change to the first version. Until the first deploy, each start creates that version anew.
+    fn save_first_version(&mut self, name: &str, cx: &mut impl Context) {
+        let history = self.app_mut(name).history.clone();
+        if history.has_deploys() {
+            self.save(Save { app: name.into(), history, requester: None }, cx);
+        }
+    }
+
+    fn complete_first_version(&mut self, name: &str, cx: &mut impl Context) {
         let app = self.app_mut(name);
-        app.history.active = version;
+        app.history.active.is_incomplete = false;
+        app.history.active.pending_release = None;
+        app.release_attempt = None;
         app.last_failure = None;
         app.failed_releases = 0;
         let unused = app.active;
-        if app.history.has_deploys() {
-            let history = app.history.clone();
-            self.save(Save { app: name.into(), history, requester: None }, cx);
-        }
+        self.save_first_version(name, cx);
         self.retire(unused, cx.now());
         log(self.settings.config.inform, name, "the application is starting");
+        self.apply_history(name, cx);
     }
 
     /// Handles the end of the first version's release command. `is_held` is true for the first attempt.
@@ -169,14 +178,10 @@ impl Controller {
         let name = &*pool.app;
         let app = self.app_mut(name);
         let is_aborted = app.release_attempt.take().is_none();
-        match (&pool.release_outcome, pool.version.clone()) {
-            (Ok(()), _) if is_held => {}
-            (Ok(()), Some(version)) if app.operation.is_none() => {
-                self.complete_first_version(name, version, cx)
-            }
-            // A deploy has begun meanwhile. If it fails, the first version gets another attempt.
-            (Ok(()), _) => app.release_attempt = Some(ReleaseAttempt::Due(cx.now())),
-            (Err(why), _) => {
+        match &pool.release_outcome {
+            Ok(()) if is_held => app.history.active.pending_release = None,
+            Ok(()) => app.release_attempt = Some(ReleaseAttempt::Succeeded),
+            Err(why) => {
                 let advice =
                     if is_aborted { "deploy it" } else { "the command is repeated until it succeeds" };
                 let why = format!(
@@ -197,14 +202,20 @@ impl Controller {
     }
 
     /// Stops the first version's release command, and its repetitions.
-    pub(super) fn abort_first_release(&mut self, name: &str, now: Instant) {
+    pub(super) fn abort_first_release(&mut self, name: &str, cx: &mut impl Context) {
         let app = self.app_mut(name);
-        app.failed_releases += 1;
         app.last_failure = Some(format!(
             "The release command of {name} was stopped, so the application is not started; deploy it"
         ));
         if let Some(ReleaseAttempt::Running(id)) = app.release_attempt.take() {
-            self.retire(id, now);
+            self.retire(id, cx.now());
+        }
+        self.cancel_first_release(name, cx);
+    }
+
+    fn cancel_first_release(&mut self, name: &str, cx: &mut impl Context) {
+        if self.app_mut(name).history.active.cancel_release() {
+            self.save_first_version(name, cx);
         }
     }
 
@@ -228,7 +239,11 @@ impl Controller {
                     let why = format!("{why}, so version {} stays active", app.history.active.number);
                     self.end_operation(name, Err((422, why)), cx)
                 }
-                None => self.start_candidate(name, next, cx),
+                None => {
+                    // Older migrations must not follow these, even if the deploy fails later.
+                    self.cancel_first_release(name, cx);
+                    self.start_candidate(name, next, cx);
+                }
             };
         }
         self.apply_history(name, cx);
