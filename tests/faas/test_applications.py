@@ -14,7 +14,6 @@ from support.programs import ROOT
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from docs import document
 from faas.pickling import by_value
 from faas.pythons import environment
 from faas.server import Faas
@@ -188,13 +187,34 @@ def test_a_map_sends_no_more_calls_once_the_initializer_has_failed(one_slot):
             next(results)
 
 
-REPORT_TASK = """
-import os
+SETTINGS = """
+from pathlib import Path
+
+INSTALLED_APPS = ["shop"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": Path(__file__).parents[1] / "data/shop.sqlite3"}}
+LOGGING = {
+    "version": 1,
+    "handlers": {"console": {"class": "logging.StreamHandler"}},
+    "loggers": {"shop": {"handlers": ["console"], "level": "INFO"}},
+}
+"""
+
+MODELS = """
+from django.db import models
+
+class Order(models.Model):
+    cents = models.IntegerField()
+"""
+
+TASKS = """
+import logging, os
 from django.conf import settings
 from django.db.models import Sum
+from shop.models import Order
 
 def report(cents):
-    order, logger = place_order(cents), logging.getLogger("shop")
+    order, logger = Order.objects.create(cents=cents), logging.getLogger("shop")
+    logger.info("placed order %d", order.pk)
     total = Order.objects.filter(cents=cents).aggregate(Sum("cents"))
     order.delete()
     found = total, order.cents, settings.INSTALLED_APPS, os.environ["TZ"], logger.level, len(logger.handlers)
@@ -222,8 +242,7 @@ DJANGO = """
 @pytest.mark.parametrize("how", ["initializer", pytest.param("preload", marks=pytest.mark.extended)])
 def test_a_django_project_runs_a_thousand_tasks_in_one_process(public_path, how):
     (public_path / "shop").mkdir()
-    files = document.read((ROOT / "docs/faas/django.md").read_text()).files
-    files["shop/tasks.py"] += REPORT_TASK
+    files = {"shop/settings.py": SETTINGS, "shop/models.py": MODELS, "shop/tasks.py": TASKS}
     files["shop/settings.py"] += 'DATABASES["default"]["OPTIONS"] = {"init_command": "PRAGMA synchronous=OFF"}\n'
     files["shop/__init__.py"] = ""
     files["boot.py"] = "import os, django\nos.environ['DJANGO_SETTINGS_MODULE'] = 'shop.settings'\ndjango.setup()\n"

@@ -27,6 +27,9 @@ class Redis:
     def __enter__(self):
         self.folder = tempfile.TemporaryDirectory(prefix="redis-server-")
         self.resp = ("127.0.0.1", claim())
+        return self.start()
+
+    def start(self):
         options = {
             "port": self.resp[1],
             "bind": "127.0.0.1",
@@ -39,6 +42,10 @@ class Redis:
         self.process = Process([self.program, *words])
         until(self.is_ready, "redis-server to start")
         return self
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
 
     def is_ready(self):
         assert self.process.poll() is None, "redis-server has exited"

@@ -178,8 +178,8 @@ impl Api {
     ) -> Result<(), Response> {
         match request.to {
             Endpoint::Readiness => self.query_cores(request.id, broadcast_query::READINESS, cx),
-            Endpoint::RegisterFunction => self.register_function(request, &mut dispatcher.store, cx)?,
-            Endpoint::Execute => self.execute(request, &mut dispatcher.store, cx)?,
+            Endpoint::RegisterFunction(_) => self.register_function(request, &mut dispatcher.store, cx)?,
+            Endpoint::Execute(_) => self.execute(request, &mut dispatcher.store, cx)?,
             Endpoint::ExecuteBatch => self.execute_batch(request, &mut dispatcher.store, cx)?,
             Endpoint::TaskStatus => self.task_request(request, TaskRequest::Status, dispatcher, cx)?,
             Endpoint::TaskResult => {

@@ -31,6 +31,7 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+mod apps;
 pub mod base64;
 pub mod config;
 mod data;

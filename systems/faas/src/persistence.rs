@@ -175,7 +175,7 @@ impl Store {
     pub(crate) fn pass_next(&mut self, has_room: bool, cx: &mut impl Context) -> bool {
         let Some(&Task { id, ref call, .. }) = self.tasks.front() else { return false };
         let needs = Needs::new(self.functions.get(call.function), call);
-        if needs == Needs::default() {
+        if self.worker_kinds.suits_all(needs) {
             return false;
         }
         if let Some(from) = self.worker_kinds.fails_at(needs) {

@@ -38,6 +38,8 @@ pub(crate) const MODULES: &str = concat!(
     module!("account"),
     module!("sandbox"),
     module!("slot"),
+    module!("app_loader"),
+    module!("app_slot"),
     module!("zygote"),
 );
 
@@ -53,6 +55,7 @@ macro_rules! client {
 
 /// The client package, which tasks import to submit tasks. The worker sends the package to the zygote together with the zygote's settings.
 pub(crate) const CLIENT: &[(&str, &str)] = client! {
+    app app_connections app_result
     __init__ _version addresses background backlog by_name calls children client connection data errors exiting forms function futures
     generators groups initializer inner_imports inspection kinds manifest mapping modules names nested notebook open_maps outcomes pickler
     pickling pool_errors progress registration states task_ids tasks tls tracking unchanged uncopyable variables

@@ -1,6 +1,7 @@
 //! The HTTP routes that a running task may use. Both the task's worker and the service enforce this list.
 //!
-//! A task can submit tasks, and can use the tasks, groups and large data whose IDs or names it knows. It cannot list anything.
+//! A task can submit tasks, and can use the tasks, groups and large data whose IDs or names it knows. It cannot list anything,
+//! and it must never reach the routes under `/app`, whose tasks have no sandbox.
 
 /// Checks that a task may use this route. The error is a message for the task.
 pub(crate) fn check(method: &str, path: &str) -> Result<(), String> {

@@ -12,6 +12,7 @@
 //! - No slot process survives when the worker is killed. The runtime's supervisor and the kernel's parent-death signal
 //!   ensure this. If the worker runs as root, each slot also has its own PID namespace, whose processes end with the slot.
 
+mod app;
 mod config;
 mod data_files;
 mod function_cache;
@@ -29,6 +30,8 @@ mod slot_protocol;
 pub mod trial;
 pub mod zygote;
 
+#[doc(hidden)]
+pub use config::App;
 pub use config::{Config, Settings, SlotLimits};
 pub use data_files::Files;
 pub use service::Worker;

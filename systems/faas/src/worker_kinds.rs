@@ -2,6 +2,7 @@
 //! their protocol version, and their Python version. A function that was pickled by value contains bytecode, so it runs
 //! only on the Python version that pickled it.
 
+use crate::apps::{self, is_app};
 use crate::functions::Function;
 pub(crate) use crate::message::WorkerKind;
 use crate::tasks::Call;
@@ -63,7 +64,7 @@ impl<'a> Needs<'a> {
     }
 
     fn is_served_by(self, kind: &WorkerKind) -> bool {
-        self.queue.is_none_or(|queue| kind.labels.iter().any(|label| label == queue))
+        self.queue.map_or_else(|| !is_app(kind), |queue| kind.labels.iter().any(|label| label == queue))
     }
 
     fn are_met_by_any(self, kinds: &BTreeSet<WorkerKind>) -> bool {
@@ -72,14 +73,17 @@ impl<'a> Needs<'a> {
 
     /// If none of these kinds of workers can run the task, returns the reason and the remedy.
     pub(crate) fn explain<'k>(self, kinds: impl IntoIterator<Item = &'k WorkerKind>) -> Option<String> {
-        let serving: Vec<_> = kinds.into_iter().filter(|kind| self.is_served_by(kind)).collect();
+        let (serving, others): (Vec<_>, Vec<_>) = kinds.into_iter().partition(|kind| self.is_served_by(kind));
         if serving.iter().any(|kind| self.are_met_by(kind)) {
             return None;
         }
         if serving.is_empty() {
             return Some(match self.queue {
-                Some(queue) => {
+                Some(queue) => apps::explain_missing(queue).unwrap_or_else(|| {
                     format!("no connected worker has the label {queue}: start a worker with --label {queue}")
+                }),
+                None if !others.is_empty() => {
+                    "only workers of applications are connected: start one without --app".to_owned()
                 }
                 None => "no worker is connected".to_owned(),
             });
@@ -136,7 +140,8 @@ impl WorkerKinds {
 
     /// Records the kinds of a core's workers.
     pub(crate) fn set(&mut self, core: CoreId, kinds: BTreeSet<WorkerKind>, now: Instant) {
-        self.seen.extend(kinds.iter().map(|kind| WorkerKind { labels: Vec::new(), ..kind.clone() }));
+        let ordinary = kinds.iter().filter(|kind| !is_app(kind));
+        self.seen.extend(ordinary.map(|kind| WorkerKind { labels: Vec::new(), ..kind.clone() }));
         self.by_core[core.index()] = kinds;
         self.complete_at = self.complete_at.max(now + self.worker_wait);
     }
@@ -148,7 +153,13 @@ impl WorkerKinds {
 
     /// Whether, according to its last announcement, `core` has a worker with room that meets `needs`.
     pub(crate) fn have_room(&self, core: CoreId, needs: Needs<'_>) -> bool {
-        needs == Needs::default() || needs.are_met_by_any(&self.with_room[core.index()])
+        let kinds = &self.with_room[core.index()];
+        (needs == Needs::default() && kinds.is_empty()) || needs.are_met_by_any(kinds)
+    }
+
+    /// Whether a task has no requirements, and no connected worker is reserved for an application.
+    pub(crate) fn suits_all(&self, needs: Needs<'_>) -> bool {
+        needs == Needs::default() && !self.connected().any(is_app)
     }
 
     /// Returns the kinds of the workers of all cores. A kind may appear once for each core.
@@ -168,12 +179,12 @@ impl WorkerKinds {
 
     /// Returns when to fail a task because the workers have the wrong Python version or cannot receive large data.
     /// Returns `None` if the task should keep waiting instead. That is the case if the task requires a label, if a suitable worker has been
-    /// connected at some time, or if no workers are connected at all.
+    /// connected at some time, or if no workers are connected apart from those of applications.
     pub(crate) fn fails_at(&self, needs: Needs<'_>) -> Option<Instant> {
         let version = if needs.version == WITH_LIMITS { 0 } else { needs.version.min(WITH_DATA) };
         let waits = needs.queue.is_some()
             || Needs { version, ..needs }.are_met_by_any(&self.seen)
-            || self.by_core.iter().all(BTreeSet::is_empty);
+            || self.connected().all(is_app);
         (!waits).then_some(self.complete_at)
     }
 }
@@ -238,6 +249,19 @@ mod tests {
         known.set_room(CoreId(1), kinds("3.11", true));
         assert!(known.have_room(CoreId(1), needs("3.11")) && known.have_room(CoreId(1), Needs::default()));
         assert!(!known.have_room(CoreId(1), needs("3.13")) && !known.have_room(CoreId(0), needs("3.11")));
+    }
+
+    #[test]
+    fn other_tasks_ignore_the_workers_of_applications() {
+        let labels = vec![apps::label("shop", "send", None).into()];
+        let app = BTreeSet::from([WorkerKind { python: "3.11".to_owned(), version: WITH_LIMITS, labels }]);
+        let mut known = WorkerKinds::new(2, false);
+        known.set(CoreId(0), app.clone(), Instant::ZERO);
+        known.set_room(CoreId(0), app);
+        assert!(!known.have_room(CoreId(0), Needs::default()) && !known.suits_all(Needs::default()));
+        assert_eq!(known.fails_at(needs("3.13")), None);
+        known.set(CoreId(1), kinds("3.13", true), Instant::ZERO);
+        assert!(known.fails_at(needs("3.11")).is_some());
     }
 
     #[test]

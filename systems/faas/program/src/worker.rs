@@ -1,5 +1,6 @@
 //! `faas worker`: the program that runs functions.
 
+mod app;
 mod files;
 
 use super::trial;
@@ -29,6 +30,18 @@ const SLOTS_MAX: i64 = 1024;
 /// The maximum length of a label, in bytes.
 const LABEL_MAX: usize = 255;
 
+/// The options that would have no effect with `--app`, although an operator may rely on them.
+const SANDBOX_OPTIONS: [&str; 8] = [
+    "hide",
+    "preload",
+    "slot_cpu",
+    "slot_file_mib",
+    "slot_memory_mib",
+    "slot_output_kib",
+    "slot_processes",
+    "slot_users",
+];
+
 /// The options of `faas worker`.
 #[derive(Args)]
 #[command(group(ArgGroup::new("mode").args(["pull", "push"])))]
@@ -46,6 +59,10 @@ pub struct Worker {
     /// several addresses, as separate arguments or separated by commas. If one fails, the worker tries the next
     #[arg(default_value = "tcp://127.0.0.1:5555", value_delimiter = ',', value_parser = service)]
     service: Vec<ServiceAddress>,
+    /// Run only the tasks of the `ringwise.App` in this module, without a sandbox, and with the worker's user, environment and directory.
+    /// Needs --auth-file
+    #[arg(long, env = "RINGWISE_APP", value_name = "MODULE[:NAME]", conflicts_with_all = SANDBOX_OPTIONS)]
+    app: Option<String>,
     /// Also run the functions whose queue has this name. For several, repeat the option or separate them with commas
     #[arg(long, env = "RINGWISE_LABEL", value_delimiter = ',', value_name = "NAME", value_parser = label)]
     label: Vec<String>,
@@ -263,14 +280,19 @@ pub fn work(cli: &Worker) -> Result<(), ExitError> {
     let supervisor = ProcessSupervisor::fork(1)?;
     doctor::before_start(1, 0)?;
     check_python(&config)?;
-    // Only `faas serve` passes `--hide-whole`, and it has checked the sandbox itself.
-    if cli.sandbox.hide_whole.is_empty() {
-        check_sandbox(config.clone(), directory.path())?;
+    let mut settings = Settings::from(config);
+    settings.other_services = cli.service[1..].iter().map(|service| service.at.clone()).collect();
+    settings.labels = cli.label.iter().map(|label| label.as_str().into()).collect();
+    if let Some(target) = &cli.app {
+        app::configure(&mut settings, target)?;
+    } else if cli.sandbox.hide_whole.is_empty() {
+        // Only `faas serve` passes `--hide-whole`, and it has checked the sandbox itself.
+        check_sandbox(settings.config.clone(), directory.path())?;
     }
     // Without this call, each message from a slot would wake the worker, which would preempt that slot even if the slot has
     // more tasks to run. For short tasks, this preemption costs a quarter of the throughput.
     reactor::wake_without_preempting();
-    run(cli, config, supervisor)
+    run(cli, settings, supervisor)
 }
 
 /// Checks the sandbox of the local workers, which get the arguments `words`, and directories beside `sibling`.
@@ -280,6 +302,11 @@ pub(super) fn check_local(words: &[Box<str>], sibling: &Path) -> Result<(), Exit
     let parsed = command.try_get_matches_from(words.iter().map(|word| &**word));
     // A worker with invalid options exits, which the service logs and reports on its routes.
     let Ok(worker) = parsed.and_then(|matches| Worker::from_arg_matches(&matches)) else { return Ok(()) };
+    if worker.app.is_some() {
+        return Err(ExitError::misuse(
+            "local workers cannot serve an application: use --mode push, and start `faas worker --app`",
+        ));
+    }
     worker.config(sibling).map_or(Ok(()), |config| check_sandbox(config, sibling))
 }
 
@@ -322,13 +349,10 @@ fn make_data_folder(directory: &Path) -> Result<(), ExitError> {
     created.map_err(|error| ExitError::machine(format!("cannot create {}: {error}", folder.display())))
 }
 
-fn run(cli: &Worker, config: Config, supervisor: ProcessSupervisor) -> Result<(), ExitError> {
-    let slots = config.slots;
+fn run(cli: &Worker, settings: Settings, supervisor: ProcessSupervisor) -> Result<(), ExitError> {
+    let slots = settings.config.slots;
     let service = cli.service.iter().map(|service| service.at.to_string()).collect::<Vec<_>>().join(",");
-    let mode = if config.mode == WorkerMode::Push { "push" } else { "pull" };
-    let mut settings = Settings::from(config);
-    settings.other_services = cli.service[1..].iter().map(|service| service.at.clone()).collect();
-    settings.labels = cli.label.iter().map(|label| label.as_str().into()).collect();
+    let mode = if cli.push { "push" } else { "pull" };
     let mut plan = RuntimeConfig::new("worker", settings);
     if let Some(tls) = cli.tls()? {
         plan.listen.set_tls(tls_options::load(tls)?);

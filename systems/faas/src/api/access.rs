@@ -4,6 +4,7 @@
 use super::Api;
 use super::responses::refusal;
 use super::routes::Endpoint;
+use crate::apps::{self, FunctionKind};
 use crate::message::Response;
 use crate::task_routes;
 use machine::{Address, ConnId, Context};
@@ -31,6 +32,8 @@ impl Api {
         if self.relays.contains(&request.id.conn()) {
             task_routes::check(request.head.method.as_str(), request.head.path())
                 .map_err(|why| refusal(405, &why))
+        } else if request.to.function_kind() == FunctionKind::App && self.config.tokens.is_empty() {
+            Err(refusal(403, apps::NEEDS_TOKENS))
         } else if self.role.has_api() || request.to == Endpoint::Readiness {
             Ok(())
         } else {

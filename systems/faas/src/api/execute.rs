@@ -30,7 +30,7 @@ impl Api {
         store: &mut Store,
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
-        let single = requests::call(&request.body, &self.config)?;
+        let single = requests::call(request, &self.config)?;
         let wait_ms = requests::wait_ms(request, &self.config)?;
         let requester = Requester::new(request.id, cx);
         let Some(key) = request.head.fields.get("idempotency-key") else {

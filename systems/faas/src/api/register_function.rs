@@ -16,7 +16,7 @@ impl Api {
         store: &mut Store,
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
-        let function = requests::registration(&request.body, &self.config, cx.now())?;
+        let function = requests::registration(request, &self.config, cx.now())?;
         // A program that runs regularly registers the same functions each time, so if the request has an idempotency key, reuse an
         // identical function that is already registered.
         if request.head.fields.get("idempotency-key").is_some()
@@ -35,7 +35,12 @@ impl Api {
         if !store.has_room_for_function(function.bytes(), cx) {
             return Err(too_many_functions(&self.config.limits));
         }
-        let id = store.new_id();
+        let id = loop {
+            let id = request.to.function_kind().id(store.new_id());
+            if store.ownership.owner(id) == cx.core() {
+                break id;
+            }
+        };
         let (code, blob) = pack(&function.code);
         let message = Message::AddFunction {
             id: id.0,

@@ -1,8 +1,9 @@
 //! Converts requests to validated values. Nothing here depends on the store.
 
-use super::responses::refusal;
+use super::responses::{refusal, unknown_function};
 use super::routes::Endpoint;
 use super::validation::{self, CallForm, Execute};
+use crate::apps::FunctionKind;
 use crate::config::Config;
 use crate::dispatch::PAYLOAD_MAX;
 use crate::functions::Function;
@@ -19,8 +20,17 @@ const LIST_MAX: u64 = 10_000;
 /// The maximum number of task IDs in one page of a group.
 const PAGE_MAX: u64 = 100_000;
 
-/// Parses the body of `POST /register_function`.
-pub(super) fn registration(body: &[u8], config: &Config, now: Instant) -> Result<Function, Response> {
+/// Parses the body of `POST /register_function` or `/app/register_function`.
+pub(super) fn registration(
+    request: &Request<'_, Endpoint>,
+    config: &Config,
+    now: Instant,
+) -> Result<Function, Response> {
+    let body: &[u8] = &request.body;
+    if request.to.function_kind() == FunctionKind::App {
+        let (name, settings) = validation::app_function(body)?;
+        return Ok(Function::new(&name, "", Blob::from(name.as_bytes().to_vec()), settings, now));
+    }
     let form = validation::register(body)?;
     let settings = validation::function_settings(body)?;
     check_runtime(form.runtime.as_deref())?;
@@ -47,31 +57,37 @@ fn check_runtime(runtime: Option<&str>) -> Result<(), Response> {
     }
 }
 
-/// Parses the body of `POST /execute_function`.
-pub(super) fn call(body: &[u8], config: &Config) -> Result<Submission, Response> {
-    submission(validation::call_form(body)?, config)
+/// Parses the body of `POST /execute_function` or `/app/execute_function`.
+pub(super) fn call(request: &Request<'_, Endpoint>, config: &Config) -> Result<Submission, Response> {
+    submission(validation::call_form(&request.body)?, request.to.function_kind(), config)
 }
 
 /// Parses the body of `POST /execute_functions`.
 pub(super) fn batch(body: &[u8], config: &Config) -> Result<Vec<Submission>, Response> {
     let forms = validation::call_forms(body, config.limits.batch_max)?;
-    forms.into_iter().map(|form| submission(form, config)).collect()
+    forms.into_iter().map(|form| submission(form, FunctionKind::Pickled, config)).collect()
 }
 
 fn submission(
     CallForm { execute, id, links }: CallForm<'_>,
+    kind: FunctionKind,
     config: &Config,
 ) -> Result<Submission, Response> {
     let Execute { function, payload, timeout_ms, options, data } = execute;
+    if FunctionKind::of(function) != kind {
+        return Err(unknown_function(&config.compatibility, function));
+    }
     // A payload that is not valid base64 is passed on unchanged, and fails on the worker.
     let payload = base64::decode(payload.as_bytes()).unwrap_or_else(|_| payload.as_bytes().to_vec());
     check_length(&payload)?;
     let usual = u32::try_from(config.limits.task_timeout.as_millis()).unwrap_or(u32::MAX);
     let timeout_ms = timeout_ms.unwrap_or(usual);
-    Ok(Submission {
-        id,
-        call: Call { function, payload: Blob::from(payload), timeout_ms, options, data, links },
-    })
+    let call = Call { function, payload: Blob::from(payload), timeout_ms, options, data, links };
+    // An input may be the result of a sandboxed task, which must not be unpickled outside a sandbox.
+    if kind == FunctionKind::App && (call.has_inputs() || !call.data.is_empty()) {
+        return Err(refusal(400, "the task of an application cannot have inputs or data"));
+    }
+    Ok(Submission { id, call })
 }
 
 /// Checks that the payload is small enough to send to a worker.

@@ -1,6 +1,7 @@
 //! The routes of the REST interface and of its pages.
 
 use super::responses;
+use crate::apps::FunctionKind;
 use crate::config::{Config, Role};
 use web::{Asset, BodyRule, HttpConfig, HttpServer, Method, Route, Slash};
 
@@ -8,8 +9,8 @@ use web::{Asset, BodyRule, HttpConfig, HttpServer, Method, Route, Slash};
 pub(crate) enum Endpoint {
     Summary,
     Readiness,
-    RegisterFunction,
-    Execute,
+    RegisterFunction(FunctionKind),
+    Execute(FunctionKind),
     ExecuteBatch,
     TaskStatus,
     TaskResult,
@@ -27,6 +28,17 @@ pub(crate) enum Endpoint {
     Groups,
     Group,
     ForgetGroup,
+}
+
+impl Endpoint {
+    /// Returns the kind of function that the route may register or call.
+    pub(super) fn function_kind(self) -> FunctionKind {
+        if let Self::RegisterFunction(kind) | Self::Execute(kind) = self {
+            kind
+        } else {
+            FunctionKind::Pickled
+        }
+    }
 }
 
 /// The maximum size of a request body that contains only task IDs, in bytes.
@@ -49,9 +61,11 @@ pub(super) fn http_server(config: &Config, role: Role) -> HttpServer<Endpoint> {
     let routes = [
         Route::get("/", Endpoint::Summary).read_only(),
         Route::get("/readyz", Endpoint::Readiness).read_only(),
-        Route::post("/register_function", Endpoint::RegisterFunction).body(body),
-        Route::post("/execute_function", Endpoint::Execute).body(body),
+        Route::post("/register_function", Endpoint::RegisterFunction(FunctionKind::Pickled)).body(body),
+        Route::post("/execute_function", Endpoint::Execute(FunctionKind::Pickled)).body(body),
         Route::post("/execute_functions", Endpoint::ExecuteBatch).body(body),
+        Route::post("/app/register_function", Endpoint::RegisterFunction(FunctionKind::App)).body(body),
+        Route::post("/app/execute_function", Endpoint::Execute(FunctionKind::App)).body(body),
         Route::get("/status/{id}", Endpoint::TaskStatus).read_only(),
         // Fetching a result changes state: fetched results are evicted before the others. A read-only token is therefore
         // not allowed to fetch results.

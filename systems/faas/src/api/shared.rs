@@ -141,10 +141,10 @@ impl SharedApi {
         let change = |(operation, change)| Step::Run(operation, Pending::Change(change));
         Ok(match request.to {
             Endpoint::Readiness => Step::CheckReadiness,
-            Endpoint::RegisterFunction => {
+            Endpoint::RegisterFunction(_) => {
                 change(changes::register(request, &self.config, &mut self.ids, now)?)
             }
-            Endpoint::Execute | Endpoint::ExecuteBatch => {
+            Endpoint::Execute(_) | Endpoint::ExecuteBatch => {
                 let submission = changes::submit(request, &self.config, &mut self.ids)?;
                 self.store.expect_work();
                 change(submission)

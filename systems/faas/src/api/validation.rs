@@ -9,7 +9,7 @@ mod settings;
 
 pub(crate) use calls::{CallForm, call_form, call_forms};
 pub use calls::{Execute, batch, execute};
-pub(crate) use settings::function_settings;
+pub(crate) use settings::{app_function, function_settings};
 
 use crate::uuid::Uuid;
 use core::ops::Bound;

@@ -82,6 +82,10 @@ pub const VERSION_WITH_EXTENSIONS: u16 = 3;
 /// The version whose workers report the classes of exceptions, and whose services apply retry filters and rate limits. It adds no frames.
 pub(crate) const VERSION_WITH_CLASSES: u16 = 4;
 
+/// The version with which only the workers of applications register. It adds no frames. Such a worker leaves a service that answers with a
+/// lower version, because that service would send it the tasks of other clients.
+pub(crate) const VERSION_WITH_APPS: u16 = 5;
+
 /// The size of the opening, in bytes.
 pub const OPENING: usize = 8;
 

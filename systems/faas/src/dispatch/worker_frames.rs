@@ -11,8 +11,8 @@ use crate::data::{self, DataId, add_piece};
 use crate::functions::split_classes;
 use crate::live_output::OutputPiece;
 use crate::message::Cx;
-use crate::pickle;
 use crate::tasks::{Attempt, AttemptResult, Outcome, TaskOutput};
+use crate::{apps, pickle};
 use machine::{Address, Blob, ConnId, Context, Input, User};
 use std::net::SocketAddr;
 use web::Login;
@@ -183,6 +183,9 @@ impl Dispatcher {
             return Err("the worker belongs to another user, so it needs a token: see --auth-file".to_owned());
         }
         let version = registration.version;
+        if version == protocol::VERSION_WITH_APPS && config.tokens.is_empty() {
+            return Err(apps::NEEDS_TOKENS.to_owned());
+        }
         worker.sender.set_version(version);
         if worker.sender.takes_extensions() {
             if is_turning_away {

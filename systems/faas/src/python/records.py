@@ -72,6 +72,11 @@ class Ended(NamedTuple):
     data: tuple[str, ...] = ()
 
 
+def id_text(uuid: bytes) -> str:
+    digits = uuid.hex()
+    return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
+
+
 def hello(launch: int, secret: bytes) -> bytes:
     return LENGTH.pack(HELLO.size) + HELLO.pack(launch, secret)
 

@@ -254,9 +254,7 @@ class Slot:
                 os.kill(os.getpid(), signal.SIGKILL)
 
     def call(self, task: Task) -> Ended:
-        name = task.id.hex()
-        task_id = f"{name[:8]}-{name[8:12]}-{name[12:16]}-{name[16:20]}-{name[20:]}"
-        self.state.environment.set_task(task_id, task.attempt)
+        self.state.environment.set_task(records.id_text(task.id), task.attempt)
         if self.state.setters and not self.application:
             for put in list(self.state.setters.values()):
                 put()

@@ -34,10 +34,12 @@ import select
 import signal
 import sys
 import threading
+import traceback
 import types
 from typing import Any
 
-from . import account, pickling, processes
+from . import account, app_loader, pickling, processes
+from .app_slot import AppSlot
 from .live_output import OutputFile
 from .nested import RELAY
 from .pickling import message_of
@@ -61,7 +63,8 @@ UNSAFE_TO_FORK = (
 
 
 class Zygote:
-    def __init__(self, config: dict[str, Any], sandbox: Sandbox) -> None:
+    def __init__(self, config: dict[str, Any], sandbox: Sandbox, app: Any = None) -> None:
+        self.app = app  # The `ringwise.App` of `--app`.
         self.config, self.sandbox, self.restrictions = config, sandbox, sandbox.restrictions
         self.launches: dict[int, int] = {}  # process -> launch
         self.pids: dict[int, int] = {}  # launch -> process
@@ -164,6 +167,9 @@ class Zygote:
                 processes.show_name(f"first of slot {launch}")
                 processes.run_as_init(lambda status: send_event(f"ended {launch} {describe_status(status)}"))
             signal.signal(signal.SIGCHLD, self.child_handler)
+            if self.app:
+                os.closerange(COMMANDS, EVENTS + 1)
+                AppSlot(self.config, self.app).serve(launch, secret, printed.recalls)
             Slot(self.config, self.restrictions, self.sandbox.open_places, place, user).serve(launch, secret, printed)
         except BaseException as error:
             os.write(LOG, f"slot {launch}: {message_of(error)}\n".encode(errors="replace"))
@@ -184,7 +190,8 @@ class Zygote:
             del self.pids[launch]
             if "own-processes" not in self.restrictions:
                 end_group(pid)
-                processes.end_strays(self.launches)
+                if not self.app:  # An application may have started processes during its import.
+                    processes.end_strays(self.launches)
                 send_event(f"ended {launch} {describe_status(status)}")
             send_event(f"started {launch} {self.outputs[launch].recalls.started()}")
             self.send_last_output(launch)
@@ -213,11 +220,15 @@ def send_bytes(event: str, position: int, output: bytes) -> None:
         send_event(f"{event} {position + at} {base64.b64encode(output[at : at + OUTPUT_PER_LINE]).decode()}")
 
 
-def prepare(config: dict[str, Any]) -> str | None:
-    sys.path[:] = config["pythonpath"] + [place for place in sys.path if place]
+def reset_interpreter(pythonpath: list[str]) -> None:
+    sys.path[:] = pythonpath + [place for place in sys.path if place]
     main = types.ModuleType("__main__")
     main.__dict__["__builtins__"] = builtins
     sys.modules["__main__"] = main
+
+
+def prepare(config: dict[str, Any]) -> str | None:
+    reset_interpreter(config["pythonpath"])
     pickling.prepare()
     RELAY.install(config)
     PROJECT.install()
@@ -241,6 +252,26 @@ def inheritable() -> dict[str, Any]:
     return {**settings, "descriptors": descriptors(), **{name: os.environ.get(name) for name in ("HOME", "TMPDIR")}}
 
 
+def serve_app(config: dict[str, Any]) -> None:
+    """Runs the zygote of `faas worker --app`. With the setting `describe`, only lists the application's tasks."""
+    reset_interpreter([os.getcwd(), *config["pythonpath"]])
+    try:
+        app = app_loader.load(config["app"])
+    except BaseException as error:
+        traceback.print_exc()
+        send_event("failed " + message_of(error))
+        os._exit(3)
+    if config.get("describe"):
+        with open(EVENTS, "w") as events:
+            print(json.dumps({"name": app.name, "tasks": list(app.tasks)}), file=events)
+        os._exit(0)
+    gc.collect()
+    gc.freeze()
+    remarks = f"all, because the worker serves the application {app.name}"
+    send_event("ready " + json.dumps({"python": sys.version.split()[0], "remarks": remarks}))
+    Zygote(config, Sandbox(config), app).serve()
+
+
 def main(config: dict[str, Any]) -> None:
     nothing = os.open("/dev/null", os.O_RDWR)
     for std, ours, instead in ((0, COMMANDS, nothing), (1, EVENTS, 2)):
@@ -248,10 +279,12 @@ def main(config: dict[str, Any]) -> None:
         os.dup2(instead, std)
     os.dup2(2, LOG, inheritable=False)
     config["pid"] = os.getpid()
+    processes.show_name("zygote")
+    if config.get("app"):
+        return serve_app(config)
     if not config["user_base"]:
         # Derive the range of user IDs from the PID, so that no two slots on a machine share a user.
         config["user_base"] = 1000000000 + os.getpid() % 16384 * 65536
-    processes.show_name("zygote")
     sandbox = Sandbox(config)
     why = prepare(config)
     if not why:

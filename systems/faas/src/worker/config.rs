@@ -58,12 +58,27 @@ pub struct Settings {
     /// The worker's labels, each of which names a queue. The worker runs the functions that were registered with one of these queues or
     /// with no queue. The service refuses a worker with more than [`ITEMS_MAX`](crate::dispatch::protocol::ITEMS_MAX) labels.
     pub labels: Vec<Box<str>>,
+    /// The application that the worker serves. If it is set, `labels` must come from `App::labels`.
+    #[doc(hidden)]
+    pub app: Option<App>,
 }
 
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
-        Self { config, other_services: Vec::new(), labels: Vec::new() }
+        Self { config, other_services: Vec::new(), labels: Vec::new(), app: None }
     }
+}
+
+/// An application, and the process state that its tasks inherit.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct App {
+    /// The location of the `ringwise.App`, as `MODULE` or `MODULE:NAME`.
+    pub target: Box<str>,
+    /// The working directory.
+    pub directory: Box<str>,
+    /// The environment variables.
+    pub env: Vec<(Box<str>, Box<str>)>,
 }
 
 /// The resource limits of a slot. Zero means no limit.

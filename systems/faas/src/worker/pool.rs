@@ -75,13 +75,13 @@ struct Counts {
 }
 
 impl SlotPool {
-    pub(super) fn new(config: Config, service: ServiceConnection, secrets: Rng) -> Self {
+    pub(super) fn new(config: Config, service: ServiceConnection, zygote: Zygote, secrets: Rng) -> Self {
         Self {
             slots: (0..config.slots).map(|_| Slot::default()).collect(),
             data: DataFiles::new(config.files.clone(), &config.directory, config.data_bytes_max),
             config,
             service,
-            zygote: Zygote::default(),
+            zygote,
             relay: Relay::default(),
             blocked: 0,
             output_at: None,

@@ -7,7 +7,7 @@ use super::incoming_task::IncomingTask;
 use super::pool::SlotPool;
 use super::service_connection::{ServiceConnection, WINDOW};
 use super::slot::{AssignedTask, KillReason};
-use super::zygote;
+use super::zygote::{self, Zygote};
 use crate::data;
 use crate::dispatch::WorkerMode;
 use crate::dispatch::protocol::{Ack, AnyFrame, Extension, Frame, ReturnReason, Task, read_whole};
@@ -51,7 +51,12 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
         let settings: Settings = config.clone().into();
         let service = ServiceConnection::new(&settings, cx.seed().stream("home"));
         Self {
-            pool: SlotPool::new(settings.config, service, cx.seed().stream("secrets")),
+            pool: SlotPool::new(
+                settings.config,
+                service,
+                Zygote::new(settings.app),
+                cx.seed().stream("secrets"),
+            ),
             functions: FunctionCache::default(),
             incoming: IncomingTask::default(),
             relay_listener: None,
@@ -260,6 +265,9 @@ impl<C> Worker<C> {
             {
                 let why = "the service at that address belongs to another user, so the worker needs a token (--auth-file)";
                 self.lose_service(why, cx);
+            }
+            Frame::Ack(Ack::Welcome { version, .. }) if !self.pool.service.accepts_version(version) => {
+                self.lose_service("the service is too old for --app: upgrade it", cx);
             }
             Frame::Ack(Ack::Welcome { heartbeat, session, version }) => {
                 self.pool.service.on_welcome(heartbeat, (session, version), cx.now());

@@ -6,7 +6,7 @@ use super::kept_reports::{KeptReport, KeptReports, ResultData};
 use super::zygote::PythonInfo;
 use crate::dispatch::protocol::{
     self, AnyFrame, Extension, FrameParts, FrameSender, Heartbeat, ITEMS_MAX, Registration, Report, Session,
-    VERSION_WITH_CLASSES, next_frame,
+    VERSION_WITH_APPS, VERSION_WITH_CLASSES, next_frame,
 };
 use crate::live_output::WINDOW_BYTES;
 use crate::uuid::Uuid;
@@ -57,6 +57,7 @@ pub(super) struct ServiceConnection {
     /// The addresses of the services. The first is the current one, or the next one to try.
     addresses: Vec<Address>,
     labels: Vec<Box<str>>,
+    is_app: bool,
     has_opened: bool,
     /// The state of multi-part transfers to and from the service.
     sender: FrameSender,
@@ -86,6 +87,7 @@ impl ServiceConnection {
                 .cloned()
                 .collect(),
             labels: settings.labels.clone(),
+            is_app: settings.app.is_some(),
             has_opened: false,
             sender: FrameSender::default(),
             parts: FrameParts::default(),
@@ -144,7 +146,7 @@ impl ServiceConnection {
         let mut bytes = Vec::new();
         protocol::write_opening(&mut bytes);
         let registration = Registration {
-            version: VERSION_WITH_CLASSES,
+            version: if self.is_app { VERSION_WITH_APPS } else { VERSION_WITH_CLASSES },
             worker: self.worker,
             mode: config.mode,
             slots: config.slots,
@@ -169,6 +171,11 @@ impl ServiceConnection {
     ) -> Outcome<AnyFrame<'a>, String> {
         (self.last_received, self.progress.unread) = (now, 0);
         next_frame(input, &mut self.has_opened)
+    }
+
+    /// Whether the worker may join a service with this protocol version.
+    pub(super) fn accepts_version(&self, version: u16) -> bool {
+        !self.is_app || version >= VERSION_WITH_APPS
     }
 
     pub(super) fn on_welcome(

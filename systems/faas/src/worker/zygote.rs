@@ -2,14 +2,14 @@
 //! on stdin and stdout. When the zygote exits, all slots end, and the worker restarts the zygote with exponential
 //! backoff.
 
-use super::config::Config;
+use super::config::{App, Config};
 use super::recall::RecallEvent;
 use crate::dispatch::PAYLOAD_MAX;
 use crate::restrictions::RESTRICTIONS;
 use crate::uuid::Uuid;
 use crate::{base64, python};
 use core::time::Duration;
-use machine::{ChildId, Command, ConnId, Context, Instant, PipeKind};
+use machine::{ChildId, Command, ConnId, Context, Instant, Limit, PipeKind};
 use serde_json::{Value, json};
 
 /// The maximum length of an output line, in bytes. A longer line cannot be part of the protocol and is dropped.
@@ -75,6 +75,7 @@ pub(super) struct Zygote {
     pub(super) reads: Vec<OutputRead>,
     /// The events about recalls, with their launch numbers. The caller of `on_output` must also handle these.
     pub(super) recalls: Vec<(u64, RecallEvent)>,
+    app: Option<App>,
     child: Option<ChildId>,
     input: Option<ConnId>,
     output: Option<ConnId>,
@@ -89,23 +90,35 @@ pub(super) struct Zygote {
 }
 
 impl Zygote {
+    pub(super) fn new(app: Option<App>) -> Self {
+        Self { app, ..Self::default() }
+    }
+
     pub(super) fn start(&mut self, config: &Config, cx: &mut impl Context) {
         self.start_at = None;
         self.output_line.clear();
         self.error_line.clear();
         let env = vec![
             ("PYTHONUNBUFFERED".into(), "1".into()),
-            ("PYTHONDONTWRITEBYTECODE".into(), "1".into()),
             (python::SOURCE_VARIABLE.into(), python::SOURCE.into()),
         ];
-        self.child = Some(cx.spawn(Command {
+        let mut command = Command {
             program: config.python.clone(),
             args: vec!["-c".into(), python::BOOTSTRAP.into()],
             env,
             dir: Some(config.directory.clone()),
-            pipes: vec![PipeKind::Input, PipeKind::Output, PipeKind::Error],
+            pipes: vec![PipeKind::Input, PipeKind::Output],
             limits: Vec::new(),
-        }));
+        };
+        if let Some(app) = &self.app {
+            command.env.extend_from_slice(&app.env);
+            command.dir = Some(app.directory.clone());
+            command.limits.push(Limit::StandardError);
+        } else {
+            command.env.push(("PYTHONDONTWRITEBYTECODE".into(), "1".into()));
+            command.pipes.push(PipeKind::Error);
+        }
+        self.child = Some(cx.spawn(command));
     }
 
     /// Registers one of the zygote's pipes, and sends the settings once stdin is open.
@@ -123,7 +136,7 @@ impl Zygote {
         match kind {
             PipeKind::Input => {
                 self.input = Some(conn);
-                cx.write(conn, settings(config).as_bytes());
+                cx.write(conn, settings_for(config, self.app.as_ref()).as_bytes());
             }
             PipeKind::Output => self.output = Some(conn),
             PipeKind::Error => self.errors = Some(conn),
@@ -147,7 +160,7 @@ impl Zygote {
         }
         let pause = PAUSE.saturating_mul(1 << self.failures.min(8)).min(PAUSE_MAX);
         let failures = self.failures + 1;
-        *self = Self { failures, start_at: Some(now + pause), ..Self::default() };
+        *self = Self { failures, start_at: Some(now + pause), ..Self::new(self.app.take()) };
         true
     }
 
@@ -264,9 +277,14 @@ fn python_info(json: &Value) -> PythonInfo {
 /// Returns the settings line, which the zygote reads first.
 #[must_use]
 pub fn settings(config: &Config) -> String {
+    settings_for(config, None)
+}
+
+fn settings_for(config: &Config, app: Option<&App>) -> String {
     let limits = &config.slot_limits;
     let texts = |all: &[Box<str>]| -> Vec<String> { all.iter().map(|text| text.to_string()).collect() };
     let all = json!({
+        "app": app.map(|app| &app.target),
         "socket": socket(config),
         "directory": &*config.directory,
         "preload": texts(&config.preload),

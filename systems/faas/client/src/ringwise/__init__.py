@@ -6,9 +6,13 @@
 ... def area(r): return math.pi * r * r
 >>> area.submit(3).result()
 >>> for a in client.map(area, range(10_000), progress=True): ...
+
+A web application or another deployed program uses `App` instead, which works like Celery.
 """
 
 from ._version import __version__
+from .app import App, Task
+from .app_result import TaskResult
 from .client import Client
 from .errors import (
     NoServiceError,
@@ -25,6 +29,7 @@ from .futures import TaskFuture
 from .groups import Group
 
 __all__ = [
+    "App",
     "Client",
     "Function",
     "Group",
@@ -34,7 +39,9 @@ __all__ = [
     "RemoteError",
     "RemoteTraceback",
     "ServiceError",
+    "Task",
     "TaskFuture",
+    "TaskResult",
     "TlsError",
     "TokenError",
     "__version__",

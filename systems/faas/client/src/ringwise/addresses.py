@@ -29,6 +29,7 @@ class Address:
             raise ValueError(f"the tls_* arguments need an https:// URL, not {url!r}")
         self.context = self.tls.context() if parts.scheme == "https" else None
         self.host, self.port = parts.hostname, parts.port
+        self.authority = parts.netloc.rpartition("@")[2]
         self.prefix = parts.path.rstrip("/")
         self.url = urllib.parse.urlunsplit((parts.scheme, parts.netloc, self.prefix, "", ""))
 

@@ -212,16 +212,19 @@ class Connection:
         self.http.timeout = timeout
         if self.http.sock:
             self.http.sock.settimeout(self.http.timeout)
+        response = self._send(method, self.address.prefix + path, body, headers)
+        self.used_at = time.monotonic()
+        return response
+
+    def _send(self, method: str, path: str, body: bytes | None, headers: dict[str, str]) -> tuple[int, bytes]:
         try:
-            self.http.request(method, self.address.prefix + path, body, headers)
+            self.http.request(method, path, body, headers)
         except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
             if not body and not isinstance(self.http.sock, ssl.SSLSocket):
                 raise
             # The server may reject a large body or a client certificate early. Its response is still readable.
         response = self.http.getresponse()
-        answer = response.read()
-        self.used_at = time.monotonic()
-        return response.status, answer
+        return response.status, response.read()
 
     def _on_response(self, status: int, answer: bytes) -> None:
         """Ends an outage, and raises an error if the response refuses the client's TLS settings or token."""

@@ -56,11 +56,12 @@ pub(super) fn register(
     ids: &mut Rng,
     now: Instant,
 ) -> Result<(Operation, Change), Response> {
-    let function = requests::registration(&request.body, config, now)?;
+    let function = requests::registration(request, config, now)?;
     check_limit(function.name.len(), NAME_BYTES_MAX, "bytes in its function's name")?;
     let may_reuse = request.head.fields.get("idempotency-key").is_some();
     let description = responses::function_fields(&function);
-    Ok((Operation::register(Uuid::random(ids), &function, may_reuse, &description), Change::Register))
+    let id = request.to.function_kind().id(Uuid::random(ids));
+    Ok((Operation::register(id, &function, may_reuse, &description), Change::Register))
 }
 
 pub(super) fn submit(
@@ -71,7 +72,7 @@ pub(super) fn submit(
     let (calls, wait_ms, key_prefix) = if request.to == Endpoint::ExecuteBatch {
         (requests::batch(&request.body, config)?, None, BATCH_PREFIX.to_vec())
     } else {
-        let single = requests::call(&request.body, config)?;
+        let single = requests::call(request, config)?;
         let function = single.call.function.text().to_vec();
         (vec![single], Some(requests::wait_ms(request, config)?), function)
     };

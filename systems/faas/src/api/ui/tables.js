@@ -59,7 +59,7 @@ const failures = (/** @type {Worker} */ { failed, cancelled = 0 }) => failed - c
 /** @type {KitColumn<Worker>[]} */
 const WORKERS = [
   { name: "Worker", of: (row) => short_id(row.worker_id), kind: () => "id" },
-  { name: "Labels", of: (row) => row.labels?.join(", ") || "–" },
+  { name: "Labels", of: (row) => row.labels?.join(", ") || "–", kind: () => "wrapped" },
   { name: "Slots", of: (row) => row.slots, number: true },
   { name: "Tasks", of: (row) => row.tasks, number: true },
   { name: "Done", of: (row) => row.done, show: kit.whole, number: true },

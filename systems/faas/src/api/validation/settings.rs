@@ -2,6 +2,7 @@
 
 use super::ValidationError;
 use super::field_errors::{self, FieldErrors};
+use crate::apps;
 use crate::functions::{FunctionSettings, RateLimit, RetryFilter};
 use serde_json::Value;
 
@@ -47,6 +48,27 @@ pub(crate) fn function_settings(body: &[u8]) -> Result<FunctionSettings, Validat
         rate_limit,
         retry_filter: RetryFilter { retry_on, dont_retry_on },
     })
+}
+
+/// Parses the body of `POST /app/register_function`, and returns the function's name and settings.
+pub(crate) fn app_function(body: &[u8]) -> Result<(String, FunctionSettings), ValidationError> {
+    let mut settings = function_settings(body)?;
+    let value = field_errors::json(body)?;
+    let mut errors = FieldErrors::default();
+    let [app, name] = ["app", "name"].map(|field| {
+        let text = value[field].as_str().unwrap_or_default();
+        if !is_label(text) {
+            let message =
+                format!("a name must have 1 to {LABEL_MAX} bytes, and no comma, space or control character");
+            errors.add(&["body", field], &message, "value_error.name");
+        }
+        text
+    });
+    if !settings.env.is_empty() {
+        errors.add(&["body", "env"], "an application uses the environment of its workers", "value_error.env");
+    }
+    settings.queue = Some(apps::label(app, name, settings.queue.as_deref()));
+    if errors.is_empty() { Ok((name.to_owned(), settings)) } else { Err(errors.finish()) }
 }
 
 fn rate_limit(value: &Value, errors: &mut FieldErrors) -> Option<RateLimit> {

@@ -1,7 +1,7 @@
 //! The first frame that a worker sends, with its identity and capacity.
 
 use super::frame_writer::FrameWriter;
-use super::{VERSION, VERSION_WITH_CLASSES, VERSION_WITH_EXTENSIONS, VERSION_WITH_PARTS};
+use super::{VERSION, VERSION_WITH_APPS, VERSION_WITH_CLASSES, VERSION_WITH_EXTENSIONS, VERSION_WITH_PARTS};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
 
@@ -14,6 +14,9 @@ const SPEAKS_EXTENSIONS: u16 = 1 << 14;
 
 /// Like `SPEAKS_PARTS`, for [`VERSION_WITH_CLASSES`].
 const SPEAKS_CLASSES: u16 = 1 << 13;
+
+/// Like `SPEAKS_PARTS`, for [`VERSION_WITH_APPS`].
+const SPEAKS_APPS: u16 = 1 << 12;
 
 /// How a worker gets its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,14 +76,16 @@ impl<'a> Registration<'a> {
             restrictions: body.u16()?,
             remarks: body.text()?,
         };
-        if registration.restrictions & SPEAKS_CLASSES != 0 {
+        if registration.restrictions & SPEAKS_APPS != 0 {
+            registration.version = VERSION_WITH_APPS;
+        } else if registration.restrictions & SPEAKS_CLASSES != 0 {
             registration.version = VERSION_WITH_CLASSES;
         } else if registration.restrictions & SPEAKS_EXTENSIONS != 0 {
             registration.version = VERSION_WITH_EXTENSIONS;
         } else if registration.restrictions & SPEAKS_PARTS != 0 {
             registration.version = VERSION_WITH_PARTS;
         }
-        registration.restrictions &= !(SPEAKS_PARTS | SPEAKS_EXTENSIONS | SPEAKS_CLASSES);
+        registration.restrictions &= !(SPEAKS_PARTS | SPEAKS_EXTENSIONS | SPEAKS_CLASSES | SPEAKS_APPS);
         Ok(registration)
     }
 
@@ -90,6 +95,7 @@ impl<'a> Registration<'a> {
             ..=VERSION => 0,
             VERSION_WITH_PARTS => SPEAKS_PARTS,
             VERSION_WITH_EXTENSIONS => SPEAKS_PARTS | SPEAKS_EXTENSIONS,
+            VERSION_WITH_APPS => SPEAKS_PARTS | SPEAKS_EXTENSIONS | SPEAKS_CLASSES | SPEAKS_APPS,
             _ => SPEAKS_PARTS | SPEAKS_EXTENSIONS | SPEAKS_CLASSES,
         };
         frame

@@ -13,8 +13,13 @@ local function has_python(kind, route)
   return route.python == '' or route.python == kind.python
 end
 
+-- Whether a kind of worker takes only the tasks of an application. See apps.rs.
+local function is_app(kind)
+  return string.sub(kind.labels[1] or '', 1, 4) == 'app '
+end
+
 local function can_run(kind, route)
-  local has_label = route.label == ''
+  local has_label = route.label == '' and not is_app(kind)
   for _, label in ipairs(kind.labels) do
     has_label = has_label or label == route.label
   end
@@ -114,7 +119,7 @@ end
 local function record_kinds(kinds)
   call('ZREMRANGEBYSCORE', 'seen_kinds', '-inf', now - KIND_TTL)
   for _, kind in ipairs(kinds) do
-    if call('ZADD', 'seen_kinds', now, cjson.encode({ kind.level, kind.python })) == 1 then
+    if not is_app(kind) and call('ZADD', 'seen_kinds', now, cjson.encode({ kind.level, kind.python })) == 1 then
       totals.kind_added = now
     end
   end

@@ -47,7 +47,11 @@ local function claim_tasks(request, kinds)
   for index, offer in ipairs(request.offers) do
     backlog[index] = claim_for(kinds[index], offer, request.short, routes, claim) and 1 or 0
   end
-  local hopeless = #kinds > 0 and find_hopeless_route(routes)
+  local has_ordinary_worker = false
+  for _, kind in ipairs(kinds) do
+    has_ordinary_worker = has_ordinary_worker or not is_app(kind)
+  end
+  local hopeless = has_ordinary_worker and find_hopeless_route(routes)
   return {
     table.concat(claim.ids), claim.attempts, get_all('call:', claim.ids), backlog, claim.running,
     hopeless and { hopeless.name, live_kinds() } or false,

@@ -1,0 +1,105 @@
+"""The handle of a task that an `App` has submitted."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import math
+import time
+import uuid
+from typing import Any, Generic, TypeVar, cast
+
+from . import inspection
+from .app_connections import Connections
+from .connection import LOG, deadline, request_deadline, sentence
+from .errors import NotFoundError, ServiceError
+from .outcomes import ENDED
+from .pickling import loaded, remote_exception
+
+T = TypeVar("T")
+
+# The duration of one long poll.
+WAIT_SECONDS_MAX = 3.0
+# The UUID version of the IDs of applications' functions. See apps.rs of the service.
+APP_VERSION = 8
+
+
+class TaskResult(Generic[T]):
+    """A stored task. It runs whether or not this object is kept, and only the methods below cause requests.
+
+    They raise NotFoundError if the task does not exist or has expired, and NoServiceError after an outage.
+    """
+
+    def __init__(self, task_id: str, connections: Connections, outage_timeout: float, is_verified: bool) -> None:
+        self.id = self.task_id = task_id
+        self._connections, self._outage_timeout = connections, outage_timeout
+        # Whether the task is known to belong to an application. The result of a sandboxed task is never unpickled.
+        self._is_verified = is_verified
+
+    def __repr__(self) -> str:
+        return f"<ringwise.TaskResult {self.id}>"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        raise TypeError("a TaskResult cannot be pickled: pass its id")
+
+    def status(self) -> dict[str, Any]:
+        """Returns the response of `GET /status/ID`. Its field `missing` explains why a task waits."""
+        return self._status(away_max=self._outage_timeout, answer_min=self._outage_timeout)
+
+    @property
+    def state(self) -> str:
+        """QUEUED, RUNNING, COMPLETED or FAILED."""
+        return str(self.status()["status"])
+
+    def ready(self) -> bool:
+        """Whether the task has completed or failed."""
+        return self.state in ENDED
+
+    def get(self, timeout: float | None = None) -> T:
+        """Waits for the task, even through an outage of a minute, and returns its result or raises its exception.
+
+        Raises `concurrent.futures.TimeoutError` after `timeout` seconds, and leaves the task alone.
+        """
+        if timeout is None:
+            report = self._wait(math.inf)
+        else:
+            with deadline(request_deadline(timeout)):
+                report = self._wait(time.monotonic() + timeout)
+        if report["status"] == "FAILED":
+            raise remote_exception(report["result"], [], report.get("error") or "", report.get("traceback") or "")
+        return cast(T, loaded(report["result"], []))
+
+    result = get
+
+    def cancel(self) -> bool:
+        """Cancels the task, and kills its process if it is running. Returns False if the task has already ended."""
+        seconds = self._outage_timeout
+        with self._connections.borrow() as connection:
+            status, answer = connection.ask("DELETE", f"/task/{self.id}", away_max=seconds, answer_min=seconds)
+        if status not in (200, 409):
+            raise (NotFoundError if status == 404 else ServiceError)(sentence(status, answer))
+        return status == 200
+
+    def _status(self, **how: float) -> dict[str, Any]:
+        with self._connections.borrow() as connection:
+            status = inspection.get(connection, f"/status/{self.id}", **how)
+        if uuid.UUID(status["function_id"]).version != APP_VERSION:
+            raise NotFoundError(f"the task {self.id} does not belong to an application")
+        self._is_verified = True
+        return status
+
+    def _wait(self, until: float) -> dict[str, Any]:
+        if not self._is_verified:
+            self._status()
+        reason = None
+        while True:
+            wait = max(0.0, min(until - time.monotonic(), WAIT_SECONDS_MAX))
+            with self._connections.borrow() as connection:
+                status, report = connection.ask("GET", f"/result/{self.id}?wait={wait:.3f}", wait=wait)
+            if not isinstance(report, dict) or "status" not in report:
+                raise (NotFoundError if status == 404 else ServiceError)(sentence(status, report))
+            if report["status"] in ENDED:
+                return report
+            if time.monotonic() >= until:
+                raise concurrent.futures.TimeoutError()
+            if not reason and (reason := self._status().get("missing")):
+                LOG.warning("task %s is waiting: %s", self.id, reason)

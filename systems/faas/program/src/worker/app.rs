@@ -1,0 +1,64 @@
+//! `faas worker --app`: imports the application once before the worker starts, to learn its tasks and to report a broken deployment.
+
+use cli::process::logs::{self, Level};
+use faas::python;
+use faas::worker::{App, Config, Settings};
+use reactor::ExitError;
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+/// Changes the settings of an ordinary worker to those of a worker for the application at `target`.
+pub(super) fn configure(settings: &mut Settings, target: &str) -> Result<(), ExitError> {
+    if settings.config.token.is_empty() {
+        return Err(ExitError::misuse(
+            "--app runs tasks without a sandbox, so the worker and its service need --auth-file",
+        ));
+    }
+    let failure = |why| ExitError::machine(format!("--app {target}: {why}"));
+    let directory = std::env::current_dir()
+        .map_err(|error| failure(format!("the working directory is unusable: {error}")))?;
+    let app =
+        App { target: target.into(), directory: directory.to_string_lossy().into(), env: environment() };
+    let description = describe(&app, &settings.config).map_err(|error| failure(error.to_string()))?;
+    settings.labels = App::labels(&description, &settings.labels).map_err(failure)?;
+    settings.app = Some(app);
+    // The limits are not applied, so the message about a crash must not name them.
+    let limits = &mut settings.config.slot_limits;
+    (limits.memory, limits.file_size, limits.cpu) = (0, 0, Duration::ZERO);
+    Ok(())
+}
+
+fn environment() -> Vec<(Box<str>, Box<str>)> {
+    let mut variables = Vec::new();
+    for (name, value) in std::env::vars_os() {
+        if let (Some(name), Some(value)) = (name.to_str(), value.to_str()) {
+            variables.push((name.into(), value.into()));
+        } else {
+            logs::say(
+                Level::Warn,
+                &format!("tasks do not get the variable {}, which is not UTF-8", name.display()),
+            );
+        }
+    }
+    variables
+}
+
+/// Returns the first line of the zygote's output. A traceback goes to this process's standard error.
+fn describe(app: &App, config: &Config) -> io::Result<String> {
+    let mut child = Command::new(&*config.python)
+        .args(["-c", python::BOOTSTRAP])
+        .env(python::SOURCE_VARIABLE, python::SOURCE)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()?;
+    child
+        .stdin
+        .take()
+        .expect("standard input is piped")
+        .write_all(app.description_request(config).as_bytes())?;
+    // The output is not read to its end, because the application may have forked a process that keeps the pipe open.
+    let line = BufReader::new(child.stdout.take().expect("standard output is piped")).lines().next();
+    child.wait()?;
+    Ok(line.transpose()?.unwrap_or_default())
+}

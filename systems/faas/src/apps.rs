@@ -1,0 +1,65 @@
+//! The application mode, in which a task is the name of a function that the worker has imported, and runs without a sandbox.
+//!
+//! An application's function is stored like any other, with its name in place of its code. Two rules keep the modes apart:
+//!
+//! - **Routing.** The function's queue is a [`label`] that names the application and the function, and a worker has one such label for each
+//!   of its functions. During a deployment, a task therefore waits for a worker that knows it. These labels contain spaces, so neither
+//!   `--label` nor the `queue` of an ordinary function can equal them. A worker with such labels takes no other tasks.
+//! - **Access.** A function's ID shows its [`FunctionKind`], so a call is checked without asking the store. Only the routes under `/app`
+//!   accept the functions of applications. They need a token, and the relay of sandboxed tasks does not serve them (see `task_routes`).
+
+use crate::message::WorkerKind;
+use crate::uuid::Uuid;
+
+/// `is_app` in `shared_store/lua/claims.lua` uses the same prefix.
+const LABEL_PREFIX: &str = "app ";
+
+/// The version field of a UUID, and its value in the IDs of applications' functions. RFC 9562 reserves version 8 for custom uses.
+const VERSION_MASK: u128 = 0xf << 76;
+const APP_VERSION: u128 = 8 << 76;
+
+pub(crate) const NEEDS_TOKENS: &str = "the tasks of an application have the rights of its workers, so the service must be started with --auth-file";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FunctionKind {
+    /// The function is a pickle, and runs in a sandbox.
+    Pickled,
+    /// The function belongs to an application.
+    App,
+}
+
+impl FunctionKind {
+    pub(crate) fn of(function: Uuid) -> Self {
+        if function.0 & VERSION_MASK == APP_VERSION { Self::App } else { Self::Pickled }
+    }
+
+    /// Turns a random version 4 UUID into the ID of a function of this kind.
+    pub(crate) fn id(self, random: Uuid) -> Uuid {
+        match self {
+            Self::Pickled => random,
+            Self::App => Uuid(random.0 & !VERSION_MASK | APP_VERSION),
+        }
+    }
+}
+
+/// Returns the label of the workers that can run an application's function from `queue`. No argument may contain a space.
+pub(crate) fn label(app: &str, function: &str, queue: Option<&str>) -> Box<str> {
+    let queue = queue.map(|queue| format!(" {queue}")).unwrap_or_default();
+    format!("{LABEL_PREFIX}{app} {function}{queue}").into()
+}
+
+/// Whether workers of this kind serve an application.
+pub(crate) fn is_app(kind: &WorkerKind) -> bool {
+    kind.labels.first().is_some_and(|label| label.starts_with(LABEL_PREFIX))
+}
+
+/// Explains that no worker has `label`. Returns `None` if the label does not belong to an application.
+pub(crate) fn explain_missing(label: &str) -> Option<String> {
+    let mut words = label.strip_prefix(LABEL_PREFIX)?.split(' ');
+    let (app, function) = (words.next()?, words.next()?);
+    let option = words.next().map(|queue| format!(" --label {queue}")).unwrap_or_default();
+    Some(format!(
+        "no connected worker of the application {app} takes {function}: start `faas worker --app MODULE{option}` with code that \
+         imports this task"
+    ))
+}

@@ -1,0 +1,67 @@
+"""Imports the application of `faas worker --app`. Slots are forked afterwards, so all of them have the same code."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import os
+import sys
+from collections.abc import Iterator
+from typing import Any
+
+
+def load(target: str) -> Any:
+    """Returns the `ringwise.App` at MODULE or MODULE:NAME, with all of its tasks."""
+    # The module may import models, or it may be the one that chooses Django's settings.
+    has_django = set_up_django()
+    app = find(target)
+    has_django = has_django or set_up_django()
+    for name in app.include:
+        importlib.import_module(name)
+    if has_django:
+        importlib.import_module("django.utils.module_loading").autodiscover_modules("tasks")
+        close_django_connections()
+        app.task_contexts.insert(0, fresh_django_connections)
+    return app
+
+
+def find(target: str) -> Any:
+    module_name, _, name = target.partition(":")
+    module = importlib.import_module(module_name)
+    values = [getattr(module, name)] if name else vars(module).values()
+    app_type = importlib.import_module("ringwise").App
+    apps = {value for value in values if issubclass(type(value), app_type)}  # `isinstance` would evaluate lazy objects.
+    if len(apps) != 1:
+        raise LookupError(f"{target} has {len(apps)} instances of ringwise.App: name one as MODULE:NAME")
+    return apps.pop()
+
+
+def set_up_django() -> bool:
+    """Returns whether the application uses Django."""
+    if "django.apps" in sys.modules and sys.modules["django.apps"].apps.ready:
+        return True
+    if not os.environ.get("DJANGO_SETTINGS_MODULE"):
+        return False
+    importlib.import_module("django").setup()
+    return True
+
+
+def close_django_connections() -> None:
+    """Closes the connections that imports have opened, because all slots would share them."""
+    for connection in importlib.import_module("django.db").connections.all():
+        connection.close()
+        if hasattr(connection, "close_pool"):
+            connection.close_pool()
+    importlib.import_module("django.core.cache").close_caches()
+
+
+@contextlib.contextmanager
+def fresh_django_connections() -> Iterator[None]:
+    """Drops broken and expired database connections around a task, as Django does around a request."""
+    database = sys.modules["django.db"]
+    database.reset_queries()
+    database.close_old_connections()
+    try:
+        yield
+    finally:
+        database.close_old_connections()

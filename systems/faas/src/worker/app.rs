@@ -1,0 +1,49 @@
+//! Derives the labels of a worker in application mode (see `apps`) from the tasks that its application has.
+
+use super::config::{App, Config};
+use super::zygote;
+use crate::dispatch::protocol::ITEMS_MAX;
+use crate::{apps, python};
+use serde::Deserialize;
+use serde_json::json;
+
+/// The answer to [`App::description_request`].
+#[derive(Deserialize)]
+struct Description {
+    name: String,
+    tasks: Vec<String>,
+}
+
+impl App {
+    /// Returns the settings line with which the zygote imports the application, describes it on standard output, and exits.
+    #[must_use]
+    pub fn description_request(&self, config: &Config) -> String {
+        let (app, pythonpath) = (&self.target, &config.pythonpath);
+        format!(
+            "{}\n",
+            json!({ "app": app, "describe": true, "pythonpath": pythonpath, "modules": python::MODULES })
+        )
+    }
+
+    /// Returns the labels of a worker that serves `queues`, given the zygote's description of the application.
+    ///
+    /// # Errors
+    /// Returns the reason if the import failed, or if the application has no tasks or too many.
+    pub fn labels(description: &str, queues: &[Box<str>]) -> Result<Vec<Box<str>>, String> {
+        let Description { name, tasks } = serde_json::from_str(description).map_err(|_| {
+            match zygote::parse_event(description.trim_end()) {
+                Some(zygote::ZygoteEvent::Failed(why)) => why.into_string(),
+                _ => "Python exited during the import".to_owned(),
+            }
+        })?;
+        let mut labels = Vec::new();
+        for queue in queues.iter().map(|queue| Some(&**queue)).chain([None]) {
+            labels.extend(tasks.iter().map(|task| apps::label(&name, task, queue)));
+        }
+        match labels.len() {
+            0 => Err("the application has no tasks: list their modules in App(include=[...])".to_owned()),
+            1..=ITEMS_MAX => Ok(labels),
+            _ => Err(format!("a worker may have {ITEMS_MAX} tasks, and each --label counts them again")),
+        }
+    }
+}

@@ -1,0 +1,45 @@
+"""A service with a token, and the workers of an application from the directory `apps`."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+from support.ports import claim
+from support.processes import Process, ready
+from support.programs import FAAS, ROOT
+
+from faas.pythons import environment
+from faas.server import Faas
+
+TOKEN = "the-token-of-the-application"
+UMASK = 0o027
+
+
+class AppSite:
+    """The service restarts on the same ports. All processes end with the current test or fixture."""
+
+    def __init__(self, folder: Path, module: str, store: str) -> None:
+        self.folder, self.module, self.tokens = folder, module, folder / "tokens"
+        shutil.copy(Path(__file__).parent / f"apps/{module}.py", folder)
+        self.tokens.touch(0o600)
+        self.tokens.write_text(TOKEN)
+        self.service = Faas("--auth-file", self.tokens, "--dispatch-port", claim(), store=store)
+        self.service.command[self.service.command.index("--port") + 1] = claim()
+        self.service.http.headers["Authorization"] = f"Bearer {TOKEN}"
+        self.variables = {
+            "RINGWISE_URL": self.service.start().base,
+            "RINGWISE_TOKEN": TOKEN,
+            "PYTHONPATH": str(ROOT / "systems/faas/client/src"),
+            "PYTHONDONTWRITEBYTECODE": "1",
+            "DATABASE_PATH": str(folder / "real.db"),
+        }
+
+    def spawn_worker(self, *options: object, address: str = "", **variables: str) -> Process:
+        command = [FAAS, "worker", 1, address or self.service.keys["dispatch"], "--auth-file", self.tokens, *options]
+        env = environment(**self.variables, **variables)
+        return Process(command, cwd=self.folder, env=env, umask=UMASK, stdout=subprocess.PIPE, text=True)
+
+    def worker(self, *options: object, **variables: str) -> Process:
+        process = self.spawn_worker("--app", self.module, *options, TMPDIR=str(self.folder), **variables)
+        ready(process, "worker")
+        return process
