@@ -2,6 +2,7 @@
 
 import math
 import os
+import secrets
 from functools import partial
 
 from support.processes import Process
@@ -16,6 +17,7 @@ from benchmarks.testbed import Server, Testbed, ask
 from benchmarks.tools import HERE, ROOT
 
 TASK_PROCESSES = 2
+TOKEN = secrets.token_hex()
 
 
 def task_client(bed: Testbed, server: Server, mode: str, count: int) -> list:
@@ -53,6 +55,35 @@ def tasks(bed: Testbed, server: Server, mode: str = "batch") -> Sample:
     return rates(count, seconds, cpu_seconds) if mode == "batch" else {MILLISECONDS: seconds * 1000}
 
 
+def app_variables(server: Server) -> dict[str, str]:
+    path = f"{HERE}:{ROOT}/systems/faas/client/src"
+    return {"TASKS_URL": server.url(), "RINGWISE_TOKEN": TOKEN, "PYTHONPATH": path, "PYTHONDONTWRITEBYTECODE": "1"}
+
+
+def app_service(bed: Testbed, name: str, is_durable: bool) -> Server:
+    """Starts a broker and an application's worker. Either both brokers fsync before they reply, or neither does."""
+    python = f"{bed.tools['Celery']}/bin/python3"
+    if name == "Celery":
+        server = store(bed, "Redis", "sync" if is_durable else None)
+        worker = [python, "-W", "ignore", HERE / "app_client.py", "worker", TASK_PROCESSES]
+    else:
+        port, dispatch_port, faas = bed.port(), bed.port(), bed.tools["faas"]
+        command = [faas, "serve", "--port", port, "--mode", "push", "--dispatch-port", dispatch_port]
+        command += ["--auth-file", "tokens", "--store", "log" if is_durable else "memory"]
+        server = Server([bed.serve(command, port, {"tokens": TOKEN})], port, "http")
+        worker = [faas, "worker", "--push", TASK_PROCESSES, f"127.0.0.1:{dispatch_port}", "--app", "app_client"]
+        worker += ["--auth-file", "tokens", "--python", python]
+    variables = map("=".join, app_variables(server).items())
+    server.processes.append(bed.serve(["env", *variables, *worker], files={"tokens": TOKEN}))
+    return server
+
+
+def app_tasks(bed: Testbed, server: Server) -> Sample:
+    count = math.ceil(1000 * bed.seconds)
+    command = [f"{bed.tools['Celery']}/bin/python3", HERE / "app_client.py", "submit", count]
+    return rates(count, *run_jobs(bed, server, command, **app_variables(server)))
+
+
 SETUPS = [
     Setup("with its log", ["faas", "Celery"], task_service, tools="Redis", rows=[
         Row("faas-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
@@ -60,5 +91,11 @@ SETUPS = [
     ]),
     Setup("on Redis", ["faas", "Celery"], partial(task_service, shares_store=True), tools="Redis", rows=[
         Row("faas-redis-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
+    ]),
+    Setup("an application, with fsync", ["faas", "Celery"], partial(app_service, is_durable=True), tools="Redis", rows=[
+        Row("faas-app-sync", "both send tasks singly", app_tasks, "Celery"),
+    ]),
+    Setup("an application, in memory", ["faas", "Celery"], partial(app_service, is_durable=False), tools="Redis", rows=[
+        Row("faas-app-memory", "both send tasks singly", app_tasks, "Celery"),
     ]),
 ]  # fmt: skip
