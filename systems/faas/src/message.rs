@@ -27,6 +27,8 @@ impl<C: Context<Message = Message>> Cx for C {}
 pub enum Message {
     /// A client's request about a task that the receiver owns.
     TaskRequest { requester: Requester, request: TaskRequest, task: u128 },
+    /// A client's request to retry a task. It visits the owners of the `unchecked` inputs, and then returns to the task's owner.
+    Retry { requester: Requester, task: u128, unchecked: Vec<u128> },
     /// A call with an idempotency key that the receiver owns. The client waits up to `wait_ms` for the result.
     Execute { requester: Requester, id: Option<u128>, call: PackedCall, wait_ms: u64, key: Vec<u8> },
     /// A batch request whose idempotency key the receiver owns. `body` is the request's unparsed body.

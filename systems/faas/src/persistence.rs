@@ -445,12 +445,23 @@ impl Store {
         }
     }
 
-    /// Retries a dead task, which is a task that has used up its attempts. Returns `false` if the task is not dead or the log cannot be
-    /// written.
+    /// Retries a failed or dead task, whose inputs the caller has checked. Returns `false` for any other task, if its function or
+    /// arguments are gone, or if the log cannot be written.
     pub(crate) fn retry(&mut self, id: Uuid, then: AfterCommit, cx: &mut impl Context) -> bool {
-        let is_retried = self.log.takes_records() && self.tasks.retry(id);
+        let Some((Task { call, .. }, TaskState::Ended(result))) = self.tasks.find(id) else { return false };
+        let is_dead = result.outcome == Outcome::Dead;
+        // The snapshots of earlier releases lack the payloads of failed tasks.
+        let is_complete = !call.payload.is_empty()
+            && self.functions.can_be_called(call.function)
+            && call.data.iter().all(|data| self.data.has(data));
+        let released = call.links.clone().filter(|links| !is_dead && !links.inputs.is_empty());
+        let is_retried = (is_dead || is_complete) && self.log.takes_records() && self.tasks.retry(id);
         if is_retried {
             self.log.append(&Record::Retried { id }, Some(then), cx);
+            if let Some(links) = released {
+                self.watch(links.inputs.iter(), None);
+                self.tasks.inputs.add_dependent(id, links);
+            }
             self.await_inputs(id, cx);
         }
         is_retried

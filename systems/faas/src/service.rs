@@ -231,6 +231,10 @@ impl<C> Faas<C> {
                 let (requester, request) = (Requester::from(requester), TaskRequest::from(request));
                 api.on_task_request(requester, request, uuid(task), dispatcher, cx);
             }
+            ArchivedMessage::Retry { requester, task, unchecked } => {
+                let unchecked = unchecked.iter().map(uuid).collect();
+                api.on_retry(requester.into(), uuid(task), unchecked, &mut dispatcher.store, cx);
+            }
             ArchivedMessage::Execute { requester, id, call, wait_ms, key } => {
                 let id = id.as_ref().map(|id| Uuid(id.to_native()));
                 let single = Submission { id, call: Call::unpack(call, blob) };

@@ -178,7 +178,7 @@ class Operations:
         self.settle()
 
     def retry(self) -> None:
-        self.ask("POST", f"/task/{self.task('dead')}/retry")
+        self.ask("POST", f"/task/{self.task('dead', 'failed')}/retry")
         self.settle()
 
     def upload(self) -> None:

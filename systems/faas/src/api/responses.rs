@@ -5,7 +5,7 @@ mod refusals;
 
 pub(super) use groups::{GroupSummary, group, group_forgotten, groups, unknown_group};
 pub(super) use refusals::{
-    already_ended, id_of_function, not_dead, queue_full, too_large, too_many_functions,
+    already_ended, id_of_function, not_retriable, queue_full, too_large, too_many_functions,
 };
 
 use super::validation::ValidationError;

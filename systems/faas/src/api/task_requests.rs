@@ -7,7 +7,7 @@ use super::{Api, Reader, validation};
 use crate::dispatch::Dispatcher;
 use crate::message::{Cx, Message, Requester, Response, TaskRequest};
 use crate::persistence::{AfterCommit, Store};
-use crate::tasks::TaskState;
+use crate::tasks::{StateName, TaskState};
 use crate::uuid::Uuid;
 use core::time::Duration;
 use machine::CoreId;
@@ -52,7 +52,6 @@ impl Api {
         let Some((task, state)) = dispatcher.store.tasks.find(id) else {
             return self.respond(requester, responses::unknown_task(compatibility, id), cx);
         };
-        let changed = |status| AfterCommit::Respond(requester, responses::changed(id, status));
         let response = match wanted {
             TaskRequest::Status => {
                 let missing = dispatcher.missing_worker().or_else(|| dispatcher.store.missing_kind(task));
@@ -67,13 +66,42 @@ impl Api {
             }
             TaskRequest::Output(query) => return self.respond_output(id, (requester, query), dispatcher, cx),
             TaskRequest::Cancel if dispatcher.cancel_task(id, cx) => {
-                return dispatcher.store.log.after_all(changed("FAILED"));
+                let then = AfterCommit::Respond(requester, responses::changed(id, "FAILED"));
+                return dispatcher.store.log.after_all(then);
             }
             TaskRequest::Cancel => responses::already_ended(),
-            TaskRequest::Retry if dispatcher.store.retry(id, changed("QUEUED"), cx) => return,
-            TaskRequest::Retry => responses::not_dead(),
+            TaskRequest::Retry => {
+                let inputs = task.call.inputs().to_vec();
+                return self.on_retry(requester, id, inputs, &mut dispatcher.store, cx);
+            }
         };
         self.respond(requester, response, cx);
+    }
+
+    /// Checks that this core still has the results of its tasks among the `unchecked` inputs, and passes the request on. Once all inputs
+    /// are checked, the owner of the task retries it.
+    pub(crate) fn on_retry(
+        &mut self,
+        requester: Requester,
+        id: Uuid,
+        unchecked: Vec<Uuid>,
+        store: &mut Store,
+        cx: &mut impl Cx,
+    ) {
+        let (own, others): (Vec<Uuid>, Vec<Uuid>) =
+            unchecked.into_iter().partition(|input| store.ownership.owner(*input) == cx.core());
+        let has_inputs = own.into_iter().all(|input| {
+            store.tasks.find(input).is_some_and(|(_, state)| state.name() == StateName::Completed)
+        });
+        let next = store.ownership.owner(others.first().copied().unwrap_or(id));
+        if has_inputs && next != cx.core() {
+            let unchecked = others.iter().map(|input| input.0).collect();
+            return cx.send_to_core(next, Message::Retry { requester, task: id.0, unchecked });
+        }
+        let then = AfterCommit::Respond(requester, responses::changed(id, "QUEUED"));
+        if !(has_inputs && store.retry(id, then, cx)) {
+            self.respond(requester, responses::not_retriable(), cx);
+        }
     }
 
     /// Handles `POST /cancel` and `POST /cancel/queued`. The second route does not cancel running tasks.

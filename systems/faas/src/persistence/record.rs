@@ -28,7 +28,7 @@ pub(crate) enum Record<'a> {
     /// An attempt's worker or slot was lost, and the task will run again. `attempts` is the number of attempts used so far, out of
     /// `attempts_max`.
     Lost { id: Uuid, attempts: u32 },
-    /// A client has retried a task that had used up its attempts.
+    /// A client has retried a failed or dead task.
     Retried { id: Uuid },
     /// A task or a function was removed.
     Removed { id: Uuid },

@@ -112,7 +112,7 @@ impl Operation {
         operation.failure("concurrent.futures.CancelledError", "the task was cancelled", config)
     }
 
-    /// Retries a task that has used up its attempts (a *dead* task). The reply is `ok`, `not_dead` or `unknown`.
+    /// Retries a failed or dead task. The reply is `ok`, `not_retriable` or `unknown`.
     pub(crate) fn retry(id: Uuid) -> Self {
         Self::new("retry").text(id)
     }

@@ -36,6 +36,8 @@ pub(super) const SOURCE: &str = concat!(
     include_str!("lua/attempts.lua"),
     include_str!("lua/claims.lua"),
     include_str!("lua/exchange.lua"),
+    "elseif operation == 'retry' then\n",
+    include_str!("lua/retry.lua"),
     "end\n",
     block!("lua/queries.lua"),
     include_str!("lua/probe.lua"),

@@ -118,7 +118,7 @@ impl Tasks {
     pub(crate) fn acquire_input(&mut self, id: Uuid) -> bool {
         let input = self.inputs.by_id.entry(id).or_default();
         input.references += 1;
-        // Discard a stored failure. It may be out of date, because a client can retry a task that has used up its attempts.
+        // Discard a stored failure. It may be out of date, because a client can retry a failed task.
         if let Some(failure) = input.result.take_if(|result| result.outcome != Outcome::Completed) {
             self.data_uses.remove(&failure.data);
         }

@@ -26,11 +26,12 @@ impl Tasks {
         self.data_uses.add(&result.data);
         let mut unused: Arc<[DataId]> = Arc::default();
         self.change(id, |task| {
-            // Free the arguments, unless the task is dead, which means that it has used up its attempts. A client can retry a dead task,
-            // and the retry needs the arguments.
             if result.outcome != Outcome::Dead {
+                unused = task.call.data.clone();
+            }
+            if !result.allows_retry() {
                 task.call.payload = Blob::from(Vec::new());
-                unused = core::mem::take(&mut task.call.data);
+                task.call.data = Arc::default();
             }
             task.times.returned = result.at;
             task.stage = Stage::Ending(Box::new(result));
@@ -57,7 +58,7 @@ impl Tasks {
             Outcome::Cancelled => counts.cancelled += 1,
             Outcome::Dead => counts.dead += 1,
         }
-        for data in [&task.call.data, &result.data] {
+        for data in [result.held_arguments(&task.call), &result.data] {
             data_uses.add_result(id, data, false);
             data_uses.remove(data);
         }
@@ -97,19 +98,19 @@ impl Tasks {
         self.bytes.remove(&task);
         self.groups.remove(&task);
         self.inputs.remove_dependent(id);
-        let (uses, arguments) = (&mut self.data_uses, &task.call.data);
+        let uses = &mut self.data_uses;
         match &task.stage {
             Stage::Queued(item) => {
-                uses.remove(arguments);
+                uses.remove(&task.call.data);
                 self.queue.remove(*item);
                 self.prefetched.remove(&id);
             }
             Stage::Ending(result) => {
-                uses.remove(arguments);
+                uses.remove(result.held_arguments(&task.call));
                 uses.remove(&result.data);
             }
             Stage::Ended(result) => {
-                uses.remove_result(id, arguments);
+                uses.remove_result(id, result.held_arguments(&task.call));
                 uses.remove_result(id, &result.data);
             }
         }

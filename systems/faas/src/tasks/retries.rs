@@ -1,8 +1,9 @@
 //! Retries. A task whose worker or process was lost is retried after a backoff, until its attempts are used up. The task is then *dead*,
-//! and only a client can retry it. A task that raised an exception is retried as often as its options allow.
+//! and only a client can retry it. A task that raised an exception is retried as often as its options allow, and after that
+//! by a client.
 
 use super::Tasks;
-use super::task::{Attempt, AttemptResult, LastAttempt, LeaseHolder, Outcome, Stage};
+use super::task::{Attempt, AttemptResult, LastAttempt, LeaseHolder, Stage};
 use crate::functions::Functions;
 use crate::uuid::Uuid;
 use core::time::Duration;
@@ -100,15 +101,16 @@ impl Tasks {
         self.queue.next_due().into_iter().chain(self.grace_end()).min()
     }
 
-    /// Requeues a dead task. Returns `false` if the task is not dead.
+    /// Requeues a failed or dead task. Returns `false` for any other task.
     pub(crate) fn retry(&mut self, id: Uuid) -> bool {
         let Some(&key) = self.by_id.get(&id) else { return false };
         let Some(task) = self.tasks.get(key) else { return false };
         let Stage::Ended(result) = &task.stage else { return false };
-        if result.outcome != Outcome::Dead {
+        if !result.allows_retry() {
             return false;
         }
         let (call, attempts, end, data) = (task.call.clone(), task.attempts, task.end, result.data.clone());
+        let held = result.held_arguments(&call);
         let item = self.enqueue(key, &call);
         self.queue.resume(item, attempts, 0);
         self.change(id, |task| {
@@ -118,7 +120,7 @@ impl Tasks {
         });
         self.ended.remove(end);
         self.data_uses.remove_result(id, &data);
-        self.data_uses.remove_result(id, &call.data);
+        self.data_uses.remove_result(id, held);
         self.data_uses.add(&call.data);
         true
     }

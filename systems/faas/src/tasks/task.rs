@@ -259,6 +259,19 @@ impl TaskResult {
         result
     }
 
+    /// Whether a client may retry the task, which therefore keeps its arguments.
+    ///
+    /// A dead task also protects its function, inputs and large arguments from eviction. A failed task does not, because exceptions are
+    /// common, and would fill the store until it refuses new tasks.
+    pub(crate) fn allows_retry(&self) -> bool {
+        matches!(self.outcome, Outcome::Dead | Outcome::Failed) && self.cause.is_none()
+    }
+
+    /// Returns the large arguments of `call` to which the ended task still holds references.
+    pub(super) fn held_arguments<'a>(&self, call: &'a Call) -> &'a [DataId] {
+        if self.outcome == Outcome::Dead { &call.data } else { &[] }
+    }
+
     /// If the value is so large that it is stored separately, like other large data, returns the ID of that data. Such a result has an
     /// empty `value`, and the last ID in `data` identifies the value. An empty `value` cannot mean anything else, because a pickle is never
     /// empty.
@@ -302,7 +315,7 @@ pub(crate) enum Outcome {
     Failed = 1,
     /// A client cancelled the task.
     Cancelled = 2,
-    /// The task has used up its attempts. A client can retry it.
+    /// The task has used up its attempts.
     Dead = 3,
 }
 

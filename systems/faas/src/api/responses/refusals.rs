@@ -42,6 +42,9 @@ pub(crate) fn already_ended() -> Response {
     refusal(409, "the task has already ended")
 }
 
-pub(crate) fn not_dead() -> Response {
-    refusal(409, "only a task whose attempts were used up can be retried")
+pub(crate) fn not_retriable() -> Response {
+    refusal(
+        409,
+        "a task can be retried only if it has itself failed, and its function, arguments and inputs are still stored",
+    )
 }

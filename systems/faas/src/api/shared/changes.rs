@@ -148,7 +148,7 @@ impl Change {
             }
             Self::Retry(id) => match &*reply.text() {
                 "ok" => responses::changed(id, "QUEUED"),
-                "not_dead" => responses::not_dead(),
+                "not_retriable" => responses::not_retriable(),
                 _ => responses::unknown_task(compatibility, id),
             },
             Self::ForgetGroup(name) => responses::ok(responses::group_forgotten(&name, reply.number())),

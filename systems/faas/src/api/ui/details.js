@@ -57,7 +57,7 @@ function show_status(task, failure, worker) {
   );
   show_message("traceback", failure.traceback ?? "");
   find("cancel").hidden = has_ended(task);
-  find("retry").hidden = task.state !== "dead";
+  find("retry").hidden = !["dead", "failed"].includes(task.state) || Boolean(cause);
 }
 
 /** Appends output, and scrolls to its end unless the reader has scrolled up. */

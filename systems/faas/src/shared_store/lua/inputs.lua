@@ -88,7 +88,7 @@ local function settle_dependents()
     if not id then
       return
     end
-    -- If the input was dead and has been retried, its remaining dependents keep waiting.
+    -- If the input has been retried, its remaining dependents keep waiting.
     local input = load_task(id)
     local entry = input and HAS_ENDED[input.state] and call('LPOP', 'dependents:' .. input.sequence)
     local task = entry and load_task(string.sub(entry, 1, ID_LENGTH))

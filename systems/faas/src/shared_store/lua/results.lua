@@ -45,12 +45,16 @@ local function protect(id, bytes)
   end
 end
 
--- Frees everything that a task needs only in order to run.
-local function release_call(task)
+local function delete_call(task)
   delete_string('call:', task.id, task.call_bytes + ENCODED_CALL_BYTES)
+  task.call_bytes = task.extra.lasting_bytes or 0
+end
+
+-- Allows the eviction of a task's function, large arguments and inputs.
+local function release_call(task)
   add(function_uses[task.function_id], 'tasks', -1)
   add_references(task.extra.data or '', -1)
-  task.call_bytes, task.extra.data = task.extra.lasting_bytes or 0, nil
+  task.extra.data = nil
   if task.extra.waiting_for then
     call('UNLINK', 'awaited:' .. task.sequence)
     write('RPUSH', 'unpinning', task.sequence)
@@ -123,7 +127,12 @@ local function finish(task, state, result)
     task.extra.result_data = result.data
     add_references(result.data, 1)
   end
-  -- A client can retry a dead task.
+  -- See `TaskResult::allows_retry`.
+  if state == 'failed' and not task.extra.cause then
+    task.extra.retry_data = task.extra.data or ''
+  elseif state ~= 'dead' then
+    delete_call(task)
+  end
   if state ~= 'dead' then
     release_call(task)
   end
@@ -212,17 +221,4 @@ function operations.cancel()
     end
   end
   return { known, table.concat(cancelled) }
-end
-
-function operations.retry()
-  local task = load_task(next_text())
-  if not task or task.state ~= 'dead' then
-    return { task and 'not_dead' or 'unknown' }
-  end
-  require_memory()
-  release_result(task)
-  add(totals, 'task_bytes', TASK_BYTES + task.call_bytes)
-  task.extra.lost, task.extra.retried = nil, nil
-  enqueue(task)
-  return { 'ok' }
 end

@@ -22,6 +22,9 @@ local function evict_result(id)
   if task.state == 'dead' then
     release_call(task)
   end
+  if task.state == 'dead' or task.extra.retry_data then
+    delete_call(task)
+  end
   set_state(task, nil)
   leave_group(task)
   write('ZREM', 'scope:' .. task.scope, id)

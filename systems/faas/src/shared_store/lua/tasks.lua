@@ -28,6 +28,7 @@ local RECORD = '<sssssddddddd'
 --   prefetched               the holder, while the task is leased but has not started
 --   level                    the abilities that the worker needs, see queue.lua
 --   data, result_data        the concatenated IDs of large data
+--   retry_data               the former `data` of a failed task that has kept its call; it holds no references
 --   group, group_name        the scope and the name of the group
 --   lost, retried            the numbers of attempts that were lost, and that raised an exception
 --   start                    the latest start under a rate limit, see rates.lua
