@@ -5,6 +5,7 @@ With --benchmarks, it also builds and installs the peers of the benchmarks, whic
 
 import sys
 
+from faas import pythons
 from support import installs
 from support.programs import ROOT
 from support.reference_servers import references
@@ -13,6 +14,8 @@ for lock in installs.TESTS.rglob("package-lock.json"):
     installs.node_modules(lock.parent)
 for requirements in installs.TESTS.glob("*/requirements*.txt"):
     installs.python_with(requirements)
+for version in pythons.EXTREMES:
+    pythons.extreme(version)
 for reason in references()[1]:
     print(reason)
 if "--benchmarks" in sys.argv:

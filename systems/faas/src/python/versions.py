@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 OURS = f"{sys.version_info[0]}.{sys.version_info[1]}"
 LAYOUTS = {15: "3.7 or older", 16: "3.8 or 3.9"}
-RESUMES = {(151, 0): "3.11 or 3.12", (149, 0): "3.13", (128, 0): "3.14"}  # RESUME opcode and argument.
+RESUMES = {(151, 0): "3.11 or 3.12", (149, 0): "3.13", (128, 0): "3.14 or 3.15"}  # RESUME opcode and argument.
 CODE, FLAGS = 6, 5
 GENERATORS = 0x20 | 0x80 | 0x200
 LEAVES = {"RETURN_VALUE", "RETURN_CONST", "RAISE_VARARGS", "RERAISE", "INTERPRETER_EXIT"}
@@ -41,7 +41,7 @@ class Numbers(NamedTuple):
 
 def numbers_of_ours() -> Numbers:
     caches: Any = getattr(opcode, "_inline_cache_entries", {})
-    if not isinstance(caches, dict):
+    if not isinstance(caches, Mapping):
         caches = {opcode.opname[number]: count for number, count in enumerate(caches)}
     names = ("RESUME", "COPY_FREE_VARS", "MAKE_CELL", "RETURN_GENERATOR", "POP_TOP")
     counts = {opcode.opmap[name]: count for name, count in caches.items() if count and name in opcode.opmap}
@@ -90,7 +90,7 @@ def maker(fields: Sequence[Any]) -> str:
         found = "3.10"
     if len(fields) == 18:
         code = fields[CODE]
-        found = next((RESUMES[each] for each in zip(code[::2], code[1::2]) if each in RESUMES), "3.15 or newer")
+        found = next((RESUMES[each] for each in zip(code[::2], code[1::2]) if each in RESUMES), "3.16 or newer")
     others = [version for version in found.split(" or ") if version != OURS]
     return " or ".join(others) or "an unknown one"
 
@@ -112,7 +112,8 @@ def fits(fields: Sequence[Any], numbers: Numbers) -> bool:
     code, free, cells = fields[CODE], len(fields[16]), len(fields[17])
     found: dict[int, int] = {}
     at = 0
-    while at < len(code) and code[at] != numbers.resume:
+    # From Python 3.15 on, the prologue of a generator expression has another RESUME, whose argument is not 0.
+    while at < len(code) and code[at : at + 2] != bytes((numbers.resume, 0)):
         if code[at] == numbers.free_vars and code[at + 1] != free & 0xFF:
             return False
         found[code[at]] = found.get(code[at], 0) + 1

@@ -96,6 +96,8 @@ class Project:
     def __init__(self) -> None:
         self.started = _start_time()
         self.imported: dict[str, str] = {}  # The hash of each file when it was imported.
+        self.files: dict[str, str] = {}  # The latest result of `imported_files`.
+        self.reloads = 0  # How often a file has been imported again after an edit.
         self.module_count = 0  # The size of `sys.modules` when `latest` was built, or 0 if it is outdated.
         self.latest = Manifest({}, b"", b"")
         self.sent: dict[str, tuple[str, str]] = {}  # The path and source of the modules that functions import.
@@ -104,10 +106,15 @@ class Project:
         """Hashes the file that is about to be imported or reloaded."""
         if name in sys.modules and target is None:
             return
-        for folder, ending in itertools.product(_folders(path or sys.path), (".py", os.sep + "__init__.py")):
-            place = os.path.join(folder, name.rpartition(".")[2]) + ending
+        stems = (os.path.join(folder, name.rpartition(".")[2]) for folder in _folders(path or sys.path))
+        places = {stem + ending for stem in stems for ending in (".py", os.sep + "__init__.py")}
+        if name in self.files:  # The modules of an editable installation need not be on the path.
+            places.add(self.files[name])
+        for place in places:
             with contextlib.suppress(OSError, ValueError), open(place, "rb") as file:
-                self.imported[place], self.module_count = _hash(file.read()), 0
+                found = _hash(file.read())
+                self.reloads += self.imported.get(place, found) != found
+                self.imported[place], self.module_count = found, 0
 
     def imported_files(self) -> dict[str, str]:
         """Returns the file of each imported module of the project, and hashes those whose import was not watched."""
@@ -124,6 +131,7 @@ class Project:
                     is_edited = self.started < os.stat(path).st_ctime <= time.time()
                     self.imported[path] = UNKNOWN if is_edited else _read(path)[0]
                 files[name] = path
+        self.files = files
         return files
 
     def include(self, sources: dict[str, tuple[str, str]]) -> None:
@@ -150,7 +158,7 @@ class Project:
         for folder in _folders(sys.path):
             with contextlib.suppress(OSError):
                 for entry in sorted(os.listdir(folder), reverse=True):
-                    places.setdefault(entry.removesuffix(".py"), os.path.join(folder, entry))
+                    places.setdefault(re.sub(r"\.py$", "", entry), os.path.join(folder, entry))
         todo = {name.partition(".")[0] for name in imported}
         for name in todo & imported.keys():
             places[name] = re.sub(r".__init__\.py$", "", imported[name])
