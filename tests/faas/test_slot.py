@@ -829,9 +829,9 @@ def test_log_handlers_go_with_their_task():
     def log_to_file():
         import logging
 
-        logging.basicConfig(filename="log", level=logging.DEBUG)
+        logging.basicConfig(filename=".log", level=logging.DEBUG)
         logging.info("here")
-        return open("log").read()
+        return open(".log").read()
 
     with Zygote() as zygote:
         slot = zygote.slot()

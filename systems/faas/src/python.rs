@@ -32,6 +32,7 @@ pub(crate) const MODULES: &str = concat!(
     module!("state"),
     module!("variables"),
     module!("project"),
+    module!("discarded_files"),
     module!("set_up"),
     module!("initializer"),
     module!("application"),

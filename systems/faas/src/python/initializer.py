@@ -8,7 +8,9 @@ import weakref
 from functools import wraps
 from typing import Any, Callable
 
+from .project import PROJECT
 from .records import read_bytes
+from .variables import INCOMPARABLE, outline
 
 # The client puts these opcodes before a function's pickle, followed by the initializer's pickle and a POP.
 PREFIX = b"\x80\x04cringwise_slot.initializer\nPREFIX\n0B"
@@ -65,9 +67,16 @@ class SharedGlobals:
         changed: list[tuple[Any, str, Any]] = []
         for copy, old in before:
             shared = self.shared.setdefault(copy.get("__name__"), {})
+            # A copy of the client's code must not get the modules and constants of another version. If the initializer
+            # has visibly modified one of them, tasks use the worker's modules anyway. See `Project.shares_state`.
+            is_other_version = PROJECT.differing and copy is getattr(
+                sys.modules.get(copy.get("__name__", "")), "__dict__", None
+            )
             for name, value in copy.items():
                 if name not in old or old[name] is not value:
                     changed.append((shared, name, value))
+                elif is_other_version and outline(value) is not INCOMPARABLE:
+                    continue
                 elif name[:2] != "__" and not isinstance(value, types.FunctionType):
                     shared.setdefault(name, value)
         for shared, name, value in changed:

@@ -211,19 +211,20 @@ def message_of(error: BaseException) -> str:
     except BaseException:
         text = "(str() failed on this exception)"
     name = type(error).__name__
-    return (f"{name}: {text}" if text else name)[:MESSAGE_MAX] + install_hint(error)
+    message, hint = (f"{name}: {text}" if text else name)[:MESSAGE_MAX], install_hint(error)
+    return message if hint in message else f"{message}: {hint}"
 
 
 def install_hint(error: BaseException) -> str:
     name = error.name if type(error) is ModuleNotFoundError else None
-    if not name:
+    if not name or type(name) is not str:
         return ""
     place = name.partition(".")[0]
     if place in ("dill", "cloudpickle"):
-        return f": the data was pickled with {place}, which {sys.executable} lacks: pip install {place}"
+        return f"the data was pickled with {place}, which {sys.executable} lacks: pip install {place}"
     if place != name and place in sys.modules:
-        return f": the worker's {place} differs from the client's; install the same version in {sys.executable}"
-    return f": install it in the worker's Python, {sys.executable}, or add its directory to --pythonpath"
+        return f"the worker's {place} differs from the client's; install the same version in {sys.executable}"
+    return f"install it in the worker's Python, {sys.executable}, or add its directory to --pythonpath"
 
 
 class Remade:

@@ -265,7 +265,9 @@ class Project:
         """Returns the function that loads one of a pickle's forms. See by_name.py of the client."""
         by_value, by_name, values, uncopyable, named, copied, classes, imported, needed = offer
         used = f"{named} {copied}"
-        is_strict = not (uncopyable or self.is_initializing or self.shares_state(copied, classes))
+        # A copy that imports a module which the process already has in another version would mix the two versions.
+        would_mix = not self.differing.isdisjoint(needed.split()) and not any(map(self.copied.get, classes.split()))
+        is_strict = not (uncopyable or self.is_initializing or would_mix or self.shares_state(copied, classes))
         reason = self.why_hidden or self.why_not_by_name(used, imported, needed, True)
         if is_strict or not reason:
             reason = reason or self.try_import(used, values, is_strict)

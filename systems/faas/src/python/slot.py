@@ -19,12 +19,23 @@ from typing import Any, Callable, NamedTuple, NoReturn
 
 from . import account, data, initializer, inputs, limits, project, records
 from .application import Application
+from .discarded_files import DiscardedFiles
 from .exception_classes import classes_prefix
 from .libraries import Main
 from .live_output import HEAD, OutputFile
 from .nested import RELAY
 from .output import Output, traceback_of
-from .pickling import PROTOCOL, Unloadable, dumps, load_arguments, load_function, loads, message_of, pickled_error
+from .pickling import (
+    PROTOCOL,
+    Unloadable,
+    dumps,
+    install_hint,
+    load_arguments,
+    load_function,
+    loads,
+    message_of,
+    pickled_error,
+)
 from .processes import PR_SET_NO_NEW_PRIVS, PR_SET_PDEATHSIG, become, drop_capabilities, show_name
 from .project import PROJECT, Manifest
 from .records import ARGUMENTS, COMPLETED, FAILED, FUNCTION, OUTPUT, RAISED, RESULT, Ended, Task
@@ -101,6 +112,7 @@ class Slot:
         self.preloaded = config["preloaded"]
         self.main = sys.modules["__main__"]
         self.data = os.path.join(config["directory"], "data")
+        self.discarded = DiscardedFiles(place)
 
     def serve(self, launch: int, secret: bytes, printed: OutputFile) -> None:
         show_name(f"slot {launch}")
@@ -225,6 +237,10 @@ class Slot:
             self.application.end_task()
         else:
             self.state.libraries.restore()
+        if warning := self.discarded.take_warning(self.state.resources):
+            self.output.flush()
+            with contextlib.suppress(OSError):  # The task may have filled the file.
+                os.write(self.output.file.fd, warning)
         size = self.output.flush()
         if size:
             # `take` omits the middle of a long output, so first send the output to any reader that follows it live.
@@ -354,9 +370,11 @@ class Slot:
         message, traceback, classes = message_of(error), traceback_of(error), classes_prefix(error)
         limit = self.exceeded_limit(error)
         if limit:
-            message, traceback = f"{message} ({limit})", traceback + f"({limit})\n".encode()
+            message = f"{message} ({limit})"
+        if hint := limit or install_hint(error):
+            traceback += f"({hint})\n".encode()
             with contextlib.suppress(Exception):  # A user-defined exception class may raise here.
-                error = limits.annotated(error, limit)
+                error = limits.annotated(error, hint)
         return Ended(FAILED, RAISED, message, classes + pickled_error(error, pickler), ran, traceback)
 
     def exceeded_limit(self, error: BaseException) -> str:

@@ -18,7 +18,7 @@ from typing import Any
 
 from . import data, variables
 from .futures import TaskFuture
-from .inner_imports import mentioned
+from .inner_imports import imported_by_string, mentioned
 from .manifest import PROJECT
 from .modules import is_installed
 from .names import Form, Names, Reduced, Variable, home_of, name_of, with_variables
@@ -61,7 +61,9 @@ def either(
     else:
         fallback, copied, reason = by_value, by_value.modules & PROJECT.latest.hashes.keys(), ""
     classes = {module_of(each) for each in pickler.definitions if isinstance(each, type)} if pickler else set()
-    needed = mentioned(pickler.functions, sources) if pickler and sources else ()
+    functions = pickler.functions if pickler else []
+    needed = imported_by_string(functions) & PROJECT.latest.hashes.keys()
+    needed.update(mentioned(functions, sources) if sources else ())
     values = variables.offer(pickler, entries) if pickler else None
     modules = (" ".join(sorted(each)) for each in (by_name.modules, copied, classes, sources, needed))
     choose = Reduced(getattr, Reduced(__import__, "sys"), "_ringwise_choose", operator.itemgetter(0))

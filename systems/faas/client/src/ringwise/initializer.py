@@ -23,7 +23,7 @@ _PREFIX, _POP = b"\x80\x04cringwise_slot.initializer\nPREFIX\n0B", b"0"
 
 
 class Initializer:
-    """A client's initializer. It is pickled once, when the client submits its first call."""
+    """A client's initializer. It is pickled at the first call, and again after an edited module was reloaded."""
 
     def __init__(self, function: Callable[..., object] | None, args: Iterable[Any], is_relayed: bool) -> None:
         if function is not None and not callable(function):
@@ -32,6 +32,7 @@ class Initializer:
         self.is_inherited = is_relayed and function is None
         self.prefix = b""
         self.digest = ""
+        self.reloads = 0  # The value of `PROJECT.reloads` when `prefix` was made.
         self.failure: BaseException | None = None
         """The error of the task during which the initializer failed. The client then accepts no more calls."""
 
@@ -39,9 +40,12 @@ class Initializer:
         """Returns a function's settings with the initializer's variable. Raises the initializer's failure, if any."""
         if self.failure is not None:
             raise type(self.failure)(*self.failure.args) from self.failure
-        if not self.prefix and (code := self._pickled()):
+        # The processes of the earlier pickle have the old modules and their variables, so the new code needs others.
+        reloads = PROJECT.reloads
+        if (not self.prefix or self.reloads != reloads) and (code := self._pickled()):
             self.digest = hashlib.sha256(code).hexdigest()
             self.prefix = _PREFIX + struct.pack("<I", len(code)) + code + _POP
+            self.reloads = reloads
         return {**settings, "env": {**settings.get("env", {}), VARIABLE: self.digest}} if self.prefix else settings
 
     def _pickled(self) -> bytes:

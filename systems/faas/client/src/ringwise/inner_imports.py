@@ -21,6 +21,7 @@ from .unchanged import names
 
 # The number of files whose source is cached, so that each `submit` need not read and compile them again.
 FILES_MAX = 2000
+_IMPORTERS = {"import_module", "__import__"}
 
 
 def sources_of(functions: Iterable[types.FunctionType]) -> dict[str, tuple[str, str]]:
@@ -60,12 +61,18 @@ def mentioned(functions: Iterable[types.FunctionType], sources: dict[str, tuple[
     found: set[str] = set()
     while texts:
         words = set(re.findall(r"\w+", " ".join(texts)))
-        if words & {"import_module", "__import__"}:  # The name may be computed.
+        if words & _IMPORTERS:  # The name may be computed.
             return set(sources)
         added = {name for name in sources.keys() - found if name.rpartition(".")[2] in words}
         found |= added
         texts = [sources[name][1] for name in added]
     return found
+
+
+def imported_by_string(functions: Iterable[types.FunctionType]) -> set[str]:
+    """Returns the string constants of the functions that call `import_module`. They may name modules."""
+    codes = (each.__code__ for each in functions if names(each.__code__) & _IMPORTERS)
+    return {constant for code in codes for constant in code.co_consts if type(constant) is str}
 
 
 @functools.lru_cache(FILES_MAX)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import functools
+import re
 from typing import Any
 
 from .addresses import Service
@@ -19,13 +20,20 @@ ENDED = {"COMPLETED", "COMPLETE", "FAILED", "UNKNOWN"}
 # A poll reports a result above this size without its value, because the program may never read it. That is the case if
 # the future has become the input of another task since the poll began.
 INLINE_BYTES_MAX = 256 << 10
-# A worker ends a task's output with such a line if its code differs from the client's. See project.py of the worker.
+# A worker ends a task's output with such lines if its code differs from the client's, or if it discards files.
 WARNING = "faas: warning: "
 WARNINGS_MAX = 64  # This many warnings are remembered, so that each is logged only once.
 
+_warned: set[str] = set()
 
-@functools.lru_cache(WARNINGS_MAX)
+
 def _warn(text: str) -> None:
+    key = re.sub(r"\b\w*\d\w*", "", text)  # The tasks of a map may each write a file with another number.
+    if key in _warned:
+        return
+    if len(_warned) >= WARNINGS_MAX:
+        _warned.clear()
+    _warned.add(key)
     # The logger is created late, because Django's LOGGING disables the existing loggers by default.
     LOG.getChild("versions").warning("%s%s", WARNING, text)
 
@@ -74,8 +82,8 @@ def deliver(future: TaskFuture[Any], report: dict[str, Any], connection: Connect
     if future.done():
         return
     future.output = output = report.get("output") or ""
-    if WARNING in output:
-        _warn(output.rpartition(WARNING)[2].partition("\n")[0])
+    for warning in output.split(WARNING)[1:]:
+        _warn(warning.partition("\n")[0])
     try:
         if report["status"] == "FAILED":
             resolve(future, error=_exception(future, report, connection))
