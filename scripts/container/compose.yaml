@@ -63,6 +63,8 @@ services:
     # Each service has its own workers. Kill a service or a dht node, and the others finish its tasks. Database 1 keeps the
     # tasks apart from the keys of other clients.
     command: serve --store redis+sentinel://dht:6379,dht-2:6379,dht-3:6379/mymaster/1 --workers 2 --host-name faas
+    # Running tasks may take 80 s to finish, but Docker would kill the service after 10 s.
+    stop_grace_period: 90s
     deploy: { replicas: 3 }
     depends_on: [dht, dht-2, dht-3]
   faas-balancer:

@@ -27,6 +27,7 @@ pub(crate) use reserve::Reserve;
 pub(crate) use worker_registry::{Worker, WorkerInfo};
 
 use crate::config::Config;
+use crate::failure_log::FailureLog;
 use crate::persistence::Store;
 use acknowledgements::Confirmations;
 use leases::HeldResult;
@@ -76,9 +77,9 @@ pub(crate) struct Dispatcher {
 }
 
 impl Dispatcher {
-    pub(crate) fn new(config: Arc<Config>, cx: &impl Context) -> Self {
+    pub(crate) fn new(config: Arc<Config>, failure_log: FailureLog, cx: &impl Context) -> Self {
         Self {
-            store: Store::new(config.clone(), cx),
+            store: Store::new(config.clone(), failure_log, cx),
             config,
             workers: BTreeMap::new(),
             logins: Logins::default(),
@@ -114,6 +115,15 @@ impl Dispatcher {
     /// Stops assigning tasks to workers.
     pub(crate) fn on_shutdown(&mut self, by: Instant) {
         self.shutdown_by = Some(by);
+    }
+
+    /// Logs the tasks that are still running when the shutdown runs out of time.
+    pub(crate) fn report_unfinished(&self) {
+        let Store { functions, failure_log, .. } = &self.store;
+        for (id, function) in self.workers.values().flat_map(Worker::running) {
+            let name = function.map_or("", |function| functions.name(function));
+            failure_log.interrupted(id, name, "it did not finish within the service's --drain-timeout");
+        }
     }
 
     /// The workers that have registered.

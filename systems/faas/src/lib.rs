@@ -27,6 +27,7 @@
 //! | tasks that a worker resumes in its next session | `dispatch::resuming`, `tasks::resuming` |
 //! | tasks that submit tasks | `worker::pool::relay`, `worker::pool::sizing` |
 //! | the output of running tasks | `live_output` |
+//! | log lines about failed and interrupted tasks | `failure_log` |
 
 #![forbid(unsafe_code)]
 
@@ -37,6 +38,7 @@ pub mod config;
 mod data;
 pub mod dispatch;
 mod encoding;
+mod failure_log;
 mod functions;
 mod live_output;
 mod message;

@@ -27,6 +27,7 @@ pub(crate) use submissions::{Part, PartCall, SubmissionId};
 
 use crate::config::{Config, Workers};
 use crate::data::{DataId, DataStore};
+use crate::failure_log::FailureLog;
 use crate::functions::Functions;
 use crate::live_output::OutputWindows;
 use crate::message::{Cx, DispatchMessage, Message};
@@ -101,10 +102,11 @@ pub(crate) struct Store {
     pub log: Log,
     snapshot: Snapshot,
     recovery: Recovery,
+    pub failure_log: FailureLog,
 }
 
 impl Store {
-    pub(crate) fn new(config: Arc<Config>, cx: &impl Context) -> Self {
+    pub(crate) fn new(config: Arc<Config>, failure_log: FailureLog, cx: &impl Context) -> Self {
         Self {
             core: cx.core(),
             output: OutputWindows::default(),
@@ -130,6 +132,7 @@ impl Store {
             log: Log::new(config.is_durable),
             snapshot: Snapshot::default(),
             recovery: Recovery::default(),
+            failure_log,
             config,
         }
     }
@@ -355,6 +358,7 @@ impl Store {
         match self.tasks.lose_attempt(attempt, holder, &self.config.limits.retries, cx.clocks()) {
             None | Some((Lost::Late, _)) => {}
             Some((Lost::Again(_), attempts)) => {
+                self.report_interrupted(id, reason);
                 self.release_permit(id);
                 self.log.append(&Record::Lost { id, attempts }, None, cx);
             }
@@ -363,6 +367,22 @@ impl Store {
                 let message = given_up(attempts, limit, reason);
                 self.end(id, Outcome::Dead, "RuntimeError", &message, cx);
             }
+        }
+    }
+
+    /// Marks delayed tasks as ready, and requeues the tasks whose workers have not reconnected in time.
+    pub(crate) fn end_pauses(&mut self, now: Instant) {
+        if let Some(requeued) = self.tasks.end_pauses(now) {
+            for id in requeued {
+                self.report_interrupted(id, "its worker has not reconnected");
+            }
+            self.recheck_permits();
+        }
+    }
+
+    fn report_interrupted(&self, id: Uuid, reason: &str) {
+        if let Some((task, TaskState::Queued | TaskState::Delayed)) = self.tasks.find(id) {
+            self.failure_log.interrupted(id, self.functions.name(task.call.function), reason);
         }
     }
 
@@ -399,6 +419,9 @@ impl Store {
 
     fn log_end(&mut self, id: Uuid, cx: &mut impl Context) {
         if let Some((task, result)) = self.tasks.ending(id) {
+            if matches!(result.outcome, Outcome::Failed | Outcome::Dead) {
+                self.failure_log.failed(id, self.functions.name(task.call.function), &result.output.error);
+            }
             self.reservations.remove(id);
             record::of_result(task, result, |record| self.log.append(record, None, cx));
             self.log.after_all(AfterCommit::TaskEnded(id));

@@ -7,6 +7,7 @@ use crate::api::{Api, SharedApi};
 use crate::config::{Config, Settings, Workers};
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
+use crate::failure_log::FailureLog;
 use crate::functions::{Function, FunctionSettings};
 use crate::message::{ArchivedMessage, Cx, Message, Requester, TaskRequest, unpack};
 use crate::metrics;
@@ -45,6 +46,8 @@ pub struct Faas<C = Config> {
     worker_listener: Option<ListenerId>,
     timer_at: Option<Instant>,
     is_shutting_down: bool,
+    /// During shutdown, when to log the tasks that are still running.
+    report_at: Option<Instant>,
 }
 
 impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
@@ -54,7 +57,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
     fn start(config: &C, cx: &mut impl Cx) -> Self {
         let settings: Settings = config.clone().into();
         let config = Arc::new(settings.config.clone());
-        let mut dispatcher = Dispatcher::new(config.clone(), cx);
+        let mut dispatcher = Dispatcher::new(config.clone(), FailureLog(settings.log_warning), cx);
         let shared = SharedApi::new(&settings, &mut dispatcher, cx);
         Self {
             core: cx.core(),
@@ -64,6 +67,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
             worker_listener: None,
             timer_at: None,
             is_shutting_down: false,
+            report_at: None,
             config_type: PhantomData,
             settings,
         }
@@ -201,7 +205,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
         self.is_shutting_down = true;
         self.dispatcher.on_shutdown(by);
         let before_end = machine::time::nanos(ANSWER_BEFORE_END);
-        self.api.on_shutdown(Instant::from_nanos(by.nanos().saturating_sub(before_end)), cx);
+        let answer_by = Instant::from_nanos(by.nanos().saturating_sub(before_end));
+        self.report_at = Some(answer_by);
+        self.api.on_shutdown(answer_by, cx);
         self.after_event(cx);
     }
 
@@ -398,9 +404,7 @@ impl<C> Faas<C> {
         }
         api.follow_up(&mut dispatcher.store, cx);
         dispatcher.complete_held(cx);
-        if dispatcher.store.tasks.end_pauses(cx.now()) {
-            dispatcher.store.recheck_permits();
-        }
+        dispatcher.store.end_pauses(cx.now());
         dispatcher.store.end_passes();
         if let Some(store) = api.shared_store() {
             store.lend(dispatcher, cx.now());
@@ -423,10 +427,13 @@ impl<C> Faas<C> {
         let start = dispatcher.start_local_worker(cx);
         let snapshot = dispatcher.store.continue_snapshot(cx);
         let waits = api.next_due(cx.now());
+        if self.report_at.take_if(|at| *at <= cx.now()).is_some() {
+            dispatcher.report_unfinished();
+        }
         let due = [
             pause, recheck, leases, shared, data, expiry, inputs, permits, start, snapshot, followers, waits,
         ];
-        let due = due.into_iter().flatten().min();
+        let due = due.into_iter().flatten().chain(self.report_at).min();
         if due != self.timer_at
             && (due.is_none() || self.timer_at.is_none_or(|at| Some(at) > due || at <= cx.now()))
         {

@@ -1,6 +1,7 @@
 //! The options and startup of `faas serve`, which accepts tasks from clients and dispatches them to workers, and of
 //! `faas dispatcher`, which only dispatches.
 
+mod drain;
 mod readiness;
 mod store;
 
@@ -54,6 +55,7 @@ pub struct Dispatcher {
 
 /// The options that `faas serve` and `faas dispatcher` share.
 #[derive(Args)]
+#[command(mut_args = drain::with_default)]
 struct ServiceOptions {
     #[command(flatten)]
     common: ServerOptions,
@@ -439,10 +441,12 @@ fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitEr
         is_durable: data.is_some(),
         log_line: |line| logs::say(Level::Info, line),
     });
+    let kills_tasks = has_local_workers || (data.is_none() && shared_store.is_none());
     settings.role = role;
     settings.shared_store = shared_store;
     settings.log_warning = |line| logs::say(Level::Warn, line);
     let mut plan = common.runtime("faas", settings, ports.into_addresses());
+    plan.shutdown_timeout = drain::timeout(common.drain_timeout, kills_tasks);
     plan.supervisor = supervisor;
     plan.data = data;
     plan.recovery = RecoveryScope::All;

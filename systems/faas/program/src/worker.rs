@@ -88,7 +88,7 @@ pub struct Worker {
     #[arg(long, env = "RINGWISE_LOG_FORMAT", default_value = "text")]
     log_format: logs::Format,
     /// How long running tasks may take to finish after SIGTERM
-    #[arg(long, env = "RINGWISE_DRAIN_TIMEOUT", default_value = "10s", value_parser = values::span)]
+    #[arg(long, env = "RINGWISE_DRAIN_TIMEOUT", default_value = "80s", value_parser = values::span)]
     drain_timeout: Duration,
     /// Time that the idle worker polls for work before it sleeps, in microseconds
     #[arg(long, env = "RINGWISE_SPIN_US", default_value_t = 0)]

@@ -65,15 +65,15 @@ impl Api {
                 return self.respond_or_wait(id, requester, wait_ms, &mut dispatcher.store, cx);
             }
             TaskRequest::Output(query) => return self.respond_output(id, (requester, query), dispatcher, cx),
+            TaskRequest::Retry => {
+                let inputs = task.call.inputs().to_vec();
+                return self.on_retry(requester, id, inputs, &mut dispatcher.store, cx);
+            }
             TaskRequest::Cancel if dispatcher.cancel_task(id, cx) => {
                 let then = AfterCommit::Respond(requester, responses::changed(id, "FAILED"));
                 return dispatcher.store.log.after_all(then);
             }
             TaskRequest::Cancel => responses::already_ended(),
-            TaskRequest::Retry => {
-                let inputs = task.call.inputs().to_vec();
-                return self.on_retry(requester, id, inputs, &mut dispatcher.store, cx);
-            }
         };
         self.respond(requester, response, cx);
     }

@@ -306,6 +306,12 @@ impl Worker {
         self.leases.get(&attempt).map(|lease| lease.owner)
     }
 
+    /// Returns the ID of each running task, with that of its function if it is known.
+    pub(super) fn running(&self) -> impl Iterator<Item = (Uuid, Option<Uuid>)> {
+        let running = self.leases.iter().filter(|(_, lease)| lease.is_running);
+        running.map(|(attempt, lease)| (attempt.task, lease.function))
+    }
+
     pub(crate) fn has(&self, attempt: Attempt) -> bool {
         self.owner_of(attempt).is_some()
     }

@@ -6,7 +6,7 @@ use crate::config::Workers;
 use crate::data::{DataId, ids};
 use crate::functions::{Function, FunctionSettings};
 use crate::message::Cx;
-use crate::tasks::{Attempt, Call, CallOptions, Links, Outcome, TaskOutput, TaskResult, Times};
+use crate::tasks::{Attempt, Call, CallOptions, LastAttempt, Links, Outcome, TaskOutput, TaskResult, Times};
 use crate::uuid::{Uuid, UuidMap};
 use machine::{Blob, Instant, Recovered, WallTime};
 use std::sync::Arc;
@@ -144,6 +144,11 @@ impl Store {
     /// Finishes recovery and starts the service.
     pub(crate) fn on_ready(&mut self, cx: &mut impl Cx) {
         self.override_leftovers(cx);
+        if matches!(self.config.workers, Workers::Local(_)) {
+            for (task, _) in self.tasks.iter().filter(|(task, _)| task.last_attempt == LastAttempt::Sent) {
+                self.report_interrupted(task.id, "the service was restarted");
+            }
+        }
         self.reservations.on_recovered(&mut self.tasks);
         self.tasks.start(cx.clocks());
         if matches!(self.config.workers, Workers::External(_)) {

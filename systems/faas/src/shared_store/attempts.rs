@@ -203,7 +203,9 @@ impl Attempts {
                 }
                 Report::Event(LeaseEvent::Lost(_, reason)) => {
                     let limit = config.limits.retries.attempts_max;
-                    begin("lost").failure("RuntimeError", &given_up(limit, limit, reason), config)
+                    begin("lost")
+                        .failure("RuntimeError", &given_up(limit, limit, reason), config)
+                        .text(reason)
                 }
                 Report::Event(LeaseEvent::Output(piece)) => {
                     begin("output").text(piece.offset).bytes(&piece.text)

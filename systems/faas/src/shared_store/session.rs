@@ -3,6 +3,7 @@
 
 use super::script::{self, Operation, Reply, split_ids};
 use crate::config::{self, Limits};
+use crate::failure_log::FailureLog;
 use crate::redis::{self, Redis, Value};
 use crate::uuid::Uuid;
 use core::time::Duration;
@@ -71,6 +72,7 @@ pub(super) struct Session {
     /// The random ID under which this core holds tasks.
     caller: String,
     limits: String,
+    failure_log: FailureLog,
     last_ticket: Ticket,
     unsent: VecDeque<(Ticket, Via, Operation)>,
     unsent_bytes: usize,
@@ -96,6 +98,7 @@ impl Session {
             channel,
             caller: format!("{caller:016x}"),
             limits: script::limits(limits),
+            failure_log: FailureLog(log),
             last_ticket: Ticket::default(),
             unsent: VecDeque::new(),
             unsent_bytes: 0,
@@ -225,6 +228,10 @@ impl Session {
         let states = envelope.numbers();
         let [functions, task_bytes, result_bytes, data_bytes] = envelope.numbers();
         self.totals = Totals { counters, states, functions, task_bytes, result_bytes, data_bytes };
+        for mut incident in envelope.list().each(Reply::list) {
+            let log = if incident.text() == "failed" { FailureLog::failed } else { FailureLog::interrupted };
+            log(self.failure_log, incident.id(), &incident.text(), &incident.text());
+        }
         reply
     }
 

@@ -74,16 +74,19 @@ impl Tasks {
     }
 
     /// Requeues the tasks whose workers have not come back in time. Their attempts do not count towards `--max-attempts`.
-    pub(super) fn end_grace(&mut self, now: Instant) -> bool {
-        if self.grace_end().is_none_or(|end| end > now) {
-            return false;
+    pub(super) fn end_grace(&mut self, now: Instant) -> Option<Vec<Uuid>> {
+        if self.grace_end()? > now {
+            return None;
         }
+        let mut requeued = Vec::new();
         for id in core::mem::take(&mut self.absent) {
-            if let (Some(item), Some(task)) = (self.queue_key(id), self.get(id)) {
-                self.queue.give_back(item, task.attempts, LeaseHolder::Absent);
+            if let (Some(item), Some(task)) = (self.queue_key(id), self.get(id))
+                && self.queue.give_back(item, task.attempts, LeaseHolder::Absent)
+            {
+                requeued.push(id);
             }
         }
-        true
+        Some(requeued)
     }
 
     pub(super) fn grace_end(&self) -> Option<Instant> {

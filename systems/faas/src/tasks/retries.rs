@@ -89,9 +89,9 @@ impl Tasks {
         }
     }
 
-    /// Marks delayed tasks as ready once their delay is over. Also requeues the tasks whose workers have not reconnected in time, and
-    /// returns whether there were any.
-    pub(crate) fn end_pauses(&mut self, now: Instant) -> bool {
+    /// Marks delayed tasks as ready once their delay is over. If the wait for disconnected workers has ended, also requeues and
+    /// returns their tasks.
+    pub(crate) fn end_pauses(&mut self, now: Instant) -> Option<Vec<Uuid>> {
         self.queue.wake(now);
         self.end_grace(now)
     }

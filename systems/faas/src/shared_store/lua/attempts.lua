@@ -76,7 +76,7 @@ end
 
 -- The worker or its process was lost. `result` applies if this was the last attempt.
 function reports.lost(task, attempt)
-  local result = next_result()
+  local result, reason = next_result(), next_text()
   if is_held(task, attempt) then
     local lost = (task.extra.lost or 0) + 1
     task.extra.lost = lost
@@ -84,6 +84,7 @@ function reports.lost(task, attempt)
     if lost >= limits.attempts_max then
       finish(task, 'dead', with_output(task, result))
     else
+      add_incident('interrupted', task, reason)
       enqueue(task, now + backoff(limits.pause, lost - 1, limits.pause_max))
     end
   end

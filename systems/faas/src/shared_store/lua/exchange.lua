@@ -24,6 +24,9 @@ local function expire_lease(not_before)
   for _, id in ipairs(ids) do
     local task = load_task(id)
     if task and is_leased(task) and task.holder == holder then
+      if not is_prefetched(task) then
+        add_incident('interrupted', task, 'its service or worker is gone')
+      end
       enqueue(task)
     end
   end

@@ -45,5 +45,5 @@ end
 local sizes = { totals.functions, totals.task_bytes, totals.result_bytes - totals.large_bytes, data_bytes() }
 return {
   reply, messages, due < now + DUE_MAX and math.max(due - now, 0),
-  increments, counts, counts_by_state(), sizes,
+  increments, counts, counts_by_state(), sizes, incidents,
 }

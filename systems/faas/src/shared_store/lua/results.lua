@@ -115,8 +115,22 @@ local function with_output(task, result)
   return { encoded = encoded, value_bytes = result.value_bytes, data = result.data }
 end
 
+-- The failed and interrupted tasks of this run, which the caller logs. See failure_log.rs.
+local incidents = {}
+
+local function add_incident(kind, task, cause)
+  incidents[#incidents + 1] = { kind, task.id, function_name(task.function_id), cause }
+end
+
 -- Commits the result of a task that has not ended. No other function writes a result.
 local function finish(task, state, result)
+  if state == 'failed' or state == 'dead' then
+    -- The error follows two times of 8 bytes and its own length.
+    local length = #result.encoded >= 20 and struct.unpack('<I4', result.encoded, 17) or 0
+    local cause = task.extra.cause
+    local origin = cause and 'input task ' .. cause[1] .. ' (' .. cause[2] .. ') failed: ' or ''
+    add_incident('failed', task, origin .. string.sub(result.encoded, 21, 20 + length))
+  end
   dequeue(task)
   set_state(task, state)
   add(totals, 'all_' .. state, 1)

@@ -129,7 +129,7 @@ impl SlotPool {
             return;
         }
         if self.relay.owns(conn) {
-            return self.relay.close(conn, cx);
+            return self.on_relay_close(conn, cx);
         }
         cx.abort(conn);
         self.unidentified.retain(|other| *other != conn);

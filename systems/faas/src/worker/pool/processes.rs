@@ -1,7 +1,7 @@
 //! Starts and kills slot processes through the zygote, which is the Python process that forks them.
 
 use super::SlotPool;
-use crate::dispatch::protocol::{AttemptEnd, Report};
+use crate::dispatch::protocol::{AttemptEnd, Report, ReturnReason};
 use crate::pickle;
 use crate::worker::slot::{AssignedTask, KillReason, Slot, Stage, TaskEnd};
 use crate::worker::zygote::ZygoteEvent;
@@ -190,6 +190,12 @@ impl SlotPool {
                     self.report(&task, &Report { printed, ..task.report(times, end) }, cx);
                 }
                 TaskEnd::Returned(reason, message) => {
+                    // The service may be unreachable, so the worker logs this too.
+                    if self.is_shutting_down && reason == ReturnReason::SlotLost {
+                        let line =
+                            format!("task {} did not finish within --drain-timeout: {message}", task.id);
+                        (self.config.log_line)(&line);
+                    }
                     let end = AttemptEnd::Returned { reason, message: &message };
                     self.report(&task, &task.report(times, end), cx);
                 }

@@ -50,7 +50,14 @@ impl SlotPool {
     pub(super) fn stop_first_task(&mut self, at: usize, cx: &mut impl Context) {
         let slot = &mut self.slots[at];
         let Some(task) = slot.sent.front() else { return };
-        let reason = if task.is_cancelled { KillReason::Cancelled } else { KillReason::TimedOut };
+        let reason = if task.is_cancelled {
+            KillReason::Cancelled
+        } else if self.is_shutting_down && !slot.children.is_empty() {
+            // This worker no longer runs the children that the task may be waiting for, so the task is requeued instead of failed.
+            KillReason::Stopped
+        } else {
+            KillReason::TimedOut
+        };
         if !(slot.has_neighbours() && slot.recall.delay_kill(task.sequence, cx.now())) {
             self.kill(at, reason, cx);
         }

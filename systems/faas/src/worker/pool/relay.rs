@@ -10,9 +10,10 @@ use super::SlotPool;
 use crate::dispatch::protocol::{OPENING, RELAY_OPENING};
 use crate::uuid::Uuid;
 use crate::worker::relayed_request::{self, refusal};
-use crate::worker::slot::Stage;
+use crate::worker::slot::{KillReason, Stage};
 use crate::worker::slot_protocol::{RelayHello, read_relay_hello};
-use machine::{ConnId, Context, Input};
+use core::time::Duration;
+use machine::{ConnId, Context, Input, Instant};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use wire::Outcome;
 use wire::http::{Limits, RequestReader};
@@ -30,11 +31,17 @@ const CHILDREN_MAX: usize = 100_000;
 /// One cancellation request lists at most this many tasks, because the service accepts no more.
 const CANCEL_STEP: usize = 10_000;
 
+/// A service that is shutting down keeps its local workers, but refuses new connections. After this long, a task that needs a connection
+/// is stopped and requeued. It would otherwise delay the shutdown, and then fail.
+const REFUSED_MAX: Duration = Duration::from_secs(10);
+
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Relay {
     unidentified: VecDeque<ConnId>,
     tasks: BTreeMap<ConnId, TaskConnection>,
     upstreams: BTreeMap<ConnId, Upstream>,
+    /// Since when the service has refused all upstream connections.
+    refused_since: Option<Instant>,
 }
 
 /// A connection from a task.
@@ -93,6 +100,7 @@ impl Relay {
 
     /// Closes all upstream connections after the worker has disconnected from the service, because that service may never respond.
     pub(in crate::worker) fn on_service_lost(&mut self, cx: &mut impl Context) {
+        self.refused_since = None;
         while let Some(&conn) = self.upstreams.keys().next() {
             self.close(conn, cx);
         }
@@ -104,6 +112,7 @@ impl Relay {
 
     fn on_response_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get_mut(&conn) else { return };
+        self.refused_since = None;
         let (opening, bytes) = input.bytes().split_at(upstream.opening_left.min(input.bytes().len()));
         upstream.opening_left -= opening.len();
         input.consume(input.bytes().len());
@@ -144,6 +153,18 @@ impl SlotPool {
                 }
             }
         }
+    }
+
+    pub(super) fn on_relay_close(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let Relay { tasks, upstreams, refused_since, .. } = &mut self.relay;
+        if let Some(Upstream { task: Some(task), opening_left: OPENING }) = upstreams.get(&conn)
+            && *refused_since.get_or_insert(cx.now()) + REFUSED_MAX <= cx.now()
+            && let Some(task) = tasks.get(task)
+            && let Some(at) = self.slots.iter().position(|slot| slot.launch == task.launch)
+        {
+            self.kill(at, KillReason::Stopped, cx);
+        }
+        self.relay.close(conn, cx);
     }
 
     /// Attaches a connection to its slot. Returns `false` if it is not from a running task, or if the slot already has

@@ -1,0 +1,34 @@
+//! The lines in the operator's log about tasks that have failed or were interrupted.
+
+use crate::uuid::Uuid;
+
+/// A function's name and a cause are each truncated to this many characters.
+const TEXT_CHARS_MAX: usize = 500;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FailureLog(pub fn(&str));
+
+impl FailureLog {
+    /// Logs that a task has ended with an error.
+    pub(crate) fn failed(self, id: Uuid, function: &str, error: &str) {
+        (self.0)(&format!("task {id} ({}) failed: {}", one_line(function), one_line(error)));
+    }
+
+    /// Logs that an attempt has ended without a result.
+    pub(crate) fn interrupted(self, id: Uuid, function: &str, reason: &str) {
+        (self.0)(&format!("task {id} ({}) was interrupted: {}", one_line(function), one_line(reason)));
+    }
+}
+
+/// Escapes control characters, so that text from a client or a task cannot forge log lines.
+fn one_line(text: &str) -> String {
+    let mut line = String::new();
+    for character in text.chars().take(TEXT_CHARS_MAX) {
+        if character.is_control() {
+            line.extend(character.escape_default());
+        } else {
+            line.push(character);
+        }
+    }
+    line
+}
