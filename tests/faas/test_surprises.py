@@ -6,6 +6,7 @@ import urllib.request
 
 import pytest
 from ringwise import Client
+from support.timeouts import WAIT_SECONDS_MAX
 
 from faas.pickling import by_value
 from faas.server import Faas
@@ -106,3 +107,13 @@ def test_errors_name_the_setting_that_helps(url):
         error = client.submit(exec, "import absent").exception()
         assert (type(error), error.name, str(error).count("--pythonpath")) == (ModuleNotFoundError, "absent", 1)
         assert "--" not in str(client.submit(os.stat, "absent").exception())
+
+
+def test_cancelling_the_last_future_waits_for_the_service(url, monkeypatch):
+    monkeypatch.setattr("ringwise.tracking.LAST_CANCEL_SECONDS_MAX", WAIT_SECONDS_MAX)
+    with Client(url) as client:
+        for _ in range(10):
+            future = client.function(abs, delay=600).submit(1)
+            assert future.status()["state"] == "delayed"
+            assert future.cancel()
+            assert future.status()["state"] == "cancelled"

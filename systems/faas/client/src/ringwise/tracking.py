@@ -27,6 +27,8 @@ from .tasks import SENDS_MAX, Cancellations, Results, Submissions
 
 # How long cancellation waits for the service to confirm.
 CANCEL_FLUSH_SECONDS_MAX = 3.0
+# The same for `cancel()` of the client's last pending future, which is looked for among at most this many futures.
+LAST_CANCEL_SECONDS_MAX, LAST_CHECKED_MAX = 0.5, 16
 # How long `shutdown(cancel_futures=True)` waits for running tasks before it cancels them too. Programs of two releases
 # rely on that call to stop tasks that never end.
 GRACE_SECONDS = 10.0
@@ -85,6 +87,10 @@ class Tracker(Owner):
         """Asks the service to cancel the task of a cancelled future."""
         if future._is_accepted:
             self._cancellations.put([str(future._id)])
+            # The program may stop the service next, which would wait for the task unless the cancellation came first.
+            is_last = len(self._unfinished) <= LAST_CHECKED_MAX and all(each.done() for each in self._unfinished.copy())
+            if is_last and current_queue() is None:
+                self._cancellations.flush(LAST_CANCEL_SECONDS_MAX)
 
     def _own_futures(self) -> list[TaskFuture[Any]]:
         return [future for future, call in self._unfinished.copy().items() if call]
