@@ -13,8 +13,8 @@ use wire::Outcome;
 const FUNCTION: &[u8] = b"cbuiltins\neval\n.";
 
 /// The pickled pair of positional and keyword arguments. The only argument is an expression for `eval`, which writes a
-/// file, prints whether `cloudpickle` is installed, and returns 42.
-const ARGUMENTS: &[u8] = b"(V(__import__('pathlib').Path('trial').write_text('x'), \
+/// hidden file, which causes no warning, prints whether `cloudpickle` is installed, and returns 42.
+const ARGUMENTS: &[u8] = b"(V(__import__('pathlib').Path('.trial').write_text('x'), \
                            print('cloudpickle' in __import__('sys').modules), 6 * 7)[-1]\nt}\x86.";
 
 /// The bytes with which a pickle of the number 42 ends.
