@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
+import dataclasses
 import functools
 import re
 from typing import Any
@@ -24,18 +25,19 @@ INLINE_BYTES_MAX = 256 << 10
 WARNING = "faas: warning: "
 WARNINGS_MAX = 64  # This many warnings are remembered, so that each is logged only once.
 
-_warned: set[str] = set()
+
+@dataclasses.dataclass(frozen=True)
+class _Warning:
+    """Warnings are equal if only the numbers in their quoted file names differ, as for the tasks of a map."""
+
+    text: str = dataclasses.field(compare=False)
+    pattern: str
 
 
-def _warn(text: str) -> None:
-    key = re.sub(r"\b\w*\d\w*", "", text)  # The tasks of a map may each write a file with another number.
-    if key in _warned:
-        return
-    if len(_warned) >= WARNINGS_MAX:
-        _warned.clear()
-    _warned.add(key)
+@functools.lru_cache(WARNINGS_MAX)
+def _warn(warning: _Warning) -> None:
     # The logger is created late, because Django's LOGGING disables the existing loggers by default.
-    LOG.getChild("versions").warning("%s%s", WARNING, text)
+    LOG.getChild("versions").warning("%s%s", WARNING, warning.text)
 
 
 def resolve(future: TaskFuture[Any], value: Any = None, error: BaseException | None = None) -> None:
@@ -83,7 +85,9 @@ def deliver(future: TaskFuture[Any], report: dict[str, Any], connection: Connect
         return
     future.output = output = report.get("output") or ""
     for warning in output.split(WARNING)[1:]:
-        _warn(warning.partition("\n")[0])
+        text = warning.partition("\n")[0]
+        head, _, files = text.partition("(")
+        _warn(_Warning(text, head + re.sub(r"\b\w*\d\w*", "", files)))
     try:
         if report["status"] == "FAILED":
             resolve(future, error=_exception(future, report, connection))
