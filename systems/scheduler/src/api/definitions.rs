@@ -11,20 +11,23 @@ use web::Method;
 /// The maximum size of a file as JSON, in bytes.
 const FILE_BYTES_MAX: usize = 16 << 20;
 
+/// A longer `origin` is no path, and is ignored.
+const ORIGIN_BYTES_MAX: usize = 4096;
+
 const FILE: &str = "/api/v1/definitions/{file}";
 
 pub(super) const ROUTES: &[TopicRoute] = &[
     TopicRoute::get("/api/v1/definitions", list),
     // A file has the environment and the standard input of its jobs, so a read-only token is not enough to read it.
     TopicRoute::new(Method::Get, FILE, show),
-    TopicRoute::new(Method::Put, FILE, put).query(&["dry_run"]).body_max(FILE_BYTES_MAX),
+    TopicRoute::new(Method::Put, FILE, put).query(&["dry_run", "origin"]).body_max(FILE_BYTES_MAX),
     TopicRoute::new(Method::Delete, FILE, delete).query(&["dry_run"]),
 ];
 
 fn list(_: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let files = node.store().definitions().files.iter().map(|(name, file)| {
-        let DefinitionFile { jobs, schedules, .. } = &*file.contents;
-        json!({"name": name, "jobs": jobs.len(), "schedules": schedules.len(), "applied_ms": file.applied_ms})
+        let DefinitionFile { jobs, schedules, origin, .. } = &*file.contents;
+        json!({"name": name, "jobs": jobs.len(), "schedules": schedules.len(), "applied_ms": file.applied_ms, "origin": origin})
     });
     Ok(Answer::ok(json!({"definitions": files.collect::<Value>()})))
 }
@@ -39,10 +42,12 @@ fn put(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let secrets = node.store().topics.secrets.clone();
     let key = node.settings.cluster_key.clone();
     let permissions = call.permissions.clone();
+    let origin = call.query().get("origin").filter(|path| path.len() <= ORIGIN_BYTES_MAX).map(String::from);
     replace(call, node, move || {
-        let file = parse(&body, &secrets, key.as_ref()).map_err(|why| Reply::error(400, why))?;
+        let mut file = parse(&body, &secrets, key.as_ref()).map_err(|why| Reply::error(400, why))?;
         file.jobs.values().try_for_each(|job| permissions.check_job(&job.spec.options()))?;
         file.schedules.values().try_for_each(|spec| permissions.check_schedule(spec))?;
+        file.origin = origin;
         Ok(file)
     })
 }
@@ -85,7 +90,8 @@ fn replace(
     Ok(Answer::compute(move || {
         let new = read()?;
         let changes = old.changes(&new);
-        if is_dry_run || changes.is_empty() {
+        let has_moved = new.origin.is_some() && new.origin != old.origin;
+        if is_dry_run || (changes.is_empty() && !has_moved) {
             return Ok(Answer::ok(changes.into_json(&name, is_dry_run)));
         }
         let upload = DefinitionChange::upload(&key, &name, &new);

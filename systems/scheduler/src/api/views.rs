@@ -156,10 +156,19 @@ fn member(status: &MemberStatus<'_>, node: &Node, now: Instant) -> Value {
         "pressure": resources.map(|it| percent(it.pressure)),
         "memory_limit": resources.map(|it| it.memory_limit()),
         "room": resources.map(|it| json!({"cpu": it.cpu_milli as f64 / 1000.0, "memory_mb": it.memory_mb})),
-        "labels": node.store().topics.workers.profile(status.member.node.0).map(|it| &it.labels),
+        "labels": labels(status.member.node, node),
         "holds": heartbeat.map_or(0, |it| it.attempts.len()),
         "applied": heartbeat.map(|it| it.applied),
     })
+}
+
+/// Returns the labels of a member. Just after a restart, the stored profile of this node may still have its former host name.
+fn labels(member: machine::NodeId, node: &Node) -> Option<crate::job::labels::Labels> {
+    let mut labels = node.store().topics.workers.profile(member.0)?.labels.clone();
+    if member == node.me.node {
+        labels.extend(node.settings.labels.clone());
+    }
+    Some(labels)
 }
 
 /// Returns all the data that a node's page shows.

@@ -1,6 +1,8 @@
 //! `scheduler apply` stores the jobs and schedules of a file in the cluster. `scheduler definitions` lists, shows and
 //! deletes the files that were applied.
 
+pub(super) mod conflicts;
+mod defaults;
 mod document;
 mod expand;
 mod keys;
@@ -9,11 +11,11 @@ use super::report::{items, print_reply, table, text, utc};
 use super::submit::read_text;
 use super::{Server, files, item_path};
 use clap::{Args, ValueEnum};
-use cli::process::logs::{self, Level};
+use cli::process::logs;
 use document::{Document, FileError, check_name};
 use reactor::ExitError;
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use web::client::ClientRequest;
@@ -83,40 +85,6 @@ pub(crate) fn apply_file(server: &Server, file: &Path, dry_run: bool) -> Result<
     Ok(removed.map(|change| text(&change["name"])).collect())
 }
 
-/// Warns of scheduled jobs that would be killed at the default limits, which are meant for small jobs.
-fn warn_of_default_limits(body: &Value) {
-    let entries = |field: &str| body[field].as_object().into_iter().flatten();
-    let names = |list: &'_ Value| items(list).iter().map(text).collect::<Vec<_>>();
-    let has_all = entries("schedules").any(|(_, schedule)| schedule["jobs"].is_null());
-    let mut scheduled: BTreeSet<String> =
-        entries("schedules").flat_map(|(_, schedule)| names(&schedule["jobs"])).collect();
-    if !scheduled.is_empty() {
-        // Count every job of a pipeline, instead of working out which schedules reach it.
-        for (name, job) in entries("jobs") {
-            let before = [names(&job["after"]), names(&job["after_any"])].concat();
-            scheduled.extend(before.first().map(|_| name.clone()).into_iter().chain(before));
-        }
-    }
-    let warn = |limit: &str, advice: &str, has_default: fn(&Value) -> bool| {
-        let mut jobs =
-            entries("jobs").filter(|(name, job)| (has_all || scheduled.contains(*name)) && has_default(job));
-        if let Some((first, _)) = jobs.next() {
-            let others = match jobs.count() {
-                0 => String::new(),
-                count => format!(", like {count} more,"),
-            };
-            logs::say(
-                Level::Warn,
-                &format!("the scheduled job {first}{others} is killed {limit}; set {advice}"),
-            );
-        }
-    };
-    warn("after the default of 60 s", "timeout", |job| job["timeout_s"].is_null());
-    warn("above the default of 128 MiB", "memory-mb or soft-limits", |job| {
-        job["memory_mb"].is_null() && job["soft_limits"] != true
-    });
-}
-
 fn store(args: &Apply) -> Result<Value, ExitError> {
     let file = args.file.display();
     let source = read_text(&args.file)?;
@@ -135,21 +103,36 @@ fn store(args: &Apply) -> Result<Value, ExitError> {
         .map_err(|why| ExitError::misuse(format!("{file}: {why}; set the key \"name\", or pass --name")))?;
     let base = args.file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     let mut body = document.expand(&name, base).map_err(invalid)?;
+    let origin = base.canonicalize().ok().filter(|_| args.file.is_file());
+    let origin = origin.as_deref().and_then(Path::to_str);
+    conflicts::check(&args.server, &name, origin.filter(|_| args.name.is_none()), &body)?;
     add_inputs(args, &document, base, &mut body)
         .map_err(|(status, error)| ExitError { status, ..invalid(error) })?;
     let request = ClientRequest::put(target(Some(&name), args.dry_run)?).json(&body).timeout(APPLY_TIMEOUT);
-    let reply = args.server.json(request).map_err(|error| match error.sentence.strip_prefix("400: ") {
-        Some(why) => {
-            locate(&document, why).map_or_else(|| ExitError::misuse(format!("{file}: {why}")), invalid)
-        }
-        None if error.sentence.starts_with("503") => {
-            let advice = "The file may have been stored, and it is safe to apply it again.";
-            ExitError { sentence: format!("{}\n{advice}", error.sentence), ..error }
-        }
-        None => error,
-    })?;
-    warn_of_default_limits(&body);
+    let reply =
+        put(&args.server, request, origin).map_err(|error| match error.sentence.strip_prefix("400: ") {
+            Some(why) => {
+                locate(&document, why).map_or_else(|| ExitError::misuse(format!("{file}: {why}")), invalid)
+            }
+            None if error.sentence.starts_with("503") => {
+                let advice = "The file may have been stored, and it is safe to apply it again.";
+                ExitError { sentence: format!("{}\n{advice}", error.sentence), ..error }
+            }
+            None => error,
+        })?;
+    defaults::warn(&body);
     Ok(reply)
+}
+
+/// Sends the request with the file's directory. Nodes of earlier releases refuse that parameter, and get the request again without it.
+fn put(server: &Server, request: ClientRequest, origin: Option<&str>) -> Result<Value, ExitError> {
+    let Some(origin) = origin else { return server.json(request) };
+    match server.json(request.clone().query("origin", origin)) {
+        Err(error) if error.sentence.starts_with("400") && error.sentence.contains("origin") => {
+            server.json(request)
+        }
+        reply => reply,
+    }
 }
 
 fn stored_name(args: &Apply, document: &Document) -> Result<String, String> {

@@ -4,7 +4,7 @@
 //! The directory has the response of `GET /api/v1/backup` in `backup.json`, its hash in `checksum`, and each set of input files in a numbered directory under `inputs`.
 
 use super::follow::note;
-use super::report::{items, text};
+use super::report::{entries, items, text};
 use super::{Server, files, item_path};
 use clap::Args;
 use cli::process::logs::print;
@@ -46,10 +46,6 @@ pub(crate) struct Restore {
 
 fn at(path: &Path) -> impl Fn(io::Error) -> ExitError {
     move |why| ExitError::misuse(format!("{}: {why}", path.display()))
-}
-
-fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    object.as_object().into_iter().flatten()
 }
 
 fn job_count(backup: &Value) -> usize {

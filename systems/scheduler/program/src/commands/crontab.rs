@@ -10,7 +10,7 @@ use super::submit::read_text;
 use clap::Args;
 use cli::process::logs::{self, Level, print};
 use convert::{Remark, Source, convert};
-use names::slug;
+pub(super) use names::slug;
 use reactor::ExitError;
 use std::fs::read_to_string;
 use std::os::unix::fs::MetadataExt as _;

@@ -46,3 +46,8 @@ pub(super) fn table<const N: usize>(
     };
     rows.iter().map(line).collect()
 }
+
+/// Returns the fields of a JSON object, or none for another value.
+pub(super) fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}

@@ -36,6 +36,9 @@ impl JobDefinition {
 pub(crate) struct DefinitionFile {
     pub(crate) jobs: BTreeMap<String, Arc<JobDefinition>>,
     pub(crate) schedules: BTreeMap<String, Arc<ScheduleSpec>>,
+    /// The directory from which the file was applied. It only serves a warning, so it needs no feature level: older nodes drop it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) origin: Option<String>,
     /// The jobs that directly depend on each job. [`Self::extend`] maintains this field and the next one.
     #[serde(skip)]
     dependents: BTreeMap<String, Vec<String>>,
@@ -46,6 +49,7 @@ pub(crate) struct DefinitionFile {
 impl DefinitionFile {
     /// Adds one of the [`parts`](Self::parts) of a file.
     pub(super) fn extend(&mut self, part: Self) {
+        self.origin = self.origin.take().or(part.origin);
         for (name, job) in part.jobs {
             for prerequisite in &job.prerequisites {
                 self.dependents.entry(prerequisite.clone()).or_default().push(name.clone());
@@ -67,7 +71,7 @@ impl DefinitionFile {
             last.bytes += bytes;
             last
         }
-        let mut parts = vec![Self::default()];
+        let mut parts = vec![Self { origin: self.origin.clone(), ..Self::default() }];
         for (name, job) in &self.jobs {
             with_room(&mut parts, job.bytes).jobs.insert(name.clone(), job.clone());
         }

@@ -100,7 +100,7 @@ fn program(command: &str) -> Option<String> {
 }
 
 /// Reduces a text to the characters that TOML allows in a bare key.
-pub(super) fn slug(text: &str) -> String {
+pub(crate) fn slug(text: &str) -> String {
     let words = text.split(|each: char| !each.is_ascii_alphanumeric() && each != '_');
     let mut name = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
     name.truncate(STEM_MAX);

@@ -1,0 +1,99 @@
+//! Compares a file with the stored ones, to find two files that share a name, and one crontab that has two names.
+
+use super::super::crontab::slug;
+use super::super::report::{entries, items, text};
+use super::super::{Server, item_path};
+use cli::process::logs::{self, Level};
+use reactor::ExitError;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// A warning names at most this many jobs.
+const NAMES_MAX: usize = 10;
+
+/// Checks a file before it is stored under `name`. `origin` is its directory, unless that is irrelevant.
+pub(super) fn check(server: &Server, name: &str, origin: Option<&str>, new: &Value) -> Result<(), ExitError> {
+    if origin.is_none() && host(new).is_none() {
+        return Ok(());
+    }
+    let files = stored_files(server)?;
+    match (files.iter().find(|file| file["name"] == name), origin) {
+        (None, _) => refuse_second_copy(server, &files, name, new),
+        (Some(stored), Some(origin)) if stored["origin"] != origin => {
+            warn_of_removals(server, name, stored["origin"].as_str(), new)
+        }
+        (Some(_), _) => Ok(()),
+    }
+}
+
+pub(crate) fn stored_files(server: &Server) -> Result<Vec<Value>, ExitError> {
+    Ok(items(&server.get("/api/v1/definitions")?["definitions"]).to_vec())
+}
+
+fn warn_of_removals(
+    server: &Server,
+    name: &str,
+    old_origin: Option<&str>,
+    new: &Value,
+) -> Result<(), ExitError> {
+    let old = server.get(&item_path("definitions", Some(name))?)?;
+    let names = entries(&old["jobs"]).map(|(job, _)| job.as_str());
+    let (mut removed, kept): (Vec<_>, Vec<_>) = names.partition(|job| new["jobs"][job].is_null());
+    let source = match old_origin {
+        _ if removed.is_empty() => return Ok(()),
+        Some(directory) => format!("was applied from another directory, {directory}"),
+        None if kept.is_empty() => "may have been applied from another directory".into(),
+        None => return Ok(()),
+    };
+    if removed.len() > NAMES_MAX {
+        removed.truncate(NAMES_MAX);
+        removed.push("and more");
+    }
+    let advice = "to keep both files, give each its own key \"name\", and apply them";
+    logs::say(
+        Level::Warn,
+        &format!("{name:?} {source}, and this file removes its jobs {}; {advice}", removed.join(", ")),
+    );
+    Ok(())
+}
+
+/// A renamed machine still runs the jobs for its former name, so a second import of its crontab would run every line twice.
+fn refuse_second_copy(server: &Server, files: &[Value], name: &str, new: &Value) -> Result<(), ExitError> {
+    let Some(new_host) = host(new) else { return Ok(()) };
+    let nodes = server.get("/api/v1/nodes")?;
+    let is_alive = |host: &str| {
+        items(&nodes["nodes"]).iter().any(|node| node["state"] == "alive" && node["labels"]["host"] == host)
+    };
+    for old_name in files.iter().map(|file| text(&file["name"])) {
+        let old = server.get(&item_path("definitions", Some(&old_name))?)?;
+        let Some(old_host) = host(&old).filter(|host| *host != new_host && !is_alive(host)) else { continue };
+        // The crontab may have been edited as well.
+        let has_same_owner =
+            old_name.trim_end_matches(&slug(old_host)) == name.trim_end_matches(&slug(new_host));
+        let shares_job = !commands(&old).is_disjoint(&commands(new))
+            || entries(&old["jobs"]).any(|(job, _)| !new["jobs"][job].is_null());
+        if commands(&old) == commands(new) || (has_same_owner && shares_job) {
+            return Err(ExitError::misuse(format!(
+                "this crontab is already stored as {old_name} for the host {old_host}, which no live node has, so its jobs could run \
+                 twice. To replace it and keep its history, add --name {old_name}. In a container, use `scheduler cron FILE`"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the jobs that have the form of an import. The earliest imports lack `like_cron`.
+fn imported(file: &Value) -> impl Iterator<Item = &Value> {
+    entries(&file["jobs"])
+        .map(|(_, job)| job)
+        .filter(|job| job["like_cron"] == true || job["env"]["LOGNAME"].is_string())
+}
+
+fn host(file: &Value) -> Option<&str> {
+    imported(file).find_map(|job| job["labels"]["host"].as_str())
+}
+
+/// Returns the command lines of a file's imported jobs.
+pub(crate) fn commands(file: &Value) -> BTreeSet<&str> {
+    imported(file).filter_map(|job| job["program"].as_str()).collect()
+}
