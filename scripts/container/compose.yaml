@@ -79,6 +79,8 @@ services:
     image: ringwise-scheduler
     ports: ["127.0.0.1:3001:3001"]
     volumes: ["scheduler:/data"]
+    # Jobs get 80 s to finish, but Docker would kill them after 10 s.
+    stop_grace_period: 90s
   waves:
     <<: *ringwise
     image: ringwise-waves

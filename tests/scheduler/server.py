@@ -32,6 +32,8 @@ class Scheduler(Cluster):
 
     def __init__(self, *options, workers=3, is_unprivileged=False):
         super().__init__(*options, is_unprivileged=is_unprivileged)
+        # A test may end while its jobs are running.
+        self.env["RINGWISE_DRAIN_TIMEOUT"] = "10s"
         self.workers = workers
         self.data = self.home / "data"
         # On its own address, no other test takes the ports of a node that is down.

@@ -114,6 +114,48 @@ pub struct Launcher {
     pub token: String,
 }
 
+/// The importance of a log line.
+#[derive(Clone, Copy, Debug)]
+pub enum Severity {
+    /// A problem that needs attention.
+    Warning,
+    /// An ordinary event.
+    Info,
+    /// A step of the protocol.
+    Debug,
+}
+
+/// The settings of `scheduler cron`, whose jobs share the environment and the standard output of the node.
+#[derive(Clone, Copy, Debug)]
+pub struct Foreground {
+    /// Returns whether the crontab has been applied. Until then, the stored schedules may be outdated, and must not start.
+    pub is_loaded: fn() -> bool,
+    /// How the output of the jobs is printed.
+    pub style: LineStyle,
+}
+
+/// How a line of a job's output is printed.
+#[derive(serde::Serialize, serde::Deserialize, Clone, Copy, Debug)]
+pub enum LineStyle {
+    /// After the job's name.
+    Named,
+    /// In a JSON object.
+    Json,
+    /// Unchanged.
+    Raw,
+}
+
+/// How a shutdown treats the running jobs that are able to outlive the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AtShutdown {
+    /// They are left running when the shutdown's time is up. With a duration, they alone delay the shutdown only for that long.
+    Leave(Option<Duration>),
+    /// They are awaited and then stopped, like other jobs.
+    Wait,
+    /// They get SIGTERM at once, and are then awaited.
+    Terminate,
+}
+
 /// A [`Config`] with further settings. Create it with `Settings::from`, and run it as `Scheduler<Settings>`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -178,6 +220,15 @@ pub struct Settings {
     /// The number of programs for which the node has descriptors and process IDs, if that is known.
     #[doc(hidden)]
     pub slots: Option<u64>,
+    /// Replaces [`ProcessHooks::print_line`], and also receives the start and the end of each job.
+    #[doc(hidden)]
+    pub plain_log: Option<fn(Severity, &str)>,
+    /// How a shutdown treats imported jobs.
+    #[doc(hidden)]
+    pub at_shutdown: AtShutdown,
+    /// Set for `scheduler cron`.
+    #[doc(hidden)]
+    pub foreground: Option<Foreground>,
 }
 
 impl From<Config> for Settings {
@@ -208,6 +259,9 @@ impl From<Config> for Settings {
             serves_front_page: false,
             options: Vec::new(),
             slots: None,
+            plain_log: None,
+            at_shutdown: AtShutdown::Leave(None),
+            foreground: None,
         }
     }
 }

@@ -30,6 +30,7 @@
 //! | repeating imported jobs that were killed with their node | `node::confined_runs` |
 //! | nodes that join and leave | `members`, `node::reconfiguration` |
 //! | shutdown and rolling upgrades | `node::shutdown`, `node::upgrade` |
+//! | log lines about jobs, and reports of interrupted ones | `node::reports` |
 //! | secrets | `cipher`, `worker::mask` |
 //! | notifications | `state_machine::notifications`, `node::webhooks` |
 //! | the files of jobs: their format, their copies on the nodes, and a job's directory | `file_set`, `chunks`, `workspace` |
@@ -63,9 +64,11 @@ mod workspace;
 /// The interface to the program's helper processes for imported jobs.
 #[doc(hidden)]
 pub mod cron {
-    pub use crate::config::{Helpers, Launcher};
+    pub use crate::config::{AtShutdown, Foreground, Helpers, Launcher, LineStyle};
     pub use crate::job::cron_mail::{MAILED, NO_MAILER, REFUSED, is_plain_address};
-    pub use crate::worker::cron::{Mail, NOTIFIER, OWN_PROGRAM, PROXY, Report, Request, Session};
+    pub use crate::worker::cron::{
+        Console, FOREGROUND_FILE, Mail, NOTIFIER, OWN_PROGRAM, PROXY, Report, Request, Session,
+    };
     pub use crate::worker::mask::Mask;
 }
 
@@ -73,6 +76,8 @@ pub use api::check_job;
 #[doc(hidden)]
 pub use client::ClientPageSettings;
 pub use client::{ClientPage, ClientPageConfig, ClientPageService};
+#[doc(hidden)]
+pub use config::Severity;
 pub use config::{Config, Member, NodeKind, ProcessHooks, Settings};
 pub use crash_point::CrashPoint;
 pub use node::Node;

@@ -22,6 +22,7 @@ mod problems;
 mod proposals;
 mod raft;
 mod reconfiguration;
+mod reports;
 mod requests;
 mod roles;
 mod schedules;

@@ -23,6 +23,7 @@ mod dependencies;
 mod entry;
 pub(crate) mod files;
 mod job_store;
+mod notices;
 mod notifications;
 mod operation;
 mod origins;
@@ -47,6 +48,7 @@ pub(crate) use definitions::{
 };
 pub use entry::{Change, Entry, Origin};
 pub use job_store::Counts;
+pub(crate) use notices::Notice;
 pub(crate) use operation::{OPERATION_BYTES_MAX, OperationEntry};
 pub(crate) use reply::Reply;
 pub(crate) use retention::UNFINISHED_BYTES_MAX;
@@ -70,6 +72,8 @@ pub const UNFINISHED_MAX: usize = 100_000;
 /// All jobs, and the rest of the replicated state. Only log entries change it.
 #[derive(Clone, Debug, Default)]
 pub struct JobStore {
+    /// The notices of the last entry.
+    pub(crate) notices: Vec<Notice>,
     /// The jobs are shared with any snapshot in progress, and are copied on write.
     jobs: BTreeMap<JobId, Arc<Job>>,
     waiting: Queue,

@@ -8,6 +8,7 @@
 mod attempt;
 pub(crate) mod cron;
 mod directory_probes;
+pub(crate) mod drain;
 mod kept_output;
 mod launch;
 pub(crate) mod mask;
@@ -22,6 +23,7 @@ use crate::workspace::Workspaces;
 use attempt::{Attempt, StopReason};
 use core::time::Duration;
 use directory_probes::DirectoryProbes;
+use drain::Drain;
 use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, PipeKind};
 use std::collections::{BTreeMap, BTreeSet};
 use wire::cluster_auth::Key;
@@ -59,9 +61,8 @@ pub(crate) struct Worker {
     pub(crate) lease: OwnLease,
     /// The lease expiry that was last sent to the process supervisor.
     supervised_until: Instant,
-    /// Set during a shutdown. Holds the time at which programs get SIGKILL, and the maximum grace period between SIGTERM and
-    /// SIGKILL.
-    shutdown: Option<(Instant, Duration)>,
+    /// Set during a shutdown.
+    pub(crate) drain: Option<Drain>,
     attempts: BTreeMap<AttemptId, Attempt>,
     by_process: BTreeMap<ChildId, AttemptId>,
     by_pipe: BTreeMap<ConnId, AttemptId>,
@@ -91,7 +92,7 @@ impl Worker {
             cron: cron::Cron::new(settings),
             lease: OwnLease::new(WorkerTimeout::new(settings.worker_timeout)),
             supervised_until: Instant::ZERO,
-            shutdown: None,
+            drain: None,
             attempts: BTreeMap::new(),
             by_process: BTreeMap::new(),
             by_pipe: BTreeMap::new(),
@@ -237,14 +238,14 @@ impl Worker {
         self.probes.forget_responses();
         let ids: Vec<AttemptId> = self.attempts.keys().copied().collect();
         let changes = ids.into_iter().filter_map(|id| self.check(id, store, workspaces, cx)).collect();
+        if let Some(drain) = self.drain {
+            let is_delayed =
+                self.attempts.values().any(|attempt| attempt.is_running() && !attempt.outlives_node());
+            self.attempts.values_mut().for_each(|attempt| drain.signal(attempt, is_delayed, cx));
+        }
         let (me, boot_id) = (self.me, self.boot_id);
         self.given_up.retain(|id| is_assigned(store, *id, me, boot_id));
         changes
-    }
-
-    /// Makes all programs end by `kill_at`. Each program gets SIGTERM first, at most `grace_max` before `kill_at`.
-    pub(crate) fn stop_by(&mut self, kill_at: Instant, grace_max: Duration) {
-        self.shutdown = Some((kill_at, grace_max));
     }
 
     fn start_requested(&mut self, store: &JobStore, workspaces: &mut Workspaces, cx: &mut impl Context) {
@@ -297,14 +298,6 @@ impl Worker {
                 true => run.stop(StopReason::Cancelled, now + run.grace, cx),
                 false => run.stop(StopReason::Unwanted, now, cx),
             }
-        }
-        if let Some((kill_at, grace_max)) = self.shutdown
-            && now + run.grace.min(grace_max) >= kill_at
-        {
-            // A proxy passes SIGTERM on to its job, but SIGKILL alone leaves the job running.
-            let is_left =
-                run.stop_reason.is_none() && run.proxy.as_ref().is_some_and(|proxy| proxy.outlives_node);
-            run.stop(StopReason::Shutdown, if is_left { now } else { kill_at }, cx);
         }
         let is_due = run.reported_at.is_none_or(|at| now.since(at) >= REPEAT_AFTER);
         if let Some(pid) = run.pid() {

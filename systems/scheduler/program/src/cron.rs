@@ -13,6 +13,7 @@
 //! The launcher is a small process, because forking the node for each job would stall it. Its parent is not pinned to a CPU. Command
 //! lines and secrets are never arguments of a helper, where `pgrep -f` and other users would find them.
 
+mod console;
 mod environment;
 mod launcher;
 mod limits;
@@ -22,6 +23,7 @@ mod sendmail;
 mod session;
 mod shell;
 
+pub(crate) use console::CRONTAB_VARIABLE;
 pub(crate) use environment::machine_variables;
 pub(crate) use launcher::{SHARED_LAUNCHER, find_or_start_launcher};
 pub(crate) use sendmail::{find_sendmail, packaged_relay};

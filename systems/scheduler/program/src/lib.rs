@@ -10,6 +10,7 @@
 //! |---|---|
 //! | job files and crontabs | `commands::apply`, `commands::crontab` |
 //! | running imported jobs as cron does, and their mail | `cron` |
+//! | `scheduler cron`, for containers | `foreground`, `commands::crontab::supercronic`, `cron::console` |
 //! | the systemd service | `install` |
 
 #![forbid(unsafe_code)]
@@ -18,6 +19,8 @@
 mod cluster;
 mod commands;
 mod cron;
+mod drain;
+mod foreground;
 mod install;
 mod job_settings;
 mod load_monitor;
@@ -69,6 +72,8 @@ enum Action {
     Status(commands::Status),
     /// Run a single node with its page until SIGTERM
     Serve(Box<single::Serve>),
+    /// Run the jobs of a crontab in the foreground, with this environment, and print their output. It replaces supercronic in a container
+    Cron(Box<foreground::Cron>),
     /// Run a whole cluster on this machine until SIGTERM: the nodes, the event log and the web front end
     Up(Box<up::Up>),
     /// Run `serve` with the given options, or `up` if --data holds the data of `up`, or is new and --workers is set
@@ -202,6 +207,7 @@ pub fn main() -> ! {
         matches!(
             cli.what,
             Action::Serve(_)
+                | Action::Cron(_)
                 | Action::Up(_)
                 | Action::Node(_)
                 | Action::Log(_)
@@ -214,6 +220,7 @@ pub fn main() -> ! {
         Action::Uninstall(consent) => install::uninstall(&consent),
         Action::Status(args) => commands::status(&args),
         Action::Serve(args) => single::serve(*args),
+        Action::Cron(args) => foreground::run(*args),
         Action::Backup(args) => commands::backup(&args),
         Action::Restore(args) => commands::restore(&args),
         Action::Up(args) => up::up(&args),

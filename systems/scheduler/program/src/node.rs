@@ -13,12 +13,13 @@ use cli::network::ports::{Guard, Ports, tls_field};
 use cli::network::server_options::ServerOptions;
 use cli::options;
 use cli::options::ip_list::IpList;
-use cli::process::logs;
+use cli::process::logs::{self, Level};
 use cli::security::auth;
 use cli::security::link_options::LinkOptions;
 use reactor::supervisor::Isolation;
 use reactor::{ExitError, Neighbours, ProcessSupervisor, default_cores, fatal};
-use scheduler::{Config, CrashPoint, NodeKind, ProcessHooks, Scheduler, Settings};
+use scheduler::cron::{AtShutdown, Foreground};
+use scheduler::{Config, CrashPoint, NodeKind, ProcessHooks, Scheduler, Settings, Severity};
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -38,6 +39,7 @@ const DATA_VERSION: u32 = 3;
 const SEGMENT_BYTES: u64 = 2 << 20;
 
 #[derive(Args)]
+#[command(mut_args = crate::drain::with_default)]
 pub(super) struct NodeOptions {
     #[command(flatten)]
     pub(super) common: ServerOptions,
@@ -70,6 +72,9 @@ pub(super) struct NodeOptions {
     page_socket: Option<String>,
     #[arg(skip)]
     is_single: bool,
+    /// The settings of `scheduler cron`.
+    #[arg(skip)]
+    pub(super) foreground: Option<(Foreground, AtShutdown)>,
 }
 
 impl NodeOptions {
@@ -93,6 +98,7 @@ impl NodeOptions {
             hide: Vec::new(),
             page_socket: None,
             is_single: true,
+            foreground: None,
         }
     }
 
@@ -169,6 +175,15 @@ pub(super) fn line(line: &str) {
     let _ = std::io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
+fn plain_line(severity: Severity, line: &str) {
+    let level = match severity {
+        Severity::Warning => Level::Warn,
+        Severity::Info => Level::Info,
+        Severity::Debug => Level::Debug,
+    };
+    logs::say(level, line);
+}
+
 /// Returns the node's addresses, and the option that sets them. A node's entry in `--cluster` replaces a single `--listen` address, such
 /// as the default, and is added to a list.
 fn listen_addresses(listen: &IpList, entry: Option<&ClusterNode>) -> (&'static str, IpList) {
@@ -179,6 +194,15 @@ fn listen_addresses(listen: &IpList, entry: Option<&ClusterNode>) -> (&'static s
 }
 
 pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
+    run_with(args, kind, |ready| logs::announce(&ready))
+}
+
+/// Like [`run`], but passes the READY line to `on_ready` instead of printing it.
+pub(super) fn run_with(
+    args: &NodeOptions,
+    kind: NodeKind,
+    on_ready: impl FnOnce(String) + Send + 'static,
+) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
     let founder = args.own_entry(kind)?;
@@ -234,7 +258,9 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     settings.joined = registration.map(|registration| registration.members);
     settings.data_dir = Some(data.clone());
     let has_free_jobs = kind == NodeKind::Server && settings.allowed_users.is_none();
-    let launcher = has_free_jobs.then(|| crate::cron::find_or_start_launcher(locked_memory)).transpose()?;
+    let launcher = has_free_jobs
+        .then(|| crate::cron::find_or_start_launcher(locked_memory, args.foreground.is_some()))
+        .transpose()?;
     let has_sendmail = args.work.jobs.has_sendmail();
     settings.cron_helpers = Some(scheduler::cron::Helpers { launcher, has_sendmail });
     settings.job_users = job_users;
@@ -265,7 +291,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
         tls_field(tls),
         std::process::id()
     );
-    plan.on_ready = Box::new(move || logs::announce(&ready));
+    plan.on_ready = Box::new(move || on_ready(ready));
     reactor::run::<Scheduler<Settings>>(plan).map(drop)
 }
 
@@ -274,6 +300,11 @@ fn settings(args: &NodeOptions, config: Config, key: Option<Key>) -> Settings {
     let work = &args.work;
     work.jobs.add_to(&mut settings, work.auth_file.is_some() && !work.allow_unrestricted);
     settings.serves_front_page = args.is_single;
+    settings.plain_log = args.is_single.then_some(plain_line);
+    let (foreground, at_shutdown) = args.foreground.unzip();
+    settings.foreground = foreground;
+    settings.at_shutdown =
+        at_shutdown.unwrap_or_else(|| crate::drain::of_imported_jobs(args.common.drain_timeout));
     settings.options = work.jobs.arguments_without_labels();
     settings.options.extend(work.cpu.map(|cpus| format!("--cpu={cpus}")));
     settings.options.extend(work.memory_mb.map(|mib| format!("--memory-mb={mib}")));

@@ -15,22 +15,23 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 #[derive(Args)]
+#[command(mut_args = crate::drain::with_default)]
 pub(super) struct Serve {
     #[command(flatten)]
-    common: ServerOptions,
+    pub(super) common: ServerOptions,
     /// Port for the page and the API; 0 picks free ports, shown in the READY line
     #[arg(long, env = "RINGWISE_PORT", default_value = CLIENT_PORT)]
-    port: u16,
+    pub(super) port: u16,
     /// Port for traffic from nodes that join later [default: --port plus 10000]
     #[arg(long, env = "RINGWISE_LINK_PORT", value_name = "PORT")]
-    link_port: Option<u16>,
+    pub(super) link_port: Option<u16>,
     /// File with the key that encrypts secrets and authenticates other nodes [default: cluster.key in the data directory]
     #[arg(long, env = "RINGWISE_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
     links: LinkOptions,
     #[command(flatten)]
-    work: Work,
+    pub(super) work: Work,
 }
 
 pub(super) fn usual_data() -> Result<PathBuf, ExitError> {
@@ -48,6 +49,11 @@ pub(super) fn own_key(data: &Path) -> Result<PathBuf, ExitError> {
 }
 
 pub(super) fn serve(args: Serve) -> Result<(), ExitError> {
+    node::run(&node_options(args)?, NodeKind::Server)
+}
+
+/// Chooses the data directory and the ports, and creates the key.
+pub(super) fn node_options(args: Serve) -> Result<NodeOptions, ExitError> {
     let Serve { mut common, port, link_port, key_file, links, work } = args;
     let data = common.data.take().map_or_else(usual_data, Ok)?;
     // A node would ignore the data of `scheduler up`, and start without its schedules.
@@ -68,5 +74,5 @@ pub(super) fn serve(args: Serve) -> Result<(), ExitError> {
     let me = ClusterNode { id: 1, kind: NodeKind::Server, http, host: None, link, unresolved: None };
     let key_file = key_file.map_or_else(|| own_key(&data), Ok)?;
     common.data = Some(data);
-    node::run(&NodeOptions::single(common, me, key_file, links, work), NodeKind::Server)
+    Ok(NodeOptions::single(common, me, key_file, links, work))
 }

@@ -40,6 +40,7 @@ const DATA_PREFIX: &str = "scheduler-";
 const EXTRA_SHUTDOWN_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
+#[command(mut_args = crate::drain::with_default)]
 pub(super) struct Up {
     #[command(flatten)]
     common: ServerOptions,
@@ -361,7 +362,7 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
         all.iter().map(|node| (node.name().into(), access.address(node))).collect(),
     );
     let has_free_jobs = args.work.auth_file.is_none() || args.work.allow_unrestricted;
-    let launcher = has_free_jobs.then(|| cron::find_or_start_launcher(locked_memory)).transpose()?;
+    let launcher = has_free_jobs.then(|| cron::find_or_start_launcher(locked_memory, false)).transpose()?;
     let shared =
         launcher.map(|own| (cron::SHARED_LAUNCHER.into(), serde_json::json!(own).to_string().into()));
     for node in &all {

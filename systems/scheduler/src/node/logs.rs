@@ -1,7 +1,7 @@
 //! Human-readable logs. Each node keeps its own log lines. A log node (`NodeKind::Log`) also collects the lines of all other nodes.
 
-use super::{CORE, Node};
-use crate::config::NodeKind;
+use super::{CORE, Node, reports};
+use crate::config::{NodeKind, Severity};
 use crate::event_log::{EventLog, ReceivedLines};
 use crate::job::JobId;
 use crate::message::{Cx, Message};
@@ -26,8 +26,42 @@ impl Logs {
 
 impl Node {
     pub(super) fn log(&mut self, line: &str) {
+        self.add_line(Severity::Info, line);
+    }
+
+    pub(super) fn warn(&mut self, line: &str) {
+        self.add_line(Severity::Warning, line);
+    }
+
+    /// Logs a step of the protocol between the leader and a worker. The wording of these lines is released.
+    pub(super) fn trace(&mut self, line: &str) {
+        self.add_line(Severity::Debug, line);
+    }
+
+    /// Prints the notices of the last entry. Only the leader does, so that neither a follower nor a replay of the log repeats a line.
+    pub(super) fn print_notices(&self) {
+        let with_progress = self.settings.plain_log.is_some();
+        let notices = self.store.notices.iter().filter(|_| self.is_leader());
+        for (severity, line) in
+            notices.filter_map(|notice| reports::describe(notice, &self.store, with_progress))
+        {
+            self.print(severity, &line);
+        }
+    }
+
+    fn print(&self, severity: Severity, line: &str) {
+        match self.settings.plain_log {
+            Some(print) => print(severity, line),
+            None => (self.config.hooks.print_line)(&format!("{},{line}", self.me.name)),
+        }
+    }
+
+    fn add_line(&mut self, severity: Severity, line: &str) {
         let line = self.logs.own.add(line).to_owned();
-        (self.config.hooks.print_line)(&format!("{},{line}", self.me.name));
+        match self.settings.plain_log {
+            Some(print) => print(severity, &format!("{}: {line}", self.me.name)),
+            None => self.print(severity, &line),
+        }
         self.is_changed = true;
         if self.me.kind == NodeKind::Log {
             self.logs.add_to_all(&self.me.name, &line);
@@ -35,7 +69,7 @@ impl Node {
     }
 
     pub(crate) fn log_result_sent(&mut self, id: JobId, port: u16) {
-        self.log(&format!("Sent result: {id} for client to port: {port}"));
+        self.trace(&format!("Sent result: {id} for client to port: {port}"));
     }
 
     /// Returns the log that this node shows to users.

@@ -65,7 +65,7 @@ impl Node {
             ArchivedMessage::Raft(_) if self.storage.is_full => {}
             ArchivedMessage::Raft(message) => {
                 if let Err(error) = self.raft.on_message(cx.now(), from, message) {
-                    self.log(&format!("{}: {error}", self.config.node_name(from.0)));
+                    self.warn(&format!("{}: {error}", self.config.node_name(from.0)));
                     if error == ParseError::Contradiction {
                         self.on_disk_failed(cx);
                     }

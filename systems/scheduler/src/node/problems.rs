@@ -1,6 +1,6 @@
 //! Notices trouble that no job reports: overdue runs, lost nodes and full disks.
 
-use super::Node;
+use super::{Node, reports};
 use crate::config::Member;
 use crate::job::JobId;
 use crate::state_machine::hung::{HungJob, hung_jobs};
@@ -167,6 +167,7 @@ impl Node {
         let piled: BTreeSet<&JobId> = piles.values().flat_map(|job| &job.runs).collect();
         let slow = self.store.slow_runs().filter(|run| !piled.contains(&run.id)).take(SLOW_RUNS_MAX);
         problems.extend(slow.map(|run| format!("the run {} of {} takes too long", run.id, run.name)));
+        problems.extend(reports::interruptions(&self.store, self.cluster_time_ms(now)));
         let failures = &self.webhooks.failures;
         problems.extend(failures.values().map(|(_, why)| format!("a notification was not delivered: {why}")));
         let mut pending = topics.outbox.heads().chain(self.webhooks.disk_notices.heads());

@@ -136,7 +136,7 @@ impl Node {
                 let rng = Seed::new(self.rng.next_u64()).stream("leader");
                 self.leader = Some(Leader::new(self.me.node.0, cx.now(), rng));
                 // This message means that the node has become the leader. Its wording is part of the scheduler's interface.
-                self.log("Is master container");
+                self.trace("Is master container");
                 self.proposals.send_all_again();
                 self.send_heartbeat(cx);
             }
@@ -159,7 +159,7 @@ impl Node {
         if last.is_some_and(|last| Some(last) != leader && last != me && !is_stopping(last))
             && !self.is_stopped
         {
-            self.log("Leader has crashed");
+            self.warn("Leader has crashed");
         }
         if leader.is_some() {
             self.leaderless_since = None;
@@ -185,6 +185,7 @@ impl Node {
             Ok(applied) => applied,
             Err(why) => return (self.config.hooks.fail)(&format!("entry {index} cannot be read: {why}")),
         };
+        self.print_notices();
         if let Some(leader) = &mut self.leader {
             leader.proposed.remove(&origin);
         }
@@ -194,7 +195,7 @@ impl Node {
             self.exit_after_flush(CrashPoint::AfterAcknowledging);
             self.acknowledged += 1;
             if let ApplyResult::Changed(id) = result {
-                self.log(&format!("Received payload: {id}"));
+                self.trace(&format!("Received payload: {id}"));
             }
         }
         self.outcomes.push((request, outcome));
@@ -223,7 +224,7 @@ impl Node {
     fn on_job_result(&mut self, result: &ApplyResult) {
         match result {
             ApplyResult::Changed(id) => {
-                self.log(&format!("Received result: {id}"));
+                self.trace(&format!("Received result: {id}"));
                 self.crash_at(CrashPoint::BeforeClient);
             }
             ApplyResult::LateResult(id) => self.log(&format!("Refused a late result: {id}")),

@@ -112,7 +112,7 @@ impl Node {
             Action::RunJob { worker, id, attempt, index, boot_id } => {
                 self.crash_at(CrashPoint::BeforeSending);
                 let port = self.config.member(NodeId(worker)).map_or(0, |member| port(&member.http));
-                self.log(&format!("Sent payload: {id} for execution to port: {port}"));
+                self.trace(&format!("Sent payload: {id} for execution to port: {port}"));
                 if worker == self.me.node.0 {
                     self.on_run_job(id, attempt, index, boot_id);
                 } else {
@@ -120,7 +120,7 @@ impl Node {
                     cx.send_to_node(NodeId(worker), CORE, message);
                 }
             }
-            Action::ReportDeadWorker => self.log("Worker has crashed"),
+            Action::ReportDeadWorker => self.warn("Worker has crashed"),
         }
     }
 
@@ -135,16 +135,16 @@ impl Node {
     fn on_worker_event(&mut self, event: WorkerEvent) {
         match event {
             WorkerEvent::Received(id) => {
-                self.log(&format!("Received payload: {id}"));
-                self.log(&format!("The CPU usage is: {:.1}", self.resources.cpu_used as f64 / 10.0));
-                self.log(&format!("RAM memory /%/ used: {:.1}", self.resources.memory_used as f64 / 10.0));
+                self.trace(&format!("Received payload: {id}"));
+                self.trace(&format!("The CPU usage is: {:.1}", self.resources.cpu_used as f64 / 10.0));
+                self.trace(&format!("RAM memory /%/ used: {:.1}", self.resources.memory_used as f64 / 10.0));
             }
             WorkerEvent::Started => self.crash_at(CrashPoint::AfterStarting),
             WorkerEvent::Ended => self.crash_at(CrashPoint::BeforeResult),
             WorkerEvent::ResultSent(id) => {
                 let leader = self.raft.leader().and_then(|node| self.config.member(node));
                 let port = leader.map_or(0, |member| port(&member.http));
-                self.log(&format!("Sent result: {id} for leader to port: {port}"));
+                self.trace(&format!("Sent result: {id} for leader to port: {port}"));
                 self.exit_after_flush(CrashPoint::AfterResult);
             }
         }

@@ -8,12 +8,13 @@
 //! once. A node that does not meet this condition waits until no worker has a job.
 
 use super::{Node, Peer};
-use crate::config::NodeKind;
+use crate::config::{NodeKind, Severity};
 use crate::job::JobState;
 use crate::lease::LEASE;
 use crate::message::Cx;
 use crate::state_machine::Change;
 use crate::worker::Worker;
+use crate::worker::drain::Drain;
 use core::time::Duration;
 use machine::{Instant, NodeId};
 
@@ -38,13 +39,24 @@ impl Node {
         let left = by.since(cx.now());
         let stop_programs_at = cx.now() + left.saturating_sub(RETURN_WITHIN.min(left / 4));
         if let Some(worker) = &mut self.worker {
-            // Limit the grace period after SIGTERM to a third of the available time, so that programs have most of the time to finish
-            // undisturbed.
-            worker.stop_by(stop_programs_at, stop_programs_at.since(cx.now()) / 3);
+            worker.drain = Some(Drain {
+                began_at: cx.now(),
+                kill_at: stop_programs_at,
+                imported: self.settings.at_shutdown,
+            });
         }
         self.shutdown =
             Some(Shutdown { stop_programs_at, is_announced: false, acted_at: None, is_complete: false });
         self.log("Is shutting down");
+        if let (Some(print), Some(running @ 1..)) =
+            (self.settings.plain_log, self.worker.as_ref().map(Worker::running))
+        {
+            let seconds = left.as_secs_f64();
+            print(
+                Severity::Info,
+                &format!("waiting up to {seconds:.0} s (--drain-timeout) for running jobs: {running}"),
+            );
+        }
         self.schedule_advance(cx);
     }
 

@@ -262,7 +262,7 @@ impl Node {
             StorageEvent::DiskFull => {
                 if !self.storage.is_full {
                     self.storage.is_full = true;
-                    self.log("The disk is full: this node accepts no changes until there is space");
+                    self.warn("The disk is full: this node accepts no changes until there is space");
                 }
             }
             StorageEvent::DiskFailed => self.on_disk_failed(cx),
@@ -274,7 +274,7 @@ impl Node {
             return;
         }
         self.storage.deferred = Some(Deferred { is_unconfirmed: true, ..Deferred::default() });
-        self.log(
+        self.warn(
             "The disk is full: this node accepts no changes until there is space, but still runs its jobs",
         );
         for request in self.proposals.take_requests() {
@@ -301,7 +301,7 @@ impl Node {
     /// twice at the same time, the node kills their programs.
     pub(super) fn on_disk_failed(&mut self, cx: &mut impl Context) {
         self.halt(cx);
-        self.log("The disk failed: this node stops");
+        self.warn("The disk failed: this node stops");
     }
 
     /// Ends all activity of this node for good.

@@ -196,11 +196,11 @@ impl Node {
         }
         let is_old = self.observe_cluster_time(now).wall.millis().saturating_sub(*at_ms) >= AGE_MAX_MS;
         if is_refused || (is_old && self.clock_steps.is_steady_for(Duration::from_millis(AGE_MAX_MS))) {
-            self.log(&format!("Notification {number} ({target}) is dropped: {why}"));
+            self.warn(&format!("Notification {number} ({target}) is dropped: {why}"));
             return self.settle(now.at, notification, false);
         }
         let delay = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(failures)).min(BACKOFF_MAX);
-        self.log(&format!("Notification {number} ({target}) is retried in {} s: {why}", delay.as_secs()));
+        self.warn(&format!("Notification {number} ({target}) is retried in {} s: {why}", delay.as_secs()));
         let delivery = Delivery::BackingOff { failures: failures + 1, until: now.at + delay };
         self.webhooks.deliveries.insert(Queue::of(notification), delivery);
     }

@@ -19,13 +19,14 @@ const EXPRESSION_MAX: usize = 1000;
 
 pub(super) const DAY_MS: u64 = 24 * 3600 * 1000;
 
-const FIELD_NAMES: [&str; 6] = [
+const FIELD_NAMES: [&str; 7] = [
     "second (0-59)",
     "minute (0-59)",
     "hour (0-23)",
     "day of the month (1-31)",
     "month (1-12 or jan-dec)",
     "day of the week (0-7 or sun-sat)",
+    "year",
 ];
 
 /// Checks a cron expression and the IANA name of a time zone.
@@ -60,7 +61,7 @@ impl Timetable {
         }
         let invalid = |why: String| format!("the cron expression {expression:?} is invalid: {why}");
         let fields = split_fields(expression).map_err(invalid)?;
-        let [_, minute, hour, day, _, weekday] = fields.map(|field| field.starts_with('*'));
+        let [_, minute, hour, day, _, weekday, _] = fields.map(|field| field.starts_with('*'));
         let parser = CronParser::builder().dom_and_dow(day || weekday).sloppy_ranges(true).build();
         let cron = parser
             .parse(&fields.join(" "))
@@ -138,8 +139,8 @@ impl Timetable {
     }
 }
 
-/// Expands a macro such as `@daily`, and adds the seconds field if it is absent.
-fn split_fields(expression: &str) -> Result<[&str; 6], String> {
+/// Expands a macro such as `@daily`, and adds the seconds and the year if they are absent.
+fn split_fields(expression: &str) -> Result<[&str; 7], String> {
     let expanded = match expression.trim().to_ascii_lowercase().as_str() {
         "@yearly" | "@annually" | "@reboot" => "0 0 1 1 *",
         "@monthly" => "0 0 1 * *",
@@ -156,17 +157,20 @@ fn split_fields(expression: &str) -> Result<[&str; 6], String> {
     if count == 5 {
         fields.insert(0, "0");
     }
+    if fields.len() == 6 {
+        fields.push("*");
+    }
     fields.try_into().map_err(|_| {
         format!(
-            "it needs 5 fields (minute, hour, day, month, weekday), or 6 with seconds first, but has {count}"
+            "it needs 5 fields (minute, hour, day, month, weekday), 6 with seconds first, or 7 with the year last, but has {count}"
         )
     })
 }
 
 /// Returns an error message for the first field that is invalid on its own. The parser's own errors do not mention which field is wrong.
-fn invalid_field(parser: CronParser, fields: [&str; 6]) -> Option<String> {
+fn invalid_field(parser: CronParser, fields: [&str; 7]) -> Option<String> {
     let index = (0..fields.len()).find(|index| {
-        let mut alone = ["*"; 6];
+        let mut alone = ["*"; 7];
         alone[*index] = fields[*index];
         parser.parse(&alone.join(" ")).is_err()
     })?;
@@ -234,6 +238,7 @@ mod tests {
         check("*/20 * * * * *", "UTC", thursday, &["01-01T00:00:20", "01-01T00:00:40"]);
         check("@weekly", "Asia/Kolkata", thursday, &["01-04T00:00:00+05:30"]);
         check("0 0 29 2 *", "UTC", thursday, &["02-29", "02-29"]);
+        check("0 0 0 * jan mon#1 2028", "UTC", thursday, &["01-03"]);
         check("0 0 L * *", "UTC", thursday, &["01-31", "02-28"]);
         check("0 0 * * fri#2", "UTC", thursday, &["01-09", "02-13"]);
     }

@@ -3,7 +3,7 @@
 use super::arrays::Array;
 use super::queue::Fitting;
 use super::transitions::AppliedEntry;
-use super::{ApplyResult, Change, Entry, JobStore, Rejection, UNFINISHED_MAX};
+use super::{ApplyResult, Change, Entry, JobStore, Notice, Rejection, UNFINISHED_MAX};
 use crate::job::{Demand, Job, JobId, JobSpec, JobState};
 use crate::schedule::REWIND_AFTER_MS;
 use core::ops::RangeInclusive;
@@ -228,6 +228,7 @@ impl JobStore {
     }
 
     pub(super) fn begin_entry(&mut self, index: u64, at_ms: u64) -> AppliedEntry {
+        self.notices.clear();
         debug_assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
         // Older releases wrote no `Operation` entries, and never set the store's clock back. Entries before the first `Operation`
@@ -312,6 +313,9 @@ impl JobStore {
         self.index(&job);
         self.jobs.insert(id, Arc::clone(&job));
         self.unsettled.extend(job.element().filter(|_| job.state != before).map(|(array, _)| array));
+        if job.state != before {
+            self.notices.push(Notice::Job(Arc::clone(&job)));
+        }
         if job.state.is_final() != before.is_final() {
             self.update_dependents(&job, before);
             if before.is_final() { self.on_job_retried(at, id) } else { self.on_job_ended(at, id) }

@@ -44,7 +44,23 @@ fn back_off(workers_lost: u32) -> Duration {
     }
 }
 
+impl JobResult {
+    /// Returns the last line of stderr, as a suffix for the reason of a failure.
+    pub(crate) fn stderr_remark(&self) -> Option<String> {
+        let line = self.stderr.lines().rfind(|line| !line.trim().is_empty())?;
+        Some(format!("; last line of stderr: {line:.LINE_CHARS_MAX$}"))
+    }
+}
+
 impl Job {
+    /// Returns why a running attempt last lost its worker, unless a user has retried the job since.
+    pub(crate) fn interruption(&self) -> Option<&str> {
+        let mut events =
+            self.history.iter().rev().take_while(|event| event.what != "accepted" || event.why == REPEATED);
+        let loss = events.find(|event| event.what == "expired")?;
+        events.any(|event| event.what == "running").then_some(&loss.why)
+    }
+
     /// Ends a waiting job whose next attempt has already been started, although the log does not show it.
     pub(super) fn end_forgotten(&mut self, at: AppliedEntry, attempt: u32) -> ApplyResult {
         if self.state != JobState::Accepted || attempt != self.attempt + 1 {
@@ -149,10 +165,7 @@ impl Job {
         self.workers_lost = 0;
         self.not_before_ms = at.at_ms + delay_ms;
         let mut why = format!("{why}; it is tried again after {} s", delay_ms as f64 / 1000.0);
-        if let Some(line) = result.stderr.lines().rfind(|line| !line.trim().is_empty()) {
-            why.push_str("; last line of stderr: ");
-            why.extend(line.chars().take(LINE_CHARS_MAX));
-        }
+        why.extend(result.stderr_remark());
         self.log(at, JobState::Failed.name(), why);
         ApplyResult::Changed(self.id)
     }

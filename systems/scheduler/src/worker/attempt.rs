@@ -117,6 +117,7 @@ pub(super) struct Attempt {
     pub(super) stop_reason: Option<StopReason>,
     /// When SIGKILL is due. It is `None` before the attempt is stopped, and again after SIGKILL has been sent.
     kill_at: Option<Instant>,
+    has_forwarded_sigterm: bool,
     /// A description of the memory usage, if the process was killed for exceeding its limit.
     over_memory: Option<Box<str>>,
     /// When the attempt's start or result was last proposed.
@@ -146,6 +147,7 @@ impl Attempt {
             grace,
             stop_reason: None,
             kill_at: None,
+            has_forwarded_sigterm: false,
             over_memory: None,
             reported_at: None,
             results_sent: 0,
@@ -210,6 +212,18 @@ impl Attempt {
 
     pub(super) fn is_over_time(&self, now: Instant) -> bool {
         matches!(self.phase, Phase::Running { .. }) && now.since(self.started_at) >= self.timeout
+    }
+
+    pub(super) fn outlives_node(&self) -> bool {
+        self.proxy.as_ref().is_some_and(|proxy| proxy.outlives_node)
+    }
+
+    /// Sends SIGTERM once. Unlike after [`Self::stop`], the program's exit status still decides the result.
+    pub(super) fn forward_sigterm(&mut self, cx: &mut impl Context) {
+        if let Some(process) = self.process.filter(|_| self.pid().is_some() && !self.has_forwarded_sigterm) {
+            self.has_forwarded_sigterm = true;
+            cx.signal(process, Signal::Terminate);
+        }
     }
 
     /// Sends SIGTERM, and SIGKILL once `kill_at` has passed. The caller repeats the call until the process has ended.

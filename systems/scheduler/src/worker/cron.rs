@@ -3,9 +3,10 @@
 //! The attempt's process is a proxy for the job. It reads a [`Request`] from its standard input, writes both of the job's streams to its
 //! standard output, and ends with a [`Report`] on its standard error.
 
-use crate::config::{Launcher, Settings};
-use crate::job::JobSpec;
+use crate::config::{Launcher, LineStyle, Settings};
 use crate::job::cron_mail::is_plain_address;
+use crate::job::{Job, JobSpec};
+use crate::state_machine::JobStore;
 use machine::Command;
 use machine::child_options::{self, DIRECTORY, PREPARED, USER};
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,18 @@ pub const OWN_PROGRAM: &str = "/proc/self/exe";
 pub const PROXY: &str = "cron-proxy";
 /// The argument that makes the program send a notification. The path of `sendmail` and an optional sender follow it.
 pub const NOTIFIER: &str = "cron-notifier";
+
+/// The name under which `scheduler cron` stores its crontab.
+pub const FOREGROUND_FILE: &str = "crontab";
+
+/// How a job of `scheduler cron` prints its output.
+#[derive(Serialize, Deserialize)]
+pub struct Console {
+    /// The name of the job.
+    pub name: String,
+    /// The format of each line.
+    pub style: LineStyle,
+}
 
 /// The user and the environment of a process.
 #[derive(Serialize, Deserialize, Clone)]
@@ -46,6 +59,8 @@ pub struct Request {
     pub secrets: Vec<String>,
     /// `None` if the helpers send no mail.
     pub mail: Option<Mail>,
+    /// Set for a job of `scheduler cron`, which inherits the node's environment instead of getting that of cron.
+    pub console: Option<Console>,
 }
 
 /// How to mail the output of a job.
@@ -76,6 +91,7 @@ pub(super) struct Cron {
     launcher: Option<Launcher>,
     sendmail: String,
     host: String,
+    style: Option<LineStyle>,
 }
 
 impl Cron {
@@ -85,15 +101,29 @@ impl Cron {
             launcher: settings.cron_helpers.clone()?.launcher,
             sendmail: settings.sendmail.to_string(),
             host: settings.labels.get("host").cloned().unwrap_or_default(),
+            style: settings.foreground.map(|foreground| foreground.style),
         })
     }
 
+    /// Returns `None` unless the job is a line of the crontab of `scheduler cron`.
+    pub(super) fn console(&self, job: &Job, store: &JobStore) -> Option<Console> {
+        let style = self.style?;
+        let name = store.defined_name(job)?.strip_prefix(FOREGROUND_FILE)?.strip_prefix(':')?.to_owned();
+        Some(Console { name, style })
+    }
+
     /// If the job is an imported command line, makes `command` start its proxy, and returns the proxy's input.
-    pub(super) fn adapt(&self, spec: &JobSpec, command: &mut Command) -> Option<Request> {
+    pub(super) fn adapt(
+        &self,
+        spec: &JobSpec,
+        console: Option<Console>,
+        command: &mut Command,
+    ) -> Option<Request> {
         let [shell] = &spec.interpreter[..] else { return None };
         // A script for another interpreter stays a file, because all users can read the argument of `-c`.
-        let is_command =
-            spec.variable("SHELL") == Some(shell) || (shell.ends_with("sh") && !spec.program.contains('\n'));
+        let is_command = console.is_some()
+            || spec.variable("SHELL") == Some(shell)
+            || (shell.ends_with("sh") && !spec.program.contains('\n'));
         if !is_command || !spec.args.is_empty() || !spec.is_imported() {
             return None;
         }
@@ -133,6 +163,7 @@ impl Cron {
             input: spec.stdin.clone(),
             secrets: options.secrets,
             mail,
+            console,
         })
     }
 }

@@ -47,7 +47,7 @@ impl Worker {
         }
         workspaces.adapt((job.id, job.attempt), &mut command)?;
         let cron = self.cron.as_ref().filter(|_| store.has_level(2));
-        let request = cron.and_then(|cron| cron.adapt(&job.spec, &mut command));
+        let request = cron.and_then(|cron| cron.adapt(&job.spec, cron.console(job, store), &mut command));
         let process = cx.spawn(command);
         self.by_process.insert(process, (job.id, job.attempt));
         let timeout = match Duration::from_millis(job.spec.timeout_ms) {
@@ -57,8 +57,7 @@ impl Worker {
         let grace = if request.is_some() { options.grace().max(PROXY_GRACE_MIN) } else { options.grace() };
         let mut attempt = Attempt::new(Some(process), timeout, grace, mask, cx.now());
         attempt.proxy = request.as_ref().map(Proxy::new);
-        let outlives_node = attempt.proxy.as_ref().is_some_and(|proxy| proxy.outlives_node);
-        if store.has_level(2) && job.spec.is_imported() && !outlives_node {
+        if store.has_level(2) && job.spec.is_imported() && !attempt.outlives_node() {
             self.confined.insert((job.id, job.attempt));
         }
         Ok(attempt.keeping_output(options.keep_output.then_some(self.kept_output_max)))

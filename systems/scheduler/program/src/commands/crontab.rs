@@ -4,6 +4,7 @@
 mod convert;
 mod names;
 mod random;
+pub(super) mod supercronic;
 mod syntax;
 
 use super::submit::read_text;

@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicBool;
 pub(super) fn run() -> io::Result<i32> {
     let mut request: Request = read_message(&mut io::stdin().lock())?;
     let session = &mut request.session;
-    if let (None, Ok(home)) = (&session.user, std::env::var("HOME")) {
+    if let (None, None, Ok(home)) = (&session.user, &request.console, std::env::var("HOME")) {
         session.variables.entry("HOME".into()).or_insert(home);
     }
     if session.directory.is_none() {
@@ -31,6 +31,7 @@ pub(super) fn run() -> io::Result<i32> {
         Some(runner) => follow(&request, runner, &mut output).map_err(|why| {
             io::Error::other(format!("the job's runner has died or could not start: {why}"))
         })?,
+        None if request.console.is_some() => return Err(io::Error::other("the launcher is not running")),
         // The supervisor kills the processes that outlive the proxy, so the job lasts until all of them have ended.
         None => {
             Shell::start(&request)?.wait(&AtomicBool::new(true), |bytes| drop(output.write_all(bytes)))?

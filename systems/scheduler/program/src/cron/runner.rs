@@ -1,5 +1,6 @@
 //! A runner runs one job and mails its output. It needs neither the node nor the proxy to finish.
 
+use super::console::Printer;
 use super::sendmail::{self, Envelope, MAIL_BYTES_MAX};
 use super::shell::{Shell, signal_descendants};
 use super::{NOT_STARTED, duplicate, launcher, read_message, write_message};
@@ -44,10 +45,13 @@ pub(super) fn run() -> io::Result<i32> {
     })?;
     std::thread::Builder::new().spawn(move || obey(control))?;
     let mut spool = request.mail.as_ref().map(|mail| Spool::new(mail, &request));
+    let mut printer = request.console.as_ref().map(Printer::new);
     let report = shell.wait(&IS_STOPPING, |bytes| {
         spool.iter_mut().for_each(|spool| spool.add(bytes, false));
+        printer.iter_mut().for_each(|printer| printer.add(bytes));
         send(bytes);
     })?;
+    printer.into_iter().for_each(Printer::finish);
     HAS_ENDED.store(true, SeqCst);
     let discarding = shell.discard_output();
     let finish = |note: Option<&str>| finish(&Report { note: note.map(str::to_owned), ..report });

@@ -1,6 +1,6 @@
 //! The shell of an imported job. Both its output streams are one pipe, so their lines stay in order.
 
-use super::session;
+use super::{console, session};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -22,6 +22,8 @@ const PIPE_BYTES_MAX: usize = 1 << 20;
 pub(super) struct Shell {
     pid: u32,
     output: PipeReader,
+    /// Whether the job lasts until its background processes have closed the output, as under supercronic.
+    waits_for_output: bool,
 }
 
 impl Shell {
@@ -29,13 +31,21 @@ impl Shell {
     pub(super) fn start(request: &Request) -> io::Result<Self> {
         nix::sys::prctl::set_child_subreaper(true)?;
         let (output, writer) = io::pipe()?;
-        let mut command = session::command(&request.session, &request.shell, &["-c", &request.command])?;
-        let mut child = command.stdin(Stdio::piped()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
+        let mut command = match request.console {
+            Some(_) => console::command(request),
+            None => session::command(&request.session, &request.shell, &["-c", &request.command])?,
+        };
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(writer.try_clone()?)
+            .stderr(writer)
+            .spawn()
+            .map_err(|why| io::Error::other(format!("cannot start {}: {why}", request.shell)))?;
         if let Some(mut stdin) = child.stdin.take().filter(|_| !request.input.is_empty()) {
             let input = request.input.clone();
             thread::Builder::new().spawn(move || stdin.write_all(input.as_bytes()))?;
         }
-        Ok(Self { pid: child.id(), output })
+        Ok(Self { pid: child.id(), output, waits_for_output: request.console.is_some() })
     }
 
     /// Passes the output to `print` until the shell has ended. If `waits_for_all` is set by then, its descendants must end too.
@@ -62,7 +72,8 @@ impl Shell {
         loop {
             let left = ended_at.map(|at| LATE_OUTPUT.saturating_sub(at.elapsed()).as_millis() as u16);
             let mut pipes = [&self.output, ended].map(|pipe| PollFd::new(pipe.as_fd(), PollFlags::POLLIN));
-            poll(&mut pipes[..if left.is_some() { 1 } else { 2 }], PollTimeout::from(left))?;
+            let watched = if left.is_some() || self.waits_for_output { 1 } else { 2 };
+            poll(&mut pipes[..watched], PollTimeout::from(left))?;
             let [has_output, has_ended] = pipes.map(|pipe| pipe.any() == Some(true));
             if has_output {
                 match self.output.read(&mut buffer)? {

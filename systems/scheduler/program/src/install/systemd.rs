@@ -100,7 +100,7 @@ fn unit(program: &Path, config: &Path, is_system: bool) -> String {
         "{MARK}\n[Unit]\nDescription=Ringwise scheduler\nAfter=network.target remote-fs.target nss-user-lookup.target\n\
          StartLimitIntervalSec=0\n\n\
          [Service]\nType=notify\nExecStart={program} serve --config {config}\n{user}Restart=always\nRestartSec=2\n\
-         RestartPreventExitStatus=2\nKillMode=process\nOOMPolicy=continue\nTasksMax=infinity\n\n\
+         RestartPreventExitStatus=2\nKillMode=process\nTimeoutStopSec=90\nOOMPolicy=continue\nTasksMax=infinity\n\n\
          [Install]\nWantedBy={target}.target\n"
     )
 }

@@ -19,7 +19,7 @@ pub(crate) fn of_node(args: &NodeOptions, data: &Path, tls: &TlsConfig) -> Resul
     let Some(tokens) = work.auth_file.as_ref().filter(|_| !work.allow_unrestricted) else {
         // `--hide` is an internal option that `scheduler up` passes to its nodes. `up` itself warns if jobs run as root, so its
         // nodes do not repeat the warning.
-        if args.hide.is_empty() {
+        if args.hide.is_empty() && args.foreground.is_none() {
             warn_of_root();
         }
         return Ok(Isolation::default());

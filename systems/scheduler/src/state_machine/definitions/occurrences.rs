@@ -11,7 +11,7 @@ use crate::job::{Job, JobId, JobSpec};
 use crate::schedule::{CATCH_UP_MAX, MissedPolicy, Occurrence, OverlapPolicy, Step};
 use crate::state_machine::records::{OVERDUE, Record};
 use crate::state_machine::transitions::AppliedEntry;
-use crate::state_machine::{JobStore, Reply};
+use crate::state_machine::{JobStore, Notice, Reply};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::Arc;
@@ -332,6 +332,13 @@ impl JobStore {
             let jobs = definitions.jobs_of(schedule).into_iter().map(|(_, spec)| spec);
             let receivers = self.receivers(Some(definitions.spec_of(schedule)), jobs);
             self.notify_missed(receivers, &schedule.id, &event.times, &event.why);
+        }
+        if matches!(event.what, EventKind::Missed | EventKind::Skipped) {
+            self.notices.push(Notice::NotStarted {
+                schedule: schedule.id.clone(),
+                count: event.times.count,
+                why: String::from(&*event.why),
+            });
         }
         self.topics.definitions.totals.add(&event);
         schedule.history.add(event);

@@ -53,7 +53,7 @@ pub(super) fn split_word(text: &str) -> (&str, &str) {
     (word, rest.trim_start())
 }
 
-fn unquote(text: &str) -> Result<&str, String> {
+pub(super) fn unquote(text: &str) -> Result<&str, String> {
     match text.chars().next() {
         Some(quote @ ('"' | '\'')) => text[1..].strip_suffix(quote).ok_or_else(|| {
             format!("the value must end with its closing {quote}, and no comment may follow it")
@@ -62,7 +62,7 @@ fn unquote(text: &str) -> Result<&str, String> {
     }
 }
 
-fn shorten_names(expression: &str) -> String {
+pub(super) fn shorten_names(expression: &str) -> String {
     LONG_NAMES.split(' ').fold(expression.to_owned(), |text, name| {
         let lower = text.to_ascii_lowercase();
         if lower.contains(name) { lower.replace(name, &name[..3]) } else { text }

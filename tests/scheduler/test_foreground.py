@@ -1,0 +1,147 @@
+"""Tests `scheduler cron`, the main program of a container."""
+
+import json
+import os
+import re
+import signal
+from pathlib import Path
+
+import pytest
+from support.processes import Process, stop
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from scheduler.cluster import PAGE
+from scheduler.single import Single
+
+EVERY_SECOND = "* * * * * * *"
+AWAIT_GATE = "until test -e gate -o ! -e key; do sleep 0.1; done"
+
+
+@pytest.fixture
+def node():
+    with Single() as single:
+        yield single
+
+
+def start(node, *options, prefix=()):
+    command = [*prefix, *node.program, "cron", "crontab", "--port=0", *options]
+    return node.enter_context(Process(command, cwd=node.home, env=node.env))
+
+
+def logged(process, pattern):
+    return until(lambda: re.search(pattern, process.logged()), pattern)
+
+
+def connect(node, process):
+    node.addresses[PAGE] = logged(process, r"READY scheduler node-1=(\S+) ")[1]
+    return process
+
+
+def cron(node, crontab, *options, prefix=()):
+    (node.home / "crontab").write_text(crontab)
+    return connect(node, start(node, *options, prefix=prefix))
+
+
+def container(setup):
+    return ["unshare", "--uts", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", f'{setup}; exec "$@"', "sh"]
+
+
+def test_jobs_inherit_the_environment_which_stays_off_the_volume(node):
+    node.env.update(TOKEN="correct-horse", SCHEDULE="mine", A="outer", RINGWISE_LISTEN="0.0.0.0")
+    crontab = 'A=inner\n@reboot printf "%s " ${#TOKEN} $SCHEDULE $A $PWD >&2; exit 3\n@reboot seq 20000 &\n'
+    process = cron(node, crontab, "--data=data")
+    logged(process, r"warn  job crontab:printf \S+ failed: exit status 3")
+    logged(process, r"job crontab:seq \S+ succeeded")
+    stop(process)
+    assert node.address(PAGE).startswith("127.0.0.1:")
+    assert f"[printf] 13 mine inner {node.home} \n" in process.logged()
+    assert re.findall(r"(?m)^\[seq\] (.*)", process.logged()) == [str(n + 1) for n in range(20000)]
+    stored = b"".join(path.read_bytes() for path in node.data.rglob("*") if path.is_file())
+    assert b"inner" in stored and b"correct-horse" not in stored
+
+
+def test_a_swapped_link_is_followed_and_a_broken_edit_changes_nothing(node):
+    def publish(version, text):
+        (node.home / version).mkdir()
+        (node.home / version / "crontab").write_text(text)
+        (node.home / "new").symlink_to(version)
+        (node.home / "new").rename(node.home / "..data")
+
+    (node.home / "crontab").symlink_to("..data/crontab")
+    publish("1", f"{EVERY_SECOND} echo one")
+    node.env["TZ"] = "Asia/Tokyo"
+    process = connect(node, start(node))
+    assert node.status()["jobs"][0]["next"].endswith("+09:00")
+    publish("2", "61 * * * * echo two")
+    logged(process, r"(?s)crontab \(line 1\).*\[echo\] one")
+    assert "line 1" in node.run("cron", "--test", "crontab", status=2)
+    publish("3", f"CRON_TZ=Asia/Kolkata\n{EVERY_SECOND} printf $SCHEDULED_TIME")
+    process.send_signal(signal.SIGUSR2)
+    logged(process, r"\[printf\] .*\+05:30")
+    assert [job["id"] for job in node.status()["jobs"]] == ["crontab:printf"]
+    assert process.logged().count("(line 1)") == 1
+
+
+def test_sigterm_is_forwarded_and_the_job_is_awaited(node):
+    line = f"{EVERY_SECOND} trap 'echo signalled' TERM; echo began; {AWAIT_GATE}; echo ended"
+    process = cron(node, line, "--drain-timeout=1h", "--log-format=json")
+    logged(process, r"(?s)began.*the previous run had not ended")
+    process.terminate()
+    logged(process, "signalled")
+    (node.home / "gate").touch()
+    assert process.wait(WAIT_SECONDS_MAX) == 0
+    lines = [json.loads(line) for line in process.logged().splitlines() if not line.startswith("READY")]
+    printed = [line["message"] for line in lines if line.get("job") == "trap" and line["message"] != "Terminated"]
+    assert printed == ["began", "signalled", "ended"] and "succeeded" in process.logged()
+
+
+def test_finish_jobs_withholds_sigterm(node):
+    process = cron(node, f"@reboot echo began; {AWAIT_GATE}; echo ended", "--finish-jobs", "--passthrough-logs")
+    logged(process, "began")
+    process.terminate()
+    logged(process, "waiting up to")
+    (node.home / "gate").touch()
+    assert process.wait(WAIT_SECONDS_MAX) == 0 and "\nended\n" in process.logged()
+
+
+def test_an_earlier_import_on_the_volume_is_paused(node):
+    node.serve().apply(node.run("import-crontab", "-", text="@daily true"))
+    stop(node.processes[1])
+    cron(node, "@daily true", "--data=data")
+    assert {job["id"]: job["paused"] for job in node.status()["jobs"]} == {"crontab:true": False, "mine:true": True}
+
+
+@pytest.mark.root
+def test_a_stranger_needs_no_account_volume_or_writable_root(node):
+    node.program = node.unprivileged_program()
+    node.env = {"PATH": os.defpath + ":/usr/sbin"}
+    setup = "mount -t tmpfs shm /dev/shm; mount --bind /tmp /tmp; mount -o remount,bind,ro /tmp"
+    # A zombie keeps its entry in /proc.
+    line = "@reboot echo ${HOME-none}; orphan=$(true & echo $!); while test -e /proc/$orphan; do sleep 0.1; done"
+    process = cron(node, line, prefix=container(f"{setup}; mount -o remount,bind,ro /"))
+    logged(process, r"(?s)\[echo\] none.*succeeded")
+
+
+@pytest.mark.root
+def test_replaced_containers_run_no_occurrence_twice(node, full):
+    """Each container starts before its predecessor ends, by SIGTERM or SIGKILL and in the middle of a job."""
+    crontab = f"{EVERY_SECOND} echo $SCHEDULED_TIME >> short; echo ran\n"
+    crontab += f"{EVERY_SECOND} printenv SCHEDULED_TIME >> long; echo ran; sleep 600"
+    process = cron(node, crontab, "--data=data", prefix=container("hostname first"))
+    first_job = logged(process, r"crontab:echo \((\w+)\) succeeded")[1]
+    replacements = 10 if full else 2
+    for number in range(replacements):
+        logged(process, r"\[printenv\]")
+        successor = start(node, "--data=data", prefix=container(f"hostname host{number}"))
+        logged(successor, "waiting for the other")
+        init = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
+        os.kill(init, signal.SIGKILL if number % 2 else signal.SIGTERM)
+        assert process.wait(WAIT_SECONDS_MAX) == 0 or number % 2
+        process = connect(node, successor)
+        logged(process, r"\[echo\]")
+    logged(process, r"\[printenv\]")
+    for name in ["short", "long"]:
+        times = (node.home / name).read_text().split()
+        assert len(times) == len(set(times)) > replacements
+    assert first_job in [record["job"] for record in node.status("echo")["jobs"][0]["recent"]]
