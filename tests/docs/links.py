@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 BLOCK = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
-LINK = re.compile(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)")
+LINK = re.compile(r'\]\((?!https?:)([^)# ]*)#?([^) ]*)(?: "[^"]*")?\)')
 HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 
 

@@ -1,10 +1,17 @@
 //! The user guide, with one page per task. Start with [`tasks`], which has the first lines and says when to use an `App` or a `Service`.
 
+/// Expands to the text of a page, as `build.rs` has converted it.
+macro_rules! page {
+    ($name:literal) => {
+        include_str!(concat!(env!("OUT_DIR"), "/", $name, ".md"))
+    };
+}
+
 #[cfg(feature = "http")]
-#[doc = include_str!("../guide/tasks.md")]
+#[doc = page!("tasks")]
 pub mod tasks {}
 #[cfg(feature = "http")]
-#[doc = include_str!("../guide/web.md")]
+#[doc = page!("web")]
 ///
 /// # A complete example
 ///
@@ -13,29 +20,29 @@ pub mod tasks {}
 /// ```
 pub mod web {}
 #[cfg(feature = "http")]
-#[doc = include_str!("../guide/live.md")]
+#[doc = page!("live")]
 pub mod live {}
 #[cfg(feature = "http")]
-#[doc = include_str!("../guide/data.md")]
+#[doc = page!("data")]
 #[cfg_attr(feature = "raft", doc = concat!("\n# A complete example\n\n```no_run\n", include_str!("../examples/bank.rs"), "```"))]
 pub mod data {}
 #[cfg(feature = "http")]
-#[doc = include_str!("../guide/streams.md")]
+#[doc = page!("streams")]
 pub mod streams {}
 #[cfg(feature = "http")]
-#[doc = include_str!("../guide/files_and_udp.md")]
+#[doc = page!("files_and_udp")]
 pub mod files_and_udp {}
 // scripts/ecosystem runs the examples of this page, because they need axum.
 #[cfg(all(feature = "http", not(doctest)))]
-#[doc = include_str!("../guide/axum.md")]
+#[doc = page!("axum")]
 pub mod axum {}
-#[doc = include_str!("../guide/service.md")]
+#[doc = page!("service")]
 pub mod service {}
-#[doc = include_str!("../guide/messages.md")]
+#[doc = page!("messages")]
 pub mod messages {}
-#[doc = include_str!("../guide/blocking.md")]
+#[doc = page!("blocking")]
 pub mod blocking {}
-#[doc = include_str!("../guide/persistence.md")]
+#[doc = page!("persistence")]
 ///
 /// # A complete example
 ///
@@ -44,7 +51,7 @@ pub mod blocking {}
 /// ```
 pub mod persistence {}
 #[cfg(feature = "raft")]
-#[doc = include_str!("../guide/replication.md")]
+#[doc = page!("replication")]
 ///
 /// # A complete example
 ///
@@ -52,20 +59,20 @@ pub mod persistence {}
 #[doc = include_str!("../examples/replicated.rs")]
 /// ```
 pub mod replication {}
-#[doc = include_str!("../guide/child_processes.md")]
+#[doc = page!("child_processes")]
 pub mod child_processes {}
 #[cfg(feature = "http")]
-#[doc = include_str!("../guide/http.md")]
+#[doc = page!("http")]
 pub mod http {}
 #[cfg(feature = "http")]
-#[doc = include_str!("../guide/outgoing.md")]
+#[doc = page!("outgoing")]
 pub mod outgoing {}
 #[cfg(feature = "tls")]
-#[doc = include_str!("../guide/tls.md")]
+#[doc = page!("tls")]
 pub mod tls {}
-#[doc = include_str!("../guide/simulation.md")]
+#[doc = page!("simulation")]
 pub mod simulation {}
-#[doc = include_str!("../guide/deploying.md")]
+#[doc = page!("deploying")]
 pub mod deploying {}
-#[doc = include_str!("../guide/limits.md")]
+#[doc = page!("limits")]
 pub mod limits {}
