@@ -142,7 +142,7 @@ def test_prefetched_tasks_are_stored_as_an_earlier_release_expects(site):
     server = site.redis()
     faas = site.serve("--store", f"redis://{server.at}", "-m", "push")
     tasks = prefetch(faas)
-    # Release 3780d8d recognizes a lease only by the state `running`.
+    # Release 0.1.2 recognizes a lease only by the state `running`.
     assert {id.decode() for id in server.ask("ZRANGE", "{faas}:state:running", 0, -1)} == set(tasks)
     # It also leaves a task in the indexes of prefetched tasks when it ends the lease.
     for index in ("{faas}:prefetched:f", "{faas}:prefetched:g"):

@@ -194,7 +194,7 @@ def test_an_idempotency_key_outlasts_the_results_of_chosen_ids(stores: Stores, s
 
 
 def test_sizes_recover_from_the_evictions_of_an_earlier_release(site) -> None:
-    """Release 3780d8d removes results without updating the sizes of large and pinned results."""
+    """Release 0.1.2 removes results without updating the sizes of large and pinned results."""
     server = site.redis()
     with User(f"redis://{server.at}", "--bytes-max=100000", "--data-max=2mb", "--data-bytes-max=6mb") as user:
         large, pinned = user.run(MIB + 1000), user.run(5000)
@@ -211,7 +211,7 @@ def test_sizes_recover_from_the_evictions_of_an_earlier_release(site) -> None:
 
 
 def test_an_upgrade_counts_old_functions_and_removes_empty_queues(site) -> None:
-    """Release 3780d8d has no total size of functions, and leaves the queues of cancelled tasks in the store."""
+    """Release 0.1.2 has no total size of functions, and leaves the queues of cancelled tasks in the store."""
     server = site.redis()
     with User(f"redis://{server.at}") as user:
         old = user.register(60_000, queue="absent")

@@ -11,7 +11,7 @@ from scheduler.cluster import LEAP_DAY
 from scheduler.single import SENDMAIL, Single
 from scheduler.webhooks import receiver
 
-# The defaults that the import of release 6e15616 wrote.
+# The defaults that the import of release 0.1.3 wrote.
 RELEASED = """soft-limits = true
 directory = "~"
 env = { SHELL = "/bin/sh", PATH = "/usr/bin:/bin", LOGNAME = "ann", USER = "ann", TMPDIR = "", MAILTO = "ann" }

@@ -10,7 +10,7 @@ NEW_FEATURE = "job.b = { command = 'true', schedule = '@reboot' }"
 
 
 def test_nodes_are_upgraded_one_at_a_time(older):
-    # Release 6e15616 added both `backup` and the new feature.
+    # Release 0.1.3 added both `backup` and the new feature.
     lacks_feature = subprocess.run([older / "scheduler", "help", "backup"], capture_output=True, check=False).returncode
     with Cluster("--key-file=key", "--snapshot-every=100") as cluster:
         for node in FOUNDERS:

@@ -1,4 +1,4 @@
-//! The names that release 3780d8d made public in this crate, for programs that were written against it. Do not add to them.
+//! The names that release 0.1.2 made public in this crate, for programs that were written against it. Do not add to them.
 //!
 //! The programs themselves are in `systems/NAME/program`, and the code that they share is in `runtime/cli`.
 

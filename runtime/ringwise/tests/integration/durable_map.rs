@@ -234,7 +234,7 @@ fn compaction_bounds_the_log_and_resumes_after_a_full_disk() {
 #[test]
 fn unreadable_records_fail_the_program() {
     let cases: [(&[u8], _); 3] = [
-        // In release 9e792de, the key-value example stored its commands as plain text, like this record.
+        // In release 0.1.1, the key-value example stored its commands as plain text, like this record.
         (b"set name ann", "that `DurableMap` did not write"),
         (b"\xffmap\x01\x01\x09", "that `DurableMap` did not write"),
         (b"\xffmap\x02", "run a newer release"),

@@ -121,7 +121,7 @@ impl JobSpec {
         self.option(OPTIONS).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 
-    /// Whether the job came from a crontab, and must behave as under cron. Release 6e15616 had no option for that, so its imports are
+    /// Whether the job came from a crontab, and must behave as under cron. Release 0.1.3 had no option for that, so its imports are
     /// recognized by the settings that all of them have.
     pub(crate) fn is_imported(&self) -> bool {
         let options = self.options();

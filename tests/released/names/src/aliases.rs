@@ -1,6 +1,6 @@
-//! Names the public type aliases, hidden items and cross-crate re-exports of release 3780d8d.
+//! Names the public type aliases, hidden items and cross-crate re-exports of release 0.1.2.
 //!
-//! Every path that is public in a runtime crate of an earlier release is also public in 3780d8d.
+//! Every path that is public in a runtime crate of an earlier release is also public in 0.1.2.
 
 use balancer::config::Network as _;
 use consensus::Fault as _;

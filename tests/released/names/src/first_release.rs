@@ -1,5 +1,5 @@
-//! Release 9e792de lacks some names of release e4a3403, or defines them differently. This module uses those names in
-//! the same way as a program that was written for e4a3403.
+//! Release 0.1.1 lacks some names of release 0.1.0, or defines them differently. This module uses those names in
+//! the same way as a program that was written for 0.1.0.
 
 use machine::id::Key;
 use machine::{Kept, Seat};

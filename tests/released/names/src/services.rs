@@ -1,4 +1,4 @@
-//! These services were structs in release 3780d8d, and are now type aliases.
+//! These services were structs in release 0.1.2, and are now type aliases.
 
 use dht::{Dht, DhtWithSettings, FullConfig, Message, MoveStage, View};
 use machine::{Instant, Service};

@@ -24,7 +24,7 @@ from .progress import DRAW_SECONDS, Progress
 # How many tasks are submitted ahead of the results that have been read. The lower limit, which keeps several hundred
 # slots busy, is for iterables without a length, because they may be slow or infinite.
 AHEAD_MAX, UNSIZED_AHEAD_MAX = 100_000, 4096
-# The name of the lower limit in release 3780d8d. The smaller value applies.
+# The name of the lower limit in release 0.1.2. The smaller value applies.
 CHUNKS_AHEAD_MIN = UNSIZED_AHEAD_MAX
 # Beyond those tasks, `map` reads this many times `UNSIZED_AHEAD_MAX` items into its backlog before it returns.
 BACKLOG_FACTOR = 64

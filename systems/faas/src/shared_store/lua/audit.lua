@@ -1,4 +1,4 @@
--- Repairs the indexes that services of release 3780d8d do not maintain. Such a service may share the store during an
+-- Repairs the indexes that services of release 0.1.2 do not maintain. Such a service may share the store during an
 -- upgrade, and leaves an entry behind when it ends, evicts or unpins a task. The audit cycles through each index and
 -- compares a page of entries with their tasks. Its positions and its next time are stored in `totals`.
 

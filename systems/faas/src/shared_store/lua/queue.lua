@@ -136,7 +136,7 @@ local function close_empty_lanes()
   end
 end
 
--- Removes some of the empty lanes and routes that services of release 3780d8d leave behind.
+-- Removes some of the empty lanes and routes that services of release 0.1.2 leave behind.
 local function sweep_routes()
   local routes = call('SRANDMEMBER', 'routes', STEP)
   for _, route in ipairs(routes) do

@@ -103,7 +103,7 @@ end
 local scope_counts = counters_by_name('counts:')
 
 -- A *prefetched* task waits on a worker. Clients see it as queued, but it is stored as running, because services of
--- release 3780d8d recognize a lease only by that state. Those services never clear the flag. The flag names the holder,
+-- release 0.1.2 recognize a lease only by that state. Those services never clear the flag. The flag names the holder,
 -- so it has no effect once they have ended the lease or given the task to another holder.
 local function is_prefetched(task)
   return task.state == 'running' and task.extra.prefetched == task.holder
