@@ -8,19 +8,18 @@ import math
 import sys
 from html import escape
 
-from benchmarks.ratios import PER_CPU_SECOND, PER_SECOND, Figure
+from benchmarks.ratios import LOWER_IS_BETTER, Figure, number
 
 # The dimensions of a bar chart, in pixels.
 WIDTH = 880
 PLOT_LEFT = 390
 PLOT_RIGHT = 825
-PLOT_TOP = 76
 ROW_HEIGHT = 32
 BAR_HEIGHT = 12
-# The axis extends at most from 2**POWER_MIN to 2**POWER_MAX. Bars and intervals beyond that range are cut off.
-POWER_MIN, POWER_MAX = -4, 7
-OTHER = "time, memory or hits"
-COLOURS = {PER_CPU_SECOND: "#5b9bd5", PER_SECOND: "#eda63a", OTHER: "#5cbf9f"}
+OUR_COLOUR, PEER_COLOUR = "#5b9bd5", "#b4b9c0"
+# A comparison has a title and two bars, whose labels need room on both sides.
+COMPARISON_HEIGHT = 62
+BAR_LEFT, BAR_LENGTH = 140, 480
 
 # The dimensions of a line chart. It is small and has few labels, so that it is readable on a phone.
 LINES_WIDTH, LINES_HEIGHT = 420, 270
@@ -44,45 +43,27 @@ def box(x: float, y: float, width: float, height: float, colour: str) -> str:
     return f'<rect x="{x:.1f}" y="{y:.1f}" width="{width:.1f}" height="{height}" fill="{colour}"/>'
 
 
-def ratios(title: str, rows: dict[str, dict[str, Figure]]) -> str:
-    """Returns the SVG text of a bar chart of ratios with their confidence intervals.
-
-    `rows` maps the label of each row to a dictionary from unit to figure. The axis is logarithmic, so the bars for the
-    ratios 2 and 1/2 have the same length.
-    """
-    everything = [figure for row in rows.values() for figure in row.values()]
-    first = math.floor(math.log2(max(2**POWER_MIN, min(0.5, *(figure.low for figure in everything)))))
-    last = math.ceil(math.log2(min(2**POWER_MAX, max(2, *(figure.high for figure in everything)))))
-    bottom = PLOT_TOP + ROW_HEIGHT * len(rows)
-
-    def x_of(ratio: float) -> float:
-        power = math.log2(min(max(ratio, 2**first), 2**last))
-        return PLOT_LEFT + (PLOT_RIGHT - PLOT_LEFT) * (power - first) / (last - first)
-
-    parts = [box(0, 0, WIDTH, bottom + 30, "#fff"), text(12, 24, title, 'font-size="16" font-weight="bold"')]
-    parts.append(text(12, 43, "Above 1×, Ringwise is better. The lines are 95 % confidence intervals."))
-    units = {unit if unit in COLOURS else OTHER for row in rows.values() for unit in row}
-    for index, unit in enumerate(unit for unit in COLOURS if unit in units):
-        x = PLOT_LEFT + 145 * index
-        parts += [box(x, 55, BAR_HEIGHT, BAR_HEIGHT, COLOURS[unit]), text(x + 17, 66, unit)]
-    parts += [box(0, y, WIDTH, ROW_HEIGHT, "#f4f5f7") for y in range(PLOT_TOP, bottom, 2 * ROW_HEIGHT)]
-    for ratio in (2**power for power in range(first, last + 1)):
-        parts.append(box(x_of(ratio) - 0.5, PLOT_TOP, 1, bottom - PLOT_TOP, "#222" if ratio == 1 else "#d5d8dc"))
-        tick = f"{ratio}×" if ratio >= 1 else f"1/{1 / ratio:g}"
-        parts.append(text(x_of(ratio), bottom + 18, tick, 'text-anchor="middle" font-size="11"'))
-    for index, (label, row) in enumerate(rows.items()):
-        middle = PLOT_TOP + ROW_HEIGHT * (index + 0.5)
-        parts.append(text(12, middle + 4, label))
-        for position, (unit, figure) in enumerate(row.items()):
-            y = middle + (BAR_HEIGHT + 1) * (position - len(row) / 2)
-            left, right = sorted([x_of(1), x_of(figure.ratio)])
-            parts.append(box(left, y, right - left, BAR_HEIGHT, COLOURS.get(unit, COLOURS[OTHER])))
-            parts.append(box(x_of(figure.low), y + 5.25, x_of(figure.high) - x_of(figure.low), 1.5, "#222"))
-            value = f"{figure.ratio:.2f}" + "*" * bool(figure.invalid)
-            parts.append(text(x_of(max(figure.high, 1)) + 5, y + 10, value, 'font-size="11"'))
-    if any(figure.invalid for figure in everything):
-        parts.append(text(12, bottom + 18, "* Some rounds were disturbed, or limited by the client.", 'font-size="11"'))
-    return document(title, bottom + 30, parts)
+def comparisons(title: str, rows: dict[str, tuple[str, Figure]]) -> str:
+    """Returns the SVG text of a chart with our figure and the best peer's. `rows` maps titles to a unit and a figure."""
+    bottom = ROW_HEIGHT + COMPARISON_HEIGHT * len(rows)
+    parts = [box(0, 0, WIDTH, bottom + 30, "#fff"), text(12, 22, title, 'font-size="16" font-weight="bold"')]
+    for index, (label, (unit, figure)) in enumerate(rows.items()):
+        top = ROW_HEIGHT + COMPARISON_HEIGHT * index
+        parts.append(box(0, top, WIDTH, COMPARISON_HEIGHT, "#fff" if index % 2 else "#f4f5f7"))
+        parts.append(text(12, top + 17, label + " (less is better)" * (unit in LOWER_IS_BETTER), 'font-weight="bold"'))
+        parts.append(text(WIDTH - 12, top + 17, f"{figure}" + "*" * bool(figure.invalid), 'text-anchor="end"'))
+        contestants = [("Ringwise", figure.ours, OUR_COLOUR), (figure.peer, figure.theirs, PEER_COLOUR)]
+        for y, (name, value, colour) in zip((top + 25, top + 42), contestants, strict=True):
+            length = BAR_LENGTH * value / max(figure.ours, figure.theirs)
+            parts += [
+                text(BAR_LEFT - 8, y + 11, name, 'text-anchor="end"'),
+                box(BAR_LEFT, y, length, BAR_HEIGHT, colour),
+            ]
+            parts.append(text(BAR_LEFT + length + 6, y + 11, f"{number(value)} {unit}"))
+    note = "On the right: how many times better Ringwise is, with the 95 % interval."
+    if any(figure.invalid for _, figure in rows.values()):
+        note += " * Some rounds were disturbed, or limited by the client."
+    return document(title, bottom + 30, [*parts, text(12, bottom + 19, note, 'font-size="11"')])
 
 
 def bars(title: str, groups: dict[str, list[float]]) -> str:
@@ -92,7 +73,7 @@ def bars(title: str, groups: dict[str, list[float]]) -> str:
     for label, values in groups.items():
         parts.append(text(12, y + 10, label))
         for value in values:
-            parts.append(box(PLOT_LEFT, y, x(value) - PLOT_LEFT, BAR_HEIGHT, COLOURS[PER_CPU_SECOND]))
+            parts.append(box(PLOT_LEFT, y, x(value) - PLOT_LEFT, BAR_HEIGHT, OUR_COLOUR))
             parts.append(text(x(value) + 5, y + 10, short(value), 'font-size="11"'))
             y += BAR_HEIGHT + 1
         y += BAR_HEIGHT

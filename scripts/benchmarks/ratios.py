@@ -55,6 +55,11 @@ class Figure(NamedTuple):
         return self.low <= other.high and other.low <= self.high
 
 
+def number(value: float) -> str:
+    """Formats a value with three significant digits."""
+    return f"{float(f'{value:.3g}'):,.0f}" if value >= 99.95 else f"{value:#.3g}"
+
+
 @functools.cache
 def student(degrees: int, risk: float) -> float:
     """Returns the two-sided critical value of Student's t distribution: |t| exceeds it with the probability `risk`."""

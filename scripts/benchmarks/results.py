@@ -12,8 +12,8 @@ from pathlib import Path
 from statistics import geometric_mean, median
 
 from benchmarks import chart
-from benchmarks.ratios import INVALID, PER_CPU_SECOND, Figure, Sample, change, figures, medians
-from benchmarks.rows import NAMES, SUMMARY, dht_bounds
+from benchmarks.ratios import INVALID, PER_CPU_SECOND, PER_SECOND, Figure, Sample, change, figures, medians, number
+from benchmarks.rows import NAMES, SENTENCES, SUMMARY, dht_bounds
 from benchmarks.tools import Unusable
 
 FOLDER = "bench-results/headline"
@@ -104,11 +104,6 @@ def load(path: Path) -> Run:
     except (ValueError, TypeError, AttributeError, LookupError, ArithmeticError) as error:
         raise Unusable(f"{path} is not a saved run of scripts/bench: {error}") from error
     return run
-
-
-def number(value: float) -> str:
-    """Formats a value with three significant digits."""
-    return f"{float(f'{value:.3g}'):,.0f}" if value >= 99.95 else f"{value:#.3g}"
 
 
 def line(*cells: object) -> str:
@@ -324,10 +319,28 @@ def renew(root: Path) -> None:
     if profiles := recorded_profiles(root):
         sections.append(profile_section(profiles))
     replace_block(root / "docs/benchmarks.md", "\n".join(sections))
-    if summary := {name: run[name] for name in SUMMARY if name in run}:
-        title = "Ringwise relative to the best peer"
-        rows = {f"{result.program}, {result.title}": result.figures for result in summary.values()}
-        (root / FOLDER / "summary.svg").write_text(chart.ratios(title, rows))
-        contents = "the absolute figures, all other rows, and the date, machine and command"
-        block = f"![{title}]({FOLDER}/summary.svg)\n\n[Benchmarks](docs/benchmarks.md) has {contents}.\n"
-        replace_block(root / "README.md", block)
+    summarize(run, root)
+
+
+def main_figure(result: Result) -> tuple[str, Figure]:
+    """Returns the rate with its unit, or the first figure of a row that measures no rate."""
+    unit = PER_SECOND if PER_SECOND in result.figures else next(iter(result.figures))
+    return unit, result.figures[unit]
+
+
+def summarize(run: Run, root: Path) -> None:
+    """Writes the README's results and its chart."""
+    rows = {title: main_figure(run[name]) for name, title in SUMMARY.items() if name in run}
+    if not rows:
+        return
+    title = "Ringwise beside the best peer"
+    (root / FOLDER / "summary.svg").write_text(chart.comparisons(title, rows))
+    block = ""
+    for name in (name for name in SENTENCES if name in run):
+        _, figure = main_figure(run[name])
+        block += (
+            f"- {SENTENCES[name].format(ours=number(figure.ours), peer=figure.peer, theirs=number(figure.theirs))}\n"
+        )
+    block += f"\n![{title}]({FOLDER}/summary.svg)\n\n[Benchmarks](docs/benchmarks.md) has all rows, including "
+    block += "[those that we lose](docs/benchmarks.md#where-a-peer-is-better), and the machine and command.\n"
+    replace_block(root / "README.md", block)

@@ -189,7 +189,8 @@ def test_recording_some_rows_keeps_the_others(root):
     page = (root / "docs/benchmarks.md").read_text()
     assert all(text in page for text in ["abc123", "def456", "| 125 |", "| 777 |"])
     assert "def456" not in (root / "README.md").read_text()
-    assert "7.77" in ElementTree.parse(root / results.FOLDER / "summary.svg").getroot().itertext()
+    labels = "|".join(ElementTree.parse(root / results.FOLDER / "summary.svg").getroot().itertext())
+    assert all(text in labels for text in ["7.77 (", "|777 per ", "|100 per "]), labels
 
 
 def test_profile_is_published_with_its_flame_graph(root, tmp_path):

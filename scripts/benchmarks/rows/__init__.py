@@ -38,9 +38,24 @@ HEADLINE = [
 ]
 for headline in HEADLINE:
     ROWS[headline].tier = Tier.HEADLINE
-# The rows of the README's chart. It omits gzip, because only the balancer caches the compressed page.
-SUMMARY = ["runtime-echo-1", "runtime-echo-10000", "runtime-http-10000", "dht-ten-thousand"]
-SUMMARY += [name for name in HEADLINE if name != "balancer-files-gzip"]
+# The rows of the README's chart, with their titles.
+SUMMARY = {
+    "runtime-echo-1": "The runtime: echo on one connection",
+    "runtime-http-10000": "The runtime: hyper with 10,000 connections on one core",
+    "dht-default-get": "dht: GET from 50 connections",
+    "dht-default-get16": "dht: GET from 50 connections, with 16 pipelined requests on each",
+    "dht-ten-thousand": "dht: GET from 10,000 connections on one core",
+    "dht-failover": "dht: failover of three nodes, where Sentinel waits 1 s",
+    "balancer-default-http1": "balancer: proxied HTTP/1.1 requests",
+    "balancer-default-http2": "balancer: proxied HTTP/2 requests with TLS",
+}
+# The results that the README states in its text.
+SENTENCES = {
+    "runtime-http-10000": "With 10,000 connections on one core, hyper serves {ours} requests per second on Ringwise, "
+    "and {theirs} on {peer}.",
+    "dht-default-get16": "`dht` answers {ours} pipelined GETs per second, and {peer} {theirs}.",
+    "balancer-default-http1": "`balancer` proxies {ours} requests per second, and {peer} {theirs}.",
+}
 # The patterns of the rows in docs/benchmarks.md.
 PUBLISHED = [
     *HEADLINE,
