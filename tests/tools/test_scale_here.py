@@ -120,11 +120,11 @@ def test_a_run_leaves_a_report_and_nothing_else(scale, tmp_path):
     check_report(tmp_path / "report.html")
 
 
-def test_the_classic_experiment_saves_its_table(scale, tmp_path):
+def test_options_set_the_sizes_of_the_classic_experiment(scale, tmp_path):
     scale("dht", "--nodes=2", "--count=100", "--clients=1,2", "--program", DHT, "--save", tmp_path)
-    rounds = json.loads((tmp_path / "result.json").read_text())["result"]["rounds"]
-    assert [each["phases"][0]["operations"] for each in rounds] == [100, 200]
-    assert "`scripts/scale dht --nodes=2 " in (tmp_path / "README.md").read_text()
+    steps = steps_in(tmp_path)
+    assert [(step["nodes"], step["operations"][0]["count"]) for step in steps] == [(2, 100), (2, 200)]
+    assert "scripts/scale dht --nodes=2 " in (tmp_path / "report.html").read_text()
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-//! One round of the classic experiment, which `scripts/scale dht` runs. Several clients each put, get and delete their own keys, with one
+//! One round of the classic experiment. Several clients each put, get and delete their own keys, with one
 //! request in flight. All clients start a phase together, and the phase ends when the last client finishes. The rate of a phase is
 //! therefore the real combined throughput.
 

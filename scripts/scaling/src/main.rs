@@ -1,10 +1,4 @@
-//! `scripts/scale`: measures several nodes working together. The action `run` runs a scenario file on a set of machines, and the action
-//! `dht` runs a fixed experiment over loopback.
-//!
-//! The fixed experiment is called the classic experiment, and `report::published` has published results to compare it with. Each client
-//! puts, gets and then deletes its own 100,000 keys with one request in flight, and each round adds clients. No node may be left running:
-//! each node exits when its standard input closes, and that input is a pipe from this process. The nodes therefore exit even if this
-//! process crashes or is killed.
+//! `scripts/scale`: measures several nodes working together, by running a scenario on a set of machines.
 
 #![forbid(unsafe_code)]
 
@@ -20,7 +14,6 @@ mod here;
 mod load;
 mod machine;
 mod named;
-mod nodes;
 mod preflight;
 mod prepare;
 mod process;
@@ -34,14 +27,10 @@ mod scenario;
 mod schedule;
 mod shards;
 mod ssh;
-mod table;
 
 use clap::{Parser, ValueEnum};
-use experiment::Round;
 use named::named;
-use nodes::Nodes;
-use record::{Environment, load};
-use scenario::Program;
+use scenario::{Load, Program, Scenario, Size};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
@@ -58,7 +47,7 @@ const CALLER_DIRECTORY: &str = "RINGWISE_SCALE_FROM";
 /// The action to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Action {
-    /// Run the classic experiment over loopback: static dht nodes, loaded by `dht client`
+    /// Run the scenario `classic` with the sizes of --nodes, --cores-each, --clients and --count
     Dht,
     /// Run a scenario, given as a file or a name in scripts/scenarios, on the machines of --on
     Run,
@@ -88,7 +77,7 @@ struct Options {
     action: Action,
     /// The scenario for `run`, or the directory for `report`
     named: Option<String>,
-    /// Machines for `run`: `here` (network namespaces), a file of hosts reached by ssh, or `ec2`
+    /// The machines: `here` (network namespaces), a file of hosts reached by ssh, or `ec2`
     #[arg(long, default_value = "here", value_name = "here|FILE.toml|ec2")]
     on: String,
     /// Check the scenario, and print the machines that `run` would start and their price
@@ -102,7 +91,7 @@ struct Options {
     /// Number of nodes
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
     nodes: u16,
-    /// Cores per node; cores are assigned in rotation, and shared if there are too few
+    /// Cores per node
     #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     cores_each: u16,
     /// Concurrent clients in each round; at most 9, because the first digit of a key identifies its client
@@ -117,8 +106,8 @@ struct Options {
     /// How keys are assigned to nodes
     #[arg(long, value_enum, default_value = "md5-mod")]
     placement: Placement,
-    /// The first node's port, with the others following consecutively; 0 picks free ports
-    #[arg(long, default_value_t = 0)]
+    /// Has no effect, because each node has an address of its own
+    #[arg(long, default_value_t = 0, hide = true)]
     base_port: u16,
     /// Save the results in this directory instead of report/scale
     #[arg(long, value_name = "DIR")]
@@ -154,8 +143,8 @@ fn run(root: &Path, options: &Options) -> Result<(), String> {
         return Err("--record applies only to `dht`; use `--save DIR` with `run`".to_owned());
     }
     match (options.action, named) {
-        (Action::Dht, _) => over_loopback(root, options),
-        (Action::Run, Some(named)) => runner::run(root, named, options),
+        (Action::Dht, _) => runner::run(root, &options.classic(root)?, options),
+        (Action::Run, Some(named)) => runner::run(root, &Scenario::read(root, named)?, options),
         (Action::Run, None) => {
             Err("Name a scenario or a file, for example `scripts/scale run classic`".to_owned())
         }
@@ -181,6 +170,29 @@ fn run(root: &Path, options: &Options) -> Result<(), String> {
 }
 
 impl Options {
+    /// Returns the scenario `classic` with the sizes that the options give.
+    fn classic(&self, root: &Path) -> Result<Scenario, String> {
+        let step = |clients: &u16| Size {
+            nodes: usize::from(self.nodes),
+            shards: None,
+            clients: usize::from(*clients),
+            cores: self.cores_each,
+        };
+        let scenario = Scenario {
+            placement: self.placement.to_string(),
+            load: Load::Client { count: self.count, value_size: self.value_size },
+            steps: self.clients.iter().map(step).collect(),
+            ..Scenario::read(root, "classic")?
+        };
+        scenario.check().map(|()| scenario)
+    }
+
+    /// Returns the directory for the results of `scenario`.
+    fn folder(&self, root: &Path, scenario: &Scenario) -> PathBuf {
+        let parent = if self.record { "bench-results" } else { "report/scale" };
+        self.save.clone().unwrap_or_else(|| root.join(parent).join(&scenario.name))
+    }
+
     fn program(&self, root: &Path, program: Program) -> PathBuf {
         self.program.as_deref().map_or_else(|| root.join("target/dist").join(program.to_string()), executable)
     }
@@ -206,45 +218,6 @@ impl Options {
 /// Prefixes a relative path with `./`, so that running it does not search `PATH`.
 fn executable(file: &Path) -> PathBuf {
     Path::new(".").join(file)
-}
-
-/// Starts the nodes, runs the rounds, stops the nodes, and prints and saves the table.
-fn over_loopback(root: &Path, options: &Options) -> Result<(), String> {
-    options.build(root, &["dht"])?;
-    let report = root.join("report/scale");
-    std::fs::create_dir_all(&report).map_err(|error| format!("{}: {error}", report.display()))?;
-    if let Some(busy) = record::busy() {
-        if options.record {
-            return Err(format!(
-                "{busy} A run on a busy machine cannot be recorded; use `--save DIR` instead."
-            ));
-        }
-        println!("{busy}");
-    }
-    let program = options.program(root, Program::Dht);
-    let load_before = load();
-    let nodes = Nodes::start(&program, &report, options)?;
-    let mut rounds = Vec::new();
-    for clients in &options.clients {
-        let client = |_| {
-            let mut command = Command::new(&program);
-            command.arg("client").arg("--nodes").arg(&nodes.file);
-            command.args(["--placement", &options.placement.to_string()]);
-            command.args(["--value-size", &options.value_size.to_string()]);
-            command
-        };
-        let round = Round::run((0..*clients).map(client).collect(), options.count)?;
-        println!("{}", round.line());
-        rounds.push(round);
-    }
-    nodes.stop()?;
-    let environment = Environment::gather(root, &load_before, "scripts/scale");
-    let default = if options.record { root.join("bench-results/classic") } else { report };
-    record::publish(
-        options.save.as_ref().unwrap_or(&default),
-        &table::results(options, &rounds),
-        &environment,
-    )
 }
 
 #[cfg(test)]

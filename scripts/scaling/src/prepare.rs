@@ -3,7 +3,7 @@
 
 use super::findings::MachineInfo;
 use super::machine::{Machine, Role};
-use super::scenario::{Program, Scenario};
+use super::scenario::{Load, Scenario};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ pub(super) fn all(
         let threads = machines.iter().zip(wanted.roles()).map(|(machine, (role, _))| {
             scope.spawn(move || {
                 files.iter().try_for_each(|(from, to)| machine.copy(from, to))?;
-                found(&**machine, role, scenario.program)
+                found(&**machine, role, scenario)
             })
         });
         let threads: Vec<_> = threads.collect();
@@ -37,8 +37,9 @@ pub(super) fn all(
     })
 }
 
-fn found(machine: &dyn Machine, role: Role, program: Program) -> Result<MachineInfo, String> {
-    let program = if role == Role::Client { "loadgen".to_owned() } else { program.to_string() };
+fn found(machine: &dyn Machine, role: Role, scenario: &Scenario) -> Result<MachineInfo, String> {
+    let runs_loadgen = role == Role::Client && matches!(scenario.load, Load::Loadgen { .. });
+    let program = if runs_loadgen { "loadgen".to_owned() } else { scenario.program.to_string() };
     let (clock_ahead_ms, clock_known_to_ms) = clock(machine)?;
     Ok(MachineInfo {
         name: machine.name().to_owned(),

@@ -8,7 +8,7 @@ mod chart;
 mod curve;
 mod fit;
 mod page;
-pub(crate) mod published;
+mod published;
 mod recovery;
 mod tables;
 mod text;
@@ -64,7 +64,7 @@ mod tests {
     use super::super::findings::{Event, Operation, Step, Time};
     use super::*;
 
-    /// Returns findings with four steps, from 1 to 8 nodes. The last step also has events, a timeline and CPU usage.
+    /// Returns findings with five steps, from 1 to 8 nodes. The last step also has events, a timeline and CPU usage.
     fn findings() -> Findings {
         let operation = |rate: f64| Operation {
             kind: "all".into(),
@@ -83,10 +83,11 @@ mod tests {
             operations: vec![operation(rate)],
             ..Step::default()
         };
-        let mut steps: Vec<Step> = [(1, 1000.0), (2, 1900.0), (4, 3500.0), (8, 5600.0)].map(step).into();
-        steps[3].events = vec![Event { second: 2.0, what: "node <1> killed".into(), finished: None }];
-        steps[3].timeline = vec![5600.0; 4];
-        steps[3].time =
+        let mut steps: Vec<Step> =
+            [(1, 1000.0), (2, 1900.0), (4, 3500.0), (6, 4700.0), (8, 5600.0)].map(step).into();
+        steps[4].events = vec![Event { second: 2.0, what: "node <1> killed".into(), finished: None }];
+        steps[4].timeline = vec![5600.0; 4];
+        steps[4].time =
             vec![Time { machine: "node-0".into(), busy: 0.9, groups: vec![("kernel".into(), 0.6)] }];
         Findings { scenario: "grow".into(), question: "Does it?".into(), steps, ..Findings::default() }
     }
@@ -113,10 +114,10 @@ mod tests {
     fn page_separates_invalid_steps_and_omits_what_was_not_measured() {
         let mut findings = findings();
         findings.steps[1..].iter_mut().for_each(|step| step.doubts.push("machine stalled".into()));
-        findings.steps[3].time[0].groups.clear();
+        findings.steps[4].time[0].groups.clear();
         let page = page(&findings);
         assert!(page.contains("Peak of 1,000 operations/s with 1 node, 1 core per node and 1 client."));
-        assert_eq!(page.matches("<title>invalid p99").count(), 3);
+        assert_eq!(page.matches("<title>invalid p99").count(), 4);
         assert_eq!(page.matches("<title>p99").count(), 1);
         assert!(!page.contains("other bars"));
     }

@@ -9,18 +9,17 @@ use super::load::LoadRun;
 use super::machine::{Machine, Provider};
 use super::programs::Layout;
 use super::sampling::{client_saturation, node_busy, snapshot, stacks};
-use super::scenario::{Action, NodeEvent, Scenario, Size};
+use super::scenario::{Action, Load, NodeEvent, Scenario, Size};
 use super::ssh::Hosts;
 use super::{Options, TAG, preflight, prepare, report, schedule};
-use crate::record::{Environment, load};
+use crate::record::{self, environment, load};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 /// Runs a scenario on the machines that `--on` selects.
-pub(super) fn run(root: &Path, named: &str, options: &Options) -> Result<(), String> {
-    let scenario = Scenario::read(root, named)?;
+pub(super) fn run(root: &Path, scenario: &Scenario, options: &Options) -> Result<(), String> {
     let tag = here::inside().unwrap_or_else(|| format!("{TAG}-{}", std::process::id()));
     let mut provider: Box<dyn Provider> = match options.on.as_str() {
         "here" => Box::new(Here),
@@ -35,7 +34,12 @@ pub(super) fn run(root: &Path, named: &str, options: &Options) -> Result<(), Str
         }
         options.build(root, &[&scenario.program.to_string(), "loadgen"])?;
         let program = options.program(root, scenario.program);
-        preflight::check_options(&scenario, &program, &options.loadgen(&program))?;
+        preflight::check_options(scenario, &program, &options.loadgen(&program))?;
+        if let Some(busy) = options.record.then(record::busy).flatten() {
+            return Err(format!(
+                "{busy} A run on a busy machine cannot be recorded; use `--save DIR` instead."
+            ));
+        }
     }
     if options.dry_run {
         println!("{}", provider.plan(&scenario.wanted(&tag))?);
@@ -46,8 +50,7 @@ pub(super) fn run(root: &Path, named: &str, options: &Options) -> Result<(), Str
     }
     let load_before = load();
     let machines = provider.machines(&scenario.wanted(&tag));
-    let found =
-        machines.and_then(|machines| Run::new(root, &scenario, options, &machines)?.all(&load_before));
+    let found = machines.and_then(|machines| Run::new(root, scenario, options, &machines)?.all(&load_before));
     // Release the machines even if the run failed. If the release fails too, report the run's error.
     let ended = provider.end();
     found.and(ended)
@@ -76,8 +79,7 @@ impl<'a> Run<'a> {
     ) -> Result<Self, String> {
         let program = options.program(root, scenario.program);
         let loadgen = options.loadgen(&program);
-        let default_folder = || root.join("report/scale").join(&scenario.name);
-        let folder = options.save.clone().unwrap_or_else(default_folder);
+        let folder = options.folder(root, scenario);
         fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         let wanted = scenario.wanted("");
         let (servers, clients) = machines.split_at(wanted.servers());
@@ -99,11 +101,10 @@ impl<'a> Run<'a> {
     fn all(&self, load_before: &str) -> Result<(), String> {
         let (file, password) = prepare::password(&self.folder)?;
         let name = self.scenario.program.to_string();
-        let files = [
-            (self.program.clone(), name.as_str()),
-            (self.loadgen.clone(), "loadgen"),
-            (file.clone(), "password"),
-        ];
+        let mut files = vec![(self.program.clone(), name.as_str()), (file.clone(), "password")];
+        if matches!(self.scenario.load, Load::Loadgen { .. }) {
+            files.push((self.loadgen.clone(), "loadgen"));
+        }
         let prepared = prepare::all(self.machines, self.scenario, &files);
         let steps = prepared.and_then(|machines| {
             let steps = self.scenario.steps.iter().enumerate();
@@ -112,12 +113,11 @@ impl<'a> Run<'a> {
         });
         let _ = fs::remove_file(file);
         let (machines, steps) = steps?;
-        let script = "scripts/scale";
         let findings = Findings {
             scenario: self.scenario.name.clone(),
             question: self.scenario.question.clone(),
             on: self.on.to_owned(),
-            environment: Environment::gather(self.root, load_before, script).with_paths(script).line(),
+            environment: environment(self.root, load_before),
             cpu_limit: (self.on == "here").then(|| here::cpu_limit(&self.scenario.wanted(""))),
             machines,
             steps,

@@ -175,7 +175,7 @@ impl Scenario {
         Ok(new)
     }
 
-    fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         if self.steps.iter().any(|step| step.nodes == 0 || step.clients == 0 || step.cores == 0)
             || self.steps.is_empty()
         {

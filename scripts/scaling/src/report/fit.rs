@@ -6,8 +6,8 @@
 
 use std::array::from_fn;
 
-/// A curve is fitted only if the points have at least this many distinct values of N.
-const POINTS_MIN: usize = 3;
+/// A curve is fitted only if the points have at least this many distinct values of N. With fewer, three unknowns would fit the noise.
+pub(super) const POINTS_MIN: usize = 5;
 /// Unknowns: 1/λ, σ/λ, κ/λ.
 const UNKNOWNS: usize = 3;
 /// Each entry selects the unknowns that are free, and fixes the other unknowns at 0. A curve is fitted for each entry. Curves
@@ -27,7 +27,6 @@ pub(super) struct Fit {
     free: [bool; UNKNOWNS],
     sums: Sums,
     squares: f64,
-    /// The degrees of freedom. If this is 0, the curve passes through every point and has no error estimate.
     degrees_of_freedom: usize,
 }
 
@@ -35,8 +34,8 @@ pub(super) struct Fit {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Prediction {
     pub(super) per_second: f64,
-    /// The 95 % prediction interval, or `None` if the fit has no degrees of freedom.
-    pub(super) range: Option<(f64, f64)>,
+    /// The 95 % prediction interval. Its upper end may be infinite.
+    pub(super) range: (f64, f64),
 }
 
 impl Fit {
@@ -81,8 +80,8 @@ impl Fit {
     }
 
     /// Returns the standard error, relative to the measured values.
-    pub(super) fn error(&self) -> Option<f64> {
-        (self.degrees_of_freedom > 0).then(|| (self.squares / self.degrees_of_freedom as f64).sqrt())
+    pub(super) fn error(&self) -> f64 {
+        (self.squares / self.degrees_of_freedom as f64).sqrt()
     }
 
     /// Returns the N at which throughput peaks, or `None` if the curve has no peak.
@@ -98,15 +97,13 @@ impl Fit {
     pub(super) fn predict(&self, n: f64) -> Prediction {
         let terms = terms(n);
         let expected = product(&terms, &self.unknowns);
-        let range = self.error().and_then(|error| {
-            let spread = product(&terms, &solve(self.sums, terms, self.free)?).max(0.0);
-            let t = T_95.get(self.degrees_of_freedom - 1).copied().unwrap_or(T_95_BEYOND_TABLE);
-            // Combine the variance of the curve with the variance of a new measurement.
-            let margin = t * error * expected.mul_add(expected, spread).sqrt();
-            let high = if margin < expected { n / (expected - margin) } else { f64::INFINITY };
-            Some((n / (expected + margin), high))
-        });
-        Prediction { per_second: n / expected, range }
+        let solution = solve(self.sums, terms, self.free).expect("the fit has solved the same equations");
+        let spread = product(&terms, &solution).max(0.0);
+        let t = T_95.get(self.degrees_of_freedom - 1).copied().unwrap_or(T_95_BEYOND_TABLE);
+        // Combine the variance of the curve with the variance of a new measurement.
+        let margin = t * self.error() * expected.mul_add(expected, spread).sqrt();
+        let high = if margin < expected { n / (expected - margin) } else { f64::INFINITY };
+        Prediction { per_second: n / expected, range: (n / (expected + margin), high) }
     }
 }
 
@@ -165,26 +162,26 @@ mod tests {
             let next = alone * 32.0 / (1.0 + contention * 31.0 + crosstalk * 32.0 * 31.0);
             near(fit.predict(32.0).per_second, next);
             near(fit.at(32.0), next);
-            assert!(fit.error().expect("the fit should have an error estimate") < 1e-6);
+            assert!(fit.error() < 1e-6);
         }
     }
 
     #[test]
     fn error_reflects_the_noise_and_the_interval_contains_the_true_value() {
         let fit = Fit::of(&points(1000.0, 0.05, 0.002, 0.03)).expect("the fit should succeed");
-        let error = fit.error().expect("the fit should have an error estimate");
+        let error = fit.error();
         assert!((0.01..0.06).contains(&error), "{error}");
         let truth = 32_000.0 / (1.0 + 0.05 * 31.0 + 0.002 * 32.0 * 31.0);
-        let (low, high) = fit.predict(32.0).range.expect("the prediction should have an interval");
+        let (low, high) = fit.predict(32.0).range;
         assert!(low < truth && truth < high && low > 0.0, "{low} {truth} {high}");
     }
 
     #[test]
     fn superlinear_data_fits_a_straight_line_with_an_error() {
-        let fit = Fit::of(&[(1.0, 100.0), (2.0, 220.0), (4.0, 500.0), (8.0, 1100.0)])
+        let fit = Fit::of(&[(1.0, 100.0), (2.0, 220.0), (4.0, 500.0), (8.0, 1100.0), (16.0, 2400.0)])
             .expect("the fit should succeed");
         assert_eq!((fit.contention(), fit.crosstalk(), fit.peak_at()), (0.0, 0.0, None));
-        assert!(fit.error().expect("the fit should have an error estimate") > 0.05);
+        assert!(fit.error() > 0.05);
     }
 
     #[test]
@@ -195,11 +192,12 @@ mod tests {
     }
 
     #[test]
-    fn fit_needs_three_points_and_error_needs_four() {
-        assert!(Fit::of(&[(1.0, 10.0), (2.0, 19.0), (2.0, 18.0)]).is_none());
-        assert!(Fit::of(&[(1.0, 10.0), (2.0, 0.0), (4.0, 18.0)]).is_none());
-        let fit = Fit::of(&[(1.0, 10.0), (2.0, 18.0), (4.0, 29.0)])
-            .expect("three points should be enough for a fit");
-        assert_eq!((fit.error(), fit.predict(8.0).range), (None, None));
+    fn fit_needs_five_different_sizes_with_a_rate() {
+        let four = [(1.0, 10.0), (2.0, 18.0), (4.0, 29.0), (6.0, 36.0)];
+        let with = |fifth| Fit::of(&[&four[..], &[fifth]].concat());
+        assert!(Fit::of(&four).is_none());
+        assert!(with((6.0, 37.0)).is_none());
+        assert!(with((8.0, 0.0)).is_none());
+        assert!(with((8.0, 40.0)).is_some());
     }
 }

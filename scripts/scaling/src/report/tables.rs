@@ -4,6 +4,7 @@
 use super::super::findings::{Findings, MachineInfo, Operation, Step};
 use super::chart::figure;
 use super::curve::{Curve, Over, counted};
+use super::fit::POINTS_MIN;
 use super::{published, recovery};
 use crate::record::Table;
 
@@ -145,28 +146,24 @@ pub(super) fn law(curve: &Curve<'_>) -> Vec<String> {
     let Some(fit) = curve.fit() else {
         let count = curve.points(true).len();
         return vec![format!(
-            "{with}Fitting a curve needs three valid steps with different numbers of {over}; this run has {count}."
+            "{with}Fitting a curve needs {POINTS_MIN} valid steps with different numbers of {over}; this run has {count}."
         )];
     };
-    let error = fit.error().map_or_else(
-        || "The curve passes exactly through the three steps, so its error is unknown.".to_owned(),
-        |error| format!("Its standard error is {:.1} % of the measured values.", error * 100.0),
-    );
     let mut lines = vec![format!(
         "{with}Universal scalability law, fitted by least squares: λ {} operations/s at N = 1, σ {:.4} (serial fraction), \
-         κ {:.6} (coordination cost per pair). {error}",
+         κ {:.6} (coordination cost per pair). Its standard error is {:.1} % of the measured values.",
         figure(fit.alone()),
         fit.contention(),
-        fit.crosstalk()
+        fit.crosstalk(),
+        fit.error() * 100.0
     )];
     let next = curve.last_n() * 2.0;
     let prediction = fit.predict(next);
     let range = match prediction.range {
-        None => "with unknown uncertainty".to_owned(),
-        Some((low, high)) if high.is_finite() => {
+        (low, high) if high.is_finite() => {
             format!("between {} and {} with 95 % probability", figure(low), figure(high))
         }
-        Some((low, _)) => {
+        (low, _) => {
             format!("above {} with 95 % probability; more steps would narrow the range", figure(low))
         }
     };
