@@ -12,7 +12,7 @@ import pytest
 from support.waiting import until
 from support.web_servers import start_server
 
-from balancer.routed import fetch, serving
+from balancer.routed import Echo, fetch, serving
 
 NO_DATA, SERVER_FAILURE, NO_SUCH_NAME, SILENCE = 0, 2, 3, None
 FIRST, SECOND = "127.0.1.2", "127.0.1.3"
@@ -161,3 +161,15 @@ def test_the_former_address_of_an_authentication_service_approves_nothing(dns):
         until(lambda: site.get("/", {"Host": "private.example"}).status == 200, "an approval")
         dns.names = {}
         assert site.get("/", {"Host": "private.example"}).status >= 500
+
+
+def test_a_redirect_to_a_replica_on_the_default_port_is_rewritten(dns):
+    dns.names = {"web": FIRST}
+    config = '[app.web]\nreplica-address = "http://web"\nroute = [{ path = "/own", request-header = "Host: web" }]'
+    with running(Server((FIRST, 80), Echo)) as replica, serving(config) as site:
+        replica.begun = []
+        query = "?size=0&status=302&Location=http://web/in"
+        location = lambda path, host: site.get(path + query, {"Host": host}).headers["Location"]
+        assert location("/own", "shop.example") == location("/", "shop.example") == "/in"
+        # A visitor who uses the same name can follow the URL.
+        assert location("/", "web") == "http://web/in"

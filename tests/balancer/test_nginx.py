@@ -208,6 +208,21 @@ def test_a_browser_gets_the_redirects_of_nginx_by_default(site):
     assert look(site.get("/default/", {"X-To": "HTTP://127.0.0.1:PORT/in"})) == [302, "/default/in"]
 
 
+@pytest.mark.parametrize(
+    "config",
+    [
+        "path = '/wiki'\nstrip-path = true\nredirect = '=/wiki/ /wiki'",
+        "path = '/wiki'\nstrip-path = true\nroute = [{ pattern = '^/(.+)/$', location = '/$1' }]",
+        "route = [{ pattern = '^/(.+)/$', location = '/$1' }, { path = '/wiki', strip-path = true }]",
+    ],
+)
+def test_a_site_that_removes_final_slashes_has_no_redirect_loop(config):
+    with serving(f"[app.wiki]\nREPLICA\n{config}") as site:
+        browser = {"Accept": "text/html"}
+        assert site.get("/wiki/", browser).headers["Location"] == "/wiki"
+        assert site.seen("/wiki", browser)["target"] == "/"
+
+
 def test_a_redirect_to_another_replica_stays():
     with (
         origin(Moving) as a,

@@ -17,7 +17,7 @@ pub(crate) use answer::Answer;
 
 use crate::config::{Handling, InnerRoute, Rewrite, Settings};
 use crate::routes::{Comparison, Guard, Matcher, Template, USER_HEADER, split_script};
-use crate::routing::lenient_form;
+use crate::routing::{host_name, lenient_form};
 use crate::rules::HeaderRule;
 use guards::GuardTable;
 use index::{Matches, PathIndex};
@@ -190,13 +190,19 @@ impl Routes {
             || head.upgrade.is_some()
             || head.path() != self.removed_prefix(selection)
             || !handling.rewrites_redirects.unwrap_or_else(is_for_page)
-            || !self.routes[selection.route]
-                .matcher
-                .matches_path(&[&selection.path[..], b"/"].concat(), Comparison::Exact)
         {
             return None;
         }
         let mut url = [head.path(), "/"].concat();
+        let routes = self.matching(head, &[&selection.path[..], b"/"].concat()).exact;
+        let next = self.settings(routes[0]);
+        let host = host_name(head.host.unwrap_or_default());
+        // A site that removes final slashes would send the client back.
+        let is_redirected = next.handling.fixed.as_ref().is_some_and(|fixed| fixed.location.is_some())
+            || next.rules.redirects.iter().any(|rule| rule.matches(host, &url));
+        if is_redirected || !routes.contains(&selection.route) {
+            return None;
+        }
         url.extend(head.query().into_iter().flat_map(|query| ["?", query]));
         Some((if is_read { 301 } else { 308 }, url))
     }

@@ -9,7 +9,7 @@ use super::forwarded::host_port;
 use crate::balancing::ReplicaView;
 use crate::config::Driver;
 use crate::routing::host_name;
-use crate::rules::{HeadEditor, Variable, values_in};
+use crate::rules::{HeadEditor, HeaderRule, Variable, values_in};
 
 /// The server to which a URL points.
 enum Server {
@@ -58,10 +58,17 @@ fn split_origin(url: &str) -> Option<(&str, &str)> {
     }
 }
 
+/// Whether the authority of a URL, which may omit the default port, names `HOST:PORT`.
+fn is_named(address: &str, authority: &str, is_https: bool) -> bool {
+    let short = address.strip_suffix(if is_https { ":443" } else { ":80" });
+    short.into_iter().chain([address]).any(|form| form.eq_ignore_ascii_case(authority))
+}
+
 fn server_of(origin: &str, client: &Client, app: &App, replica: &ReplicaView) -> Server {
     let Some((scheme, authority)) = origin.split_once("//") else { return Server::Balancer };
     let is_https = scheme.eq_ignore_ascii_case("https:");
-    let names = |address: &str| address.eq_ignore_ascii_case(authority);
+    let settings = app.settings_for(client.plan.as_deref());
+    let names = |address: &str| is_named(address, authority, is_https);
     // A header rule may have given the replica this host.
     let was_sent = !client.is_fastcgi()
         && values_in(&client.buffer, "host")
@@ -70,10 +77,13 @@ fn server_of(origin: &str, client: &Client, app: &App, replica: &ReplicaView) ->
     // A redirect to another replica, such as the leader, would become a loop if it were rewritten.
     let is_own_name = matches!(&app.settings.config.driver, Driver::Static(all)
         if (all.len() == 1 || was_sent) && all.iter().any(|each| names(&each.to_string())));
-    if is_https == replica.tls.is_some() && (is_own_name || names(&replica.address_text)) {
+    // The replica may have the site's public name, and redirect from HTTP to HTTPS.
+    let is_fixed_host = |rule: &HeaderRule| rule.is_for_host() && rule.variables().next().is_none();
+    let is_public = was_sent && !settings.rules.request_headers.iter().any(is_fixed_host);
+    if is_https == replica.tls.is_some() && !is_public && (is_own_name || names(&replica.address_text)) {
         return Server::Replica;
     }
-    if app.settings_for(client.plan.as_deref()).handling.rewrites_redirects != Some(true) {
+    if settings.handling.rewrites_redirects != Some(true) {
         return Server::Other;
     }
     let request = client.saved_values();

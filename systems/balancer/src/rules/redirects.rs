@@ -142,7 +142,11 @@ impl Redirect {
 
     /// Whether the rule matches every path under `prefix` on `host`.
     pub(super) fn covers(&self, host: &str, prefix: &str) -> bool {
-        !self.from.is_exact && self.from.rest_of(host, prefix).is_some()
+        !self.from.is_exact && self.matches(host, prefix)
+    }
+
+    pub(crate) fn matches(&self, host: &str, path: &str) -> bool {
+        self.from.rest_of(host, path).is_some()
     }
 
     /// Returns the value of `Location` if the request matches.
