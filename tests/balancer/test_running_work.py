@@ -1,11 +1,13 @@
 """Tests that deploys let requests and tasks finish, and report the work that they had to end."""
 
 import contextlib
+import os
 import shutil
 import socket
 import sys
 import sysconfig
 from concurrent.futures import ThreadPoolExecutor
+from signal import SIGUSR2
 
 import pytest
 from support.installs import python_with
@@ -17,7 +19,7 @@ from support.waiting import until
 from support.web_servers import start_server
 
 from balancer.load import Load
-from balancer.releases import SHOP, new_site
+from balancer.releases import COMMAND, SHOP, new_site
 from balancer.routed import configured
 from balancer.server import Balancer
 
@@ -76,6 +78,22 @@ def test_a_worker_finishes_its_task_before_its_successor_starts(wrapper):
         assert groups[0] != groups[-1]
 
 
+@pytest.mark.parametrize("seconds", [0.1, 600])
+def test_a_replica_under_a_wrapper_finishes_its_work_or_is_reported(seconds):
+    command = f"sh -c '{sys.executable} -S worker.py {seconds} & {COMMAND}; exit'"
+    with new_site(SHOP + f'replica-command = "{command}"') as site:
+        (site.folder / "one/worker.py").write_text(WORKER)
+        events = site.folder / "events"
+        with site.serving():
+            until(events.exists, "the work to begin")
+            site.configure(SHOP + ('stop-timeout = "100ms"' if seconds == 600 else ""))
+            site.run("deploy", "shop")
+            if seconds == 600:
+                until(lambda: "of shop v1 was killed" in site.run("status"), "the report")
+            else:
+                until(lambda: "status=0,signals=1" in events.read_text(), "the work to finish")
+
+
 @pytest.mark.extended
 def test_requests_wait_for_a_long_task_during_a_stop_first_deploy():
     with working("{0}", 33, "stop-first = true\n") as (site, events):
@@ -100,6 +118,45 @@ def test_a_hot_upgrade_with_a_current_supervisor_needs_no_restart():
     with working("{0}", 0) as (site, _):
         site.balancer.upgrade()
         assert "full restart" not in site.run("status")
+
+
+def begin_upload(site):
+    upload = socket.create_connection(site.balancer.http, WAIT_SECONDS_MAX)
+    upload.sendall(b"POST /upload HTTP/1.1\r\nHost: shop.example\r\nContent-Length: 2\r\n\r\na")
+    until(lambda: "uploading" in site.run("logs", "shop"), "the upload to begin")
+    return upload
+
+
+def test_a_deploy_on_one_core_notes_an_unfinished_request():
+    with new_site("cores = 1\n" + SHOP) as site, site.serving(), begin_upload(site):
+        assert "still finishing its work" in site.run("deploy", "shop")
+
+
+def test_a_deploy_after_a_hot_upgrade_waits_only_for_the_old_process():
+    with new_site(SHOP + 'stop-first = true\ndrain-timeout = "1h"') as site, site.serving() as balancer:
+        with begin_upload(site) as upload:
+            os.kill(balancer.pid, SIGUSR2)
+            balancer.await_successor()
+            deploy = site.start("deploy", "shop")
+            until(lambda: "deploy" in site.run("status"), "the deploy to begin")
+            upload.sendall(b"b")
+            assert upload.recv(4096).startswith(b"HTTP/1.1 200")
+        assert deploy.wait(WAIT_SECONDS_MAX) == 0
+
+
+def test_a_deploy_after_two_hot_upgrades_spares_the_requests_of_the_first_process():
+    with new_site(SHOP) as site, site.serving() as balancer, begin_upload(site) as upload:
+        os.kill(balancer.pid, SIGUSR2)
+        balancer.await_successor()
+        second = balancer.pid
+        os.kill(second, SIGUSR2)
+        balancer.await_successor()
+        until(lambda: not alive([second]), "the second process to exit")
+        site.run("deploy", "shop")
+        # This command waits for an inspection, which notices the exit.
+        site.run("status")
+        upload.sendall(b"b")
+        assert upload.recv(4096).startswith(b"HTTP/1.1 200")
 
 
 @pytest.mark.parametrize("signal", ["INT", "TERM"])

@@ -11,7 +11,16 @@ use balancer::problems::{Kind, Problem};
 use cli::process::logs::{self, Level};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
-use std::sync::Arc;
+use std::os::unix::process::parent_id;
+use std::sync::{Arc, OnceLock};
+
+/// The ID of the process that has started this one in a hot upgrade.
+static PREDECESSOR: OnceLock<u32> = OnceLock::new();
+
+/// Records that the parent process is the predecessor in a hot upgrade.
+pub(super) fn record_predecessor() {
+    PREDECESSOR.get_or_init(parent_id);
+}
 
 /// Gives the settings their inspector, and logs the probable mistakes in the configuration.
 pub(super) fn attach(settings: &mut Settings, args: &Serve, state: &Arc<State>) {
@@ -78,6 +87,10 @@ impl Inspector for MachineInspector {
 
     fn repair(&self, app: &Application) -> Option<Application> {
         self.broken.get(&app.name)?.repair(app, &self.state)
+    }
+
+    fn has_predecessor_exited(&self) -> bool {
+        PREDECESSOR.get().is_some_and(|predecessor| *predecessor != parent_id())
     }
 }
 

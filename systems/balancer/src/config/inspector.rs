@@ -15,4 +15,10 @@ pub trait Inspector: Debug + Send + Sync {
     fn repair(&self, _app: &Application) -> Option<Application> {
         None
     }
+
+    /// Whether the process that this one has replaced in a hot upgrade is known to have exited.
+    #[doc(hidden)]
+    fn has_predecessor_exited(&self) -> bool {
+        false
+    }
 }

@@ -31,6 +31,7 @@ impl Controller {
         {
             self.inspections.hasten();
         }
+        self.watch_predecessor(cx.now());
         self.update_problems(cx);
         if waiters.is_empty() {
             cx.collect_metrics(COLLECTION);

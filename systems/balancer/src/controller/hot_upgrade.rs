@@ -9,6 +9,7 @@ use crate::config::{History, Role};
 use crate::message::Context;
 use crate::replica_id::PoolId;
 use crate::replicas::ReplicaRegistry;
+use machine::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -97,6 +98,19 @@ impl Controller {
             stops_groups: !self.has_old_supervisor,
         })
         .ok()
+    }
+
+    /// Ends the wait for the previous process's requests as soon as that process has exited, because a `stop-first` application is
+    /// down during that wait.
+    pub(super) fn watch_predecessor(&mut self, now: Instant) {
+        if !self.pools.values().any(|pool| pool.registry.awaits_predecessor()) {
+            return;
+        }
+        if self.inspections.has_predecessor_exited {
+            self.registries_mut().for_each(|registry| registry.on_predecessor_exited(now));
+        } else {
+            self.inspections.hasten();
+        }
     }
 
     pub(crate) fn import_state(&mut self, state: &[u8]) {

@@ -15,7 +15,7 @@ use web::encoding::Encodings;
 pub(crate) const INSPECTION: Ticket = Ticket(3);
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Failed requests and applications that lack a file bring the next inspection forward, but not below this interval.
+/// Failed requests, applications that lack a file and a hot upgrade bring the next inspection forward, but not below this interval.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// No request waits for an inspection that has run for this long, because a network file system may hang.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -49,6 +49,7 @@ struct Findings {
     conditions: Vec<Problem>,
     repaired: Vec<(Box<str>, FileName)>,
     repaired_apps: Vec<Application>,
+    has_predecessor_exited: bool,
 }
 
 #[derive(Debug, Default)]
@@ -56,6 +57,7 @@ pub(crate) struct Inspections {
     state: State,
     /// The conditions that the latest inspection has found.
     pub(crate) conditions: Vec<Problem>,
+    pub(crate) has_predecessor_exited: bool,
     /// The requests that wait for the running inspection.
     current: Vec<Waiter>,
     /// The requests that wait for the following inspection.
@@ -134,8 +136,10 @@ impl Inspections {
             let apps = settings.applications.as_deref().unwrap_or_default().iter();
             let repaired_apps =
                 apps.filter(|app| app.problem.is_some()).filter_map(|app| inspector.repair(app)).collect();
+            let conditions = inspector.inspect(&settings);
+            let has_predecessor_exited = inspector.has_predecessor_exited();
             Parcel::new(
-                Findings { conditions: inspector.inspect(&settings), repaired, repaired_apps },
+                Findings { conditions, repaired, repaired_apps, has_predecessor_exited },
                 size_of::<Findings>(),
             )
         };
@@ -150,9 +154,10 @@ impl Inspections {
         list: &mut ProblemList,
         now: Instant,
     ) -> (Vec<Waiter>, Vec<Application>) {
-        let Findings { conditions, repaired, repaired_apps } =
+        let Findings { conditions, repaired, repaired_apps, has_predecessor_exited } =
             result.open().expect("an inspection returns its findings");
         self.conditions = conditions;
+        self.has_predecessor_exited = has_predecessor_exited;
         repaired.into_iter().for_each(|(app, file)| list.remove_file(app, &file));
         let interval = if self.is_outdated { INTERVAL_MIN } else { INTERVAL };
         self.state =

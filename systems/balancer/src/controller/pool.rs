@@ -8,7 +8,7 @@ use crate::config::{Driver, HealthCheck, Role, Run, Settings, Version};
 use crate::docker::{Engine, Template};
 use crate::health::CheckStyle;
 use crate::health::{ProbeResult, Probes};
-use crate::message::{Context, Leaving, Message, PoolChange, broadcast, share};
+use crate::message::{Context, Leaving, Message, PoolChange, broadcast};
 use crate::problems::{Kind, Problem};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::{Action, ReplicaRegistry, ReplicaState};
@@ -104,7 +104,7 @@ impl Controller {
         }
         let shared = Arc::new(SharedPool::default());
         if self.settings.shares_counts {
-            share(&(id, shared.clone()), cx);
+            broadcast(&(id, shared.clone()), cx);
         }
         let mut registry =
             ReplicaRegistry::new(&settings, cx.shard().cores, &seed).with_ids(self.run_ids.clone());

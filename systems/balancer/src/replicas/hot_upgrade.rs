@@ -41,6 +41,9 @@ struct ExportedState {
     addresses: Option<ExportedAddresses>,
     #[serde(default)]
     initial_replicas: Option<usize>,
+    /// Whether the exporting process may still share the replicas with its own predecessor.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    has_predecessor: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -115,6 +118,7 @@ impl ReplicaRegistry {
             replicas,
             addresses,
             initial_replicas,
+            has_predecessor: self.rollout.begins_at.is_some(),
         })
         .ok()
     }
@@ -165,6 +169,7 @@ impl ReplicaRegistry {
         let Ok(state) = serde_json::from_slice::<ExportedState>(state) else { return };
         self.ids.skip_to(state.last_id);
         self.rollout.initial_replicas = state.initial_replicas.unwrap_or(self.config.replicas);
+        self.rollout.has_earlier_predecessor = state.has_predecessor;
         let children: Vec<u64> = state.replicas.iter().filter_map(|replica| replica.child).collect();
         for (index, replica) in (0..).zip(state.replicas) {
             let replica = self.imported(replica, ReplicaIndex(index));

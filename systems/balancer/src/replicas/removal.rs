@@ -98,9 +98,8 @@ impl ReplicaRegistry {
     /// Stops the replicas that have finished draining, at most `start_batch` at a time.
     pub(super) fn stop_drained(&mut self, now: Instant) {
         // Just after a hot upgrade, the previous process may have requests in flight that this process's cores know nothing
-        // about. During that time, the replicas of a version that is being removed therefore wait for their drain timeout, even if they
-        // seem idle.
-        let is_shared = self.is_retiring && self.serves_requests && self.rollout.begins_at.is_some();
+        // about. During that time, replicas therefore keep running even if they seem idle.
+        let is_shared = self.serves_requests && self.rollout.begins_at.is_some();
         for index in 0..self.replicas.len() {
             if let ReplicaState::Draining { until } = self.replicas[index].state
                 && (until <= now || (self.is_idle(index) && !is_shared))

@@ -19,6 +19,8 @@ pub(super) struct Rollout {
     /// No replica is restarted before this time, because the previous balancer process may still have requests in
     /// flight to the replicas.
     pub(super) begins_at: Option<Instant>,
+    /// Whether an even earlier process may have requests in flight too. Its exit goes unnoticed.
+    pub(super) has_earlier_predecessor: bool,
     /// The value of the `replicas` setting when the balancer was first started, or the count that was last passed to
     /// `scale`. A hot upgrade preserves this value.
     pub(super) initial_replicas: usize,
@@ -36,7 +38,12 @@ impl Rollout {
             Driver::Static(_) => json!(null),
         };
         let fingerprint = hash64(settings.to_string().as_bytes(), 0);
-        Self { fingerprint, begins_at: None, initial_replicas: config.replicas }
+        Self {
+            fingerprint,
+            begins_at: None,
+            has_earlier_predecessor: false,
+            initial_replicas: config.replicas,
+        }
     }
 
     fn is_outdated(&self, replica: &Replica) -> bool {
@@ -46,6 +53,18 @@ impl Rollout {
 }
 
 impl ReplicaRegistry {
+    /// Whether the exit of the previous balancer process would allow replicas to be stopped.
+    pub(crate) fn awaits_predecessor(&self) -> bool {
+        self.rollout.begins_at.is_some() && !self.rollout.has_earlier_predecessor
+    }
+
+    pub(crate) fn on_predecessor_exited(&mut self, now: Instant) {
+        if self.awaits_predecessor() {
+            self.rollout.begins_at = None;
+            self.tick(now);
+        }
+    }
+
     /// Restarts one outdated replica, unless the previous restart is unfinished or has failed.
     pub(super) fn restart_next_outdated(&mut self, now: Instant) {
         self.rollout.begins_at = self.rollout.begins_at.filter(|at| *at > now);
