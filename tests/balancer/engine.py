@@ -9,6 +9,7 @@ import http.client
 import json
 import os
 import pathlib
+import re
 import shutil
 import socket
 import subprocess
@@ -16,11 +17,13 @@ import tempfile
 import urllib.parse
 
 from support.processes import Process
-from support.programs import ROOT
+from support.programs import DHT, ROOT
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 NEEDED = [("dockerd", "docker.io"), ("docker", "docker.io"), ("iptables", "iptables"), ("ip", "iproute2")]
+# The programs that the Dockerfile and the entry point of ringwise/dht:redis use.
+BASE_PROGRAMS = ["sh", "bash", "chown", "find", "install", "ln", "redis-cli", "setpriv", "true"]
 # A seccomp profile that refuses io_uring, as Docker 25 and later do by default.
 NO_RING = {
     "defaultAction": "SCMP_ACT_ALLOW",
@@ -134,6 +137,21 @@ class Engine:
         environment = {**self.env, "DOCKER_HOST": f"unix://{self.socket}"}
         done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=2 * WAIT_SECONDS_MAX)
         return done.returncode, done.stdout + done.stderr
+
+    def base(self, name, **links):
+        """Creates a base image from programs of this machine. `links` gives some of them a second name."""
+        root = pathlib.Path(tempfile.mkdtemp(dir=self.folder))
+        for folder in ("etc", "usr/bin", "usr/local/bin"):
+            (root / folder).mkdir(parents=True)
+        root.chmod(0o755)
+        (root / "bin").symlink_to("usr/bin")
+        programs = [shutil.copy(shutil.which(program), root / "usr/bin") for program in BASE_PROGRAMS]
+        for link, program in links.items():
+            (root / "usr/bin" / link).symlink_to(program)
+        libraries = set(re.findall(r"(/\S+) \(", subprocess.check_output(["ldd", DHT, *programs], text=True)))
+        subprocess.run(["cp", "--parents", "--dereference", *libraries, root], check=True)
+        status, output = self.docker("import", shutil.make_archive(root, "tar", root), name)
+        assert status == 0, output
 
     def image(self, name, program, target):
         """Builds an image of `program` and what it is linked with, by the script that users have."""

@@ -6,7 +6,6 @@ The tests use no registry, so the base image consists of programs of this machin
 import json
 import pathlib
 import re
-import shutil
 import subprocess
 
 import pytest
@@ -22,20 +21,7 @@ pytestmark = pytest.mark.usefixtures("own_network")
 
 MANUAL = (ROOT / "docs/dht/redis-conf.md").read_text()
 SERVICE = yaml.safe_load(re.search(r"```yaml\n(image:.*?)```", MANUAL, re.DOTALL)[1])
-BASE_PROGRAMS = ["sh", "bash", "chown", "find", "install", "ln", "redis-cli", "setpriv", "true"]
 OPTIONS = ["--appendonly", "yes", "--requirepass", "secret"]
-
-
-def make_base(root):
-    """Returns an archive with the programs that the Dockerfile and the entry point use."""
-    for name in ("etc", "usr/bin", "usr/local/bin"):
-        (root / name).mkdir(parents=True)
-    root.chmod(0o755)
-    (root / "bin").symlink_to("usr/bin")
-    programs = [shutil.copy(shutil.which(name), root / "usr/bin") for name in BASE_PROGRAMS]
-    libraries = set(re.findall(r"(/\S+) \(", subprocess.check_output(["ldd", DHT, *programs], text=True)))
-    subprocess.run(["cp", "--parents", "--dereference", *libraries, root], check=True)
-    return shutil.make_archive(root, "tar", root)
 
 
 def docker(engine, *words):
@@ -45,9 +31,9 @@ def docker(engine, *words):
 
 
 @pytest.fixture(scope="module")
-def engine(own_network, tmp_path_factory):
+def engine(own_network):
     with Engine() as engine:
-        docker(engine, "import", make_base(tmp_path_factory.mktemp("base")), "base")
+        engine.base("base")
         docker(engine, "network", "create", "project")
         status, output = engine.run(ROOT / "scripts/image", "redis", "--program", DHT, "--debian", "base")
         assert status == 0, output
