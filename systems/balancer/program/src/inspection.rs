@@ -14,16 +14,12 @@ use std::io::Write as _;
 use std::os::unix::process::parent_id;
 use std::sync::{Arc, OnceLock};
 
-/// The ID of the process that has started this one in a hot upgrade.
-static PREDECESSOR: OnceLock<u32> = OnceLock::new();
-
-/// Records that the parent process is the predecessor in a hot upgrade.
-pub(super) fn record_predecessor() {
-    PREDECESSOR.get_or_init(parent_id);
-}
+/// The ID of the process that has started this one. In a hot upgrade, that is the predecessor.
+static FIRST_PARENT: OnceLock<u32> = OnceLock::new();
 
 /// Gives the settings their inspector, and logs the probable mistakes in the configuration.
 pub(super) fn attach(settings: &mut Settings, args: &Serve, state: &Arc<State>) {
+    FIRST_PARENT.get_or_init(parent_id);
     let warnings = guard_warnings::find(args, settings);
     warnings.iter().for_each(|warning| logs::say(Level::Warn, warning));
     let mistake = |text| {
@@ -90,7 +86,7 @@ impl Inspector for MachineInspector {
     }
 
     fn has_predecessor_exited(&self) -> bool {
-        PREDECESSOR.get().is_some_and(|predecessor| *predecessor != parent_id())
+        FIRST_PARENT.get().is_some_and(|first| *first != parent_id())
     }
 }
 
