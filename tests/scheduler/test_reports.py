@@ -95,3 +95,6 @@ def test_apply_refuses_a_crontab_whose_former_host_is_gone():
             assert "--name ann-old" in apply("new", crontab, status=2)
         apply("new", "@yearly date", "--dry-run")
         apply("new", "@yearly true", "--name=ann-old")
+        # The stored name keeps its former host, so each later import needs the option too.
+        assert "--name ann-old" in apply("new", "@yearly true", status=2)
+        apply("new", "@yearly true", "--name=bob-new", "--dry-run")

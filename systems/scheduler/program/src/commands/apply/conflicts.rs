@@ -66,20 +66,31 @@ fn refuse_second_copy(server: &Server, files: &[Value], name: &str, new: &Value)
     };
     for old_name in files.iter().map(|file| text(&file["name"])) {
         let old = server.get(&item_path("definitions", Some(&old_name))?)?;
-        let Some(old_host) = host(&old).filter(|host| *host != new_host && !is_alive(host)) else { continue };
+        let Some(old_host) = host(&old).filter(|host| *host == new_host || !is_alive(host)) else { continue };
+        let is_renamed = old_host != new_host;
         // The crontab may have been edited as well.
-        let has_same_owner =
-            old_name.trim_end_matches(&slug(old_host)) == name.trim_end_matches(&slug(new_host));
         let shares_job = !commands(&old).is_disjoint(&commands(new))
             || entries(&old["jobs"]).any(|(job, _)| !new["jobs"][job].is_null());
-        if commands(&old) == commands(new) || (has_same_owner && shares_job) {
+        if (is_renamed && commands(&old) == commands(new))
+            || (shares_job && has_same_owner((&old_name, old_host), (name, new_host)))
+        {
+            let remark = if is_renamed { ", which no live node has" } else { "" };
             return Err(ExitError::misuse(format!(
-                "this crontab is already stored as {old_name} for the host {old_host}, which no live node has, so its jobs could run \
-                 twice. To replace it and keep its history, add --name {old_name}. In a container, use `scheduler cron FILE`"
+                "this crontab is already stored as {old_name} for the host {old_host}{remark}, so its jobs could run twice. To replace it \
+                 and keep its history, add --name {old_name}. In a container, use `scheduler cron FILE`"
             )));
         }
     }
     Ok(())
+}
+
+/// Compares the names of two imports, which have the form OWNER-HOST. After `--name`, the stored name ends with an earlier host than
+/// that of its jobs.
+fn has_same_owner((old_name, old_host): (&str, &str), (name, new_host): (&str, &str)) -> bool {
+    let Some(owner) = name.strip_suffix(&slug(new_host)).filter(|owner| owner.ends_with('-')) else {
+        return false;
+    };
+    old_name.strip_suffix(&slug(old_host)).map_or_else(|| old_name.starts_with(owner), |old| old == owner)
 }
 
 /// Returns the jobs that have the form of an import. The earliest imports lack `like_cron`.
