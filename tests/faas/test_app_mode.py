@@ -237,6 +237,17 @@ def test_a_submission_is_durable_or_raises(stores, tmp_path):
     assert (tmp_path / "starts").read_text() == "x" * 11
 
 
+def test_a_stopping_worker_logs_a_result_that_it_cannot_deliver(own_site):
+    worker = own_site.worker("--drain-timeout", "2s")
+    gate = own_site.folder / "gate"
+    os.mkfifo(gate)
+    task = imported(own_site).evaluate.delay("open('gate').read()")
+    with gate.open("w"):
+        own_site.service.kill()
+    stop(worker)
+    assert f"task {task.id} has ended, but may run again" in worker.logged()
+
+
 def test_a_forgotten_function_is_registered_again(tmp_path):
     site = AppSite(tmp_path, "inventory", "memory")
     echo = imported(site).echo

@@ -84,6 +84,11 @@ impl KeptReports {
         self.reports.keys().copied()
     }
 
+    /// Returns the tasks whose results the service has not acknowledged.
+    pub(super) fn finished_tasks(&self) -> impl Iterator<Item = Uuid> {
+        self.reports.iter().filter(|(_, report)| report.is_result).map(|((task, _), _)| *task)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.reports.len()
     }

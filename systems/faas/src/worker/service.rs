@@ -213,6 +213,11 @@ impl<C> Worker<C> {
             if let Some(conn) = self.pool.service.conn() {
                 cx.close(conn);
             }
+            for task in self.pool.service.kept.finished_tasks() {
+                (self.pool.config.log_line)(&format!(
+                    "task {task} has ended, but may run again, because the service is unreachable: stop workers before their service"
+                ));
+            }
             self.is_done = true;
             cx.shutdown_complete();
             return None;
