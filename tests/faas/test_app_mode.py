@@ -105,7 +105,7 @@ def test_values_may_be_large_but_must_be_picklable(tasks):
 
 def test_options_apply_to_one_call(site, tasks):
     later = tasks.echo.apply_async([1], countdown=3600)
-    with pytest.raises(concurrent.futures.TimeoutError):
+    with pytest.raises(concurrent.futures.TimeoutError, match="is still QUEUED"):
         later.get(0)
     assert (later.state, later.cancel(), later.cancel(), later.ready()) == ("QUEUED", True, False, True)
     for task_id in [uuid.uuid4()] * 2:
@@ -220,6 +220,16 @@ def test_a_misconfigured_worker_exits(own_site):
     for options, message in ((["absent"], "No module named"), (["inventory", "--hide", "x"], "--hide")):
         worker = own_site.spawn_worker("--app", *options)
         assert worker.wait(WAIT_SECONDS_MAX) != 0 and message in worker.logged()
+
+
+def test_a_submission_without_a_response_names_the_id_for_repeating_it(own_site):
+    impatient = ringwise.App("inventory", own_site.service.base, TOKEN, outage_timeout=2)
+    append = impatient.task(imported(own_site).append.function)
+    until(lambda: append.delay("first"), "the registration", ignoring=(ringwise.NoServiceError,))
+    own_site.service.kill()
+    with pytest.raises(ringwise.NoServiceError, match="may still run") as raised:
+        append.delay("second")
+    assert uuid.UUID(str(raised.value).split("task_id=")[1].strip("'"))
 
 
 def test_a_submission_is_durable_or_raises(stores, tmp_path):

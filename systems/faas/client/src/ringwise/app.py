@@ -23,7 +23,7 @@ from .app_connections import Connections
 from .app_result import TaskResult
 from .client import URL
 from .connection import sentence
-from .errors import PicklingError, ServiceError
+from .errors import NoServiceError, PicklingError, ServiceError, TlsError
 from .function import TaskOptions
 from .pickling import text
 
@@ -105,12 +105,21 @@ class App:
     def _submit(self, registration: str, call: dict[str, Any]) -> None:
         known = self._function_ids.get(registration)
         call["function_id"] = known or self._register(registration)
-        status, answer = self._post("/app/execute_function", json.dumps(call))
+        status, answer = self._execute(call)
         if known and b"there is no function" in answer:  # The service has evicted it. The status is configurable.
             call["function_id"] = self._register(registration)
-            status, answer = self._post("/app/execute_function", json.dumps(call))
+            status, answer = self._execute(call)
         if status // 100 != 2 or call["task_id"].encode() not in answer:
             raise ServiceError(f"the service refuses the task: {sentence(status, answer)}")
+
+    def _execute(self, call: dict[str, Any]) -> tuple[int, bytes]:
+        try:
+            return self._post("/app/execute_function", json.dumps(call))
+        except TlsError:
+            raise
+        except NoServiceError as error:
+            advice = f"the task may still run, so submit it again only with task_id={call['task_id']!r}"
+            raise NoServiceError(f"{error}; {advice}") from None
 
     def _register(self, registration: str) -> str:
         # With any idempotency key, the service reuses an identical function.

@@ -100,6 +100,6 @@ class TaskResult(Generic[T]):
             if report["status"] in ENDED:
                 return report
             if time.monotonic() >= until:
-                raise concurrent.futures.TimeoutError()
+                raise concurrent.futures.TimeoutError(f"the task {self.id} is still {report['status']}")
             if not reason and (reason := self._status().get("missing")):
                 LOG.warning("task %s is waiting: %s", self.id, reason)
