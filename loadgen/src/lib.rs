@@ -30,7 +30,7 @@ mod options;
 mod plan;
 mod report;
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::CommandFactory as _;
 use reactor::{ExitError, fatal};
 use std::process::ExitCode;
 
@@ -40,9 +40,9 @@ pub fn main() -> ExitCode {
     reactor::fork_if_init().unwrap_or_else(|why| fatal::exit(why));
     reactor::end_on_hangup();
     wire::advice::name_options();
-    let done = match manual::answer(&options::Cli::command()) {
+    let done = match manual::answer(&options::Cli::command(), &options::HELP) {
         Some(written) => written.map(|()| 0).map_err(|error| ExitError::misuse(format!("manual: {error}"))),
-        None => commands::execute(options::Cli::parse()),
+        None => commands::execute(options::parse_or_exit()),
     };
     match done {
         Ok(status) => ExitCode::from(status),

@@ -5,6 +5,7 @@ mod arguments;
 mod cli;
 mod credential_args;
 mod fail_if;
+mod help;
 mod http_args;
 mod key_choice;
 mod operation_mix;
@@ -17,12 +18,13 @@ mod units;
 mod value_sizes;
 
 pub(crate) use append_args::AppendArgs;
-pub(crate) use arguments::{parse_run, script_arguments, take_option};
+pub(crate) use arguments::{parse_or_exit, parse_run, script_arguments, take_option};
 pub(crate) use cli::{
     AgentArgs, Arrival, Cli, Command, CompareArgs, DoctorArgs, EventSource, RunArgs, ScenarioArgs, SeriesArgs,
 };
 pub(crate) use credential_args::{CredentialArgs, PasswordArgs, REDIS_PASSWORD_VARIABLE, read_password};
 pub(crate) use fail_if::{FailIf, Figure};
+pub(crate) use help::HELP;
 pub(crate) use http_args::HttpArgs;
 pub(crate) use key_choice::KeyChoice;
 pub(crate) use operation_mix::{OperationKind, OperationMix};

@@ -2,9 +2,23 @@
 //! parser of `loadgen run`. The command therefore supports every option of `run`.
 
 use super::cli::{Cli, Command, RunArgs};
+use super::help::HELP;
 use super::redaction::{Secrets, hidden, in_arguments, redacted};
-use clap::Parser;
+use clap::{CommandFactory as _, Parser as _};
 use reactor::ExitError;
+use std::ffi::OsString;
+
+/// Parses the arguments of this process. Prints the help or a usage error and exits, if the arguments call for that.
+pub(crate) fn parse_or_exit() -> Cli {
+    let mut words: Vec<OsString> = std::env::args_os().collect();
+    // After the target of a series, clap would take a request for help as an argument for `run`.
+    if words.get(1).is_some_and(|word| word == "saturate" || word == "sweep")
+        && let Some(at) = words.iter().position(|word| word == "-h" || word == "--help")
+    {
+        words.drain(2..at.max(2));
+    }
+    Cli::try_parse_from(&words).unwrap_or_else(|error| HELP.improve(error, &Cli::command(), &words).exit())
+}
 
 /// Removes an option and returns its last value. The option may have any of `names`, and may be written as
 /// `--name value`, `--name=value`, `-n value`, `-n=value` or `-nvalue`.

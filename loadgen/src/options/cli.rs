@@ -71,7 +71,7 @@ pub(crate) enum Command {
 #[command(args_override_self = true)] // options typed after those of a scenario replace them
 pub(crate) struct RunArgs {
     /// URL of the server, or several URLs of the same kind separated by commas.
-    /// http://HOST:PORT/PATH is a web server; see the options marked "HTTP:".
+    /// http://HOST:PORT/PATH is a web server; see the options under "HTTP".
     /// redis://USER:PASSWORD@HOST:PORT/DATABASE (or resp://...) is a Redis server. Only the host is required.
     /// https://... and rediss://... connect with TLS.
     /// resp-cluster://HOST:PORT is a Redis cluster. Each request goes to the node that owns its key.
@@ -111,7 +111,8 @@ pub(crate) struct RunArgs {
     #[arg(short = 'w', long, default_value = "0s", value_parser = units::duration)]
     pub(crate) warm_up: Duration,
 
-    /// In a closed loop: how long each connection waits after a response before it sends the next request.
+    /// In a closed loop: how long each connection waits after a response before it sends the next request. The first requests of
+    /// the connections are spread over this time.
     #[arg(long, default_value = "0s", value_parser = units::duration, conflicts_with = "rate")]
     pub(crate) think_time: Duration,
 
@@ -130,12 +131,13 @@ pub(crate) struct RunArgs {
     pub(crate) key_choice: KeyChoice,
 
     /// Key size in bytes.
-    #[arg(long, default_value = "16", value_parser = units::size)]
+    #[arg(long, default_value = "16", value_name = "BYTES", value_parser = units::size)]
     pub(crate) key_size: usize,
 
     /// Value size in bytes: one size, a range (16-1024), or weighted sizes (32=90,4KiB=10). Values of 16 bytes or more
-    /// contain their key and version, so that a reply to the wrong request is detected.
-    #[arg(short = 's', long, default_value = "32", value_parser = value_sizes::parse)]
+    /// contain their key and version, so that a reply to the wrong request is detected. KiB and kb are 1,024 bytes, but k and
+    /// KB are 1,000.
+    #[arg(short = 's', long, default_value = "32", value_name = "BYTES", value_parser = value_sizes::parse)]
     pub(crate) value_size: ValueSizes,
 
     /// Relative weights of the operations get, set and del.

@@ -33,16 +33,13 @@ pub(crate) fn count(text: &str) -> Result<u64, String> {
     if milli.is_multiple_of(1000) { Ok(milli / 1000) } else { Err(format!("{text:?} is not an integer")) }
 }
 
-/// Parses a size in bytes, such as `32`, `4KiB`, `64KB` or `1MiB`.
+/// Parses a size in bytes, such as `32`, `4kb` or `1MiB`, as the servers do. The exceptions are `KB` and `MB` in capitals, which
+/// were released here as powers of 1,000.
 pub(crate) fn size(text: &str) -> Result<usize, String> {
-    let units = [("KiB", 1 << 10), ("MiB", 1 << 20), ("KB", 1000), ("MB", 1_000_000), ("B", 1), ("", 1)];
-    let wrong = || format!("{text:?} is not a valid size: write 32, 4KiB or 1MiB");
-    let (digits, unit) = units
-        .iter()
-        .find_map(|(name, unit)| text.strip_suffix(name).map(|digits| (digits, *unit)))
-        .ok_or_else(wrong)?;
-    let digits: usize = digits.trim().parse().map_err(|_| wrong())?;
-    digits.checked_mul(unit).ok_or_else(wrong)
+    let is_decimal = ["KB", "MB"].iter().any(|unit| text.trim_end().ends_with(unit));
+    let bytes = manual::sizes::bytes(if is_decimal { text.trim_end().trim_end_matches('B') } else { text });
+    let bytes = bytes.ok().and_then(|bytes| bytes.try_into().ok());
+    bytes.ok_or_else(|| format!("{text:?} is not a valid size: write 32, 4kb or 1MiB"))
 }
 
 /// Parses a rate such as `200k`, `1.5M` or `0.5`, with an optional `/s` or `/m` suffix.
@@ -209,8 +206,11 @@ mod tests {
             assert_eq!(rate(text), Ok(Rate { milli }), "{text}");
         }
         assert!(rate("0").is_err() && rate("5/h").is_err() && rate("0.0001").is_err());
-        assert_eq!(size("4KiB"), Ok(4096));
-        assert_eq!(size("32"), Ok(32));
+        assert_eq!(
+            ["32", "32B", "4KiB", "4 KiB", "4kb", "4k"].map(size),
+            [32, 32, 4096, 4096, 4096, 4000].map(Ok)
+        );
+        assert_eq!(["4KB", "1MB", "1mb"].map(size), [4000, 1_000_000, 1 << 20].map(Ok));
         assert!(size("4 apples").is_err());
     }
 

@@ -14,9 +14,12 @@ pub mod ip_list;
 mod nginx_directives;
 mod redis_conf;
 pub mod sections;
+mod service_links;
 pub mod values;
 
 pub use config_file::suggestion;
+#[doc(hidden)]
+pub use manual::{Help, Page, sizes};
 #[doc(hidden)]
 pub use redis_conf::is_redis_server;
 
@@ -44,9 +47,7 @@ pub struct Common {
     #[arg(long, env = "RINGWISE_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
           value_parser = values::host)]
     pub listen: IpAddr,
-    /// Allow listening on an address that other machines can reach, even without --auth-file. Every client then has full
-    /// access. The one exception is the balancer, which still refuses control requests from other machines (/add, /rm, /kill,
-    /// /reload)
+    /// Allow listening on an address that other machines can reach, even without --auth-file
     #[arg(long, env = "RINGWISE_INSECURE_OPEN")]
     pub insecure_open: bool,
     /// Additional host name to accept in HTTP requests for the program's own pages and API. By default, only localhost, IP
@@ -57,12 +58,10 @@ pub struct Common {
     /// limits on CPU time, memory and open files allow]
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     pub cores: Option<Cores>,
-    /// Directory for persistent data. Without this option, dht stores nothing on disk, while faas and `scheduler up` use a directory under
-    /// `$XDG_STATE_HOME/ringwise` or ~/.local/state/ringwise. The balancer uses this directory as its --state-directory, and waves stores
-    /// no data
+    /// Directory for persistent data
     #[arg(long, env = "RINGWISE_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Configuration file. It can set any option; the key is the option's name without the leading dashes, as in port = 6379
+    /// Configuration file. It can set any option; the key is the option's name without the leading dashes, as in log-level = "warn"
     #[arg(long, env = "RINGWISE_CONFIG", value_name = "FILE.toml")]
     pub config: Option<PathBuf>,
     /// Verbosity of the log on standard error
@@ -157,21 +156,24 @@ pub fn random<const N: usize>() -> io::Result<[u8; N]> {
 
 /// Runs a program: parses the command line, calls `act`, and exits with its status.
 pub fn run<T: Parser>(name: &'static str, act: impl FnOnce(T) -> Result<(), ExitError>) -> ! {
-    run_servers(name, |_| false, act)
+    run_servers(name, &Help::default(), |_| false, act)
 }
 
-/// Like [`run`], but SIGHUP does not end the commands for which `is_server` returns true, even during their start-up.
+/// Like [`run`], with a layout for the help. SIGHUP does not end the commands for which `is_server` returns true, even during
+/// their start-up.
 pub fn run_servers<T: Parser>(
     name: &'static str,
+    help: &Help,
     is_server: fn(&T) -> bool,
     act: impl FnOnce(T) -> Result<(), ExitError>,
 ) -> ! {
-    run_edited(name, |_, _| {}, is_server, act)
+    run_edited(name, help, |_, _| {}, is_server, act)
 }
 
 /// Like [`run_servers`], but lets `edit` change the command line before it is parsed.
 pub fn run_edited<T: Parser>(
     name: &'static str,
+    help: &Help,
     edit: fn(&Command, &mut Vec<OsString>),
     is_server: fn(&T) -> bool,
     act: impl FnOnce(T) -> Result<(), ExitError>,
@@ -184,11 +186,11 @@ pub fn run_edited<T: Parser>(
     let command = command::<T>();
     let mut words = std::env::args_os().collect();
     edit(&command, &mut words);
-    let answer = manual::answer(&command);
+    let answer = manual::answer(&command, help);
     drop(command);
     let result = match answer {
         Some(written) => written.map_err(|error| ExitError::misuse(format!("manual: {error}"))),
-        None => parse_or_exit::<T>(&words).and_then(|args| {
+        None => parse_or_exit::<T>(&words, help).and_then(|args| {
             reactor::set_hangup_blocked(was_hangup_blocked || is_server(&args));
             act(args).map_err(with_line::<T>)
         }),
@@ -206,11 +208,11 @@ pub fn run_edited<T: Parser>(
 /// `--version` and usage errors, clap prints its message and exits the process (with status 2 for an error).
 pub fn parse<T: CommandFactory + FromArgMatches>() -> Result<T, ExitError> {
     let args: Vec<OsString> = std::env::args_os().collect();
-    parse_or_exit(&args)
+    parse_or_exit(&args, &Help::default())
 }
 
-fn parse_or_exit<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<T, ExitError> {
-    match read::<T>(args)? {
+fn parse_or_exit<T: CommandFactory + FromArgMatches>(args: &[OsString], help: &Help) -> Result<T, ExitError> {
+    match read::<T>(args, help)? {
         Ok(parsed) => Ok(parsed),
         Err(error) => error.exit(),
     }
@@ -227,7 +229,7 @@ pub fn again<T: CommandFactory + FromArgMatches>() -> Result<T, ExitError> {
 /// # Errors
 /// Fails with exit status 2, with a one-line message, if the arguments or the configuration file are invalid.
 pub fn parse_words<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<T, ExitError> {
-    read::<T>(args)?.map_err(|error| ExitError::misuse(config_file::one_line(&error)))
+    read::<T>(args, &Help::default())?.map_err(|error| ExitError::misuse(config_file::one_line(&error)))
 }
 
 /// Returns the options that a configuration file sets. The file is tried with each subcommand that has a `--config` option, and the
@@ -291,7 +293,10 @@ fn with_line<T: CommandFactory>(error: ExitError) -> ExitError {
     }
 }
 
-fn read<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<Result<T, clap::Error>, ExitError> {
+fn read<T: CommandFactory + FromArgMatches>(
+    args: &[OsString],
+    help: &Help,
+) -> Result<Result<T, clap::Error>, ExitError> {
     let (mut command, mut ignored_warning) = (command::<T>(), None);
     let mut line = CommandLine::new(&command, args).map_err(ExitError::misuse)?;
     if let Some((name, file)) = subcommand::<T>(&line.words) {
@@ -301,6 +306,7 @@ fn read<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<Result<
         command = with_alias_variables(command, &name);
     }
     let read = command.clone().try_get_matches_from(&line.words);
+    let read = read.map_err(|error| help.improve(error, &command, &line.words));
     if line.reads_stdin
         && let Ok(Some((_, matches))) = read.as_ref().map(ArgMatches::subcommand)
         && matches.contains_id("key_file")
@@ -318,7 +324,7 @@ fn read<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<Result<
 
 fn command<T: CommandFactory>() -> Command {
     let command = T::command().mut_subcommands(|sub| sub.mut_args(with_short_value_name));
-    let command = tls_options::with_client_aliases(command);
+    let command = tls_options::with_client_aliases(service_links::ignored_in(command));
     if redis_conf::is_for(&command) { redis_conf::with_aliases(command) } else { command }
 }
 
@@ -353,7 +359,8 @@ fn with_alias_variables(command: Command, name: &str) -> Command {
             .unwrap_or_default()
         {
             let variable = format!("RINGWISE_{}", alias.replace('-', "_").to_uppercase());
-            if let Ok(value) = std::env::var(variable) {
+            if let Some(value) = std::env::var(&variable).ok().filter(|_| !service_links::is_link(&variable))
+            {
                 found.push((arg.get_id().clone(), value));
             }
         }
@@ -402,7 +409,7 @@ mod tests {
 
     fn parsed(words: &str) -> Result<String, String> {
         let args: Vec<OsString> = words.split(' ').map(OsString::from).collect();
-        match read::<Cli>(&args) {
+        match read::<Cli>(&args, &Help::default()) {
             Ok(Ok(Cli { what: Action::Serve { common, port, .. } })) => {
                 Ok(format!("{port} {} {:?} {:?}", common.listen, common.cores(), common.drain_timeout))
             }

@@ -1,10 +1,17 @@
-//! Generates command line documentation: Markdown tables for the manual, man pages and shell completions.
+//! The shared parts of all command lines: the layout of the help, the notation of sizes, and generated
+//! documentation, which consists of Markdown tables for the manual, man pages and shell completions.
 //!
 //! All output is generated from the clap definitions that the program parses its options with, so it cannot get out of
 //! date. Each program has a hidden subcommand that generates the output: `manual` prints Markdown, and `manual DIR`
 //! writes man pages and completions.
 
+mod help;
 mod markdown;
+#[doc(hidden)]
+pub mod sizes;
+
+#[doc(hidden)]
+pub use help::{Help, Page};
 
 use clap::Command;
 use clap_complete::Shell;
@@ -12,15 +19,17 @@ use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// Runs the `manual` subcommand if the command line contains it. Returns `None` for any other command line.
-pub fn answer(command: &Command) -> Option<io::Result<()>> {
+/// Runs the `manual` subcommand if the command line contains it. Returns `None` for any other command line. The
+/// subcommand fails if `help` has an invalid example or names an unknown option.
+pub fn answer(command: &Command, help: &Help) -> Option<io::Result<()>> {
     let args: Vec<OsString> = std::env::args_os().skip(1).collect();
+    let arranged = || help.check(command).map(|()| help.arrange(command.clone())).map_err(io::Error::other);
     match &args[..] {
         [word] if word == "manual" => {
-            Some(io::stdout().write_all(markdown::render(command.clone()).as_bytes()))
+            Some(arranged().and_then(|command| io::stdout().write_all(markdown::render(command).as_bytes())))
         }
         [word, directory] if word == "manual" && !directory.as_encoded_bytes().starts_with(b"-") => {
-            Some(write(command, Path::new(directory)))
+            Some(arranged().and_then(|command| write(&command, Path::new(directory))))
         }
         _ => None,
     }

@@ -306,7 +306,7 @@ fn file_settings(settings: &[Setting]) -> String {
 
 fn exceeded_maximum(name: &str, value: &str) -> Option<u64> {
     let (_, maximum) = MAXIMA.iter().find(|(known, _)| *known == name)?;
-    (wire::parse_bytes(value)? > *maximum).then_some(*maximum)
+    (values::bytes(value).ok()? > *maximum).then_some(*maximum)
 }
 
 fn forces_save(flags: &str) -> bool {

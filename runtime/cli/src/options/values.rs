@@ -47,9 +47,9 @@ pub fn cores(text: &str) -> Result<Cores, String> {
     }
 }
 
-/// Reads a size such as `1000`, `100mb` or `2gb`, and returns it in bytes.
+/// Reads a size such as `1000`, `100mb` or `2GiB`, and returns it in bytes.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    wire::parse_bytes(text).ok_or_else(|| format!("{text:?} is not an amount of memory such as 100mb or 2gb"))
+    manual::sizes::bytes(text)
 }
 
 /// Like [`bytes()`], for a size that must fit in a `usize`.
@@ -160,6 +160,15 @@ mod tests {
         assert_eq!(host_name("Jobs.example.com").as_deref(), Ok("Jobs.example.com"));
         for wrong in ["", "http://jobs", "jobs:3001", "jobs/", "*", "a b"] {
             assert!(host_name(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn sizes_of_redis_keep_their_values() {
+        for unit in ["", "b", "k", "kb", "m", "mb", "g", "gb"] {
+            for text in [format!("3{unit}"), format!("3{}", unit.to_uppercase())] {
+                assert_eq!(bytes(&text), Ok(wire::parse_bytes(&text).unwrap()), "{text}");
+            }
         }
     }
 

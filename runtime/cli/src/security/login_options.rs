@@ -14,8 +14,8 @@ pub struct LoginOptions {
     /// --auth-file. Health checks stay open
     #[arg(long, env = "RINGWISE_READ_TOKEN_FILE", value_name = "FILE")]
     pub read_token_file: Option<PathBuf>,
-    /// Maximum distinct wrong tokens that one address may send per minute, counted separately on each core except in balancer.
-    /// At the limit, that address gets HTTP status 429 for the rest of the minute; 0 for no limit
+    /// Maximum distinct wrong tokens that one address may send per minute. At the limit, that address gets HTTP status 429 for
+    /// the rest of the minute; 0 for no limit
     #[arg(long, env = "RINGWISE_MAX_FAILED_LOGINS", default_value_t = 200, value_name = "COUNT")]
     pub max_failed_logins: u32,
 }

@@ -16,6 +16,7 @@ mod directory_warnings;
 mod env_file;
 mod guard_warnings;
 mod handling_options;
+mod help;
 mod inspection;
 mod log_losses;
 mod nginx_warnings;
@@ -65,7 +66,7 @@ const CONNECT_CHECK: &str = "a replica that accepts connections counts as health
 /// Runs the program and exits.
 pub fn main() -> ! {
     let is_server = |cli: &Cli| matches!(cli.what, Action::Serve(_) | Action::Replica(_));
-    cli::options::run_servers("balancer", is_server, |cli: Cli| match cli.what {
+    cli::options::run_servers("balancer", &help::HELP, is_server, |cli: Cli| match cli.what {
         Action::Serve(args) => serve(args.with_sections()?),
         Action::App(command) => commands::run(*command),
         Action::Replica(args) => be_replica(&args),

@@ -52,7 +52,7 @@ pub struct Options {
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     auth_file: Option<PathBuf>,
     /// Size of each value that `benchmark put` stores
-    #[arg(long, default_value_t = VALUE_SIZE, value_name = "BYTES")]
+    #[arg(long, default_value_t = VALUE_SIZE, value_name = "BYTES", value_parser = values::size)]
     value_size: usize,
     /// Timeout for connecting to a server, and for each reply
     #[arg(long, default_value = "10s", value_parser = values::span)]

@@ -15,6 +15,7 @@ mod cluster;
 mod daemon;
 mod data_directory;
 pub mod exchange;
+mod help;
 mod host;
 pub mod limits;
 mod listeners;
@@ -231,7 +232,7 @@ fn spread(text: &str) -> Result<Spread, &'static str> {
 pub fn main() -> ! {
     redis_server::answer_version();
     let is_server = |cli: &Cli| matches!(cli.what, Action::Serve(_));
-    options::run_servers("dht", is_server, |cli: Cli| match cli.what {
+    options::run_servers("dht", &help::HELP, is_server, |cli: Cli| match cli.what {
         Action::Serve(args) => {
             args.daemon.run(args.replication.is_enabled(), || serve(&args)).map_err(data_directory::advise)
         }

@@ -213,14 +213,24 @@ impl Args for Refinements {
 }
 
 fn share(text: &str) -> Result<MemoryShare, String> {
-    MemoryShare::parse(text)
+    MemoryShare::parse(&in_bytes(text))
         .ok_or_else(|| format!("{text:?} is neither a size such as 100mb nor a percentage such as 5%"))
 }
 
 /// Parses output buffer limits. Commas count as spaces, because arrays in the configuration file are joined by commas.
 fn output(text: &str) -> Result<OutputLimits, String> {
     let explain = |why| format!("{why} Such as \"normal 256mb 64mb 60\"");
-    OutputLimits::default().changed(&text.replace(',', " ")).map_err(explain)
+    let text = text.replace(',', " ");
+    // The limits of a class are four words: CLASS HARD SOFT SECONDS.
+    let convert =
+        |(at, word): (usize, &str)| if matches!(at % 4, 1 | 2) { in_bytes(word) } else { word.to_owned() };
+    let words: Vec<String> = text.split_whitespace().enumerate().map(convert).collect();
+    OutputLimits::default().changed(&words.join(" ")).map_err(explain)
+}
+
+/// Rewrites a size as a plain number, for the parsers of CONFIG SET, which know only the units of Redis. Other text is unchanged.
+fn in_bytes(text: &str) -> String {
+    bytes(text).map_or_else(|_| text.to_owned(), |size| size.to_string())
 }
 
 fn segment(text: &str) -> Result<u64, String> {

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 #![doc(hidden)]
 
+mod help;
 pub mod restrictions;
 pub mod serve;
 mod trial;
@@ -51,7 +52,7 @@ enum Action {
 pub fn main() -> ! {
     let is_server =
         |cli: &Cli| matches!(cli.what, Action::Serve(_) | Action::Dispatcher(_) | Action::Worker(_));
-    options::run_servers("faas", is_server, |cli: Cli| match cli.what {
+    options::run_servers("faas", &help::HELP, is_server, |cli: Cli| match cli.what {
         Action::Serve(args) => serve::serve(&args),
         Action::Dispatcher(args) => serve::dispatch(&args),
         Action::Worker(args) => worker::work(&args),

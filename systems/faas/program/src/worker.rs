@@ -6,6 +6,7 @@ mod files;
 use super::trial;
 use clap::{ArgGroup, Args, FromArgMatches as _};
 use cli::doctor;
+use cli::options::sizes;
 use cli::options::values::{self, Cores};
 use cli::process::logs::{self, Level};
 use cli::process::temporary::TemporaryFolder;
@@ -115,10 +116,10 @@ pub struct Python {
 #[derive(Args)]
 struct SandboxLimits {
     /// Limit on the writable memory of each process, in MiB
-    #[arg(long, env = "RINGWISE_SLOT_MEMORY_MIB", default_value_t = 2048)]
+    #[arg(long, env = "RINGWISE_SLOT_MEMORY_MIB", default_value_t = 2048, value_parser = sizes::mebibytes)]
     slot_memory_mib: u64,
     /// File size limit, in MiB
-    #[arg(long, env = "RINGWISE_SLOT_FILE_MIB", default_value_t = 1024)]
+    #[arg(long, env = "RINGWISE_SLOT_FILE_MIB", default_value_t = 1024, value_parser = sizes::mebibytes)]
     slot_file_mib: u64,
     /// Limit on the CPU time that a process may use for one task
     #[arg(long, env = "RINGWISE_SLOT_CPU", default_value = "5m", value_parser = values::span)]
@@ -127,11 +128,11 @@ struct SandboxLimits {
     #[arg(long, env = "RINGWISE_SLOT_PROCESSES", default_value_t = 64)]
     slot_processes: u64,
     /// Limit on a task's printed output, in KiB
-    #[arg(long, env = "RINGWISE_SLOT_OUTPUT_KIB", default_value_t = 16 * 1024)]
+    #[arg(long, env = "RINGWISE_SLOT_OUTPUT_KIB", default_value_t = 16 * 1024, value_parser = sizes::kibibytes)]
     slot_output_kib: u64,
     /// Size of the file cache that keeps large arguments for later tasks, in MiB. The cache is in the temporary directory
     /// (TMPDIR)
-    #[arg(long, env = "RINGWISE_DATA_CACHE_MIB", default_value_t = 4096)]
+    #[arg(long, env = "RINGWISE_DATA_CACHE_MIB", default_value_t = 4096, value_parser = sizes::mebibytes)]
     data_cache_mib: u64,
     /// Let functions read this directory, even if the sandbox would otherwise block access to it. For several directories,
     /// repeat the option or separate them with colons

@@ -21,6 +21,7 @@ mod commands;
 mod cron;
 mod drain;
 mod foreground;
+mod help;
 mod install;
 mod job_settings;
 mod load_monitor;
@@ -54,8 +55,7 @@ const CLIENT_PORT: &str = "3001";
 #[command(
     name = "scheduler",
     version = env!("RINGWISE_VERSION"),
-    about = "A job scheduler that loses no job when its leader or a worker fails",
-    after_help = "Try: scheduler serve, then open http://127.0.0.1:3001/"
+    about = "A job scheduler that loses no job when its leader or a worker fails"
 )]
 struct Cli {
     #[command(subcommand)]
@@ -70,7 +70,7 @@ enum Action {
     Uninstall(install::Consent),
     /// Show each job's last result and next run, and anything that is wrong
     Status(commands::Status),
-    /// Run a single node with its page until SIGTERM
+    /// Run a single node with its page until SIGTERM; the default address is 127.0.0.1:3001
     Serve(Box<single::Serve>),
     /// Run the jobs of a crontab in the foreground, with this environment, and print their output. It replaces supercronic in a container
     Cron(Box<foreground::Cron>),
@@ -142,7 +142,7 @@ struct Work {
     #[arg(long, env = "RINGWISE_CPU", value_name = "CPUS")]
     cpu: Option<f64>,
     /// Memory that a node offers to jobs, in MiB [default: the machine's memory, divided among its nodes]
-    #[arg(long, env = "RINGWISE_MEMORY_MB", value_name = "MIB")]
+    #[arg(long, env = "RINGWISE_MEMORY_MB", value_name = "MIB", value_parser = options::sizes::mebibytes)]
     memory_mb: Option<u64>,
     #[command(flatten)]
     jobs: job_settings::JobSettings,
@@ -215,7 +215,7 @@ pub fn main() -> ! {
                 | Action::Sense { .. }
         )
     };
-    options::run_edited("scheduler", edit_arguments, is_server, |cli: Cli| match cli.what {
+    options::run_edited("scheduler", &help::HELP, edit_arguments, is_server, |cli: Cli| match cli.what {
         Action::Install(args) => install::install(&args),
         Action::Uninstall(consent) => install::uninstall(&consent),
         Action::Status(args) => commands::status(&args),

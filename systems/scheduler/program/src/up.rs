@@ -115,7 +115,7 @@ fn resources(text: &str) -> Result<(f64, u64), String> {
     let wrong = || format!("{text:?} is not of the form CPU:MIB, such as 2:4096");
     let (cpu, memory) = text.split_once(':').ok_or_else(wrong)?;
     let cpu = cpu.parse::<f64>().ok().filter(|cpu| *cpu > 0.0).ok_or_else(wrong)?;
-    Ok((cpu, memory.parse().map_err(|_| wrong())?))
+    Ok((cpu, options::sizes::mebibytes(memory).map_err(|_| wrong())?))
 }
 
 static READY: OnceLock<String> = OnceLock::new();

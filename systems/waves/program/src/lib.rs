@@ -6,6 +6,7 @@
 #![doc(hidden)]
 
 mod graph;
+mod help;
 pub mod security;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -145,7 +146,7 @@ struct Compare {
 /// Runs the program and exits.
 pub fn main() -> ! {
     let is_server = |cli: &Cli| matches!(cli.what, Action::Up(_) | Action::Unit(_));
-    options::run_servers("waves", is_server, |cli: Cli| match cli.what {
+    options::run_servers("waves", &help::HELP, is_server, |cli: Cli| match cli.what {
         Action::Up(args) => up(&args),
         Action::Unit(args) => unit(&args),
         Action::Generate(graph) => {

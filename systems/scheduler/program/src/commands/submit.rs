@@ -57,7 +57,7 @@ pub(crate) struct Submit {
     #[arg(long, default_value_t = 1.0)]
     cpu: f64,
     /// Memory that the job needs, in MiB
-    #[arg(long, default_value_t = 128)]
+    #[arg(long, default_value_t = 128, value_name = "MIB", value_parser = cli::options::sizes::mebibytes)]
     memory_mb: u64,
     /// Number of retries if the job fails
     #[arg(long, default_value_t = 0, value_name = "TIMES")]
