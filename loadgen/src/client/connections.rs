@@ -24,7 +24,10 @@ pub(super) struct Connections {
     /// How many requests may be in flight on each connection.
     depth: usize,
     /// How long a connection pauses after a response before it may carry the next request.
-    pub(super) think_time: Duration,
+    think_time: Duration,
+    /// In a cluster, a request needs a connection to the node of its key. A pause therefore does not occupy its connection, and only
+    /// lowers the number of requests in flight.
+    is_cluster: bool,
     /// The connections that are pausing for their think time, each with the time at which its pause ends. The earliest comes first.
     thinking: VecDeque<(Instant, u32)>,
     /// The number of open connections.
@@ -76,6 +79,7 @@ impl Connections {
             initial_count: count,
             depth,
             think_time: Duration::ZERO,
+            is_cluster: load.slot_owners.is_some(),
             thinking: VecDeque::new(),
             open: 0,
             in_flight: 0,
@@ -262,11 +266,12 @@ impl Connections {
             request.sent = request.sent.max(flushed);
         }
         connection.free_since = received;
-        if self.think_time.is_zero() {
-            self.queue_if_free(index);
-        } else {
+        if !self.think_time.is_zero() {
             connection.is_thinking = true;
             self.thinking.push_back((received + self.think_time, index));
+        }
+        if self.think_time.is_zero() || self.is_cluster {
+            self.queue_if_free(index);
         }
         Some(request)
     }
@@ -285,6 +290,27 @@ impl Connections {
         let position = requests.iter().position(|request| request.operation.version == number)?;
         self.in_flight -= 1;
         requests.remove(position)
+    }
+
+    /// Turns on the think time, and gives each connection a first pause, so that the first requests of all cores are spread evenly over
+    /// one think time after `start`. Connections that started together would stay together, and the run would measure their bursts.
+    pub(super) fn start_thinking(&mut self, think_time: Duration, start: Instant, core: u16, cores: u16) {
+        self.think_time = think_time;
+        if !self.is_cluster {
+            self.nodes.iter_mut().for_each(|node| node.free.clear());
+            self.all.iter_mut().for_each(|connection| connection.is_queued = false);
+        }
+        let count = f64::from(self.count());
+        for (index, connection) in (0..).zip(&mut self.all) {
+            connection.is_thinking = true;
+            let share = (f64::from(index) + f64::from(core) / f64::from(cores)) / count;
+            self.thinking.push_back((start + think_time.mul_f64(share), index));
+        }
+    }
+
+    /// Returns the number of connections that are pausing for their think time.
+    pub(super) fn thinking_count(&self) -> usize {
+        self.thinking.len()
     }
 
     /// Cancels the think time that the latest reply has started on this connection.

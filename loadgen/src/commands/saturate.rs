@@ -120,11 +120,15 @@ fn plan(arguments: &[String], rate: f64, preloaded: bool, random_seed: u64) -> R
 fn judge(report: &Report, slo: Objective) -> Trial {
     let (latencies, verdict) = (&report.statistics.latencies, &report.verdict);
     let is_late = |times: &Histogram<u64>| times.value_at_quantile(slo.quantile) > slo.max_us;
-    let failed = report.statistics.errors.sum() * 100 > report.statistics.answered || falls_behind(report);
+    // A stall of the generator at the end of a trial makes replies miss that end. Earlier stalls do not, so only the longest one is an
+    // excuse, and it can only make a trial `Unsure`.
+    let stall = latencies.hiccup.max() as f64 / 1e6;
+    let failed =
+        report.statistics.errors.sum() * 100 > report.statistics.answered || falls_behind(report, stall);
     let is_empty = !failed && latencies.response.is_empty();
     if is_empty || verdict.has(InvalidReason::Incomplete) {
         Trial::Unsure
-    } else if !failed && !is_late(&latencies.response) {
+    } else if !failed && !is_late(&latencies.response) && !falls_behind(report, 0.0) {
         Trial::Kept
     } else if !verdict.has(InvalidReason::Overloaded) && (failed || is_late(&latencies.undelayed)) {
         Trial::Missed
@@ -134,14 +138,15 @@ fn judge(report: &Report, slo: Objective) -> Trial {
 }
 
 /// Returns whether the server replied at a lower rate than it was offered. Such a server can meet a generous objective for the length of
-/// a trial, but cannot sustain the rate.
-fn falls_behind(report: &Report) -> bool {
+/// a trial, but cannot sustain the rate. The replies to the requests of `excused` seconds may be missing.
+fn falls_behind(report: &Report, excused: f64) -> bool {
     let (load, statistics) = (&report.plan.load, &report.statistics);
-    let first = statistics.timeline.rows().into_iter().find(|row| row.answered() > 0);
-    let (Some(rate), Some(first)) = (load.rate, first) else { return false };
-    let delay = first.response.mean() / 1e6;
-    // Any server misses the replies for its initial delay, unless the warm-up covers it, and for the stalls of the generator.
-    let silence = (delay - load.warm_up.as_secs_f64()).max(0.0) + statistics.stalled.as_secs_f64();
+    // The second with the fastest replies shows the server's delay without a backlog or a stall.
+    let rows = statistics.timeline.rows();
+    let means = rows.iter().filter(|row| row.answered() > 0).map(|row| row.response.mean() / 1e6);
+    let (Some(rate), Some(delay)) = (load.rate, means.reduce(f64::min)) else { return false };
+    // Any server misses the replies for its initial delay, unless the warm-up covers it.
+    let silence = (delay - load.warm_up.as_secs_f64()).max(0.0) + excused;
     // The number of requests in flight varies by about its square root, at both ends of the trial.
     let noise = 1.0 + 3.0 * (rate.per_second() * delay).sqrt();
     let expected = statistics.answered as f64 * (1.0 - BACKLOG_GROWTH_MAX) - rate.per_second() * silence;
@@ -201,12 +206,19 @@ fn describe(found: Found, slo: Objective) -> String {
 mod tests {
     use super::*;
     use crate::measurement::{Arrivals, Environment, RequestTimes, Statistics};
+    use std::time::Duration;
 
     #[test]
     fn a_growing_backlog_misses_the_objective_but_a_constant_delay_does_not() {
-        for (warm_up, replies, expected) in
-            [(2, 9_950, Trial::Kept), (2, 9_500, Trial::Missed), (0, 9_500, Trial::Kept)]
-        {
+        // The generator stalls for two seconds in total, in steps of `stall_ms`.
+        for (warm_up, replies, stall_ms, expected) in [
+            (2, 9_950, 0, Trial::Kept),
+            (2, 9_500, 0, Trial::Missed),
+            (0, 9_500, 0, Trial::Kept),
+            (2, 9_950, 50, Trial::Kept),
+            (2, 8_700, 50, Trial::Missed),
+            (2, 8_700, 2_000, Trial::Unsure),
+        ] {
             let plan = RunPlan::from_command_line(&format!("http://127.0.0.1:1/ -r 1k -d 10s -w {warm_up}s"))
                 .unwrap();
             let arrived = Some(Arrivals { replies, bytes: 0 });
@@ -220,13 +232,15 @@ mod tests {
                 read_delay: 0,
             };
             (0..10_000).for_each(|_| statistics.record_reply(times, true));
+            statistics.latencies.hiccup.saturating_record(stall_ms * 1000);
+            statistics.stalled = Duration::from_secs(if stall_ms > 0 { 2 } else { 0 });
             statistics.timeline.finish();
             let report =
                 Report::new(plan, String::new(), vec![statistics], None, None, Environment::before(""));
             assert_eq!(
                 judge(&report, parse_objective("p99=5s").unwrap()),
                 expected,
-                "{warm_up} s, {replies}"
+                "{warm_up} s, {replies}, {stall_ms} ms"
             );
         }
     }

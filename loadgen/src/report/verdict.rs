@@ -9,6 +9,7 @@ use crate::measurement::{ErrorKind, Statistics};
 use crate::options::format_micros;
 use crate::plan::Load;
 use hdrhistogram::Histogram;
+use std::time::Duration;
 
 /// The percentiles that are checked. Each entry has a name, a quantile and a tolerance in µs. If the generator's delays
 /// raise the percentile by no more than the tolerance, they do not invalidate the run. For the median, the tolerance
@@ -33,6 +34,8 @@ const SENT_MIN: f64 = 0.99;
 /// If loadgen was off the CPU for more than this fraction of the run, the verdict blames the delays on the machine
 /// rather than on the generator.
 const STALLED_MAX: f64 = 0.01;
+/// A run is invalid if the wait for its first replies may have lowered the rate by more than this fraction.
+const SHORTFALL_MAX: f64 = 0.05;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InvalidReason {
@@ -46,6 +49,8 @@ pub(crate) enum InvalidReason {
     Unanswered,
     /// Some connections were not open, some keys were not preloaded, or the run ended early.
     Incomplete,
+    /// The warm-up and the measurement were too short for the server's response time, so the rate is too low.
+    Short,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,6 +96,13 @@ impl Verdict {
         if stats.arrivals().replies == 0 {
             let why = "no rate was measured: every reply arrived after the end of the run";
             reasons.push((InvalidReason::Unanswered, why.to_owned()));
+        } else if let Some(shortfall) = shortfall(load, stats, measured) {
+            let why = format!(
+                "too short: the rate may be too low by up to {:.0} %, because the measurement includes the wait for the \
+                 first replies; raise --warm-up above the response time",
+                shortfall * 100.0
+            );
+            reasons.push((InvalidReason::Short, why));
         }
         let stalled = (stats.stalled.as_secs_f64() / measured.as_secs_f64().max(1e-9)).min(1.0);
         let changed = changed_figures(load, stats, stalled).join(", ");
@@ -132,6 +144,29 @@ impl Verdict {
         );
         Self { reasons }
     }
+}
+
+/// Returns the fraction by which the rate may be too low because the measurement began before the replies had reached their steady
+/// rate, if that fraction exceeds `SHORTFALL_MAX`.
+fn shortfall(load: &Load, stats: &Statistics, measured: Duration) -> Option<f64> {
+    let (warm_up, seconds) = (load.warm_up.as_secs_f64(), measured.as_secs_f64().max(1e-9));
+    // No reply can arrive within the shortest service time.
+    let silence = (stats.latencies.service.min() as f64 / 1e6 - warm_up) / seconds;
+    let replies = stats.arrivals().replies as f64;
+    let late = 1.0 - replies / stats.answered as f64;
+    // A run with `--requests` waits for its last replies. That costs a closed loop nothing, unless its start is spread out.
+    let is_paced = load.rate.is_some() || !load.think_time.is_zero();
+    if load.requests.is_some() && is_paced && silence > SHORTFALL_MAX {
+        return Some(silence);
+    }
+    // The replies of a saturated server are late too, but they arrive at the same rate from the start, and that rate is correct.
+    let has_risen = || {
+        let half = (warm_up + seconds / 2.0).ceil() as u64..(warm_up + seconds) as u64;
+        let rows = stats.timeline.rows();
+        let later: u64 = rows.iter().filter(|row| half.contains(&row.second)).map(|row| row.answered()).sum();
+        later as f64 * (1.0 - SHORTFALL_MAX) > replies / seconds * half.count() as f64
+    };
+    (late > SHORTFALL_MAX && (silence > SHORTFALL_MAX || has_risen())).then_some(late.max(silence))
 }
 
 /// Describes each figure that the generator or its machine distorted.
@@ -188,7 +223,6 @@ mod tests {
     use super::*;
     use crate::measurement::{Arrivals, RequestTimes};
     use crate::options::Rate;
-    use std::time::Duration;
 
     struct Run {
         load: Load,
@@ -277,6 +311,40 @@ mod tests {
             |run| stalled(run, 99_000),
             "machine stalled: loadgen was off the CPU for 100.0 % of the run, so the rate may be too low by up to 100.0 %",
         );
+    }
+
+    /// Returns whether a run of 100 requests per second for ten seconds is too short. `delay_ms` maps the number of a request to its
+    /// service time.
+    fn is_too_short(warm_up: u64, requests: Option<u64>, delay_ms: fn(u64) -> u64) -> bool {
+        let rate = Some(Rate { milli: 100_000 });
+        let load = Load { rate, warm_up: Duration::from_secs(warm_up), requests, ..Load::default() };
+        let mut replies: Vec<_> = (0..(warm_up + 10) * 100).map(|n| (n * 10 + delay_ms(n), n)).collect();
+        replies.sort_unstable();
+        let end_ms =
+            if requests.is_some() { replies[replies.len() - 1].0 + 1 } else { (warm_up + 10) * 1000 };
+        let (mut stats, mut arrived) = (Statistics::default(), Arrivals::default());
+        for (at_ms, number) in replies {
+            stats.timeline.advance_to(at_ms / 1000);
+            stats.record_reply(times(delay_ms(number) * 1000, 0, 0), number >= warm_up * 100);
+            arrived.replies += u64::from((warm_up * 1000..end_ms).contains(&at_ms));
+        }
+        stats.timeline.finish();
+        stats.arrived = Some(arrived);
+        stats.measured = Some(Duration::from_millis(end_ms - warm_up * 1000));
+        Verdict::of(&load, &stats, None).has(InvalidReason::Short)
+    }
+
+    #[test]
+    fn a_rate_that_includes_the_wait_for_the_first_replies_is_invalid() {
+        for requests in [None, Some(1_000)] {
+            assert!(is_too_short(0, requests, |_| 1_000));
+            assert!(!is_too_short(2, requests, |_| 1_000));
+            assert!(!is_too_short(0, requests, |_| 100));
+        }
+        let varying = |number| number % 5 * 500;
+        assert!(is_too_short(0, None, varying) && !is_too_short(2, None, varying));
+        let saturated = |number| number * 5;
+        assert!(!is_too_short(0, None, saturated));
     }
 
     #[test]

@@ -24,8 +24,12 @@ const UNREACHABLE_STREAK_MAX: u32 = 64;
 impl Client {
     /// Returns the limit on the total number of requests that are in flight or queued. The limit applies only if the target is a cluster.
     pub(super) fn cluster_capacity(&self) -> usize {
-        let is_paced = self.stage == Stage::Running && self.pacing.is_open_loop();
-        self.connections.capacity() + if is_paced { QUEUED_MAX } else { 0 }
+        let capacity = self.connections.capacity();
+        match (self.stage == Stage::Running, self.pacing.is_open_loop()) {
+            (true, true) => capacity + QUEUED_MAX,
+            (true, false) => capacity.saturating_sub(self.connections.thinking_count()),
+            (false, _) => capacity,
+        }
     }
 
     /// Returns the node that owns the request's key. Outside a cluster, this is node 0.

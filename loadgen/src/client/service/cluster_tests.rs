@@ -315,3 +315,13 @@ fn a_drained_node_leaves_and_returns_without_errors() {
     assert_eq!((result.answered, result.errors.sum()), (3600, 0));
     assert!(result.latencies.redirect.len() < 100, "the whole map should be fetched after a redirect");
 }
+
+#[test]
+fn a_request_does_not_wait_for_the_think_time_of_another_connection() {
+    let [think_time, duration] = [100, 2_000].map(Duration::from_millis);
+    let load = Load { think_time, duration: Some(duration), ..Load::default() };
+    let (result, _) = run(load, (0..SLOTS).map(|slot| slot % 2).collect(), BTreeMap::new());
+    assert_eq!(result.errors.sum(), 0);
+    assert!((110..=120).contains(&result.answered), "{}", result.answered);
+    assert!(result.latencies.response.max() < 10_000, "{}", result.latencies.response.max());
+}

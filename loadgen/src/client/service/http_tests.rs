@@ -118,3 +118,13 @@ fn connections_wait_for_the_think_time() {
         assert!((85..=105).contains(&result.answered), "{each}: {}", result.answered);
     }
 }
+
+#[test]
+fn connections_with_a_think_time_start_spread_out() {
+    for (options, each) in [("", 1_000), ("--ramp 50/s", 1_000), ("--reconnect", 1_000), ("", 1)] {
+        let (result, _) = run(&format!("-c 200 -d 10s --think-time 4s {options}"), each, CLOSE);
+        let seconds: Vec<u64> = result.timeline.rows().iter().take(10).map(|row| row.answered()).collect();
+        let is_even = seconds.len() == 10 && seconds.iter().all(|replies| (49..=51).contains(replies));
+        assert!(is_even && result.errors.sum() == 0, "{options}, {each}: {seconds:?}");
+    }
+}

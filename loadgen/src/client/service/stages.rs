@@ -96,7 +96,10 @@ impl Client {
                 self.window = MeasurementWindow { start: at, from, until };
                 self.pacing = Pacing::of_load(&self.load, self.core, self.cores, at);
                 self.result.connected = (self.connections.open + self.resting.len()) as u64;
-                self.connections.think_time = self.load.think_time;
+                if !self.load.think_time.is_zero() {
+                    self.connections.start_thinking(self.load.think_time, at, self.core, self.cores);
+                    self.resting.retain(|index| !self.connections.opens_after_thinking(*index));
+                }
                 self.dialler.end_ramp();
                 self.set_pacing_timer(at, cx);
                 cx.set_timer_at(END_TIMER, until);
