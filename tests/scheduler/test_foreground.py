@@ -4,6 +4,7 @@ import json
 import os
 import re
 import signal
+import time
 from pathlib import Path
 
 import pytest
@@ -81,6 +82,70 @@ def test_a_swapped_link_is_followed_and_a_broken_edit_changes_nothing(node):
     logged(process, r"\[printf\] .*\+05:30")
     assert [job["id"] for job in node.status()["jobs"]] == ["crontab:printf"]
     assert process.logged().count("(line 1)") == 1
+
+
+def replace(node, crontab):
+    (node.home / "new").write_text(crontab)
+    (node.home / "new").rename(node.home / "crontab")
+
+
+def names(node):
+    return [job["id"].removeprefix("crontab:") for job in node.status()["jobs"]]
+
+
+def test_a_running_job_keeps_its_name_through_edits_and_an_empty_file(node):
+    line = f"{EVERY_SECOND} echo began; {AWAIT_GATE}"
+    process = cron(node, line)
+    logged(process, r"\[echo\] began")
+    replace(node, f"@yearly echo other\n{line}")
+    logged(process, "jobs: 2")
+    both = names(node)
+    assert both[0] == "echo"
+    for text, problem in [("", "crontab is empty"), ("61 * * * * echo", "line 1")]:
+        replace(node, text)
+        logged(process, problem)
+        assert problem in str(node.status()["problems"]) and names(node) == both
+        node.run("status", "--check", status=1)
+    replace(node, f"@yearly echo other\n{line} # edited\n@yearly true")
+    logged(process, r"(?s)jobs: 3.*crontab:echo skipped")
+    assert names(node) == [*both, "true"] and process.logged().count("] began") == 1
+    assert "previous jobs" not in str(node.status()["problems"])
+    replace(node, "# No jobs.")
+    logged(process, "jobs: 0")
+    assert names(node) == []
+    replace(node, "\n")
+    assert "is empty" in node.run("cron", "crontab", status=2)
+
+
+def test_occurrences_during_a_restart_survive_a_second_line_for_the_program(node):
+    line = f"{EVERY_SECOND} echo at $SCHEDULED_TIME"
+    process = cron(node, line, "--data=data")
+    first_job = logged(process, r"crontab:echo \((\w+)\) succeeded")[1]
+    stop(process)
+    stopped = time.time()
+    until(lambda: time.time() > stopped + 4, "four occurrences")
+    process = cron(node, f"@yearly echo other\n{line}", "--data=data", "--drain-timeout=5m")
+    # One of the overdue occurrences starts, and the others share a line of the log.
+    assert int(logged(process, r"crontab:echo skipped (\d+) run")[1]) >= 3
+    assert first_job in [record["job"] for record in node.status("echo")["jobs"][0]["recent"]]
+    assert json.loads(node.run("definitions", "show", "crontab"))["schedules"]["echo"]["missed_after_s"] == 360
+
+
+def test_a_missed_run_is_logged_as_missed(node):
+    process = node.serve().processes[1]
+    node.apply('[job.a]\ncommand = "true"\nschedule = "* * * * * *"\nmissed = "skip"\nmissed-after = 1')
+    process.send_signal(signal.SIGSTOP)
+    stopped = time.time()
+    until(lambda: time.time() > stopped + 3, "three occurrences")
+    process.send_signal(signal.SIGCONT)
+    logged(process, r"mine:a missed \d+ runs?: the scheduler was unavailable")
+
+
+def test_a_lost_run_is_not_announced_to_start_again(node):
+    process = cron(node, f"@reboot echo began; {AWAIT_GATE}", "--finish-jobs", "--drain-timeout=2s")
+    logged(process, "began")
+    process.terminate()
+    assert "start again" not in logged(process, "failed: it was interrupted.*\n")[0]
 
 
 def test_sigterm_is_forwarded_and_the_job_is_awaited(node):

@@ -125,11 +125,16 @@ pub enum Severity {
     Debug,
 }
 
+/// The name under which `scheduler cron` stores its crontab.
+pub const FOREGROUND_FILE: &str = "crontab";
+
 /// The settings of `scheduler cron`, whose jobs share the environment and the standard output of the node.
 #[derive(Clone, Copy, Debug)]
 pub struct Foreground {
     /// Returns whether the crontab has been applied. Until then, the stored schedules may be outdated, and must not start.
     pub is_loaded: fn() -> bool,
+    /// Returns why the latest version of the crontab has been refused, if it has.
+    pub problem: fn() -> Option<String>,
     /// How the output of the jobs is printed.
     pub style: LineStyle,
 }

@@ -64,11 +64,9 @@ mod workspace;
 /// The interface to the program's helper processes for imported jobs.
 #[doc(hidden)]
 pub mod cron {
-    pub use crate::config::{AtShutdown, Foreground, Helpers, Launcher, LineStyle};
+    pub use crate::config::{AtShutdown, FOREGROUND_FILE, Foreground, Helpers, Launcher, LineStyle};
     pub use crate::job::cron_mail::{MAILED, NO_MAILER, REFUSED, is_plain_address};
-    pub use crate::worker::cron::{
-        Console, FOREGROUND_FILE, Mail, NOTIFIER, OWN_PROGRAM, PROXY, Report, Request, Session,
-    };
+    pub use crate::worker::cron::{Console, Mail, NOTIFIER, OWN_PROGRAM, PROXY, Report, Request, Session};
     pub use crate::worker::mask::Mask;
 }
 

@@ -47,7 +47,7 @@ pub(super) fn run(args: Cron) -> Result<(), ExitError> {
     logs::want(serve.common.log_level, serve.common.log_format);
     // Scripts send this signal to make supercronic reload its file.
     let _ = SigSet::from(Signal::SIGUSR2).thread_block();
-    let crontab = FollowedCrontab::open(args.file, args.overlapping)?;
+    let crontab = FollowedCrontab::open(args.file, args.overlapping, serve.common.drain_timeout)?;
     if args.test {
         crontab.listing().for_each(|line| logs::print(&line));
         return Ok(());
@@ -71,7 +71,9 @@ pub(super) fn run(args: Cron) -> Result<(), ExitError> {
     };
     let at_shutdown = if args.finish_jobs { AtShutdown::Wait } else { AtShutdown::Terminate };
     let mut options = single::node_options(serve)?;
-    options.foreground = Some((Foreground { is_loaded: || IS_LOADED.load(SeqCst), style }, at_shutdown));
+    let foreground =
+        Foreground { is_loaded: || IS_LOADED.load(SeqCst), problem: FollowedCrontab::problem, style };
+    options.foreground = Some((foreground, at_shutdown));
     let server = Server::new(
         options.cluster[0].http.to_string(),
         options.work.auth_file.clone(),

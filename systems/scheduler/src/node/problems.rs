@@ -143,6 +143,7 @@ impl Node {
     /// Returns a sentence for each problem of the cluster that this node knows of.
     pub(crate) fn problems(&self, now: Now) -> Vec<String> {
         let mut problems: Vec<String> = self.refusal_of_changes(now.at).into_iter().collect();
+        problems.extend(self.settings.foreground.and_then(|cron| (cron.problem)()));
         let topics = &self.store.topics;
         for status in self.members(now.at) {
             let name = &status.member.name;

@@ -17,9 +17,10 @@ const LISTED_MS: u64 = 3600 * 1000;
 pub(super) fn describe(notice: &Notice, store: &JobStore, with_progress: bool) -> Option<(Severity, String)> {
     let job = match notice {
         Notice::Job(job) => job,
-        Notice::NotStarted { schedule, count, why } => {
+        Notice::NotStarted { schedule, is_missed, count, why } => {
+            let verb = if *is_missed { "missed" } else { "skipped" };
             let runs = if *count == 1 { "run" } else { "runs" };
-            return Some((Severity::Warning, format!("schedule {schedule} skipped {count} {runs}: {why}")));
+            return Some((Severity::Warning, format!("schedule {schedule} {verb} {count} {runs}: {why}")));
         }
     };
     let event = job.last_transition()?;

@@ -2,8 +2,10 @@
 
 use super::arrays::Array;
 use super::queue::Fitting;
+use super::retries::AfterLoss;
 use super::transitions::AppliedEntry;
 use super::{ApplyResult, Change, Entry, JobStore, Notice, Rejection, UNFINISHED_MAX};
+use crate::config::FOREGROUND_FILE;
 use crate::job::{Demand, Job, JobId, JobSpec, JobState};
 use crate::schedule::REWIND_AFTER_MS;
 use core::ops::RangeInclusive;
@@ -196,8 +198,13 @@ impl JobStore {
                 })
             }
             Change::WorkerLost { id, attempt, why } => {
-                let runs_once = self.has_level(2) && self.job(*id).is_some_and(|job| job.spec.is_imported());
-                let result = self.change(at, *id, |job| job.lose_worker(at, *attempt, why, runs_once));
+                let imported = self.job(*id).filter(|job| self.has_level(2) && job.spec.is_imported());
+                let after = imported.map_or(AfterLoss::Requeue, |job| {
+                    let name = self.defined_name(job).unwrap_or_default();
+                    let is_foreground = name.split(':').next() == Some(FOREGROUND_FILE);
+                    if is_foreground { AfterLoss::End } else { AfterLoss::MayRepeat }
+                });
+                let result = self.change(at, *id, |job| job.lose_worker(at, *attempt, why, after));
                 let is_waiting = self.job(*id).is_some_and(|job| job.state == JobState::Accepted);
                 if result == ApplyResult::Changed(*id) && is_waiting && self.is_upgraded() {
                     self.notify_of_job(

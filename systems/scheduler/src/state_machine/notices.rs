@@ -9,5 +9,5 @@ pub(crate) enum Notice {
     /// This job has changed its state.
     Job(Arc<Job>),
     /// A schedule has skipped or missed `count` occurrences.
-    NotStarted { schedule: Arc<str>, count: u64, why: String },
+    NotStarted { schedule: Arc<str>, is_missed: bool, count: u64, why: String },
 }

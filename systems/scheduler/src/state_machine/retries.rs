@@ -35,6 +35,16 @@ const REPEATED: &str =
 /// The name of the history event that is recorded when a stopping worker gives a job back without having started it.
 const RETURNED: &str = "returned";
 
+/// What becomes of a job whose worker is lost.
+#[derive(Clone, Copy)]
+pub(super) enum AfterLoss {
+    Requeue,
+    /// The job becomes lost, because it may itself have caused the loss, for example with a reboot. Its node may later repeat it.
+    MayRepeat,
+    /// The job becomes lost. `scheduler cron` repeats no job.
+    End,
+}
+
 /// Returns the backoff after `workers_lost` consecutive lost workers. There is no backoff after the first loss, because
 /// the worker is then more likely to be at fault than the job.
 fn back_off(workers_lost: u32) -> Duration {
@@ -84,13 +94,12 @@ impl Job {
         self.history.iter().any(|event| event.why == REPEATED)
     }
 
-    /// With `runs_once`, the job becomes lost. The job itself may have caused the loss, for example with a reboot.
     pub(super) fn lose_worker(
         &mut self,
         at: AppliedEntry,
         attempt: u32,
         why: &str,
-        runs_once: bool,
+        after: AfterLoss,
     ) -> ApplyResult {
         if !self.state.is_with_worker() || attempt != self.attempt {
             return ApplyResult::Stale;
@@ -104,11 +113,15 @@ impl Job {
                 "it may be started at most once, and may already have started",
             );
         }
-        if runs_once {
-            let why = format!(
-                "it was interrupted or outlived its node: {why}. If it was killed with the node, it may start again when \
-                 the node is back; otherwise it is not repeated"
-            );
+        let outlook = match after {
+            AfterLoss::Requeue => None,
+            AfterLoss::MayRepeat => Some(
+                ". If it was killed with the node, it may start again when the node is back; otherwise it is not repeated",
+            ),
+            AfterLoss::End => Some(""),
+        };
+        if let Some(outlook) = outlook {
+            let why = format!("it was interrupted or outlived its node: {why}{outlook}");
             return self.finish(at, JobState::Lost, &why);
         }
         if self.workers_lost >= ATTEMPTS_MAX {

@@ -1,6 +1,7 @@
 //! The settings of each worker that a leader must know. They are replicated, because a new leader must know how long to wait before it
 //! reassigns a worker's jobs, even if it has never reached that worker. A worker gets no job until its current profile is stored.
 
+use super::retries::AfterLoss;
 use super::{AppliedEntry, ApplyResult, JobStore, NODE_STOPPED};
 use crate::job::labels::Labels;
 use crate::job::{Job, JobId};
@@ -127,7 +128,7 @@ impl JobStore {
 
     fn repeat(&mut self, at: AppliedEntry, id: JobId, attempt: u32) {
         // The node may have exited before the loss was committed.
-        self.change(at, id, |job| job.lose_worker(at, attempt, NODE_STOPPED, true));
+        self.change(at, id, |job| job.lose_worker(at, attempt, NODE_STOPPED, AfterLoss::MayRepeat));
         if self.change(at, id, |job| job.repeat_once(at, attempt)) == ApplyResult::Changed(id) {
             self.notify_of_job(
                 id,

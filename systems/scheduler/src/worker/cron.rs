@@ -3,7 +3,7 @@
 //! The attempt's process is a proxy for the job. It reads a [`Request`] from its standard input, writes both of the job's streams to its
 //! standard output, and ends with a [`Report`] on its standard error.
 
-use crate::config::{Launcher, LineStyle, Settings};
+use crate::config::{FOREGROUND_FILE, Launcher, LineStyle, Settings};
 use crate::job::cron_mail::is_plain_address;
 use crate::job::{Job, JobSpec};
 use crate::state_machine::JobStore;
@@ -18,9 +18,6 @@ pub const OWN_PROGRAM: &str = "/proc/self/exe";
 pub const PROXY: &str = "cron-proxy";
 /// The argument that makes the program send a notification. The path of `sendmail` and an optional sender follow it.
 pub const NOTIFIER: &str = "cron-notifier";
-
-/// The name under which `scheduler cron` stores its crontab.
-pub const FOREGROUND_FILE: &str = "crontab";
 
 /// How a job of `scheduler cron` prints its output.
 #[derive(Serialize, Deserialize)]

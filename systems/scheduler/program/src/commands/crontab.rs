@@ -2,6 +2,7 @@
 //! settings that cron takes from the machine instead of from the crontab, such as the time zone and the user.
 
 mod convert;
+mod kept_names;
 mod names;
 mod random;
 pub(super) mod supercronic;

@@ -4,7 +4,7 @@
 //! on every file system.
 
 use super::apply::conflicts::{commands, stored_files};
-use super::crontab::supercronic::{Crontab, Entry, When};
+use super::crontab::supercronic::{Crontab, Entry, Policy, When};
 use super::report::{items, text};
 use super::submit::read_text;
 use super::{Server, item_path, set_file_paused};
@@ -12,15 +12,19 @@ use cli::process::logs::{self, Level};
 use reactor::ExitError;
 use scheduler::cron::FOREGROUND_FILE;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use web::client::ClientRequest;
 
 /// A change is applied when two reads at this interval agree, because the file may be half written.
 const READ_EVERY: Duration = Duration::from_millis(500);
 
+/// The reason why the latest version of the file is not in effect.
+static REFUSAL: Mutex<Option<String>> = Mutex::new(None);
+
 pub(crate) struct FollowedCrontab {
     path: PathBuf,
-    may_overlap: bool,
+    policy: Policy,
     /// The last text that was parsed, or the reason why the file could not be read.
     seen: Result<String, String>,
     /// The last valid version.
@@ -28,10 +32,15 @@ pub(crate) struct FollowedCrontab {
 }
 
 impl FollowedCrontab {
-    pub(crate) fn open(path: PathBuf, may_overlap: bool) -> Result<Self, ExitError> {
+    pub(crate) fn open(path: PathBuf, may_overlap: bool, drain_timeout: Duration) -> Result<Self, ExitError> {
         let text = read_text(&path)?;
         let crontab = parse(&path, &text).map_err(ExitError::misuse)?;
-        Ok(Self { path, may_overlap, seen: Ok(text), crontab })
+        Ok(Self { path, policy: Policy { may_overlap, drain_timeout }, seen: Ok(text), crontab })
+    }
+
+    /// Returns a sentence for `scheduler status` while the file is invalid or missing.
+    pub(crate) fn problem() -> Option<String> {
+        REFUSAL.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Returns a line for each job.
@@ -70,7 +79,7 @@ impl FollowedCrontab {
             if self.refresh()
                 && let Err(error) = retry(|| self.store(server))
             {
-                report_refusal(&error.sentence);
+                set_refusal(Some(&error.sentence));
             }
         }
     }
@@ -88,12 +97,16 @@ impl FollowedCrontab {
         }
         self.seen.clone_from(&current);
         let parsed = current.and_then(|text| parse(&self.path, &text));
-        parsed.map(|crontab| self.crontab = crontab).inspect_err(|why| report_refusal(why)).is_ok()
+        set_refusal(parsed.as_ref().err().map(String::as_str));
+        parsed.map(|crontab| self.crontab = crontab).is_ok()
     }
 
-    fn store(&self, server: &Server) -> Result<(), ExitError> {
-        let body = self.crontab.definitions(self.may_overlap);
-        let request = ClientRequest::put(item_path("definitions", Some(FOREGROUND_FILE))?).json(&body);
+    fn store(&mut self, server: &Server) -> Result<(), ExitError> {
+        let path = item_path("definitions", Some(FOREGROUND_FILE))?;
+        if stored_files(server)?.iter().any(|file| file["name"] == FOREGROUND_FILE) {
+            self.crontab.keep_names(&server.get(&path)?);
+        }
+        let request = ClientRequest::put(path).json(&self.crontab.definitions(self.policy));
         // With a full disk, the node refuses even an unchanged file, but can still run its jobs.
         if !items(&server.json(request.clone().query("dry_run", 1))?["changes"]).is_empty() {
             server.json(request)?;
@@ -131,18 +144,27 @@ impl FollowedCrontab {
 }
 
 fn parse(path: &Path, text: &str) -> Result<Crontab, String> {
+    // A file is empty while `generate > crontab` runs. Applying it would delete the history, and forget which jobs are running.
+    if text.trim().is_empty() {
+        return Err(format!("{} is empty (to run no jobs, write a comment into it)", path.display()));
+    }
     let located = |line, message: &str| format!("{} (line {line}): {message}", path.display());
     let crontab = Crontab::parse(text).map_err(|(line, why)| located(line, &why))?;
     crontab.warnings.iter().for_each(|(line, warning)| logs::say(Level::Warn, &located(*line, warning)));
     Ok(crontab)
 }
 
-fn report_refusal(why: &str) {
-    logs::say(Level::Error, &format!("{why}; the previous jobs stay scheduled"));
+/// Logs why the file was refused, and keeps the reason until the next call.
+fn set_refusal(why: Option<&str>) {
+    let sentence = why.map(|why| format!("{why}; the previous jobs stay scheduled"));
+    REFUSAL.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&sentence);
+    if let Some(sentence) = sentence {
+        logs::say(Level::Error, &sentence);
+    }
 }
 
 /// Repeats a request until the node accepts it, or refuses it with a status 4xx. Each new cause of a failure is logged.
-fn retry(request: impl Fn() -> Result<(), ExitError>) -> Result<(), ExitError> {
+fn retry(mut request: impl FnMut() -> Result<(), ExitError>) -> Result<(), ExitError> {
     let mut logged = String::new();
     loop {
         match request() {

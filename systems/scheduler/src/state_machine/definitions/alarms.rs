@@ -91,7 +91,7 @@ impl JobStore {
         deadlines.is_slow |= is_slow;
         let is_known = self.has_level(2) && self.has_slow_run(&run.name);
         if is_late {
-            deadlines.overdue = Some(waits.unwrap_or("the cluster was unavailable").to_owned());
+            deadlines.overdue = Some(waits.unwrap_or("the scheduler was unavailable").to_owned());
         }
         let spec = self.definitions().schedule_spec(&run.name);
         let is_overdue = is_late && deadlines.occurrence_ms.is_some();

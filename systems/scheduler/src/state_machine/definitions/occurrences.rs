@@ -111,7 +111,7 @@ impl JobStore {
                 let why = if may_have_run {
                     "the disk was full, so these runs may have started without leaving a result"
                 } else {
-                    "the cluster was unavailable at that time, or its clock jumped forward"
+                    "the scheduler was unavailable at that time, or its clock jumped forward"
                 };
                 store.record(schedule, Event { what: EventKind::Missed, times, run: None, why: why.into() });
             }
@@ -334,14 +334,25 @@ impl JobStore {
             self.notify_missed(receivers, &schedule.id, &event.times, &event.why);
         }
         if matches!(event.what, EventKind::Missed | EventKind::Skipped) {
-            self.notices.push(Notice::NotStarted {
-                schedule: schedule.id.clone(),
-                count: event.times.count,
-                why: String::from(&*event.why),
-            });
+            self.notice_not_started(&schedule.id, &event);
         }
         self.topics.definitions.totals.add(&event);
         schedule.history.add(event);
+    }
+
+    /// Many occurrences are due at once after an outage, so those with the same reason share a notice.
+    fn notice_not_started(&mut self, id: &Arc<str>, event: &Event) {
+        match self.notices.last_mut() {
+            Some(Notice::NotStarted { schedule, count, why, .. }) if schedule == id && *why == event.why => {
+                *count += event.times.count;
+            }
+            _ => self.notices.push(Notice::NotStarted {
+                schedule: id.clone(),
+                is_missed: event.what == EventKind::Missed,
+                count: event.times.count,
+                why: String::from(&*event.why),
+            }),
+        }
     }
 }
 

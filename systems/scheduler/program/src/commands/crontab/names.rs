@@ -70,7 +70,7 @@ fn fnv1a(text: &str) -> u32 {
     text.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
-fn stem(command: &str) -> String {
+pub(super) fn stem(command: &str) -> String {
     command.split([';', '&', '|']).find_map(program).unwrap_or_else(|| "job".to_owned())
 }
 

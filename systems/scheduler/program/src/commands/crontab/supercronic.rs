@@ -3,16 +3,33 @@
 //! Unlike under cron, a sixth field is the year, seven fields begin with the second, `%` is an ordinary character, and a variable
 //! applies to the whole file.
 
+use super::super::report::entries;
 use super::convert::Remark;
+use super::kept_names::{Line, kept_names};
 use super::machine_zone;
 use super::names::job_names;
 use super::syntax::{shorten_names, split_word, unquote};
 use crate::cron::CRONTAB_VARIABLE;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// For an imported job, this maximum means no time limit.
 const TIMEOUT_S: u64 = 366 * 24 * 3600;
+
+/// An occurrence still starts if the next process is ready this many seconds after the longest possible drain.
+const RESTART_S: u64 = 60;
+
+/// The largest `missed_after_s` that the API accepts.
+const MISSED_AFTER_MAX_S: u64 = 7 * 24 * 3600;
+
+/// The options of `scheduler cron` that apply to all schedules.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Policy {
+    pub(crate) may_overlap: bool,
+    /// No occurrence starts during a drain, so the limit for late starts includes this time.
+    pub(crate) drain_timeout: Duration,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum When {
@@ -127,15 +144,43 @@ impl Crontab {
         })
     }
 
+    /// Gives the entries the names that their jobs have in the `stored` definitions.
+    pub(crate) fn keep_names(&mut self, stored: &Value) {
+        let jobs = entries(&stored["jobs"]).map(|(name, job)| Line {
+            name,
+            cron: stored["schedules"][name]["cron"].as_str(),
+            command: job["program"].as_str().unwrap_or_default(),
+        });
+        let lines = self.entries.iter().map(|entry| {
+            let cron = match &entry.when {
+                When::Times(cron) => Some(cron.as_str()),
+                When::Start | When::Never => None,
+            };
+            Line { name: &entry.name, cron, command: &entry.command }
+        });
+        let names = kept_names(&lines.collect::<Vec<_>>(), &jobs.collect::<Vec<_>>());
+        for (name, entry) in names.into_iter().zip(&mut self.entries) {
+            entry.name = name;
+        }
+    }
+
     /// Returns the jobs and schedules as the API accepts them.
-    pub(crate) fn definitions(&self, may_overlap: bool) -> Value {
-        let overlap = if may_overlap { "allow" } else { "skip" };
+    pub(crate) fn definitions(&self, policy: Policy) -> Value {
+        let overlap = if policy.may_overlap { "allow" } else { "skip" };
+        let missed_after_s = policy.drain_timeout.as_secs().saturating_add(RESTART_S).min(MISSED_AFTER_MAX_S);
         let mut jobs = Map::new();
         let mut schedules = Map::new();
         for entry in &self.entries {
             jobs.insert(entry.name.clone(), self.job(entry));
             if let When::Times(cron) = &entry.when {
-                let schedule = json!({"cron": cron, "timezone": self.timezone, "jobs": [entry.name], "overlap": overlap, "missed": "skip"});
+                let schedule = json!({
+                    "cron": cron,
+                    "timezone": self.timezone,
+                    "jobs": [entry.name],
+                    "overlap": overlap,
+                    "missed": "skip",
+                    "missed_after_s": missed_after_s,
+                });
                 schedules.insert(entry.name.clone(), schedule);
             }
         }
@@ -237,7 +282,7 @@ mod tests {
     fn the_last_value_of_a_variable_applies_to_all_lines() {
         let crontab =
             Crontab::parse("A=1\n@daily a\nA = ' 2 '\nCRON_TZ=Asia/Tokyo").expect("it should be valid");
-        let definitions = crontab.definitions(false);
+        let definitions = crontab.definitions(Policy::default());
         assert_eq!(definitions["jobs"]["a"]["env"]["crontab.A"], " 2 ");
         assert_eq!(definitions["schedules"]["a"]["timezone"], "Asia/Tokyo");
         assert!(matches!(crontab.warnings[..], [(3, _), (4, _)]));
