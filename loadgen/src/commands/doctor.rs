@@ -3,7 +3,7 @@
 
 use crate::options::DoctorArgs;
 use crate::plan::RunPlan;
-use reactor::doctor::{Finding, Needs, examine, raise_locked_memory, raise_open_files, require};
+use reactor::doctor::{Finding, Needs, examine, raise_locked_memory, raise_open_files, require, run_trials};
 use reactor::{ExitError, core_count, default_cores};
 use std::fs;
 
@@ -22,7 +22,9 @@ pub(super) fn doctor(args: &DoctorArgs) -> u8 {
     // `loadgen run` raises the locked memory limit before it starts. Raise the limit here too, so that the check sees the limit that a run
     // would have.
     let _ = raise_locked_memory();
+    let trials = run_trials();
     let mut findings = examine(&needs(args.connections, default_cores().len()));
+    findings.extend(trials);
     findings.extend([ports(args.connections, sources, args.targets), backlog(), governor(), steal()]);
     for Finding { name, ok, found, mend: fix } in &findings {
         let mark = if *ok { "ok   " } else { "check" };

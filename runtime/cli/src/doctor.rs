@@ -7,7 +7,7 @@ use crate::process::logs::{self, Level};
 pub use certificates::Certificates;
 use reactor::ExitError;
 use reactor::doctor::{
-    Finding, Needs, examine_with_children, raise_locked_memory, raise_open_files, require,
+    Finding, Needs, examine_with_children, raise_locked_memory, raise_open_files, require, run_trials,
 };
 use std::io::Write as _;
 
@@ -54,8 +54,10 @@ pub fn show(start: impl Into<Start>) -> Result<(), ExitError> {
 pub fn show_with(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
     // Raise the limits first, as the program does at startup.
     let _ = (raise_locked_memory(), raise_open_files());
+    // The trials fork, so they precede the threads of the other checks.
+    let trials = run_trials();
     let mut findings = examine_with_children(&needs(start.cores, start.connections), start.children);
-    findings.extend(others);
+    findings.extend(trials.into_iter().chain(others));
     let mut out = std::io::stdout().lock();
     for finding in &findings {
         let mark = if finding.ok { "ok   " } else { "lacks" };

@@ -42,7 +42,7 @@ pub(crate) use input_buffer::InputBuffer;
 use machine::id::Key;
 use machine::{ConnId, CoreId, Instant, Progress, ShardInfo, Slab, User};
 use rx_timestamps::RxTimestamps;
-pub(crate) use socket::{UNSENT_MAX, disconnect_reason, tcp_info};
+pub(crate) use socket::{disconnect_reason, limit_unsent, tcp_info};
 use std::os::fd::{AsFd as _, BorrowedFd};
 
 /// The maximum number and size of empty output buffers that are kept for reuse.

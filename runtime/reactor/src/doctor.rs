@@ -4,6 +4,7 @@
 //! example, EPERM can come from a sysctl or from a container's seccomp filter.
 
 mod core_setup;
+mod trials;
 
 use crate::cores::pinning::allowed_cores;
 use crate::driver::Driver;
@@ -13,6 +14,8 @@ use crate::syscall::{check, limit_of};
 pub(crate) use core_setup::CoreSetup;
 use std::fs;
 use std::io;
+#[doc(hidden)]
+pub use trials::run_trials;
 use wire::advice::option_or_api;
 
 /// The oldest kernel with everything that the io_uring driver uses: multishot receive (6.0), DEFER_TASKRUN (6.1).
@@ -162,7 +165,7 @@ impl Facts {
         let demanded = Driver::demanded().ok().flatten();
         Self {
             demanded,
-            release: read_trimmed("/proc/sys/kernel/osrelease").unwrap_or_default(),
+            release: kernel_release(),
             // Some seccomp filters kill a process that merely tries io_uring.
             ring: if demanded == Some(Driver::Epoll) { Ok(()) } else { try_ring() },
             ring_disabled: read_number("/proc/sys/kernel/io_uring_disabled"),
@@ -263,6 +266,18 @@ fn check_cores(needs: &Needs, facts: &Facts) -> Finding {
     Finding::new("cores", found, fix)
 }
 
+/// Returns the kernel's release, such as `6.1.0-44-amd64`. Some sandboxes do not show it in /proc.
+#[doc(hidden)]
+#[must_use]
+pub fn kernel_release() -> String {
+    // SAFETY: an all-zero `utsname` is valid. `uname` writes only to it, and ends each field with a NUL.
+    unsafe {
+        let mut names: libc::utsname = std::mem::zeroed();
+        libc::uname(&raw mut names);
+        std::ffi::CStr::from_ptr(names.release.as_ptr()).to_string_lossy().into_owned()
+    }
+}
+
 fn try_ring() -> Result<(), i32> {
     Uring::new().map(drop).map_err(|error| error.raw_os_error().unwrap_or(libc::EIO))
 }
@@ -272,12 +287,8 @@ fn memlock() -> Option<u64> {
     (limit != libc::RLIM_INFINITY).then_some(limit)
 }
 
-fn read_trimmed(path: &str) -> Option<String> {
-    fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
-}
-
 fn read_number<T: std::str::FromStr>(path: &str) -> Option<T> {
-    read_trimmed(path)?.parse().ok()
+    fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
 #[cfg(test)]

@@ -29,9 +29,9 @@ const SUBMISSIONS: u32 = 256;
 /// runs deferred work in small batches, so few requests complete at once. The kernel keeps any overflow on its own list
 /// (IORING_FEAT_NODROP).
 const COMPLETIONS: u32 = 2048;
-/// The locked memory, in bytes, that the kernel charges for both queues and their headers, in whole pages.
-pub(crate) const LOCKED_BYTES: u64 = (SUBMISSIONS as u64 * 64).next_multiple_of(4096)
-    + (COMPLETIONS as u64 * 16 + SUBMISSIONS as u64 * 4 + 512).next_multiple_of(4096);
+/// The sizes in bytes of a ring's two mappings, which hold both queues and their headers. The kernel charges them as locked memory.
+pub(crate) const MAPPING_BYTES: [usize; 2] =
+    [SUBMISSIONS as usize * 64, COMPLETIONS as usize * 16 + SUBMISSIONS as usize * 4 + 512];
 const BUFFER_GROUP: u16 = 0;
 /// The maximum number of completions that are handled before the clock is read and output is flushed again.
 pub(crate) const COMPLETIONS_MAX: usize = 256;

@@ -16,10 +16,11 @@ pub(crate) mod policy;
 mod socket;
 mod unix_socket;
 
+use crate::lifecycle::fatal::ExitError;
 pub use addresses::ListenAddresses;
 use addresses::SharedBy;
 use descriptor_reserve::DescriptorReserve;
-use machine::{Address, ListenerId};
+use machine::{Address, CoreId, ListenerId};
 pub use policy::{AddressLimit, PortPolicy, TlsMode};
 use socket2::Socket;
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(crate) struct Listeners {
     pub(crate) addresses: ListenAddresses,
@@ -114,4 +116,19 @@ impl Listeners {
             accepting_cores: 0..1,
         }
     }
+}
+
+/// Reserves an address, and opens its sockets as `cores` cores would. Returns them with the actual address.
+pub(crate) fn listen_for_cores(
+    at: SocketAddr,
+    cores: u16,
+    keepalive: Duration,
+) -> Result<(SocketAddr, Vec<Socket>), ExitError> {
+    let addresses = ListenAddresses::default();
+    let at = addresses.reserve(at)?;
+    let mut sockets = Vec::new();
+    for core in 0..cores {
+        sockets.extend(addresses.join(at, (CoreId(core), cores.into()), keepalive)?.sockets);
+    }
+    Ok((at, sockets))
 }

@@ -18,6 +18,7 @@ pub(crate) mod accounts;
 pub(crate) mod children;
 mod client;
 mod core_io;
+mod descriptors;
 mod exec;
 mod group_stop;
 mod inbox;
@@ -40,7 +41,7 @@ use crate::lifecycle::fatal::ExitError;
 use machine::{Command, CoreId};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The maximum number of cores that one supervisor serves. Each has its own socket.
 pub const CORES_MAX: usize = 1024;
@@ -226,6 +227,12 @@ impl ProcessSupervisor {
             while unsafe { libc::poll(&raw mut polled, 1, timeout_ms) } < 0 && is_interrupted() {}
             // SAFETY: the descriptor was opened above and has no other owner.
             unsafe { libc::close(watched) };
+        } else if generation > 0 {
+            // Linux has pidfds since 5.3.
+            let until = Instant::now() + Duration::from_millis(SHARED_END_MAX_MS as u64);
+            while process_table::is_running(process) && Instant::now() < until {
+                std::thread::sleep(process_table::POLL_EVERY);
+            }
         }
         // SAFETY: `waitpid` accepts a null status pointer.
         while unsafe { libc::waitpid(process, std::ptr::null_mut(), 0) } < 0 && is_interrupted() {}

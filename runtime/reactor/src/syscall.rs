@@ -21,6 +21,17 @@ pub(crate) fn result_or_errno(result: isize) -> i32 {
     if result < 0 { -io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO) } else { result as i32 }
 }
 
+/// Returns whether an error number can mean that the kernel, the file system or a seccomp filter lacks a call or a flag.
+pub(crate) fn is_unsupported(errno: i32) -> bool {
+    matches!(errno, libc::ENOSYS | libc::EOPNOTSUPP | libc::EINVAL | libc::EPERM)
+}
+
+/// Returns the size of a page in bytes. It is 4, 16 or 64 KiB on aarch64.
+pub(crate) fn page_bytes() -> usize {
+    // SAFETY: `sysconf` has no preconditions.
+    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
+}
+
 pub(crate) fn eventfd() -> io::Result<OwnedFd> {
     // SAFETY: the descriptor is new, is checked for errors, and has no other owner.
     unsafe { Ok(OwnedFd::from_raw_fd(check(libc::eventfd(0, libc::EFD_CLOEXEC))?)) }

@@ -49,14 +49,25 @@ impl UdpSockets {
 
 impl Socket {
     fn bind(at: SocketAddr, is_shared: bool) -> io::Result<Self> {
-        let socket = socket2::Socket::new(Domain::for_address(at), Type::DGRAM.nonblocking(), None)?;
-        if at.is_ipv6() {
-            socket.set_only_v6(true)?;
-        }
+        let bind = |at: SocketAddr, is_shared| -> io::Result<_> {
+            let socket = socket2::Socket::new(Domain::for_address(at), Type::DGRAM.nonblocking(), None)?;
+            if at.is_ipv6() {
+                socket.set_only_v6(true)?;
+            }
+            socket.set_reuse_port(is_shared)?;
+            socket.bind(&at.into()).map(|()| socket)
+        };
         // With SO_REUSEPORT, the kernel could assign a port that unrelated sockets already share.
-        socket.set_reuse_port(is_shared && at.port() != 0)?;
-        socket.bind(&at.into())?;
-        socket.set_reuse_port(is_shared)?;
+        let mut socket = bind(at, is_shared && at.port() != 0)?;
+        if is_shared && at.port() == 0 {
+            let found = socket.local_addr()?.as_socket().expect("an IP socket has an IP address");
+            socket.set_reuse_port(true)?;
+            // gVisor ignores an option that is set after `bind`, so there the first socket must be closed.
+            if bind(found, true).is_err() {
+                drop(socket);
+                socket = bind(found, true)?;
+            }
+        }
         let socket = UdpSocket::from(socket);
         let address = socket.local_addr()?;
         Ok(Self {

@@ -384,12 +384,12 @@ impl Connection {
             (Kind::Socket, Some(info)) if info.tcpi_state == TCP_CLOSE => {
                 Progress { unread, ..Progress::NONE }
             }
-            (Kind::Socket, Some(info)) => Progress {
+            (Kind::Socket, Some(info)) if info.tcpi_segs_in != 0 || info.tcpi_segs_out != 0 => Progress {
                 is_delivered: is_sent && info.tcpi_unacked == 0 && info.tcpi_notsent_bytes == 0,
                 taken: info.tcpi_bytes_acked,
                 unread,
             },
-            // Bytes written to a pipe or a Unix socket count as delivered.
+            // Bytes written to a pipe or a Unix socket count as delivered. So do those of gVisor's sockets, whose counters stay 0.
             (Kind::Socket | Kind::Pipe, _) => {
                 Progress { is_delivered: is_sent, taken: self.sent_bytes, unread }
             }

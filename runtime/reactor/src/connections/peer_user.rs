@@ -11,6 +11,7 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::mem::size_of;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::os::unix::fs::MetadataExt as _;
 
 /// The netlink message type of a socket diagnostics request (linux/sock_diag.h).
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -41,6 +42,27 @@ pub(super) fn user_of(socket: BorrowedFd<'_>) -> User {
 }
 
 fn user_of_unix(socket: &Socket) -> Option<u32> {
+    let peer = peer_credentials(socket)?;
+    // gVisor returns the caller's own credentials for every socket, even for one that has no peer.
+    let has_false_credentials = || {
+        let unconnected = Socket::new(Domain::UNIX, Type::STREAM, None).ok();
+        unconnected.is_none_or(|socket| peer_credentials(&socket).is_some_and(|peer| peer.pid != 0))
+    };
+    if peer.pid.unsigned_abs() == std::process::id() && has_false_credentials() {
+        return sole_user_of_file(socket);
+    }
+    Some(peer.uid)
+}
+
+/// Returns the owner of a socket's file, if no other user may connect to it.
+fn sole_user_of_file(socket: &Socket) -> Option<u32> {
+    const OTHERS_MAY_WRITE: u32 = 0o022;
+    let mut addresses = [socket.local_addr(), socket.peer_addr()].into_iter().flatten();
+    let file = addresses.find_map(|address| address.as_pathname()?.symlink_metadata().ok())?;
+    (file.mode() & OTHERS_MAY_WRITE == 0).then_some(file.uid())
+}
+
+fn peer_credentials(socket: &Socket) -> Option<libc::ucred> {
     let mut about = libc::ucred { pid: 0, uid: 0, gid: 0 };
     let mut size = size_of::<libc::ucred>() as libc::socklen_t;
     // SAFETY: the kernel writes at most `size` bytes to `about`, which has that size.
@@ -48,7 +70,7 @@ fn user_of_unix(socket: &Socket) -> Option<u32> {
         let into = (&raw mut about).cast();
         libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_PEERCRED, into, &raw mut size)
     };
-    (result == 0).then_some(about.uid)
+    (result == 0).then_some(about)
 }
 
 /// Returns the owner of the local socket at `at` that is connected to `to`.

@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, AsRawFd, RawFd};
 /// `tcp_notsent_lowat` in Linux's Documentation/networking/ip-sysctl). Without this limit, the send buffer grows to
 /// megabytes, and the socket becomes writable only when a third of that buffer is free. A slow reader would then look
 /// stalled, and its connection would occupy megabytes of kernel memory.
-pub(crate) const UNSENT_MAX: u32 = 128 << 10;
+const UNSENT_MAX: u32 = 128 << 10;
 
 /// The limit for a socket that sends files. Their pages are shared with the page cache, so a long queue takes little memory.
 const UNSENT_FILE_MAX: u32 = 4 << 20;
@@ -34,9 +34,9 @@ pub(super) fn enlarge_send_queue(socket: &impl AsFd) {
 }
 
 #[cold]
-pub(super) fn limit_unsent(socket: &impl AsFd, is_throttled: bool) {
+pub(crate) fn limit_unsent(socket: &impl AsFd, is_throttled: bool) {
     let bytes = if is_throttled { THROTTLED_UNSENT_MAX } else { UNSENT_MAX };
-    // A Unix socket lacks this option.
+    // Unix sockets and some sandboxes lack this option. The send buffer is then the only limit.
     let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(bytes);
 }
 
@@ -54,12 +54,12 @@ pub(super) fn new_client_socket(to: &SockAddr, from: Option<SocketAddr>) -> io::
     let socket = Socket::new(to.domain(), Type::STREAM, is_ip.then_some(Protocol::TCP))?;
     if is_ip {
         socket.set_tcp_nodelay(true)?;
-        socket.set_tcp_notsent_lowat(UNSENT_MAX)?;
+        limit_unsent(&socket, false);
     }
     if let Some(from) = from {
         // Defer the choice of port to `connect`, so that a local port can be reused for different destinations. The
-        // limit of about 28,000 local ports then applies to each destination separately.
-        enable_option(socket.as_raw_fd(), libc::IPPROTO_IP, libc::IP_BIND_ADDRESS_NO_PORT)?;
+        // limit of about 28,000 local ports then applies to each destination separately. Without the option, `bind` chooses.
+        let _ = enable_option(socket.as_raw_fd(), libc::IPPROTO_IP, libc::IP_BIND_ADDRESS_NO_PORT);
         socket.bind(&from.into())?;
     }
     Ok(socket)

@@ -15,14 +15,16 @@ thread_local! {
     static PIPE: Cell<Option<(PipeReader, PipeWriter)>> = const { Cell::new(None) };
 }
 
-/// Both sockets must be non-blocking. Returns `None` if there is no pipe, or if a sandbox forbids the call.
+/// Both sockets must be non-blocking. Returns `None` if there is no pipe, or if the call is unusable in a sandbox.
 pub(super) fn relay(
     from: BorrowedFd<'_>,
     to: BorrowedFd<'_>,
     count_max: usize,
 ) -> Option<io::Result<Spliced>> {
+    // gVisor corrupts the bytes of a long splice between sockets. Unlike Linux, it has no `SO_COOKIE`.
+    let is_linux = || socket2::SockRef::from(&from).cookie().is_ok();
     // A panic drops the pipe, so that its bytes cannot reach another connection.
-    let (mut reader, writer) = PIPE.take().or_else(new_pipe)?;
+    let (mut reader, writer) = PIPE.take().or_else(|| is_linux().then(new_pipe)?)?;
     let result = splice(from, writer.as_fd(), count_max).map(|received| {
         let sent = splice(reader.as_fd(), to, received);
         let mut rest = vec![0; received - sent.as_ref().unwrap_or(&0)];

@@ -10,8 +10,9 @@ use super::caller::{Caller, Join};
 use super::pinning::pin_this_thread;
 use crate::driver::{Driver, Ring};
 use crate::epoll::Epoll;
-use crate::io_uring::{LOCKED_BYTES, ReceiveBuffers, Uring};
+use crate::io_uring::{MAPPING_BYTES, ReceiveBuffers, Uring};
 use crate::limits::Limits;
+use crate::syscall::page_bytes;
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
 use std::collections::BTreeSet;
 use std::io;
@@ -27,19 +28,16 @@ use std::time::{Duration, Instant};
 const EXECUTOR_ENTRIES: usize = 64;
 /// The buffer memory that an executor registers for file I/O. This is the minimum that it accepts.
 const EXECUTOR_FILE_MEMORY: usize = 64 * 1024;
-/// The bytes that a running core keeps locked: the executor's rings, the core's own ring, and 16 bytes for each of the
-/// default 1,024 receive buffers.
-pub(crate) const LOCKED_PER_CORE: u64 = EXECUTOR_LOCKED as u64 + LOCKED_BYTES + 1024 * 16;
 /// The executor's preemption interval. It is long, because with a short interval an executor can park while a task is
 /// runnable (measured).
 const PREEMPT: Duration = Duration::from_secs(10);
 
-/// The bytes that an executor's three rings lock. Each ring locks two pages.
-const EXECUTOR_LOCKED: usize = 3 * 2 * 4096;
-/// The locked memory that must be available before an executor is created. The first executor of a process creates an
+/// The pages that an executor's three rings lock.
+const EXECUTOR_PAGES: usize = 3 * 2;
+/// The pages of locked memory that must be available before an executor is created. The first executor of a process creates an
 /// extra ring to probe the kernel's features. If creating that ring fails for lack of memory, glommio permanently
 /// treats the features as missing.
-const EXECUTOR_LOCKED_AT_FIRST: usize = EXECUTOR_LOCKED + 2 * 4096;
+const EXECUTOR_PAGES_AT_FIRST: usize = EXECUTOR_PAGES + 2;
 
 /// If the limit on locked memory is reached, setup retries for this long, because another process may be about to
 /// release some.
@@ -48,6 +46,14 @@ const RETRY_EVERY: Duration = Duration::from_millis(5);
 /// How long to wait for another process to release the setup lock. After this time, setup continues without the lock.
 const SETUP_LOCK_WAIT_MAX: Duration = Duration::from_secs(2);
 const SETUP_LOCK_RETRY_EVERY: Duration = Duration::from_millis(1);
+
+/// Returns the bytes that a running core keeps locked: the executor's rings, the core's own ring, and 16 bytes for each of the default
+/// 1,024 receive buffers.
+pub(crate) fn locked_per_core() -> u64 {
+    let mappings = MAPPING_BYTES.into_iter().chain([1024 * 16]);
+    let pages: usize = mappings.map(|bytes| bytes.div_ceil(page_bytes())).sum();
+    ((EXECUTOR_PAGES + pages) * page_bytes()) as u64
+}
 
 /// The resources that a core's thread acquires before its service starts.
 pub(crate) struct Executor {
@@ -98,7 +104,7 @@ impl Executor {
         let until = Instant::now() + RETRY_FOR;
         let ring = retry(until, || Ok(Uring::new()?))?;
         retry(until, || Ok(buffers.register(&ring)?))?;
-        retry(until, || Ok(ring.may_lock(EXECUTOR_LOCKED_AT_FIRST)?))?;
+        retry(until, || Ok(ring.may_lock(EXECUTOR_PAGES_AT_FIRST * page_bytes())?))?;
         let local = retry(until, local_executor)?;
         Ok(Self { ring: Ring::Uring(ring), buffers, local: Some(local) })
     }

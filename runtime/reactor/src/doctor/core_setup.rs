@@ -3,7 +3,7 @@
 //! to all of the user's processes together.
 
 use super::{Finding, MEMLOCK_A_CORE};
-use crate::cores::executor::{CoreThreads, Executor, LOCKED_PER_CORE, Refusal};
+use crate::cores::executor::{CoreThreads, Executor, Refusal, locked_per_core};
 use crate::driver::Driver;
 use crate::limits::Limits;
 use wire::advice::option_or_api;
@@ -45,7 +45,7 @@ impl CoreSetup {
                     "{} KiB are enough for {made} of {wanted} cores, given this user's other processes",
                     limit / 1024
                 );
-                let more = (wanted - made) as u64 * LOCKED_PER_CORE;
+                let more = (wanted - made) as u64 * locked_per_core();
                 let setting = option_or_api("--cores", "`Runtime::cores`");
                 let fewer = if *made > 0 { &format!(", or use fewer cores ({setting})") } else { "" };
                 (found, Some(raise((limit + more).next_multiple_of(1 << 20)) + fewer))

@@ -95,8 +95,9 @@ impl<M> CoreContext<M> {
         let mut guards = Vec::new();
         for socket in opened.iter().filter_map(|listener| listener.fd.as_ref()).map(SockRef::from) {
             socket.set_nonblocking(true)?;
-            if let (Some(at), Ok(cookie)) = (socket.local_addr()?.as_socket(), socket.cookie()) {
-                guards.push(PortGuard { addresses: self.listeners.addresses.clone(), at, cookie });
+            if let Some(at) = socket.local_addr()?.as_socket() {
+                let inode = super::socket::inode_of(&socket)?;
+                guards.push(PortGuard { addresses: self.listeners.addresses.clone(), at, inode });
             }
         }
         for listener in opened {

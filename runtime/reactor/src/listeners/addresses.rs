@@ -4,7 +4,7 @@
 use super::bind_error::{BindError, refusal, unix_refusal};
 use super::in_use::{has_live_listener, retry_while_in_use};
 use super::policy::{PortPolicy, TlsMode};
-use super::socket::{bind_shared, claim, listen_shared, overlap, release_claim};
+use super::socket::{bind_shared, claim, inode_of, listen_shared, overlap, release_claim};
 use super::unix_socket::{UnixSocket, listen_unix};
 use crate::keepalive::set_keepalive;
 use crate::lifecycle::fatal::ExitError;
@@ -363,7 +363,7 @@ impl ListenAddresses {
         let Some(at) = socket.local_addr().ok().and_then(|at| at.as_socket()) else { return };
         let mut reserved = self.reserved();
         let Some(address) = reserved.get_mut(&at) else { return };
-        address.listening.retain(|duplicate| duplicate.cookie().ok() != socket.cookie().ok());
+        address.listening.retain(|duplicate| inode_of(duplicate).ok() != inode_of(&socket).ok());
         drop(socket);
         if address.listening.is_empty() {
             reserved.remove(&at);
@@ -408,8 +408,8 @@ impl ListenAddresses {
 pub(super) struct PortGuard {
     pub(super) addresses: ListenAddresses,
     pub(super) at: SocketAddr,
-    /// The `SO_COOKIE` of the socket, which identifies its duplicate.
-    pub(super) cookie: u64,
+    /// The inode number of the socket, which identifies its duplicate.
+    pub(super) inode: u64,
 }
 
 impl Drop for PortGuard {
@@ -419,7 +419,7 @@ impl Drop for PortGuard {
         let Some(address) = reserved.get_mut(&self.at).filter(|address| !address.is_handed_over) else {
             return;
         };
-        let is_own = |duplicate: &Socket| duplicate.cookie().ok() == Some(self.cookie);
+        let is_own = |duplicate: &Socket| inode_of(duplicate).ok() == Some(self.inode);
         let Some(position) = address.listening.iter().position(is_own) else { return };
         let _ = address.listening.remove(position).shutdown(Shutdown::Read);
         if address.listening.is_empty() {

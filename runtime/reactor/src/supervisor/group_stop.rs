@@ -5,7 +5,7 @@
 //!
 //! Other signals go to the whole group. Wrappers rely on that for SIGINT, because a terminal does the same.
 
-use super::process_table::{ProcessTable, has_child_in, kill_group, read_proc_file};
+use super::process_table::{ProcessTable, has_child_in, kill_group, read_proc_file, unadopted_in};
 use machine::ChildEvent;
 use std::collections::BTreeSet;
 
@@ -53,12 +53,15 @@ impl GroupStop {
     fn terminate(&mut self, group: libc::pid_t, processes: &mut ProcessTable) {
         let mut families = processes.families();
         let mut pending = families.remove(&std::process::id().cast_signed()).unwrap_or_default();
+        pending.extend(unadopted_in(group));
         while let Some(pid) = pending.pop() {
             // SAFETY: `getpgid` takes only an integer.
             if unsafe { libc::getpgid(pid) } != group || !self.notified.insert(pid) {
                 continue;
             }
-            let is_handled = handles_sigterm(pid);
+            // gVisor does not show handlers. If a process dies against this guess, its orphans get the signal later.
+            let guess = || !is_shell(pid) && (pid == group || !reads_pipe(pid));
+            let is_handled = handles_sigterm(pid).unwrap_or_else(guess);
             // A filter such as `tee` ends with its input. If it died earlier, the server would get SIGPIPE.
             if !is_handled && pid != group && reads_pipe(pid) {
                 continue;
@@ -79,11 +82,11 @@ fn is_shell(pid: libc::pid_t) -> bool {
     name.is_some_and(|name| SHELLS.contains(&name))
 }
 
-fn handles_sigterm(pid: libc::pid_t) -> bool {
+fn handles_sigterm(pid: libc::pid_t) -> Option<bool> {
     let status = read_proc_file(pid, "status").unwrap_or_default();
     let caught =
         status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
-    caught.is_some_and(|mask| mask & (1 << (libc::SIGTERM - 1)) != 0)
+    caught.map(|mask| mask & (1 << (libc::SIGTERM - 1)) != 0)
 }
 
 fn reads_pipe(pid: libc::pid_t) -> bool {

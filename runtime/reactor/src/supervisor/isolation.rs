@@ -5,6 +5,7 @@
 //! allocated. The arguments of those calls are therefore prepared in advance.
 
 use super::accounts::own_user;
+use super::descriptors;
 use crate::syscall::check;
 use machine::child_options::is_option;
 use std::ffi::{CStr, CString, OsStr, OsString};
@@ -283,7 +284,7 @@ pub(super) fn remove_folder(folder: &Path) {
     // can still see EOF, then removes the directory and exits. The supervisor reaps it like any other child.
     unsafe {
         if libc::fork() == 0 {
-            libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0_u32);
+            descriptors::close(3..=u32::MAX);
             remove_now(folder);
             libc::_exit(0);
         }

@@ -70,14 +70,23 @@ impl MemoryLimit {
 /// Returns a process's memory in bytes, counting shared pages in full (RSS).
 fn used(pid: libc::pid_t) -> u64 {
     let status = read_proc_file(pid, "status").unwrap_or_default();
-    sum_of(&status, &["RssAnon:", "RssShmem:", "VmSwap:"])
+    // gVisor reports only the total, which includes file pages.
+    let has_parts = status.contains("RssAnon:");
+    sum_of(&status, if has_parts { &["RssAnon:", "RssShmem:", "VmSwap:"] } else { &["VmRSS:"] })
 }
 
 /// Returns a process's memory in bytes, counting its proportional share of shared pages (PSS).
 fn used_proportionally(pid: libc::pid_t) -> u64 {
-    match read_proc_file(pid, "smaps_rollup") {
-        Some(text) => sum_of(&text, &["Pss_Anon:", "Pss_Shmem:", "SwapPss:"]),
-        None => used(pid),
+    let rollup = read_proc_file(pid, "smaps_rollup");
+    rollup.map_or_else(|| used(pid), |rollup| proportional_share(&rollup, || used(pid)))
+}
+
+/// Before Linux 5.3, the PSS includes the file pages. It is then one upper bound, and `in_full` is another.
+fn proportional_share(rollup: &str, in_full: impl FnOnce() -> u64) -> u64 {
+    if rollup.contains("Pss_Anon:") {
+        sum_of(rollup, &["Pss_Anon:", "Pss_Shmem:", "SwapPss:"])
+    } else {
+        sum_of(rollup, &["Pss:", "SwapPss:"]).min(in_full())
     }
 }
 
@@ -106,6 +115,14 @@ mod tests {
     fn file_backed_pages_do_not_count_as_used_memory() {
         let status = "Name:\tx\nVmRSS:\t 900 kB\nRssAnon:\t 100 kB\nRssFile:\t 799 kB\nRssShmem:\t 1 kB\nVmSwap:\t 2 kB\n";
         assert_eq!(sum_of(status, &["RssAnon:", "RssShmem:", "VmSwap:"]), 103 << 10);
+    }
+
+    #[test]
+    fn memory_is_counted_without_the_fields_of_linux_5_3() {
+        let old = "Rss: 900 kB\nPss: 500 kB\nSwapPss: 2 kB\n";
+        assert_eq!(proportional_share(old, || 800 << 10), 502 << 10);
+        assert_eq!(proportional_share(old, || 100 << 10), 100 << 10);
+        assert_eq!(proportional_share(&format!("{old}Pss_Anon: 70 kB\n"), || 100 << 10), 72 << 10);
     }
 
     #[test]

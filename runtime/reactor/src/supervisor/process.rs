@@ -4,6 +4,7 @@
 //! which it registers new clients for a hot upgrade. The supervisor never blocks on a client. Reports for a slow client are queued, and
 //! that client's requests are not read while its queue is long. Once all sockets have closed, the supervisor kills all its descendants.
 
+use super::descriptors;
 use super::group_stop::GroupStop;
 use super::inbox::Inbox;
 use super::isolation::{remove_folder, remove_now};
@@ -11,7 +12,8 @@ use super::lease::ChildLease;
 use super::memory::{MemoryLimit, WATCH_EVERY, WATCH_TIME_DIVISOR};
 use super::packet_socket;
 use super::process_table::{
-    ENDING_MAX, ProcessTable, has_no_child, kill_children, kill_group, next_exited, parent_of, reap_one,
+    ENDING_MAX, POLL_EVERY, ProcessTable, adopt_orphans, adopts_orphans, has_no_child, kill_children,
+    kill_group, next_exited, parent_of, reap_one,
 };
 use super::process_tree;
 use super::protocol::{self, Report, Request};
@@ -130,7 +132,7 @@ fn detach(sockets: &[OwnedFd]) -> io::Result<OwnedFd> {
     let child_signals = unsafe {
         libc::setsid();
         libc::prctl(libc::PR_SET_NAME, c"keeper".as_ptr());
-        check(libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1_u64, 0_u64, 0_u64, 0_u64))?;
+        adopt_orphans();
         let mut every: libc::sigset_t = std::mem::zeroed();
         libc::sigfillset(&raw mut every);
         check(libc::sigprocmask(libc::SIG_SETMASK, &raw const every, std::ptr::null_mut()))?;
@@ -159,7 +161,7 @@ fn close_all_but(sockets: &[OwnedFd]) {
     for kept in kept.into_iter().chain([u32::MAX]) {
         if from < kept {
             // SAFETY: these are copies of the program's descriptors, which this process does not use.
-            unsafe { libc::syscall(libc::SYS_close_range, from, kept - 1, 0_u32) };
+            unsafe { descriptors::close(from..=kept - 1) };
         }
         from = kept.saturating_add(1);
     }
@@ -169,7 +171,8 @@ impl Supervisor {
     fn serve(&mut self) -> io::Result<()> {
         let mut is_sending_stuck = false;
         while self.clients.iter().any(Option::is_some) {
-            let until_watch = self.watch_memory().into_iter().chain(self.watch_leases()).min().unwrap_or(-1);
+            let watches = [self.watch_memory(), self.watch_leases(), self.watch_orphans()];
+            let until_watch = watches.into_iter().flatten().min().unwrap_or(-1);
             let wait_ms = if is_sending_stuck { RETRY_MS } else { until_watch };
             let has_backlog = self.clients.iter().flatten().any(Client::is_backlog_due);
             let ready = self.poll(if has_backlog { 0 } else { wait_ms }, !is_sending_stuck)?;
@@ -226,6 +229,13 @@ impl Supervisor {
             owned.lease?.deadline(until)
         });
         deadlines.min().map(|next| (next.since(now).as_millis() + 1).try_into().unwrap_or(libc::c_int::MAX))
+    }
+
+    /// Returns the milliseconds until the next check, if a stop waits for orphans whose exit causes no SIGCHLD.
+    fn watch_orphans(&self) -> Option<libc::c_int> {
+        let mut stops = self.children.values().filter_map(|owned| owned.group_stop.as_ref());
+        let must_poll = !adopts_orphans() && stops.any(|stop| stop.leader_exit.is_some());
+        must_poll.then_some(POLL_EVERY.as_millis() as libc::c_int)
     }
 
     /// Polls the signalfd and the clients' sockets, and returns for each whether it is readable. If `room` is set, the

@@ -1,15 +1,46 @@
 //! Helpers for finding, reaping and killing child processes.
+//!
+//! The supervisor and its watchers are subreapers, which adopt orphaned descendants. Older versions of gVisor and of qemu have no
+//! subreapers. There the orphans are found by their process group, so an orphan that has left its group is lost.
 
 use crate::syscall::check;
 use machine::ChildEvent;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::fs::DirEntryExt as _;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 /// How long a process keeps trying to kill its remaining descendants. The limit is needed
 /// because a process that is blocked on a failed disk cannot be killed.
 pub(super) const ENDING_MAX: Duration = Duration::from_secs(10);
+
+/// The interval at which /proc is checked for the exit of a process that is not our child.
+pub(super) const POLL_EVERY: Duration = Duration::from_millis(50);
+
+static IS_SUBREAPER: AtomicBool = AtomicBool::new(false);
+
+/// Makes this process a subreaper, if the kernel allows that. This is async-signal-safe.
+pub(super) fn adopt_orphans() {
+    // SAFETY: the call takes only integers.
+    let result = unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1_u64, 0_u64, 0_u64, 0_u64) };
+    IS_SUBREAPER.store(result == 0, Relaxed);
+}
+
+pub(super) fn adopts_orphans() -> bool {
+    IS_SUBREAPER.load(Relaxed)
+}
+
+/// Returns the running members of a group whose parent is outside it. A subreaper gets none, because those members are its children.
+pub(super) fn unadopted_in(group: libc::pid_t) -> Vec<libc::pid_t> {
+    if adopts_orphans() {
+        return Vec::new();
+    }
+    // SAFETY: `getpgid` takes only an integer.
+    let is_member = |pid| unsafe { libc::getpgid(pid) } == group;
+    let is_root = |pid| parent_of(pid).is_some_and(|parent| parent == 0 || !is_member(parent));
+    list_processes().into_keys().filter(|pid| is_member(*pid) && is_running(*pid) && is_root(*pid)).collect()
+}
 
 /// Maps each parent PID to the PIDs of its children.
 pub(super) type Families = BTreeMap<libc::pid_t, Vec<libc::pid_t>>;
@@ -59,16 +90,19 @@ pub(super) fn has_no_child() -> bool {
     peek_exited(libc::P_ALL, 0).is_err()
 }
 
+/// Whether a group contains a child of this process, or an orphan that this process could not adopt.
 pub(super) fn has_child_in(group: libc::pid_t) -> bool {
-    peek_exited(libc::P_PGID, group.unsigned_abs()).is_ok()
+    peek_exited(libc::P_PGID, group.unsigned_abs()).is_ok() || !unadopted_in(group).is_empty()
 }
 
 /// Kills all direct children. If the caller is a subreaper, the grandchildren then become its children, so the caller
-/// must repeat the call until no children are left.
+/// must repeat the call until no children are left. Any other caller kills all its descendants at once.
 pub(super) fn kill_children() {
     let own = std::process::id().cast_signed();
-    for pid in ProcessTable::default().families().remove(&own).unwrap_or_default() {
-        // SAFETY: `kill` takes only integers. The process is our unreaped child, so its PID has not been reused.
+    let mut families = ProcessTable::default().families();
+    families.retain(|parent, _| *parent == own || !adopts_orphans());
+    for pid in tree_of(own, &families).into_iter().skip(1) {
+        // SAFETY: `kill` takes only integers. The process is our unreaped child or was listed a moment ago, so its PID has not been reused.
         unsafe { libc::kill(pid, libc::SIGKILL) };
     }
 }
@@ -86,10 +120,7 @@ impl ProcessTable {
     /// Returns a map from each parent to its children. It covers all descendants of this process, and possibly some
     /// other processes. It is empty if /proc is unreadable.
     pub(super) fn families(&mut self) -> Families {
-        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        let listed: BTreeMap<libc::pid_t, u64> = entries
-            .filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.ino())))
-            .collect();
+        let listed = list_processes();
         self.others.retain(|pid, inode| listed.get(pid) == Some(inode));
         let mut families = Families::new();
         for pid in listed.keys().filter(|pid| !self.others.contains_key(pid)) {
@@ -112,6 +143,18 @@ impl ProcessTable {
         }
         families
     }
+}
+
+/// Returns each PID with the inode of its directory in /proc.
+fn list_processes() -> BTreeMap<libc::pid_t, u64> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.ino()))).collect()
+}
+
+/// Whether a process exists and is not a zombie.
+pub(super) fn is_running(pid: libc::pid_t) -> bool {
+    let stat = read_proc_file(pid, "stat").unwrap_or_default();
+    stat.rsplit_once(") ").is_some_and(|(_, fields)| !fields.starts_with(['Z', 'X']))
 }
 
 /// Reads one of a process's files in /proc. Decoding is lossy, because the process name may be truncated within a character.

@@ -5,10 +5,11 @@
 //! have started their own session. No descendant can leave the tree, and the watcher kills them all when the program
 //! exits or the supervisor requests it.
 
+use super::descriptors;
 use super::exec::Exec;
 use super::process_table::{
-    ENDING_MAX, ProcessTable, has_child_in, has_no_child, kill_children, kill_group, next_exited, reap_one,
-    tree_of,
+    ENDING_MAX, POLL_EVERY, ProcessTable, adopt_orphans, adopts_orphans, has_child_in, has_no_child,
+    kill_children, kill_group, next_exited, reap_one, tree_of, unadopted_in,
 };
 use crate::syscall::check;
 use machine::ChildEvent;
@@ -55,7 +56,7 @@ pub(super) unsafe fn become_watcher(
 ) -> io::Result<()> {
     // SAFETY: the system calls take only integers, and the caller upholds the requirements of `start`.
     let program = unsafe {
-        check(libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1_u64, 0_u64, 0_u64, 0_u64))?;
+        adopt_orphans();
         let watcher = libc::getpid();
         program.start(&|| check(libc::setpgid(0, 0)).and_then(|_| before(watcher)))?
     };
@@ -74,16 +75,20 @@ fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
     // SAFETY: plain system calls. The watcher closes all its descriptors. The standard streams belong to the program.
     // The pipe that would report a failed spawn must be closed too, because the supervisor is waiting for EOF on it.
     let parent = unsafe {
-        libc::syscall(libc::SYS_close_range, 0_u32, u32::MAX, 0_u32);
+        descriptors::close(0..=u32::MAX);
         libc::prctl(libc::PR_SET_PDEATHSIG, END);
         libc::getppid()
     };
     let end = if parent == supervisor { wait_for(program) } else { ChildEvent::Killed(libc::SIGKILL) };
+    if !adopts_orphans() {
+        // The descendants in other groups can be found only while their parents live.
+        kill_children();
+    }
     // Most descendants are in the program's group and can be killed with one call.
     if has_child_in(program) {
         kill_group(program, libc::SIGKILL);
     }
-    end_tree();
+    end_tree(program);
     exit_like(&end)
 }
 
@@ -107,9 +112,9 @@ fn wait_for(program: libc::pid_t) -> ChildEvent {
     if is_terminating {
         // Wait for the whole tree, because a shell dies of SIGTERM at once, while the command that it started may still
         // be cleaning up.
-        while !is_tree_gone() && next_signal(None) != END {}
+        while !is_tree_gone(program) && next_exit_or_signal(None) != END {}
     } else if matches!(end, ChildEvent::Exited(_)) {
-        wait_for_rest();
+        wait_for_rest(program);
     }
     end
 }
@@ -130,22 +135,27 @@ fn terminate_tree(program: libc::pid_t) {
 }
 
 /// Waits up to [`GRACE`] for the remaining descendants to exit.
-fn wait_for_rest() {
+fn wait_for_rest(program: libc::pid_t) {
     let until = Instant::now() + GRACE;
-    while !is_tree_gone() {
+    while !is_tree_gone(program) {
         let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero() || next_signal(Some(left)) == END {
+        if left.is_zero() || next_exit_or_signal(Some(left)) == END {
             return;
         }
     }
 }
 
-/// Reaps exited children, and returns whether none are left.
-fn is_tree_gone() -> bool {
+/// Reaps exited children, and returns whether no descendants are left.
+fn is_tree_gone(program: libc::pid_t) -> bool {
     while let Some((pid, _)) = next_exited() {
         reap_one(pid);
     }
-    has_no_child()
+    has_no_child() && unadopted_in(program).is_empty()
+}
+
+/// Like [`next_signal`], but returns early if a descendant can exit without causing SIGCHLD.
+fn next_exit_or_signal(timeout: Option<Duration>) -> libc::c_int {
+    next_signal(if adopts_orphans() { timeout } else { Some(POLL_EVERY) })
 }
 
 /// Waits for SIGCHLD, [`END`] or [`TERMINATE`], and returns the signal, or -1 on timeout.
@@ -165,9 +175,9 @@ fn next_signal(timeout: Option<Duration>) -> libc::c_int {
     }
 }
 
-fn end_tree() {
+fn end_tree(program: libc::pid_t) {
     let began = Instant::now();
-    while !is_tree_gone() && began.elapsed() < ENDING_MAX {
+    while !is_tree_gone(program) && began.elapsed() < ENDING_MAX {
         kill_children();
         std::thread::sleep(ROUND);
     }

@@ -3,6 +3,7 @@
 //! Only async-signal-safe calls are allowed between fork and exec, so all allocation happens beforehand.
 
 use super::accounts::{Account, own_user};
+use super::descriptors;
 use super::exec::Exec;
 use super::isolation::{
     Isolation, chown_pipes, is_file, prepare_folder, remove_folder, world_accessible_path, write_files,
@@ -301,11 +302,11 @@ fn become_child(parent: libc::pid_t, limits: &[(libc::__rlimit_resource_t, libc:
         if libc::getppid() != parent {
             return Err(io::Error::from_raw_os_error(libc::ESRCH));
         }
+        // Our own descriptors are close-on-exec already, but a module of the user database may have opened others.
+        descriptors::close_on_exec(3..=u32::MAX);
         for (resource, bound) in limits {
             check(libc::setrlimit(*resource, bound))?;
         }
-        // This is only a precaution, since our descriptors are close-on-exec. Kernels before 5.11 do not support it.
-        libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, libc::CLOSE_RANGE_CLOEXEC);
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Disk operations, and the classification of their results. An operation that finds the disk full is retried later, whereas a failed sync
 //! may have lost data and cannot simply be retried.
 
-use crate::syscall::result_or_errno;
+use crate::syscall::{is_unsupported, result_or_errno};
 use std::io;
 use std::os::fd::RawFd;
 
@@ -38,18 +38,35 @@ impl Operation<'_> {
     #[must_use]
     pub fn perform(&self) -> i32 {
         let result = match self {
-            Self::Write { fd, offset, bytes, is_synced } => {
-                let part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
-                let flags = if *is_synced { libc::RWF_DSYNC } else { 0 };
-                // SAFETY: the kernel reads only `bytes`, and the log holds the descriptor open.
-                unsafe { libc::pwritev2(*fd, &raw const part, 1, offset.cast_signed(), flags) }
-            }
+            Self::Write { fd, offset, bytes, is_synced: true } => return write_synced(*fd, *offset, bytes),
+            // SAFETY: the kernel reads only `bytes`, and the log holds the descriptor open.
+            Self::Write { fd, offset, bytes, is_synced: false } => unsafe {
+                libc::pwrite(*fd, bytes.as_ptr().cast(), bytes.len(), offset.cast_signed())
+            },
             // SAFETY: the log holds the descriptor open.
             Self::Sync { fd, is_data: true } => unsafe { libc::fdatasync(*fd) as isize },
             // SAFETY: as above.
             Self::Sync { fd, is_data: false } => unsafe { libc::fsync(*fd) as isize },
         };
         result_or_errno(result)
+    }
+}
+
+/// Writes with `RWF_DSYNC`. Where that is refused, as on the volumes of gVisor, a plain write and a sync replace it.
+fn write_synced(fd: RawFd, offset: u64, bytes: &[u8]) -> i32 {
+    let part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
+    // SAFETY: the kernel reads only `bytes`, and the log holds the descriptor open.
+    let result = unsafe { libc::pwritev2(fd, &raw const part, 1, offset.cast_signed(), libc::RWF_DSYNC) };
+    let result = result_or_errno(result);
+    if !is_unsupported(-result) {
+        return result;
+    }
+    match (Operation::Write { fd, offset, bytes, is_synced: false }).perform() {
+        written @ 1.. => match (Operation::Sync { fd, is_data: true }).perform() {
+            0 => written,
+            error => error,
+        },
+        failure => failure,
     }
 }
 

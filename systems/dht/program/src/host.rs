@@ -7,14 +7,13 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::UNIX_EPOCH;
 
 pub(crate) fn describe() -> Host {
-    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-    let memory = read("/proc/meminfo");
+    let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total_kib = memory
         .lines()
         .find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB")?.parse().ok());
     let random = RandomState::new();
     Host {
-        os: format!("Linux {} {}", read("/proc/sys/kernel/osrelease").trim(), std::env::consts::ARCH),
+        os: format!("Linux {} {}", reactor::doctor::kernel_release(), std::env::consts::ARCH),
         memory_bytes: total_kib.unwrap_or(0u64) * 1024,
         container_bytes: ContainerLimits::of_this_process().memory,
         run_id: core::array::from_fn(|index| random.hash_one(index) as u8),
