@@ -31,6 +31,8 @@ const PAGE_COMMIT_ON_DEMAND: c_int = 40;
 /// The address space that mimalloc reserves at a time.
 const ARENA_BYTES: libc::rlim_t = 1 << 30;
 
+/// The sizes of pages with which huge pages are used at all.
+const PAGE: usize = 4096;
 const HUGE_PAGE: usize = 2 << 20;
 
 unsafe extern "C" {
@@ -101,10 +103,24 @@ unsafe impl GlobalAlloc for Unpadded {
     }
 }
 
-// SAFETY: the function needs nothing from Rust's runtime, and does not unwind.
+// SAFETY: the functions need nothing from Rust's runtime, and do not unwind.
 #[unsafe(link_section = ".init_array")]
 #[used]
-static BEFORE_MAIN: extern "C" fn() = fit_data_limit;
+static BEFORE_MAIN: [extern "C" fn(); 2] = [avoid_larger_huge_pages, fit_data_limit];
+
+fn has_usual_pages() -> bool {
+    // SAFETY: `sysconf` has no preconditions.
+    unsafe { libc::sysconf(libc::_SC_PAGESIZE) == PAGE as c_long }
+}
+
+/// Turns transparent huge pages off if pages have 16 or 64 KiB, as on some aarch64 kernels. The first allocation could otherwise make a
+/// huge page of 32 or 512 MiB resident. Child processes inherit the setting.
+extern "C" fn avoid_larger_huge_pages() {
+    if !has_usual_pages() {
+        // SAFETY: the call takes only integers. If it fails, the process only uses more memory.
+        unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_u64, 0_u64, 0_u64, 0_u64) };
+    }
+}
 
 /// Makes the heap writable on demand if `ulimit -d` has no room for an arena. That limit counts untouched memory too, and mimalloc would
 /// spend 128 MiB of it on a smaller arena, whose parts each serve only some block sizes. The first allocation precedes `main`.
@@ -148,7 +164,6 @@ pub fn use_small_pages(range: std::ops::Range<usize>) {
 /// function before [`start_with_small_pages`]. It does nothing if the process has several threads.
 #[doc(hidden)]
 pub fn split_first_huge_pages() {
-    const PAGE: usize = 4096;
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
     // Under `ulimit -d`, the unused parts of the heap are inaccessible.
     let mut mappings = maps.lines().filter(|line| line.contains(" rw-p ")).filter_map(|line| {
@@ -156,9 +171,7 @@ pub fn split_first_huge_pages() {
         Some(bounds.next()??..bounds.next()??)
     });
     let Some(heap) = mappings.find(|mapping| mapping.contains(&maps.as_ptr().addr())) else { return };
-    // SAFETY: `sysconf` has no preconditions.
-    let has_usual_pages = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } == PAGE as c_long;
-    if !has_usual_pages || !std::fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() == 1) {
+    if !has_usual_pages() || !std::fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() == 1) {
         return;
     }
     let start = core::ptr::with_exposed_provenance_mut::<c_void>(heap.start);
