@@ -15,7 +15,7 @@ use crate::replica_id::{ReplicaIndex, ReplicaInstance};
 use machine::{Address, CoreId, Instant, Rng, ShardInfo, Tls};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::time::Duration;
 
 /// The initial weight of a replica in slow start, the period in which a new replica ramps up to its full share of requests.
@@ -296,7 +296,7 @@ impl CoreView {
     pub(crate) fn unpark(&self, index: ReplicaIndex) {
         let Some(replica) = self.replica(index) else { return };
         replica.shared.force_place();
-        replica.shared.parked.fetch_sub(1, Relaxed);
+        replica.shared.parked.fetch_sub(1, Release);
         self.shared.total().fetch_add(1, Relaxed);
     }
 

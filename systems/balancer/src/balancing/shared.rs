@@ -10,7 +10,7 @@ use crate::health::FailureCounts;
 use crate::replica_id::ReplicaInstance;
 use machine::{CoreId, Instant};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -141,7 +141,9 @@ impl SharedReplica {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.requests.0.counts.load(Relaxed) == 0 && self.parked.load(Relaxed) == 0
+        // A request that is parked or unparked enters one counter before it leaves the other with `Release`.
+        let has_no_place = || self.requests.0.counts.load(Acquire) == 0;
+        has_no_place() && self.parked.load(Acquire) == 0 && has_no_place()
     }
 
     pub(super) fn is_busy(&self, now: Instant) -> bool {
@@ -169,7 +171,7 @@ impl SharedReplica {
 
     /// Returns whether requests are queued.
     pub(super) fn release_place(&self) -> bool {
-        let before = self.requests.0.counts.fetch_sub(1, Relaxed);
+        let before = self.requests.0.counts.fetch_sub(1, Release);
         debug_assert!(before as u32 > 0, "the request had no place");
         before >= WAITING
     }

@@ -143,8 +143,13 @@ impl CertificateManager {
     fn set_alarm(&self, at: Millis) {
         let flags = TimerSetTimeFlags::TFD_TIMER_ABSTIME | TimerSetTimeFlags::TFD_TIMER_CANCEL_ON_SET;
         let at = TimeSpec::from_duration(Duration::from_millis(at.unsigned_abs()));
-        // The only possible error is ECANCELED after the wall clock has been changed. The timer is set even in that case.
-        let _ = self.alarm.set(Expiration::OneShot(at), flags);
+        let set = |flags| self.alarm.set(Expiration::OneShot(at), flags);
+        // gVisor refuses the second flag. The error ECANCELED only reports a change of the wall clock, and the timer is then set.
+        if set(flags).is_err_and(|error| error != nix::errno::Errno::ECANCELED)
+            && let Err(error) = set(TimerSetTimeFlags::TFD_TIMER_ABSTIME)
+        {
+            logs::say(Level::Error, &format!("cannot set the timer that renews certificates: {error}"));
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
