@@ -29,7 +29,8 @@ pub(super) struct Shell {
 impl Shell {
     /// Starts the job. The calling process adopts the job's orphans, so that it can stop them with the job.
     pub(super) fn start(request: &Request) -> io::Result<Self> {
-        nix::sys::prctl::set_child_subreaper(true)?;
+        // Older versions of gVisor have no subreapers. `signal_descendants` then finds the orphans by their session.
+        let _ = nix::sys::prctl::set_child_subreaper(true);
         let (output, writer) = io::pipe()?;
         let mut command = match request.console {
             Some(_) => console::command(request),
@@ -118,9 +119,12 @@ pub(super) fn signal_descendants(signal: Signal) {
     };
     let mut others: Vec<_> =
         std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(with_parent).collect();
-    let mut ancestors = vec![Pid::this().as_raw()];
+    let own = Pid::this();
+    others.retain(|(pid, _)| *pid != own.as_raw());
+    let is_in_session = |pid| nix::unistd::getsid(Some(Pid::from_raw(pid))) == Ok(own);
+    let mut ancestors = vec![own.as_raw()];
     while let Some(ancestor) = ancestors.pop() {
-        for (pid, _) in others.extract_if(.., |(_, parent)| *parent == ancestor) {
+        for (pid, _) in others.extract_if(.., |(pid, parent)| *parent == ancestor || is_in_session(*pid)) {
             let _ = kill(Pid::from_raw(pid), signal);
             ancestors.push(pid);
         }
