@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import json
 import os
@@ -42,7 +43,9 @@ def become(user: int, keeps_search: bool) -> None:
     if keeps_search:
         bit = 1 << CAP_DAC_READ_SEARCH
         set_capabilities(bit, bit, bit, 0, 0, 0)
-        call("prctl", PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, CAP_DAC_READ_SEARCH, 0, 0)
+        # gVisor has no ambient capabilities, so there the programs that a function starts do not inherit this one.
+        with contextlib.suppress(OSError):
+            call("prctl", PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, CAP_DAC_READ_SEARCH, 0, 0)
 
 
 def drop_capabilities() -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import mmap
 import os
+import resource
 import sys
 from typing import Any
 
 from . import processes
-from .processes import CLONE_NEWNET, CLONE_NEWPID, PR_SET_NO_NEW_PRIVS, become, run_in_child
+from .processes import CLONE_NEWNET, CLONE_NEWPID, PR_SET_CHILD_SUBREAPER, PR_SET_NO_NEW_PRIVS, become, run_in_child
 from .restrictions import call, common_places, hide, isolate, landlock_version, readable
 
 
@@ -36,6 +38,9 @@ class Sandbox:
                 self.restrictions.add(name)
             elif isinstance(message, str):
                 self.remarks.append(f"{name}: {message}")
+        self.adopt_orphans()
+        if "memory" in self.restrictions and run_in_child(can_exceed_data_limit) is True:
+            self.remarks.append("memory: the kernel limits only the address space, to a multiple of the limit")
         why = self.open_closed(closed, can_hide) if closed else None
         if why:
             return why
@@ -64,8 +69,17 @@ class Sandbox:
             return why + ", as well as any TLS key, and start the worker as root, or add --allow-unrestricted"
         return None
 
+    def adopt_orphans(self) -> None:
+        try:
+            call("prctl", PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+        except OSError as error:
+            if "own-processes" not in self.restrictions:
+                self.remarks.append(f"subreaper: a process that leaves its slot's group outlives the slot ({error})")
+
     def open_closed(self, closed: str, can_hide: bool) -> str | None:
         message = f"own-user: {closed} is not world-readable, so functions read only Python, system and --mount paths"
+        if not landlock_version():
+            message = f"landlock: {closed} is not world-readable, so functions run only with --allow-unrestricted"
         self.remarks.append(message)
         places = common_places()
         if os.path.realpath(self.config["directory"]).startswith("/dev/shm/"):
@@ -134,6 +148,19 @@ class Sandbox:
             isolate(self.config["token"])
         seen = readable(self.config["hidden"] + [f"/proc/{self.config['pid']}/environ"])
         return f"{seen} can be read" if seen else True
+
+
+def can_exceed_data_limit() -> bool:
+    """Whether RLIMIT_DATA exempts mappings, as it does in gVisor. Call this function in a temporary process."""
+    limits = resource.getrlimit(resource.RLIMIT_DATA)
+    resource.setrlimit(resource.RLIMIT_DATA, (1, limits[1]))
+    try:
+        mmap.mmap(-1, mmap.PAGESIZE, mmap.MAP_PRIVATE).close()
+    except (OSError, MemoryError):
+        return False
+    finally:
+        resource.setrlimit(resource.RLIMIT_DATA, limits)
+    return True
 
 
 def can_read(place: str) -> bool:

@@ -179,7 +179,7 @@ class Slot:
         else:
             drop_capabilities()
         call("prctl", PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-        if self.open_places:
+        if self.open_places and (landlock_version() or not self.config["unrestricted"]):
             confine([*self.open_places, self.place, self.data])
         elif landlock_version():
             isolate(self.config["token"])

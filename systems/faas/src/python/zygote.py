@@ -43,7 +43,7 @@ from .app_slot import AppSlot
 from .live_output import OutputFile
 from .nested import RELAY
 from .pickling import message_of
-from .processes import CLONE_NEWPID, PR_SET_CHILD_SUBREAPER, PR_SET_PDEATHSIG, describe_status, end_group
+from .processes import CLONE_NEWPID, PR_SET_PDEATHSIG, describe_status, end_group
 from .project import PROJECT
 from .resources import descriptors, is_connection
 from .restrictions import call
@@ -288,7 +288,6 @@ def main(config: dict[str, Any]) -> None:
     sandbox = Sandbox(config)
     why = prepare(config)
     if not why:
-        call("prctl", PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
         why = sandbox.set_up()
     if why:
         send_event("failed " + why)

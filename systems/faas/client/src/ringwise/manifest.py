@@ -85,7 +85,8 @@ def _start_time() -> float:
         with open("/proc/self/stat", "rb") as file:
             ticks = int(file.read().rpartition(b")")[2].split()[19])
         age = time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
-        return time.time() - age + START_SLACK_SECONDS
+        # gVisor reports 0 as the start time of every process.
+        return time.time() - age + START_SLACK_SECONDS if ticks else time.time()
     except (OSError, ValueError, IndexError, AttributeError):  # This is not Linux.
         return time.time()
 
