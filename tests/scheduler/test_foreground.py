@@ -148,6 +148,16 @@ def test_a_lost_run_is_not_announced_to_start_again(node):
     assert "start again" not in logged(process, "failed: it was interrupted.*\n")[0]
 
 
+def test_a_single_command_that_handles_sigterm_has_its_own_result(node):
+    (node.home / "graceful").write_text(f"trap 'exit $1' TERM; echo began; {AWAIT_GATE}")
+    lines = ["cd . && sh graceful 0 2>&1", "sh graceful 3", "sh graceful 0 && true"]
+    process = cron(node, "".join(f"@reboot {line}\n" for line in lines))
+    logged(process, r"(?s)began.*began.*began")
+    stop(process)
+    results = re.findall(r"\) (succeeded|failed: exit status \d+|failed: it was killed)", process.logged())
+    assert sorted(results) == ["failed: exit status 3", "failed: it was killed", "succeeded"]
+
+
 def test_sigterm_is_forwarded_and_the_job_is_awaited(node):
     line = f"{EVERY_SECOND} trap 'echo signalled' TERM; echo began; {AWAIT_GATE}; echo ended"
     process = cron(node, line, "--drain-timeout=1h", "--log-format=json")

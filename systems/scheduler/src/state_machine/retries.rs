@@ -35,7 +35,7 @@ const REPEATED: &str =
 /// The name of the history event that is recorded when a stopping worker gives a job back without having started it.
 const RETURNED: &str = "returned";
 
-/// What becomes of a job whose worker is lost.
+/// The treatment of a job whose worker is lost.
 #[derive(Clone, Copy)]
 pub(super) enum AfterLoss {
     Requeue,

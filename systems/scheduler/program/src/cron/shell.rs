@@ -24,6 +24,8 @@ pub(super) struct Shell {
     output: PipeReader,
     /// Whether the job lasts until its background processes have closed the output, as under supercronic.
     waits_for_output: bool,
+    /// Whether the shell only waits for one command, so that it has no work left if SIGTERM kills it.
+    only_waits: bool,
 }
 
 impl Shell {
@@ -46,7 +48,9 @@ impl Shell {
             let input = request.input.clone();
             thread::Builder::new().spawn(move || stdin.write_all(input.as_bytes()))?;
         }
-        Ok(Self { pid: child.id(), output, waits_for_output: request.console.is_some() })
+        let is_console = request.console.is_some();
+        let only_waits = is_console && is_single_command(&request.command);
+        Ok(Self { pid: child.id(), output, waits_for_output: is_console, only_waits })
     }
 
     /// Passes the output to `print` until the shell has ended. If `waits_for_all` is set by then, its descendants must end too.
@@ -56,11 +60,11 @@ impl Shell {
         print: impl FnMut(&[u8]),
     ) -> io::Result<Report> {
         let (ended, running) = io::pipe()?;
-        let pid = self.pid;
+        let Self { pid, only_waits, .. } = *self;
         thread::scope(|scope| {
             let reaper = thread::Builder::new().spawn_scoped(scope, move || {
                 let _closed_at_the_end = running;
-                reap(pid, waits_for_all)
+                reap(pid, only_waits, waits_for_all)
             })?;
             self.copy_output(&ended, print)?;
             Ok(reaper.join().expect("reaping should not panic"))
@@ -96,12 +100,25 @@ impl Shell {
     }
 }
 
-fn reap(shell: u32, waits_for_all: &AtomicBool) -> Report {
+/// Whether a line has one command, apart from a leading `cd`. Quotes are not parsed, so a quoted operator also makes the result false.
+fn is_single_command(line: &str) -> bool {
+    let line = line.replace(">&", ">");
+    let rest = if line.starts_with("cd ") { line.replacen("&&", "", 1) } else { line };
+    !rest.contains([';', '&', '|', '(', '`', '\n'])
+}
+
+/// Returns the result of the shell. SIGTERM kills a shell at once, even if its command handles the signal. With `only_waits`, the result
+/// is then that of the first orphan that fails, or a success if none does.
+fn reap(shell: u32, only_waits: bool, waits_for_all: &AtomicBool) -> Report {
+    let mut is_provisional = false;
     let mut report = Report { exit: super::NOT_STARTED, ..Report::default() };
     while let Ok(Some((pid, status))) = wait(WaitOptions::empty()) {
-        if pid.as_raw_nonzero().get().unsigned_abs() == shell {
+        let is_shell = pid.as_raw_nonzero().get().unsigned_abs() == shell;
+        if is_shell || is_provisional {
             report.signal = status.terminating_signal();
             report.exit = status.exit_status().unwrap_or(128 + report.signal.unwrap_or(0));
+            let is_terminated = report.signal == Some(Signal::SIGTERM as i32);
+            is_provisional = if is_shell { only_waits && is_terminated } else { report.exit == 0 };
             if !waits_for_all.load(SeqCst) {
                 break;
             }
