@@ -9,6 +9,7 @@ import os
 import signal
 import struct
 import sys
+from dataclasses import dataclass
 
 # This environment variable is set for the command.
 IS_ACTIVE = "TESTS_WITHOUT_IO_URING"
@@ -22,19 +23,29 @@ PR_SET_NO_NEW_PRIVS = 38
 SECCOMP_MODE_FILTER = 2
 BPF_LOAD_WORD = 0x20
 BPF_JUMP_IF_EQUAL = 0x15
+BPF_JUMP_IF_AT_LEAST = 0x35
 BPF_RETURN = 0x06
 RETURN_ERRNO = 0x0005_0000
 RETURN_ALLOW = 0x7FFF_0000
 
 
-def refuse(call: int, error: int) -> None:
-    """Makes a system call fail in this process and its descendants."""
-    instructions = [
-        (BPF_LOAD_WORD, 0, 0, 0),
-        (BPF_JUMP_IF_EQUAL, 0, 1, call),
-        (BPF_RETURN, 0, 0, RETURN_ERRNO | error),
-        (BPF_RETURN, 0, 0, RETURN_ALLOW),
-    ]
+@dataclass
+class AtLeast:
+    number: int
+
+
+def refuse(call: int | AtLeast, error: int, arguments: dict[int, int | AtLeast] | None = None) -> None:
+    """Makes a system call fail in this process and its descendants.
+
+    `arguments` restricts that to the calls whose arguments at the given positions match in their lower 32 bits.
+    """
+    conditions = {0: call} | {16 + 8 * position: value for position, value in (arguments or {}).items()}
+    instructions = [(BPF_RETURN, 0, 0, RETURN_ERRNO | error), (BPF_RETURN, 0, 0, RETURN_ALLOW)]
+    for offset, value in conditions.items():
+        jump, number = (
+            (BPF_JUMP_IF_AT_LEAST, value.number) if isinstance(value, AtLeast) else (BPF_JUMP_IF_EQUAL, value)
+        )
+        instructions[:0] = [(BPF_LOAD_WORD, 0, 0, offset), (jump, 0, len(instructions) - 1, number)]
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *one) for one in instructions))
     program = struct.pack("HP", len(instructions), ctypes.addressof(code))
     libc = ctypes.CDLL(None, use_errno=True)

@@ -22,7 +22,7 @@ use counts::Counts;
 use lanes::Lane::{Background, Compiler, Foreground};
 use lanes::Part;
 use selection::Selection;
-use selection::Tier::{self, All, Ci, Fast, Simulations, Soak, System};
+use selection::Tier::{self, All, Ci, Fast, Platforms, Simulations, Soak, System};
 use std::path::Path;
 use test_run::run_captured;
 use xtask::command::{self, cargo, combined, program, with};
@@ -62,6 +62,7 @@ const PARTS: &[(&[Tier], Part)] = &[
     (&[All], Part::new("demo", Foreground, demo)),
     (&[Simulations], Part::new("all simulations", Foreground, programs::long_simulations)),
     (&[Soak], Part::new("soak", Foreground, end_to_end::soak)),
+    (&[Platforms], Part::new("platforms", Foreground, end_to_end::platforms)),
 ];
 
 /// Runs the parts that `which` selects, then prints their durations and the number of tests that passed.

@@ -34,7 +34,7 @@ pub(super) fn build(root: &Path, selection: &Selection) -> Result<(), String> {
     static BUILT: OnceLock<Result<(), String>> = OnceLock::new();
     let mut command = cargo(root, &["build", "--locked", "--workspace"]);
     command.args(PROGRAMS.split(' '));
-    if selection.tier != Tier::Fast {
+    if !matches!(selection.tier, Tier::Fast | Tier::Platforms) {
         command.args(TEST_PROGRAMS.split(' '));
     }
     let examples = selection
@@ -65,7 +65,7 @@ pub(super) fn parallel(root: &Path, selection: &Selection) -> Result<(), String>
     match selection.tier {
         Tier::Fast => command.args(["-m", "quick"]),
         Tier::Ci => command.args(["-m", "not (alone or extended or by_hand)"]).args(ci_tests(root)?),
-        Tier::System | Tier::All | Tier::Simulations | Tier::Soak => command
+        Tier::System | Tier::All | Tier::Simulations | Tier::Soak | Tier::Platforms => command
             .args(["-m", "not (alone or by_hand)", "--ignore", TOOL_TESTS])
             .args(selection.end_to_end_directories()),
     };
@@ -89,6 +89,14 @@ pub(super) fn soak(root: &Path, selection: &Selection) -> Result<(), String> {
     let mut command = limited(SOAK_SECONDS_MAX, &python::environment(root)?);
     command.args(["-m", "pytest", "--capture=no", "-m", "by_hand", "tests/soak"]);
     run_pytest(root, selection, command, "soak")
+}
+
+/// Builds the programs for aarch64 too, and runs a short set of tests on each platform.
+pub(super) fn platforms(root: &Path, selection: &Selection) -> Result<(), String> {
+    run(builder(&root.join("tests/platforms/build-aarch64").display().to_string()))?;
+    let mut command = builder(&python::environment(root)?);
+    command.args(["-m", "pytest", "-m", "by_hand", "tests/platforms"]);
+    run_pytest(root, selection, command, "platforms")
 }
 
 /// The tests spend about half of their time waiting, so there are more workers than CPUs.

@@ -11,6 +11,7 @@ pub(super) enum Tier {
     All,
     Simulations,
     Soak,
+    Platforms,
 }
 
 const NAMED_TIERS: &[(&str, Tier)] = &[
@@ -19,6 +20,7 @@ const NAMED_TIERS: &[(&str, Tier)] = &[
     ("all", Tier::All),
     ("simulations", Tier::Simulations),
     ("soak", Tier::Soak),
+    ("platforms", Tier::Platforms),
 ];
 
 /// The directories whose tests cover all programs, and therefore belong to every system. The tests of xtask include `tidy`.
