@@ -100,7 +100,10 @@ class TestPrograms:
         job = scheduler.wait(scheduler.submit("sleep 600 & echo $!"))
         until(lambda: not alive([int(job["result"]["stdout"])]), "the background process to end")
 
-    def test_a_job_is_killed_above_its_memory_limit(self, scheduler):
+    def test_a_job_is_killed_only_above_its_memory_limit(self, scheduler):
+        # The pages of the programs' files do not count.
+        job = scheduler.submit("for i in $(seq 20); do sleep 1 & done; wait", "--memory-mb", "64")
+        assert scheduler.wait(job)["result"]["exit"] == 0
         job = scheduler.send("import time\ndata = b'x' * (200 << 20)\ntime.sleep(600)", memory_mb=64)
         assert "memory limit is 64 MiB" in str(scheduler.wait(job))
 

@@ -77,8 +77,11 @@ fn used(pid: libc::pid_t) -> u64 {
 
 /// Returns a process's memory in bytes, counting its proportional share of shared pages (PSS).
 fn used_proportionally(pid: libc::pid_t) -> u64 {
-    let rollup = read_proc_file(pid, "smaps_rollup");
-    rollup.map_or_else(|| used(pid), |rollup| proportional_share(&rollup, || used(pid)))
+    if let Some(rollup) = read_proc_file(pid, "smaps_rollup") {
+        return proportional_share(&rollup, || used(pid));
+    }
+    // gVisor has no summary, and shows only here which pages belong to files.
+    read_proc_file(pid, "smaps").map_or_else(|| used(pid), |mappings| sum_of(&mappings, &["Anonymous:"]))
 }
 
 /// Before Linux 5.3, the PSS includes the file pages. It is then one upper bound, and `in_full` is another.
