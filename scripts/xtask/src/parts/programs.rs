@@ -141,7 +141,7 @@ fn for_tier(mut run: TestRun, tier: Tier) -> TestRun {
             run.rerun = format!("RINGWISE_SEEDS=10x {}", run.rerun);
             run.command.env("RINGWISE_SEEDS", "10x");
         }
-        Tier::Ci | Tier::System | Tier::All | Tier::Soak => {}
+        Tier::Ci | Tier::System | Tier::All | Tier::Soak | Tier::Platforms => {}
     }
     run
 }
@@ -177,7 +177,7 @@ fn cargo_selection(root: &Path, selection: &Selection) -> Result<Vec<String>, St
             return Ok(packages.iter().map(|package| format!("--package={}", package.name)).collect());
         }
         Tier::Fast => QUICK_TARGETS,
-        Tier::Ci | Tier::All | Tier::Simulations | Tier::Soak => &[],
+        Tier::Ci | Tier::All | Tier::Simulations | Tier::Soak | Tier::Platforms => &[],
     };
     Ok(["--workspace"].iter().chain(targets).map(|word| (*word).to_owned()).collect())
 }
