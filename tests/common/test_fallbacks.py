@@ -130,8 +130,9 @@ def test_doctor_reports_a_refused_call(check, calls, monkeypatch):
     assert [name for name, line in report.items() if line.startswith("lacks")] == [check]
 
 
-def test_doctor_writes_in_the_data_directory_and_leaves_nothing(tmp_path):
-    _, report = doctor("dht", env=os.environ | {"RINGWISE_DATA": str(tmp_path)})
+@pytest.mark.parametrize("data", [".", "missing/data"])
+def test_doctor_writes_on_the_disk_of_the_data_directory_and_leaves_nothing(tmp_path, data):
+    _, report = doctor("dht", env=os.environ | {"RINGWISE_DATA": str(tmp_path / data)})
     assert f"a log in {tmp_path} was synced" in report["durable writes"]
     assert not list(tmp_path.iterdir())
 

@@ -54,10 +54,8 @@ pub fn show(start: impl Into<Start>) -> Result<(), ExitError> {
 pub fn show_with(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
     // Raise the limits first, as the program does at startup.
     let _ = (raise_locked_memory(), raise_open_files());
-    // The trials fork, so they precede the threads of the other checks.
-    let trials = run_trials();
     let mut findings = examine_with_children(&needs(start.cores, start.connections), start.children);
-    findings.extend(trials.into_iter().chain(others));
+    findings.extend(others);
     let mut out = std::io::stdout().lock();
     for finding in &findings {
         let mark = if finding.ok { "ok   " } else { "lacks" };
@@ -70,6 +68,12 @@ pub fn show_with(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
         0 => Ok(()),
         count => Err(ExitError::machine(format!("{count} of {} checks failed", findings.len()))),
     }
+}
+
+/// Like [`show_with`], but also runs the trials, which start this program with `--help`. They fork, so no other thread may exist.
+#[doc(hidden)]
+pub fn show_with_trials(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
+    show_with(start, run_trials().into_iter().chain(others).collect())
 }
 
 /// Raises resource limits, prepares the heap, and checks the requirements for starting. If the limit on open files is too low for

@@ -186,7 +186,7 @@ pub fn run_edited<T: Parser>(
     let command = command::<T>();
     let mut words = std::env::args_os().collect();
     edit(&command, &mut words);
-    let answer = manual::answer(&command, help);
+    let answer = manual::answer_with(&command, help);
     drop(command);
     let result = match answer {
         Some(written) => written.map_err(|error| ExitError::misuse(format!("manual: {error}"))),

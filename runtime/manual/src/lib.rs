@@ -19,9 +19,14 @@ use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// Runs the `manual` subcommand if the command line contains it. Returns `None` for any other command line. The
-/// subcommand fails if `help` has an invalid example or names an unknown option.
-pub fn answer(command: &Command, help: &Help) -> Option<io::Result<()>> {
+/// Runs the `manual` subcommand if the command line contains it. Returns `None` for any other command line.
+pub fn answer(command: &Command) -> Option<io::Result<()>> {
+    answer_with(command, &Help::default())
+}
+
+/// Like [`answer`], with the layout of `help`. The subcommand fails if `help` has an invalid example or names an unknown option.
+#[doc(hidden)]
+pub fn answer_with(command: &Command, help: &Help) -> Option<io::Result<()>> {
     let args: Vec<OsString> = std::env::args_os().skip(1).collect();
     let arranged = || help.check(command).map(|()| help.arrange(command.clone())).map_err(io::Error::other);
     match &args[..] {

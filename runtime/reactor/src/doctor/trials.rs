@@ -30,8 +30,8 @@ impl<Error: std::fmt::Display> From<Error> for Failure {
     }
 }
 
-/// Runs the trials. The log is written below `RINGWISE_DATA` if that is a directory, and otherwise in a temporary directory. The child
-/// process is this program with `--help`. No other thread may exist.
+/// Runs the trials. The log is written below `RINGWISE_DATA`, or its nearest existing ancestor, or else in a temporary directory.
+/// The child process is this program with `--help`. No other thread may exist.
 #[must_use]
 pub fn run_trials() -> Vec<Finding> {
     let finding = |name, fix: &str, outcome: Result<String, Failure>| match outcome {
@@ -39,7 +39,8 @@ pub fn run_trials() -> Vec<Finding> {
         Err(Failure(found)) => Finding::new(name, found, Some(fix.to_owned())),
     };
     let temporary = [std::env::temp_dir(), "/dev/shm".into()];
-    let data = std::env::var_os("RINGWISE_DATA").map(PathBuf::from).filter(|data| data.is_dir());
+    let data = std::env::var_os("RINGWISE_DATA").and_then(|data| std::path::absolute(data).ok());
+    let data = data.and_then(|data| data.ancestors().find(|path| path.is_dir()).map(Path::to_path_buf));
     let disks = data.as_ref().map_or(&temporary[..], std::slice::from_ref);
     vec![
         finding("child processes", ALLOW_CALLS, in_new_directory(&temporary, start_process)),
@@ -99,10 +100,20 @@ fn start_process(directory: &Path) -> Result<String, Failure> {
     drop(client);
     supervisor.wait();
     match end {
-        ChildEvent::Exited(0) => Ok("one was started, and has exited".to_owned()),
+        ChildEvent::Exited(0) if has_subreapers() => Ok("one was started, and has exited".to_owned()),
+        ChildEvent::Exited(0) => Ok(
+            "one was started; without subreapers, an orphan that leaves its process group cannot be stopped"
+                .to_owned(),
+        ),
         ChildEvent::Unstarted(why) => Err(why.into()),
         other => Err(format!("{} --help has ended with {other:?}", command.program).into()),
     }
+}
+
+fn has_subreapers() -> bool {
+    let mut is_set: libc::c_int = 0;
+    // SAFETY: the call writes one integer to the pointer, which is valid until it returns.
+    unsafe { libc::prctl(libc::PR_GET_CHILD_SUBREAPER, &raw mut is_set, 0_u64, 0_u64, 0_u64) == 0 }
 }
 
 fn start_thread() -> Result<String, Failure> {

@@ -74,7 +74,7 @@ pub fn main() -> ! {
             logs::print(&format!("{containers} containers and {networks} networks removed\n"));
         }),
         Action::Check(options) => check::run(&options),
-        Action::Doctor(certificates) => doctor::show_with(
+        Action::Doctor(certificates) => doctor::show_with_trials(
             Start { children: REPLICAS, ..Start::on_all_cores(CLIENTS) },
             certificates.findings::<Cli>()?,
         ),

@@ -242,7 +242,7 @@ pub fn main() -> ! {
         Action::Salvage(args) => salvage::run(&args),
         Action::Export(args) => exchange::export::run(&args).map_err(data_directory::advise),
         Action::Import(args) => exchange::import::run(&args),
-        Action::Doctor(certificates) => doctor::show_with(
+        Action::Doctor(certificates) => doctor::show_with_trials(
             Start::on_all_cores(Limits::default().clients_max as usize),
             certificates.findings::<Cli>()?,
         ),

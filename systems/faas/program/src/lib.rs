@@ -62,7 +62,7 @@ pub fn main() -> ! {
             reactor::limit_default_cores(DEFAULT_CORES_MAX, None);
             let start = Start::on_all_cores(CLIENTS);
             // The service starts one local worker process per core.
-            doctor::show_with(Start { children: start.cores, ..start }, findings)
+            doctor::show_with_trials(Start { children: start.cores, ..start }, findings)
         }
     })
 }

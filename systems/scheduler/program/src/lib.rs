@@ -251,7 +251,7 @@ pub fn main() -> ! {
             let mut findings = certificates.findings::<Cli>()?;
             findings.push(node::isolation::finding());
             let start = Start { cores: 1, children: 2 + usize::from(WORKERS), connections: CLIENTS };
-            doctor::show_with(start, findings)
+            doctor::show_with_trials(start, findings)
         }
         Action::Sense { directories } => load_monitor::run(&directories),
     })

@@ -156,7 +156,7 @@ pub fn main() -> ! {
         Action::Doctor(certificates) => {
             // With --processes, there is one process per unit in addition to the main process.
             let start = Start::on_all_cores(CLIENTS);
-            doctor::show_with(
+            doctor::show_with_trials(
                 Start { children: (UNITS as usize + 1).saturating_sub(start.cores), ..start },
                 certificates.findings::<Cli>()?,
             )

@@ -9,6 +9,7 @@ use scheduler::cron::{Report, Request};
 use std::io::{self, PipeReader, Read as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::process::Stdio;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -18,6 +19,9 @@ const LATE_OUTPUT: Duration = Duration::from_millis(200);
 
 /// The largest capacity that a program can usually give a pipe. One read of this size empties the pipe.
 const PIPE_BYTES_MAX: usize = 1 << 20;
+
+/// The process ID of the shell, if the kernel has no subreapers. The shell of an imported job leads a session.
+static SHELL_WITHOUT_SUBREAPER: OnceLock<Pid> = OnceLock::new();
 
 pub(super) struct Shell {
     pid: u32,
@@ -32,7 +36,7 @@ impl Shell {
     /// Starts the job. The calling process adopts the job's orphans, so that it can stop them with the job.
     pub(super) fn start(request: &Request) -> io::Result<Self> {
         // Older versions of gVisor have no subreapers. `signal_descendants` then finds the orphans by their session.
-        let _ = nix::sys::prctl::set_child_subreaper(true);
+        let is_subreaper = nix::sys::prctl::set_child_subreaper(true).is_ok();
         let (output, writer) = io::pipe()?;
         let mut command = match request.console {
             Some(_) => console::command(request),
@@ -44,6 +48,9 @@ impl Shell {
             .stderr(writer)
             .spawn()
             .map_err(|why| io::Error::other(format!("cannot start {}: {why}", request.shell)))?;
+        if !is_subreaper {
+            let _ = SHELL_WITHOUT_SUBREAPER.set(Pid::from_raw(child.id().cast_signed()));
+        }
         if let Some(mut stdin) = child.stdin.take().filter(|_| !request.input.is_empty()) {
             let input = request.input.clone();
             thread::Builder::new().spawn(move || stdin.write_all(input.as_bytes()))?;
@@ -138,7 +145,9 @@ pub(super) fn signal_descendants(signal: Signal) {
         std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(with_parent).collect();
     let own = Pid::this();
     others.retain(|(pid, _)| *pid != own.as_raw());
-    let is_in_session = |pid| nix::unistd::getsid(Some(Pid::from_raw(pid))) == Ok(own);
+    let sessions = [Some(own), SHELL_WITHOUT_SUBREAPER.get().copied()];
+    let is_in_session =
+        |pid| nix::unistd::getsid(Some(Pid::from_raw(pid))).is_ok_and(|id| sessions.contains(&Some(id)));
     let mut ancestors = vec![own.as_raw()];
     while let Some(ancestor) = ancestors.pop() {
         for (pid, _) in others.extract_if(.., |(pid, parent)| *parent == ancestor || is_in_session(*pid)) {
