@@ -1,4 +1,4 @@
-"""Tests that a user of macOS or Windows is told the Docker command."""
+"""Tests that the errors on macOS and Windows name the Docker command."""
 
 import os
 import subprocess

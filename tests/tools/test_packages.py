@@ -15,6 +15,7 @@ dpkg --no-triggers --install /package.deb
 test "$(stat --format %U "/proc/$(systemctl show -P MainPID ringwise-dht)")" = ringwise-dht
 test "$(systemctl show -P OOMPolicy ringwise-dht)" = continue
 test "$(redis-cli set apples 5)" = OK
+dpkg --listfiles ringwise-dht | grep -x /usr/share/doc/ringwise-dht/LICENSE-CRATES
 dpkg --no-triggers --remove ringwise-dht
 test "$(systemctl is-active ringwise-dht)" != active
 test ! -e /usr/bin/dht
