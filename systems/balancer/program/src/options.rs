@@ -236,7 +236,7 @@ pub(super) struct ReplicaOptions {
     /// --replica-address, docker with --docker-image, otherwise process]
     #[arg(long, env = "RINGWISE_DRIVER")]
     pub(super) driver: Option<DriverName>,
-    /// Command that starts a replica. {port}, {host} and {id} are substituted, and PORT and HOST are set in its
+    /// Command that starts a replica on {port}. {host} and {id} are substituted too, and PORT and HOST are set in its
     /// environment. With {socket}, the replica listens on a Unix socket at that path instead [default: balancer replica]
     #[arg(long, env = "RINGWISE_REPLICA_COMMAND", value_name = "COMMAND")]
     pub(super) replica_command: Option<String>,
