@@ -22,7 +22,12 @@ TESTS = [
     "waves/test_contract.py::test_an_echo_brings_everybody_once",
     "loadgen/test_requests.py::test_large_response_heads_are_read",
 ]
-RELEASED_DATA = "released/test_data.py::test_recorded_data_opens_whole"
+# These cover the three formats. All archives of dht would take over half an hour under emulation.
+RELEASED_DATA = [
+    f"released/test_data.py::test_recorded_data_opens_whole[{name}]"
+    for name in ["e4a3403-dht-log", "9e792de-dht-snapshot", "caf0486a-dht-log", "caf0486a-dht-types"]
+]
+CROSS_LIBRARIES = "/usr/aarch64-linux-gnu/lib"
 
 # The ELF class, byte order, type and machine of an aarch64 program.
 MAGIC = r"\x7fELF\x02\x01" + r"\x00" * 10 + r"\x03\x00\xb7\x00"
@@ -53,10 +58,16 @@ def test_under_gvisor(tmp_path):
     assert Process(command, cwd=ROOT).wait() == 0
 
 
-def run_with_qemu(command):
+def run_with_qemu(command, scratch):
     """Runs a command in a user namespace that starts aarch64 programs with qemu. This needs Linux 6.7."""
     rule = f":aarch64:M::{MAGIC}:{MASK}:{Path(__file__).with_name('qemu-aarch64')}:P"
-    register = 'mount -t binfmt_misc none "$0" && printf %s "$RULE" >"$0/register" && exec "$@"'
+    # The option -L of qemu would redirect `open("/")` too, so an overlay puts the libraries in their usual places instead.
+    libraries = scratch / "libraries"
+    libraries.mkdir()
+    (libraries / "aarch64-linux-gnu").symlink_to(CROSS_LIBRARIES)
+    (libraries / "ld-linux-aarch64.so.1").symlink_to(f"{CROSS_LIBRARIES}/ld-linux-aarch64.so.1")
+    overlay = f"mount -t overlay none -o lowerdir={libraries}:/usr/lib /usr/lib"
+    register = overlay + ' && mount -t binfmt_misc none "$0" && printf %s "$RULE" >"$0/register" && exec "$@"'
     wait_for_users = ["unshare", "--user", "sh", "-c", 'read -r _; exec "$@"', "sh"]
     with_rule = ["unshare", "--mount", "sh", "-c", register, "/proc/sys/fs/binfmt_misc"]
     variables = {"RULE": rule, "RINGWISE_PROGRAMS": str(ROOT / "target/cross/aarch64-unknown-linux-gnu/debug")}
@@ -72,8 +83,8 @@ def run_with_qemu(command):
 
 
 def test_on_aarch64(tmp_path):
-    assert run_with_qemu(pytest_command(tmp_path)) == 0
+    assert run_with_qemu(pytest_command(tmp_path), tmp_path) == 0
 
 
 def test_dht_opens_released_data_on_aarch64(tmp_path):
-    assert run_with_qemu([*pytest_command(tmp_path, [RELEASED_DATA]), "-k", "dht"]) == 0
+    assert run_with_qemu(pytest_command(tmp_path, RELEASED_DATA), tmp_path) == 0
