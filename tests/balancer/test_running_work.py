@@ -94,6 +94,28 @@ def test_a_replica_under_a_wrapper_finishes_its_work_or_is_reported(seconds):
                 until(lambda: "status=0,signals=1" in events.read_text(), "the work to finish")
 
 
+@pytest.mark.parametrize("seconds", [0.1, 600])
+def test_a_wrapped_replica_without_sections_finishes_its_work_or_is_reported(seconds):
+    command = f"sh -c '{sys.executable} -S worker.py {seconds} & {COMMAND}; exit'"
+    options = ["--replicas", "1", "--replica-command", command, "--stop-signal", "TERM"]
+    with new_site("") as site:
+        (site.folder / "one/worker.py").write_text(WORKER)
+        events = site.folder / "events"
+        with Balancer(
+            *options, *["--stop-timeout", "100ms"] * (seconds == 600), folder=site.folder / "one"
+        ) as balancer:
+            until(lambda: events.exists() and balancer.ask("GET", "/")[0] == 200, "the replica to serve")
+        assert ("status=0,signals=1" in events.read_text()) == (seconds != 600)
+        assert ("killed" in balancer.process.logged()) == (seconds == 600)
+
+
+def test_a_variable_that_replicas_will_not_get_is_reported():
+    with new_site(SHOP + 'replica-env-file = "env"') as site:
+        (site.folder / "env").write_text("HOST=shop.example\nCOLOUR=red\n")
+        warnings = site.run("check")
+        assert "HOST in the replica-env-file of shop is replaced" in warnings and "COLOUR" not in warnings
+
+
 @pytest.mark.extended
 def test_requests_wait_for_a_long_task_during_a_stop_first_deploy():
     with working("{0}", 33, "stop-first = true\n") as (site, events):

@@ -7,6 +7,7 @@ use super::options::{Section, Serve};
 use super::state::State;
 use balancer::Settings;
 use balancer::config::{Application, Driver, History};
+use cli::process::logs::{self, Level};
 use reactor::{Account, ExitError};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -30,6 +31,7 @@ impl Serve {
         settings.host = Some(state.clone());
         let Some(sections) = &self.sections else {
             self.read_replica_files(&mut settings, state)?;
+            warn_of_lost_variables("--replica-env-file", &settings, true);
             return Ok(settings);
         };
         let application = |section: &Section| {
@@ -56,8 +58,12 @@ impl Serve {
             Ok(app)
         };
         let applications: Arc<[Application]> = sections.iter().map(application).collect::<Result<_, _>>()?;
-        settings.applications = Some(applications);
         settings.has_bash = Path::new("/bin/bash").exists();
+        for app in applications.iter() {
+            let file = format!("the replica-env-file of {}", app.name);
+            warn_of_lost_variables(&file, &app.settings, settings.has_bash);
+        }
+        settings.applications = Some(applications);
         settings.config.control_on_traffic_port = false;
         Ok(settings)
     }
@@ -106,6 +112,21 @@ impl Serve {
                 .map_err(|why| ExitError::misuse(format!("--replica-env-file {}: {why}", path.display())))?;
         }
         Ok(())
+    }
+}
+
+/// Logs each variable of an environment file that the replicas will not get. `keeps_all_names` is false if they start under `/bin/sh`.
+fn warn_of_lost_variables(file: &str, settings: &Settings, keeps_all_names: bool) {
+    let driver @ Driver::Process { .. } = &settings.config.driver else { return };
+    for (name, _) in &settings.replica_variables {
+        let why = match &**name {
+            "PORT" | "HOST" if !driver.has_sockets() => "is replaced by the address of each replica",
+            name if !keeps_all_names && name.contains(['.', '-']) => {
+                "may be dropped until /bin/bash is installed"
+            }
+            _ => continue,
+        };
+        logs::say(Level::Warn, &format!("{name} in {file} {why}"));
     }
 }
 

@@ -168,10 +168,8 @@ impl Controller {
             env.push(variable.clone());
         }
         let shell = self.shell_for(&env);
-        // Otherwise a deploy would silently kill a server as soon as its wrapper has exited.
-        if pool.version.is_some() {
-            env.push((GROUP_STOP.into(), Box::default()));
-        }
+        // Otherwise a stop would silently kill a server as soon as its wrapper has exited.
+        env.push((GROUP_STOP.into(), Box::default()));
         let prefix = match (user, fifo) {
             (Some(user), _) => {
                 env.push((USER.into(), user.clone()));
