@@ -59,7 +59,11 @@ def test_messages_survive_a_crash_and_an_export(last_command, server, tmp_path):
 def test_an_export_of_a_running_server_keeps_the_limits(server):
     with Server("--stream-idmp-duration", 5000, "--stream-idmp-maxsize", 7) as source:
         send(source)
-        export = run("export", endpoint(source))
+        done = subprocess.run(
+            [DHT, "export", endpoint(source)], capture_output=True, check=True, timeout=WAIT_SECONDS_MAX
+        )
+    export = done.stdout
+    assert done.stderr.count(b"--rdb keeps them") == 1
     assert b"XIDMPRECORD" not in export, "Redis 7 and Valkey lack this command"
     run("import", "-", "--to", endpoint(server), stdin=export)
     assert state(server)[:2] == [5000, 7]

@@ -95,7 +95,8 @@ def test_the_loss_of_all_files_of_a_core_or_of_an_earlier_generation_is_refused(
 
 def test_salvaged_data_are_neither_replaced_by_a_dump_of_redis_nor_lost_in_silence(written, tmp_path):
     data, config = tmp_path / "data", tmp_path / "redis.conf"
-    assert "found no damage" in dht("salvage", written, data).stdout
+    salvaged = dht("salvage", written, data)
+    assert "found no damage" in salvaged.stdout and "only keys and functions" in salvaged.stderr
     (data / "dump.rdb").write_bytes(b"REDIS0009\xff" + bytes(8))
     config.write_text(f"dir {data}\n")
     with Server("--config", config) as server, redis.Redis(*server.resp) as client:

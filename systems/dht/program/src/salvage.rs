@@ -45,6 +45,9 @@ pub(crate) fn run(options: &Options) -> Result<(), ExitError> {
         restored.len(),
         options.target.display()
     );
+    eprintln!(
+        "only keys and functions are salvaged: not loaded scripts, nor the users, stored settings and members of a cluster"
+    );
     Ok(())
 }
 

@@ -90,10 +90,18 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
     let shard = options.shard.as_deref().map(|name| find_shard(&mut server, name)).transpose()?;
     let mut target = Target::new(server, report)?;
     let sent = match shard {
-        Some(shard) => source.each_key(|loaded| match loaded {
-            Loaded::Key(key) if !shard.owns(key.slot()) => Ok(()),
-            loaded => target.add(loaded),
-        }),
+        Some(shard) => {
+            let mut skipped = 0_u64;
+            let sent = source.each_key(|loaded| match loaded {
+                Loaded::Key(key) if !shard.owns(key.slot()) => {
+                    skipped += 1;
+                    Ok(())
+                }
+                loaded => target.add(loaded),
+            });
+            eprintln!("skipped {skipped} keys of other shards");
+            sent
+        }
         None => {
             let sent = source.libraries().iter().try_for_each(|library| target.add_library(library));
             sent.and_then(|()| source.each_key(|key| target.add(key)))

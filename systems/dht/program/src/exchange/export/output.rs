@@ -74,6 +74,7 @@ impl<W: Write> Output<W> {
 pub(super) struct LeftOut {
     pub(super) other_types: u64,
     pub(super) unreadable: u64,
+    has_messages: bool,
 }
 
 impl LeftOut {
@@ -83,6 +84,15 @@ impl LeftOut {
 
     pub(super) fn add_unreadable(&mut self, key: &[u8], reason: &str) {
         leave_out(&mut self.unreadable, key, reason);
+    }
+
+    /// Notes that a stream is exported without a remembered message. The export still counts as complete.
+    pub(super) fn add_message(&mut self) {
+        if !std::mem::replace(&mut self.has_messages, true) {
+            eprintln!(
+                "left out the messages that XADD IDMP remembers, so a retry would add its entry again; --rdb keeps them"
+            );
+        }
     }
 }
 

@@ -125,7 +125,9 @@ fn write_key(
             output.begin_key(database)?;
             key.each_request(|words| {
                 // Redis 7 and Valkey must be able to load the export of a running server, and they lack this command.
-                if words[0] != b"XIDMPRECORD" {
+                if words[0] == b"XIDMPRECORD" {
+                    left_out.add_message();
+                } else {
                     written = output.request(words);
                 }
                 written.is_ok()
