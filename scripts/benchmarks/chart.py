@@ -1,11 +1,14 @@
 """Draws the SVG charts of the benchmarks and of the scaling runs.
 
-As a program, it reads the arguments of `lines` as JSON from the standard input, and prints the chart.
+As a program, it reads JSON from the standard input: the fields of a `LineChart`, or a `title` and several `charts`.
+It prints an HTML figure for the former, and an SVG picture for the latter.
 """
 
+import dataclasses
 import json
 import math
 import sys
+from collections.abc import Iterator
 from html import escape
 
 from benchmarks.ratios import LOWER_IS_BETTER, Figure, number
@@ -33,6 +36,16 @@ HEADROOM = 1.06
 LINE_COLOURS = 6
 LINE_CLASSES = {"Invalid": " refused", "Expected": " expected"}
 MIDDLE = 'text-anchor="middle"'
+# A picture is a file of its own, so it cannot use the stylesheet of a page.
+PICTURE_STYLE = """<style>
+.grid { stroke: #dde1e6 } polyline, circle, .key { stroke: currentColor; stroke-width: 2 } polyline { fill: none }
+circle { fill: currentColor } circle.refused { fill: #fff } .expected { stroke-dasharray: 6 5; stroke-width: 1.5 }
+.c0 { color: #2458c5 } .c1 { color: #b4540a } .c2 { color: #1a7f4b }
+.c3 { color: #8a3ab9 } .c4 { color: #0b7a8c } .c5 { color: #b3266b }
+</style>"""
+PICTURE_COLUMNS = 2
+PICTURE_TOP = 60
+LEGEND_LINE_HEIGHT = 18
 
 
 def text(x: float, y: float, content: str, attributes: str = "") -> str:
@@ -115,46 +128,100 @@ def short(value: float) -> str:
     return f"{value / 1e6:.4g}M" if value >= 1e6 else f"{value / 1e3:.4g}k" if value >= 1e4 else f"{value:.4g}"
 
 
-def lines(x_label: str, y_label: str, is_log: bool, marks: list[float], lines: list[dict], events: list) -> str:
-    """Returns an HTML figure with a line chart and its legend. The colours come from the page's stylesheet.
+def style(line: dict) -> str:
+    return f"c{line['colour'] % LINE_COLOURS}{LINE_CLASSES.get(line['kind'], '')}"
 
-    scripts/scaling/src/report/chart.rs describes the arguments. A point with a coordinate of None is omitted.
-    """
-    lines = [line | {"points": [point for point in line["points"] if None not in point]} for line in lines]
-    points = [point for line in lines for point in line["points"]]
-    x = Axis([across for across, _ in points] + marks, False, LEFT, RIGHT)
-    y = Axis([up for _, up in points], is_log, BOTTOM, TOP)
-    parts = [text((LEFT + RIGHT) / 2, LINES_HEIGHT - 8, x_label, MIDDLE)]
-    for tick in y.ticks():
-        parts.append(f'<line class="grid" x1="{LEFT}" x2="{RIGHT}" y1="{y(tick):.1f}" y2="{y(tick):.1f}"/>')
-        parts.append(text(LEFT - 6, y(tick) + 4, short(tick), 'text-anchor="end"'))
-    free_from = 0
-    for mark in marks or x.ticks():
-        if x(mark) >= free_from:
-            parts.append(text(x(mark), BOTTOM + 16, short(mark), MIDDLE))
-            free_from = x(mark) + LABEL_WIDTH
-    free_from = 0
-    for period, label in events:
-        start, width = x(period["start"]), x(period["end"]) - x(period["start"])
-        parts.append(f'<rect class="period" x="{start:.1f}" y="{TOP}" width="{width:.1f}" height="{BOTTOM - TOP}"/>')
-        parts.append(f'<line class="event" x1="{start:.1f}" x2="{start:.1f}" y1="{TOP}" y2="{BOTTOM}"/>')
-        parts.append(text(max(start, free_from), TOP - 4, label, MIDDLE))
-        free_from = max(start, free_from) + LABEL_WIDTH
-    legend = f"<b>{escape(y_label)}</b>"
-    for line in (line for line in lines if line["points"]):
-        name, kind = escape(line["name"]), line["kind"]
-        style = f'class="c{line["colour"] % LINE_COLOURS}{LINE_CLASSES.get(kind, "")}"'
-        legend += f"<span><i {style}></i>{name}</span>"
-        if kind != "Invalid":
-            places = " ".join(f"{x(across):.1f},{y(up):.1f}" for across, up in line["points"])
-            parts.append(f'<polyline {style} points="{places}"/>')
-        for across, up in line["points"] if kind in ("Measured", "Invalid") else []:
-            tooltip = f"<title>{name}, {short(across)}: {short(up)}</title>"
-            parts.append(f'<circle {style} cx="{x(across):.1f}" cy="{y(up):.1f}" r="4">{tooltip}</circle>')
-    title = escape(f"{y_label} over {x_label}")
-    head = f'<figure><svg class="chart" viewBox="0 0 {LINES_WIDTH} {LINES_HEIGHT}" role="img" aria-label="{title}">'
-    return "\n".join([head, *parts, f'</svg>\n<figcaption class="key">{legend}</figcaption></figure>'])
+
+@dataclasses.dataclass
+class LineChart:
+    """scripts/scaling/src/report/chart.rs describes the fields. A point with a coordinate of None is omitted."""
+
+    x_label: str
+    y_label: str
+    is_log: bool
+    marks: list[float]
+    lines: list[dict]
+    events: list = dataclasses.field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        lines = (line | {"points": [point for point in line["points"] if None not in point]} for line in self.lines)
+        self.lines = [line for line in lines if line["points"]]
+        points = [point for line in self.lines for point in line["points"]]
+        self.x = Axis([across for across, _ in points] + self.marks, False, LEFT, RIGHT)
+        self.y = Axis([up for _, up in points], self.is_log, BOTTOM, TOP)
+
+    def axes(self) -> Iterator[str]:
+        x, y = self.x, self.y
+        yield text((LEFT + RIGHT) / 2, LINES_HEIGHT - 8, self.x_label, MIDDLE)
+        for tick in y.ticks():
+            yield f'<line class="grid" x1="{LEFT}" x2="{RIGHT}" y1="{y(tick):.1f}" y2="{y(tick):.1f}"/>'
+            yield text(LEFT - 6, y(tick) + 4, short(tick), 'text-anchor="end"')
+        free_from = 0
+        for mark in self.marks or x.ticks():
+            if x(mark) >= free_from:
+                yield text(x(mark), BOTTOM + 16, short(mark), MIDDLE)
+                free_from = x(mark) + LABEL_WIDTH
+
+    def periods(self) -> Iterator[str]:
+        free_from = 0
+        for period, label in self.events:
+            start, width = self.x(period["start"]), self.x(period["end"]) - self.x(period["start"])
+            yield f'<rect class="period" x="{start:.1f}" y="{TOP}" width="{width:.1f}" height="{BOTTOM - TOP}"/>'
+            yield f'<line class="event" x1="{start:.1f}" x2="{start:.1f}" y1="{TOP}" y2="{BOTTOM}"/>'
+            yield text(max(start, free_from), TOP - 4, label, MIDDLE)
+            free_from = max(start, free_from) + LABEL_WIDTH
+
+    def curves(self) -> Iterator[str]:
+        x, y = self.x, self.y
+        for line in self.lines:
+            if line["kind"] != "Invalid":
+                places = " ".join(f"{x(across):.1f},{y(up):.1f}" for across, up in line["points"])
+                yield f'<polyline class="{style(line)}" points="{places}"/>'
+            for across, up in line["points"] if line["kind"] in ("Measured", "Invalid") else []:
+                tooltip = f"<title>{escape(line['name'])}, {short(across)}: {short(up)}</title>"
+                yield f'<circle class="{style(line)}" cx="{x(across):.1f}" cy="{y(up):.1f}" r="4">{tooltip}</circle>'
+
+    def figure(self) -> str:
+        """Returns an HTML figure with the chart and its legend. The colours come from the page's stylesheet."""
+        keys = "".join(f'<span><i class="{style(line)}"></i>{escape(line["name"])}</span>' for line in self.lines)
+        title = escape(f"{self.y_label} over {self.x_label}")
+        head = f'<svg class="chart" viewBox="0 0 {LINES_WIDTH} {LINES_HEIGHT}" role="img" aria-label="{title}">'
+        caption = f'<figcaption class="key"><b>{escape(self.y_label)}</b>{keys}</figcaption>'
+        return "\n".join(
+            [f"<figure>{head}", *self.axes(), *self.periods(), *self.curves(), f"</svg>\n{caption}</figure>"]
+        )
+
+    def legend(self) -> Iterator[str]:
+        for index, line in enumerate(self.lines):
+            y = LINES_HEIGHT + LEGEND_LINE_HEIGHT * (index + 0.5)
+            if line["kind"] == "Invalid":
+                yield f'<circle class="{style(line)}" cx="{LEFT + 11}" cy="{y}" r="4"/>'
+            else:
+                yield f'<line class="key {style(line)}" x1="{LEFT}" x2="{LEFT + 22}" y1="{y}" y2="{y}"/>'
+            yield text(LEFT + 30, y + 4, line["name"])
+
+
+def picture(title: str, charts: list[LineChart]) -> str:
+    """Returns the SVG text of line charts side by side, each with its legend."""
+    row_height = PICTURE_TOP + LINES_HEIGHT + LEGEND_LINE_HEIGHT * max(len(chart.lines) for chart in charts)
+    height = row_height * math.ceil(len(charts) / PICTURE_COLUMNS) + LEGEND_LINE_HEIGHT
+    parts = [PICTURE_STYLE, box(0, 0, WIDTH, height, "#fff"), text(12, 24, title, 'font-size="16" font-weight="bold"')]
+    for index, chart in enumerate(charts):
+        row, column = divmod(index, PICTURE_COLUMNS)
+        parts.append(f'<g transform="translate({column * WIDTH // PICTURE_COLUMNS} {PICTURE_TOP + row * row_height})">')
+        parts += [
+            text(12, 0, chart.y_label, 'font-weight="bold"'),
+            *chart.axes(),
+            *chart.curves(),
+            *chart.legend(),
+            "</g>",
+        ]
+    return document(title, height, parts)
 
 
 if __name__ == "__main__":
-    print(lines(**json.load(sys.stdin)))
+    fields = json.load(sys.stdin)
+    if "charts" in fields:
+        print(picture(fields["title"], [LineChart(**chart) for chart in fields["charts"]]))
+    else:
+        print(LineChart(**fields).figure())

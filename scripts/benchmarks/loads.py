@@ -99,10 +99,12 @@ def p99(bed: Testbed, server: Server, options: str, length: float = 1) -> Sample
     return {MILLISECONDS: latency_ms(report, "p99")} | verdict(report)
 
 
-def paced(bed: Testbed, server: Server, rate: int = 100, connections: int = 1, options: str = "") -> Sample:
+def paced(
+    bed: Testbed, server: Server, rate: int = 100, connections: int = 1, options: str = "", length: float = 1
+) -> Sample:
     """Sends requests at a fixed rate. Returns the requests per CPU-second and the median latency."""
     fill(bed, server)
-    length = max(1, PACED_REQUESTS_MIN / rate / bed.seconds)
+    length = max(length, PACED_REQUESTS_MIN / rate / bed.seconds)
     report, sample = timed_run(bed, server, f"--rate {rate} -c {connections} {options}", length)
     del sample[PER_SECOND]
     return sample | {MILLISECONDS: latency_ms(report, "p50"), "p99, ms": latency_ms(report, "p99")}

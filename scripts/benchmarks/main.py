@@ -214,15 +214,13 @@ def prepare(setups: list[Setup], arguments: argparse.Namespace) -> tuple[dict[st
     return paths, run
 
 
-def measure(arguments: argparse.Namespace) -> int:
-    """Measures the chosen rows, saves and prints the run, and returns the exit status.
+def measure_rounds(setups: list[Setup], arguments: argparse.Namespace, path: Path) -> tuple[results.Run, list[str]]:
+    """Measures the set-ups, and saves the run in `path` after each round. Returns the run and its failures.
 
     Each round visits all set-ups, so the measurements of one row are spread over the whole run. If the machine's speed
     drifts during the run, that drift is therefore reflected in the row's confidence interval.
     """
-    setups = select(arguments, arguments.peers)
     paths, run = prepare(setups, arguments)
-    path = arguments.save or REPORTS / time.strftime("%Y%m%d-%H%M%S.json", time.gmtime())
     if arguments.record:
         results.refuse(objections(arguments, arguments.rounds, busy_share()))
     start, shares, failures = time.monotonic(), [], []
@@ -244,21 +242,34 @@ def measure(arguments: argparse.Namespace) -> int:
                 for row in setup.rows:
                     del run[row.name]
         if not run:
-            return 1
+            break
         warnings = objections(arguments, turn + 1, statistics.median(shares))
         if failures:
             warnings.append("some of its rows failed")
         for result in run.values():
             result.objections = warnings
         results.save(run, path)
+    return run, failures
+
+
+def doubts(run: results.Run) -> list[str]:
+    return [f"Do not quote this run: {objection}." for objection in next(iter(run.values())).objections]
+
+
+def measure(arguments: argparse.Namespace) -> int:
+    """Measures the chosen rows, saves and prints the run, and returns the exit status."""
+    path = arguments.save or REPORTS / time.strftime("%Y%m%d-%H%M%S.json", time.gmtime())
+    run, failures = measure_rounds(select(arguments, arguments.peers), arguments, path)
+    if not run:
+        return 1
     tables = map(results.aligned, results.tables(run, has_titles=False))
     sections = *tables, results.invalid_measurements(run), results.provenance(run)
-    print(*filter(None, sections), f"Saved in {path} after {time.monotonic() - start:.0f} s.", sep="\n")
-    if not arguments.record and not warnings:
+    print(*filter(None, sections), f"Saved in {path}.", sep="\n")
+    if not arguments.record and not doubts(run):
         _, comparisons = results.split_bounds(run)
         published = os.path.relpath(ROOT / (f"{results.FOLDER}/result.json" if comparisons else results.BOUNDS_FILE))
         print(f"To compare it with the published run, use --compare {published} {path}")
-    for message in [*(f"Do not quote this run: {warning}." for warning in warnings), *failures]:
+    for message in [*doubts(run), *failures]:
         print(message)
     if arguments.record and not failures:
         results.record(run, ROOT)

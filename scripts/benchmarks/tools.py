@@ -18,7 +18,8 @@ from support.reference_servers import PACKAGES
 HERE = Path(__file__).resolve().parent
 WORK = ROOT / "target/benchmarks"
 # Our programs, each with its path in Cargo's output directory.
-OURS = {name: name for name in ("dht", "balancer", "faas", "scheduler", "loadgen")} | {"stand": "examples/stand"}
+OURS = {name: name for name in ("dht", "balancer", "faas", "scheduler", "waves", "loadgen")}
+OURS["stand"] = "examples/stand"
 # The workspaces under scripts/ that implement one server on our library and on its peers.
 CRATES = {"web_bench", "runtime_bench", "ecosystem"}
 # For each library, the file that pins its version.

@@ -6,6 +6,7 @@ from xml.etree import ElementTree
 
 import pytest
 from benchmarks import results, rows, tools
+from benchmarks.experiments import EXPERIMENTS
 from benchmarks.testbed import parameters
 from support.installs import cargo_output
 from support.programs import BALANCER, DHT, EXAMPLES, PROGRAMS, ROOT, SCHEDULER
@@ -35,6 +36,16 @@ def test_rows_report_a_result_for_each_contestant(setup, tmp_path):
     assert list(measured) == names
     for result in measured.values():
         assert list(result.samples) == setup.contestants and all(result.samples.values())
+
+
+@pytest.mark.parametrize("name", EXPERIMENTS)
+def test_experiments_draw_each_of_their_points(name, tmp_path):
+    size = ["--rounds=1", "--seconds=0.5", "--scale=0.01", "--", *LOADGEN_OPTIONS.split()]
+    run("experiment", name, f"--programs={PROGRAMS}", f"--save={tmp_path}/run.json", *size)
+    measured, picture = results.load(tmp_path / "run.json"), ElementTree.parse(tmp_path / "run.svg").getroot()
+    assert list(measured) == [setup.rows[0].name for setup in EXPERIMENTS[name].setups]
+    assert EXPERIMENTS[name].question in picture.itertext()
+    assert len(picture.findall(".//{*}circle/{*}title")) >= len(measured)
 
 
 @pytest.mark.parametrize(

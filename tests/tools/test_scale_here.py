@@ -8,6 +8,7 @@ import json
 import os
 import re
 import subprocess
+from xml.etree import ElementTree
 
 import pytest
 from support.browser import Browser
@@ -118,6 +119,7 @@ def test_a_run_leaves_a_report_and_nothing_else(scale, tmp_path):
     assert all(step["per_second"] > 0 and len(step["events"]) == 2 for step in steps), steps
     assert "2 nodes, 1 core per node and 1 client" in text, text
     check_report(tmp_path / "report.html")
+    assert "Does a run end well?" in ElementTree.parse(tmp_path / "charts.svg").getroot().itertext()
 
 
 def test_options_set_the_sizes_of_the_classic_experiment(scale, tmp_path):

@@ -17,13 +17,14 @@ from benchmarks.rows import (
     loadgen,
     runtime,
     scheduler,
+    waves,
 )
 from benchmarks.setups import Setup, Tier, tool_of
 from benchmarks.tools import Unusable
 
 TOPICS = [
     *(runtime, dht, dht_cluster, dht_commands, dht_command_costs, dht_bounds, balancer, balancer_site),
-    *(faas, scheduler, library, library_axum, library_bank, loadgen),
+    *(faas, scheduler, waves, library, library_axum, library_bank, loadgen),
 ]
 SETUPS = [setup for topic in TOPICS for setup in topic.SETUPS]
 ROWS = {row.name: row for setup in SETUPS for row in setup.rows}

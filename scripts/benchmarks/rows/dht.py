@@ -165,6 +165,8 @@ SETUPS = [
         *store_rows("dht-core"),
         Row("dht-core-thousand", "GET, 1,000 connections", partial(gets, connections=1000, length=2)),
         Row("dht-ten-thousand", "GET, 10,000 connections", ten_thousand),
+        Special("dht-paced-10000", "20,000 requests per second on 10,000 connections",
+                partial(paced, rate=20_000, connections=10_000, options="--arrival poisson --timeout 30s", length=10)),
         Row("dht-skew", "p99 at 30,000 per second, zipfian keys", partial(p99, options="-r 30k --key-choice zipfian")),
     ]),
     Setup("epoll, all cores", THREADED_STORES, on_epoll(store), [

@@ -1,23 +1,27 @@
 """The rows of faas, and the Celery workers that the rows of dht also use."""
 
+import base64
 import math
 import os
+import pickle
 import secrets
+import time
 from functools import partial
 
 from support.processes import Process
 from support.waiting import until
 
-from benchmarks.clients import run_jobs
-from benchmarks.loads import rates
+from benchmarks.clients import Http, run_jobs
+from benchmarks.loads import rates, throughput
 from benchmarks.ratios import MILLISECONDS, Sample
 from benchmarks.servers import store
-from benchmarks.setups import Row, Setup
-from benchmarks.testbed import Server, Testbed, ask
+from benchmarks.setups import Row, Setup, Special
+from benchmarks.testbed import Server, Testbed, announced, ask
 from benchmarks.tools import HERE, ROOT
 
 TASK_PROCESSES = 2
 TOKEN = secrets.token_hex()
+MODES = {"faas with local workers": "local", "faas in pull mode": "pull", "faas in push mode": "push"}
 
 
 def task_client(bed: Testbed, server: Server, mode: str, count: int) -> list:
@@ -84,6 +88,30 @@ def app_tasks(bed: Testbed, server: Server) -> Sample:
     return rates(count, *run_jobs(bed, server, command, **app_variables(server)))
 
 
+def payload(value: object) -> str:
+    return base64.b64encode(pickle.dumps(value, protocol=2)).decode()
+
+
+def with_workers(bed: Testbed, name: str, workers: int = TASK_PROCESSES) -> Server:
+    """Starts faas in one of MODES, with one slot on each worker, and registers `time.sleep`."""
+    port, dispatch_port, faas, mode = bed.port(), bed.port(), bed.tools["faas"], MODES[name]
+    options = ["--workers", workers] if mode == "local" else ["--mode", mode, "--dispatch-port", dispatch_port]
+    processes = [bed.serve([faas, "serve", "--port", port, *options], port)]
+    if mode != "local":
+        processes += [bed.serve([faas, "worker", f"--{mode}", 1, f"127.0.0.1:{dispatch_port}"]) for _ in range(workers)]
+    for process in processes:
+        announced(process, "READY")
+    function = {"name": "sleep", "payload": payload(time.sleep)}
+    identifier = Http(("127.0.0.1", port)).json("POST", "/register_function", function)["function_id"]
+    return Server(processes, port, "faas", path=f"/{identifier}")
+
+
+def sleeps(bed: Testbed, server: Server, milliseconds: int = 10, connections: int = 32) -> Sample:
+    """Runs tasks that sleep, in a closed loop. A task counts when its result has arrived."""
+    options = f"--timeout 30s --body {payload(((milliseconds / 1000,), {}))}"
+    return throughput(bed, server, options, connections, length=10)
+
+
 SETUPS = [
     Setup("with its log", ["faas", "Celery"], task_service, tools="Redis", rows=[
         Row("faas-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
@@ -98,4 +126,5 @@ SETUPS = [
     Setup("an application, in memory", ["faas", "Celery"], partial(app_service, is_durable=False), tools="Redis", rows=[
         Row("faas-app-memory", "both send tasks singly", app_tasks, "Celery"),
     ]),
+    Setup("with its log", [*MODES], with_workers, [Special("faas-modes", "tasks that sleep for 10 ms", sleeps)]),
 ]  # fmt: skip

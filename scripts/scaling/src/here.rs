@@ -190,7 +190,9 @@ fn for_servers(wanted: &Wanted, processors: usize) -> usize {
 fn share(wanted: &Wanted, processors: usize) -> Option<f64> {
     let processors = for_servers(wanted, processors);
     let parts = wanted.nodes * if wanted.has_front { 2 } else { 1 };
-    (processors < wanted.servers() * usize::from(wanted.cores)).then(|| processors as f64 / parts as f64)
+    let share_max = wanted.quota_percent.map_or(f64::INFINITY, |percent| f64::from(percent.get()) / 100.0);
+    let share = (processors as f64 / parts as f64).min(share_max);
+    (processors < wanted.servers() * usize::from(wanted.cores)).then_some(share)
 }
 
 /// Creates a cgroup that is limited to `share` of one CPU.
@@ -316,12 +318,13 @@ mod tests {
 
     #[test]
     fn nodes_share_half_of_the_cpus_equally_when_cpus_are_scarce() {
-        let wanted =
-            |nodes, cores, clients| Wanted { tag: String::new(), nodes, cores, has_front: false, clients };
+        let wanted = |nodes, cores, clients| Wanted { nodes, cores, clients, ..Wanted::default() };
         assert_eq!(share(&wanted(8, 1, 8), 2), Some(0.125));
         assert_eq!(share(&wanted(2, 2, 1), 4), Some(1.0));
         assert_eq!(share(&wanted(8, 1, 8), 16), None);
         assert_eq!(share(&wanted(1, 2, 1), 2), None);
         assert_eq!(share(&Wanted { has_front: true, ..wanted(4, 1, 1) }, 2), Some(0.125));
+        let limited = |percent: u8| Wanted { quota_percent: percent.try_into().ok(), ..wanted(8, 1, 1) };
+        assert_eq!([5, 50].map(|percent| share(&limited(percent), 2)), [Some(0.05), Some(0.125)]);
     }
 }

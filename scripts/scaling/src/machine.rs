@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU8;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Output, Stdio};
@@ -17,7 +18,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 /// The machines that a run needs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wanted {
     /// The tag by which `scripts/scale sweep` recognizes the run's resources.
     pub(crate) tag: String,
@@ -27,6 +28,8 @@ pub(crate) struct Wanted {
     /// Whether there is a front server, which receives the load and passes it on to the nodes. That server has as many cores as a node.
     pub(crate) has_front: bool,
     pub(crate) clients: usize,
+    /// If nodes share the CPUs of one machine, the largest quota of a node, in per cent of a CPU.
+    pub(crate) quota_percent: Option<NonZeroU8>,
 }
 
 named! {

@@ -112,7 +112,7 @@ struct Options {
     /// Save the results in this directory instead of report/scale
     #[arg(long, value_name = "DIR")]
     save: Option<PathBuf>,
-    /// For `dht`, replace the previous run in bench-results
+    /// Replace the scenario's recorded run in bench-results
     #[arg(long, conflicts_with = "save")]
     record: bool,
     /// The binary to run instead of building one
@@ -139,8 +139,8 @@ fn run(root: &Path, options: &Options) -> Result<(), String> {
         std::env::set_current_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     }
     let named = options.named.as_deref();
-    if options.record && options.action != Action::Dht {
-        return Err("--record applies only to `dht`; use `--save DIR` with `run`".to_owned());
+    if options.record && !matches!(options.action, Action::Dht | Action::Run) {
+        return Err("--record applies only to `run` and `dht`".to_owned());
     }
     match (options.action, named) {
         (Action::Dht, _) => runner::run(root, &options.classic(root)?, options),

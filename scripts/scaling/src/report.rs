@@ -19,18 +19,24 @@ use std::path::{Component, Path, PathBuf};
 
 /// The name of the HTML report in a run's directory.
 const FILE: &str = "report.html";
+/// The name of the picture with the report's main charts.
+const PICTURE: &str = "charts.svg";
 /// The extension of stack files.
 const STACKS: &str = ".folded";
 
-/// Prints the findings in `folder`, writes the HTML report there, and returns its path.
+/// Prints the findings in `folder`, writes the HTML report and its picture there, and returns the report's path.
 pub(crate) fn write(folder: &Path) -> Result<PathBuf, String> {
     let findings = Findings::read(folder)?;
     let curves = Over::main(&findings.steps);
     println!("{}", text::text(&findings, &curves));
-    let file = folder.join(FILE);
-    let page = page::page(&findings, &curves, &flames(folder, &findings)?)?;
-    std::fs::write(&file, page).map_err(|error| format!("{}: {error}", file.display()))?;
-    Ok(file)
+    let save = |name: &str, text: String| {
+        let file = folder.join(name);
+        std::fs::write(&file, text).map_err(|error| format!("{}: {error}", file.display())).map(|()| file)
+    };
+    if !curves.is_empty() {
+        save(PICTURE, page::picture(&findings, &curves)?)?;
+    }
+    save(FILE, page::page(&findings, &curves, &flames(folder, &findings)?)?)
 }
 
 /// Draws the flame graphs of the last step (one measurement of the run) that has stack files. The flame graphs of all steps would not fit

@@ -10,6 +10,7 @@ use super::machine::Wanted;
 use crate::named::named;
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::num::NonZeroU8;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -50,6 +51,9 @@ pub(crate) struct Scenario {
     /// Whether to profile every node for flame graphs. Profiling adds a few percent of overhead.
     #[serde(default)]
     pub(crate) flame_graphs: bool,
+    /// If nodes share the CPUs of one machine, the largest quota of a node, in per cent of a CPU. A small quota keeps the load generator
+    /// from becoming the bottleneck.
+    pub(crate) quota_percent: Option<NonZeroU8>,
 }
 
 named! {
@@ -250,6 +254,7 @@ impl Scenario {
             cores: self.steps.iter().map(|step| step.cores).max().unwrap_or(0),
             has_front: self.program.has_front(),
             clients: self.steps.iter().map(|step| step.clients).max().unwrap_or(0),
+            quota_percent: self.quota_percent,
         }
     }
 }
@@ -269,7 +274,7 @@ mod tests {
             .expect("the scenario should be valid");
         assert_eq!(
             read.wanted("t"),
-            Wanted { tag: "t".to_owned(), nodes: 4, cores: 1, has_front: false, clients: 3 }
+            Wanted { tag: "t".to_owned(), nodes: 4, cores: 1, clients: 3, ..Wanted::default() }
         );
     }
 

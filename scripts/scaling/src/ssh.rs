@@ -279,7 +279,7 @@ mod tests {
             let host = |name| format!("[[host]]\nname = '{name}'\naddress = '10.0.0.1'\ncores = 2\n");
             let file: HostsFile =
                 toml::from_str(&names.chars().map(host).collect::<String>()).expect("valid TOML");
-            let wanted = Wanted { tag: String::new(), nodes, cores: 1, has_front: false, clients };
+            let wanted = Wanted { nodes, cores: 1, clients, ..Wanted::default() };
             let named = |(host, place): &(&Host, u16)| format!("{}{place}", host.name);
             Hosts { hosts: file.host }
                 .assign(&wanted)

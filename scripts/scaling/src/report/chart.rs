@@ -6,7 +6,7 @@ use serde_json::json;
 use std::ops::Range;
 use std::process::Command;
 
-/// The arguments of `lines` in scripts/benchmarks/chart.py.
+/// The fields of `LineChart` in scripts/benchmarks/chart.py.
 #[derive(Serialize)]
 pub(super) struct Chart {
     pub(super) x_label: String,
@@ -45,6 +45,11 @@ impl Chart {
     pub(super) fn draw(&self) -> Result<String, String> {
         render("benchmarks.chart", &json!(self))
     }
+}
+
+/// Returns the SVG text of a picture with `charts` side by side.
+pub(super) fn picture(title: &str, charts: &[Chart]) -> Result<String, String> {
+    render("benchmarks.chart", &json!({"title": title, "charts": charts}))
 }
 
 /// Returns the SVG text of a flame graph.

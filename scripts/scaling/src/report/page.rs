@@ -2,7 +2,7 @@
 //! of nodes, cores and clients.
 
 use super::super::findings::{Findings, Step};
-use super::chart::{Chart, Kind, Line, escaped};
+use super::chart::{self, Chart, Kind, Line, escaped};
 use super::curve::{Curve, Over};
 use super::{published, recovery, tables};
 use crate::record::Table;
@@ -120,6 +120,11 @@ fn charts(findings: &Findings, curves: &[Curve<'_>]) -> Result<String, String> {
         text += &panel(&format!("Latency by {over}"), &latencies(curves).draw()?);
     }
     Ok(text + "</div>\n")
+}
+
+/// Returns the SVG text of the page's first two charts, for use in other documents.
+pub(super) fn picture(findings: &Findings, curves: &[Curve<'_>]) -> Result<String, String> {
+    chart::picture(&findings.question, &[rates(curves, tables::is_classic(findings)), latencies(curves)])
 }
 
 fn marks(curves: &[Curve<'_>]) -> Vec<f64> {

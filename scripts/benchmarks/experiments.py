@@ -1,0 +1,103 @@
+"""The experiments of docs/experiments.md that scripts/experiment runs."""
+
+import dataclasses
+from functools import partial
+
+from benchmarks import chart, results
+from benchmarks.ratios import MILLISECONDS, PER_CPU_SECOND, PER_SECOND, Sample
+from benchmarks.servers import ONE_CORE
+from benchmarks.setups import Setup
+from benchmarks.sweeps import Panel, by_contestant, by_ratio, by_round, by_row, sweep
+
+
+@dataclasses.dataclass
+class Experiment:
+    question: str
+    x_label: str
+    setups: list[Setup]
+    panels: list[Panel]
+    rounds: int = 3
+    seconds: float = 0.3
+
+    def picture(self, run: results.Run) -> str:
+        return chart.picture(self.question, [panel.chart(run, self.x_label) for panel in self.panels])
+
+    def tables(self, run: results.Run) -> list[str]:
+        return [panel.table(run, self.x_label) for panel in self.panels]
+
+
+def imbalance(sample: Sample) -> float:
+    """Returns the requests of the busiest replica, divided by the average of all replicas."""
+    shares = [float(value) for unit, value in sample.items() if unit.startswith("share of replica")]
+    return max(shares) * len(shares)
+
+
+DOUBLINGS = (1, 2, 4, 8, 16)
+KILLS = 15
+# Each of these maps the names of rows, without their common prefix, to the names of their curves.
+READS = {"ping": "PING", "get": "GET", "mget": "MGET of 20"}
+WRITES = {"set16": "SET, depth 16, in memory", "log-set16": "SET, depth 16, with a log"}
+RINGS = {
+    **{f"slots512-pair{pair}": f"slots512 with hash pair {pair}" for pair in range(3)},
+    **{ring: ring for ring in ("rendezvous", "maglev")},
+}
+BOUNDED_RINGS = {"bounded-slots512": "bounded slots512 with hash pair 0", "bounded-rendezvous": "bounded rendezvous"}
+
+EXPERIMENTS = {
+    "cores": Experiment(
+        "How much faster can dht become on more cores, at most?", "cores",
+        [setup for row, curve in (READS | WRITES).items() for setup in sweep(f"dht-bound-{row}", curve, "threads", DOUBLINGS)],
+        [Panel(f"Bound on the speed-up of {title}", partial(by_ratio, names=rows.values()), PER_CPU_SECOND)
+         for title, rows in {"reads": READS, "writes": WRITES}.items()],
+    ),
+    "second-cpu": Experiment(
+        "Does a second CPU really make dht faster?", "connections",
+        sweep("dht-everyday-spread-sort", "SORT", "connections", (1, 4, 16, 32), ["dht", "dht" + ONE_CORE, "Valkey"]),
+        [Panel(f"SORTs of 3,000 elements {unit}", partial(by_contestant, name="SORT"), unit)
+         for unit in (PER_SECOND, PER_CPU_SECOND)],
+        seconds=0.7,
+    ),
+    "latency": Experiment(
+        "What is the latency with 10,000 connections on one core?", "requests per second",
+        sweep("dht-paced-10000", "latency", "rate", range(10_000, 60_001, 10_000), ["dht", "Valkey"]),
+        [Panel(f"{title} in ms", partial(by_contestant, name="latency"), unit, is_log=True)
+         for title, unit in {"Median": MILLISECONDS, "p99": "p99, ms"}.items()],
+        seconds=0.25,
+    ),
+    "hashing": Experiment(
+        "How evenly does consistent hashing spread 10,000 requests?", "replicas",
+        [setup for row, curve in (RINGS | BOUNDED_RINGS).items()
+         for setup in sweep(f"balancer-spread-{row}", curve, "replicas", range(2, 7))],
+        [Panel(f"Busiest replica / average, {title}", partial(by_row, names=rings.values()), imbalance)
+         for title, rings in {"by the hash alone": RINGS, "with bounded loads": BOUNDED_RINGS}.items()],
+    ),
+    "kills": Experiment(
+        "How soon does the balancer replace a killed replica?", "kill",
+        sweep("balancer-kills", "three replicas at 5,000 requests per second", "times", [1]),
+        [Panel("Until the replacement responds, in ms", by_round, "until the replacement responds, maximum ms"),
+         Panel("p99 of all requests, in ms", by_round, "latency, p99 ms")],
+        rounds=KILLS,
+    ),
+    "workers": Experiment(
+        "How many tasks per second do more workers of faas run?", "workers",
+        [*sweep("faas-modes", "sleeping", "workers", DOUBLINGS),
+         *sweep("faas-modes", "empty", "workers", DOUBLINGS, milliseconds=0)],
+        [Panel("Tasks of 10 ms per second", partial(by_contestant, name="sleeping"), PER_SECOND),
+         Panel("Empty tasks per second", partial(by_contestant, name="empty"), PER_SECOND)],
+        seconds=0.1,
+    ),
+    "election": Experiment(
+        "How soon does the scheduler recover when a node dies?", "kill",
+        [*sweep("scheduler-leaders", "the leader is killed", "times", [1]),
+         *sweep("scheduler-workers", "a worker is killed", "times", [1])],
+        [Panel(f"{title}, in ms", partial(by_round, names=[curve]), "recovery, maximum ms")
+         for title, curve in {"Until another node accepts a job": "the leader is killed",
+                              "Until its job runs elsewhere": "a worker is killed"}.items()],
+        rounds=KILLS,
+    ),
+    "waves": Experiment(
+        "How many messages do Echo and Finn send?", "units in a grid",
+        [setup for name in ("Echo", "Finn") for setup in sweep(f"waves-{name}", name, "units", (4, 9, 16, 25, 36, 49))],
+        [Panel("Messages", by_row, "messages", is_log=True), Panel("Messages per link", by_row, "messages per link")],
+    ),
+}  # fmt: skip

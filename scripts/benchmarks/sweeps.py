@@ -1,0 +1,110 @@
+"""Repeats rows of scripts/bench with several values of one parameter, and turns their samples into curves."""
+
+import dataclasses
+from collections.abc import Callable, Container, Iterable, Iterator
+from functools import partial
+from statistics import median
+
+from benchmarks import chart, results, rows
+from benchmarks.ratios import INVALID, PER_CPU_SECOND, Sample, number
+from benchmarks.setups import Setup, Tier
+from benchmarks.testbed import parameters
+
+# A point of a curve: its place on the x axis, and the samples of its rounds.
+Point = tuple[int, list[Sample]]
+Curves = dict[str, list[Point]]
+
+
+def sweep(
+    row: str, curve: str, parameter: str, values: Iterable[int], contestants: list[str] | None = None, **fixed: int
+) -> list[Setup]:
+    """Returns a copy of a row's set-up for each value of a parameter. The copied rows are named "CURVE: VALUE"."""
+    [setup] = rows.select([row], [], Tier.SPECIAL)
+
+    def point(value: int) -> Setup:
+        def bound(function: Callable) -> Callable:
+            given = fixed | {parameter: value}
+            return partial(function, **{name: given[name] for name in parameters(function) & given.keys()})
+
+        title = f"`{row}` with " + ", ".join(f"{name}={each}" for name, each in (fixed | {parameter: value}).items())
+        copy = dataclasses.replace(setup.rows[0], name=f"{curve}: {value}", title=title, load=bound(setup.rows[0].load))
+        names = contestants or setup.contestants
+        return dataclasses.replace(setup, contestants=names, start=bound(setup.start), rows=[copy])
+
+    return list(map(point, values))
+
+
+def points(run: results.Run, names: Container[str] | None) -> Iterator[tuple[str, int, results.Result]]:
+    """Yields the curve, the value and the result of each row, for the sweeps in `names` or else for all."""
+    for name, result in run.items():
+        curve, _, value = name.rpartition(": ")
+        if names is None or curve in names:
+            yield curve, int(value), result
+
+
+def by_row(run: results.Run, names: Container[str] | None = None) -> Curves:
+    """Returns a curve for each sweep, with the samples of our program."""
+    curves: Curves = {}
+    for curve, value, result in points(run, names):
+        curves.setdefault(curve, []).append((value, next(iter(result.samples.values()))))
+    return curves
+
+
+def by_ratio(run: results.Run, names: Container[str]) -> Curves:
+    """Returns a curve for each sweep. Its samples are our ratios to the peer, instead of our rates."""
+    curves: Curves = {}
+    for curve, value, result in points(run, names):
+        ratios = result.figures[PER_CPU_SECOND].rounds
+        curves.setdefault(curve, []).append((value, [{PER_CPU_SECOND: ratio} for ratio in ratios]))
+    return curves
+
+
+def by_contestant(run: results.Run, name: str) -> Curves:
+    """Returns a curve for each contestant of one sweep."""
+    curves: Curves = {}
+    for _, value, result in points(run, [name]):
+        for contestant, samples in result.samples.items():
+            curves.setdefault(contestant, []).append((value, samples))
+    return curves
+
+
+def by_round(run: results.Run, names: Container[str] | None = None) -> Curves:
+    """Returns a curve with a point for each round, for sweeps that have only one value."""
+    rounds = {name: enumerate(samples, 1) for name, [(_, samples)] in by_row(run, names).items()}
+    return {name: [(turn, [sample]) for turn, sample in each] for name, each in rounds.items()}
+
+
+@dataclasses.dataclass
+class Panel:
+    """One chart of a picture. It shows the median of the rounds, and marks a point if most of them are invalid."""
+
+    title: str
+    curves: Callable[[results.Run], Curves]
+    # The unit of the samples to show, or a function that computes the value.
+    value: str | Callable[[Sample], float]
+    is_log: bool = False
+
+    def median(self, samples: list[Sample]) -> float:
+        return median(self.value(sample) if callable(self.value) else float(sample[self.value]) for sample in samples)
+
+    def chart(self, run: results.Run, x_label: str) -> chart.LineChart:
+        lines, marks = [], set()
+        for colour, (name, curve) in enumerate(self.curves(run).items()):
+            places = [(value, self.median(samples)) for value, samples in curve]
+            invalid = [place for place, (_, samples) in zip(places, curve, strict=True) if is_invalid(samples)]
+            lines.append({"name": name, "colour": colour, "kind": "Measured", "points": places})
+            lines.append({"name": f"{name}, invalid", "colour": colour, "kind": "Invalid", "points": invalid})
+            marks |= {value for value, _ in curve}
+        return chart.LineChart(x_label, self.title, self.is_log, sorted(marks), lines)
+
+    def table(self, run: results.Run, x_label: str) -> str:
+        curves = self.curves(run)
+        text = results.line(x_label, *curves) + "|--:" * (len(curves) + 1) + "|\n"
+        for row in zip(*curves.values(), strict=True):
+            cells = (number(self.median(samples)) + " (invalid)" * is_invalid(samples) for _, samples in row)
+            text += results.line(f"{row[0][0]:,}", *cells)
+        return f"{self.title}:\n{results.aligned(text)}"
+
+
+def is_invalid(samples: list[Sample]) -> bool:
+    return 2 * sum(INVALID in sample for sample in samples) > len(samples)
