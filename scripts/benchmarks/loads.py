@@ -92,10 +92,16 @@ def throughput(
     return timed_run(bed, server, options, length, has_tls)[1]
 
 
-def p99(bed: Testbed, server: Server, options: str, length: float = 1) -> Sample:
-    """Runs loadgen with Poisson arrivals. The server's CPU time is not read, because that could delay a request."""
+def p99(bed: Testbed, server: Server, options: str, length: float = 1, runs: int = 1) -> Sample:
+    """Runs loadgen with Poisson arrivals, and returns the run with the median p99.
+
+    A stall of the machine decides the p99 of the run that it hits, so several short runs vary less than a long one. The
+    server's CPU time is not read, because that could delay a request.
+    """
     fill(bed, server)
-    report, _ = run_loadgen(bed, server.url(), timed_options(bed, f"--arrival poisson {options}", length))
+    words = timed_options(bed, f"--arrival poisson {options}", length)
+    reports = [run_loadgen(bed, server.url(), words)[0] for _ in range(bed.scaled(runs))]
+    report = sorted(reports, key=lambda each: latency_ms(each, "p99"))[len(reports) // 2]
     return {MILLISECONDS: latency_ms(report, "p99")} | verdict(report)
 
 

@@ -35,7 +35,7 @@ HEADLINE = [
     *("dht-bullmq", "dht-celery"),
     *(f"dht-everyday-default-{name}" for name in ("one", "write-20kb", "read-200kb", "mget", "script")),
     *("balancer-default-http1", "balancer-default-http2", "balancer-everyday-small-1", "balancer-everyday-medium"),
-    *("balancer-files-1kB", "balancer-files-gzip", "faas-batch"),
+    *("balancer-files-1kB", "balancer-files-gzip", "faas-app-sync"),
 ]
 for headline in HEADLINE:
     ROWS[headline].tier = Tier.HEADLINE
@@ -48,7 +48,7 @@ SUMMARY = {
     "dht-ten-thousand": "dht: GET from 10,000 connections on one core",
     "dht-failover": "dht: failover of three nodes, where Sentinel waits 1 s",
     "balancer-default-http1": "balancer: proxied HTTP/1.1 requests",
-    "balancer-default-http2": "balancer: proxied HTTP/2 requests with TLS",
+    "faas-app-sync": "faas: an application's tasks, sent singly, with fsync on both sides",
 }
 # The results that the README states in its text.
 SENTENCES = {
@@ -56,6 +56,7 @@ SENTENCES = {
     "and {theirs} on {peer}.",
     "dht-default-get16": "`dht` answers {ours} pipelined GETs per second, and {peer} {theirs}.",
     "balancer-default-http1": "`balancer` proxies {ours} requests per second, and {peer} {theirs}.",
+    "faas-app-sync": "`faas` runs {ours} durable tasks per second, and {peer} {theirs}.",
 }
 # The patterns of the rows in docs/benchmarks.md.
 PUBLISHED = [

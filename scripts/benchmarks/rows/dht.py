@@ -159,7 +159,7 @@ SETUPS = [
     Setup("all cores", THREADED_STORES, store, [
         *store_rows("dht-default"),
         Row("dht-p99-low", "p99 at 1,000 requests per second", partial(p99, options="--rate 1k", length=2.5)),
-        Row("dht-p99-medium", "p99 at 20,000 requests per second", partial(p99, options="--rate 20k", length=2)),
+        Row("dht-p99-medium", "p99 at 20,000 requests per second", partial(p99, options="--rate 20k", runs=11)),
     ]),
     Setup("one core", STORES, store, has_one_core=True, rows=[
         *store_rows("dht-core"),

@@ -33,12 +33,16 @@ def celery_worker(bed: Testbed, broker: Server) -> Process:
     return bed.spawn(command, bed.cpus, env=os.environ | {"PYTHONWARNINGS": "ignore"})
 
 
+def await_celery(broker: Server) -> None:
+    until(lambda: b"blocked_clients:1" in ask(broker.address, "INFO", "clients"), "Celery's worker")
+
+
 def task_service(bed: Testbed, name: str, shares_store: bool = False) -> Server:
     """Starts faas or Celery. The measured CPU time includes the workers, and Redis if it is used."""
     if name == "Celery":
         redis = store(bed, "Redis")
         redis.processes.append(celery_worker(bed, redis))
-        until(lambda: b"blocked_clients:1" in ask(redis.address, "INFO", "clients"), "Celery's worker")
+        await_celery(redis)
         return redis
     port = bed.port()
     # The workers use the same interpreter and packages as the client.
@@ -79,6 +83,11 @@ def app_service(bed: Testbed, name: str, is_durable: bool) -> Server:
         worker += ["--auth-file", "tokens", "--python", python]
     variables = map("=".join, app_variables(server).items())
     server.processes.append(bed.serve(["env", *variables, *worker], files={"tokens": TOKEN}))
+    # A worker that is still starting would take CPU time from the other contestant.
+    if name == "Celery":
+        await_celery(server)
+    else:
+        announced(server.processes[-1], "READY")
     return server
 
 
