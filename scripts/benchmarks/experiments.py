@@ -5,7 +5,6 @@ from functools import partial
 
 from benchmarks import chart, results
 from benchmarks.ratios import MILLISECONDS, PER_CPU_SECOND, PER_SECOND, Sample
-from benchmarks.servers import ONE_CORE
 from benchmarks.setups import Setup
 from benchmarks.sweeps import Panel, by_contestant, by_ratio, by_round, by_row, sweep
 
@@ -52,10 +51,10 @@ EXPERIMENTS = {
     ),
     "second-cpu": Experiment(
         "Does a second CPU really make dht faster?", "connections",
-        sweep("dht-everyday-spread-sort", "SORT", "connections", (1, 4, 16, 32), ["dht", "dht" + ONE_CORE, "Valkey"]),
+        sweep("dht-everyday-spread-sort", "SORT", "connections", (1, 4, 16, 32)),
         [Panel(f"SORTs of 3,000 elements {unit}", partial(by_contestant, name="SORT"), unit)
          for unit in (PER_SECOND, PER_CPU_SECOND)],
-        seconds=0.7,
+        seconds=2,
     ),
     "latency": Experiment(
         "What is the latency with 10,000 connections on one core?", "requests per second",
