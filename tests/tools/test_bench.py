@@ -12,7 +12,8 @@ from unittest import mock
 from xml.etree import ElementTree
 
 import pytest
-from benchmarks import chart, flame, loads, main, profiles, ratios, results, rows, testbed
+from benchmarks import chart, flame, loads, main, profiles, ratios, results, rows, sweeps, testbed
+from benchmarks.experiments import EXPERIMENTS
 from benchmarks.tools import Unusable
 from support.programs import PROGRAMS, ROOT
 from support.waiting import until
@@ -232,6 +233,23 @@ def test_pages_match_the_recorded_run(root):
     results.renew(root)
     for page in PAGES:
         assert (root / page).read_text() == (ROOT / page).read_text(), "run scripts/bench --renew"
+
+
+@pytest.mark.parametrize("name", EXPERIMENTS)
+def test_picture_of_an_experiment_matches_its_recorded_run(name):
+    path = ROOT / f"bench-results/experiments/{name}.json"
+    assert EXPERIMENTS[name].picture(results.load(path)) == path.with_suffix(".svg").read_text()
+    assert f"`scripts/experiment {name}`" in (ROOT / "docs/experiments.md").read_text()
+
+
+def test_point_of_a_sweep_is_the_median_and_is_invalid_if_most_rounds_are():
+    def point(*rounds):
+        samples = [{"ms": abs(each)} | ({ratios.INVALID: "stalled"} if each < 0 else {}) for each in rounds]
+        return dataclasses.replace(result([1]), samples={"dht": samples})
+
+    run = {"GET: 1": point(1, 2, -90), "GET: 2": point(-3, -4, 5)}
+    measured, invalid = sweeps.Panel("latency", sweeps.by_row, "ms").chart(run, "cores").lines
+    assert (measured["points"], invalid["points"]) == ([(1, 2), (2, 4)], [(2, 4)])
 
 
 def test_row_without_a_peer_is_recorded_with_its_medians(root):
