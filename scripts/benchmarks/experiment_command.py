@@ -29,6 +29,8 @@ def parse(words: list[str]) -> tuple[str, argparse.Namespace]:
     arguments = main.parse_arguments([f"--rounds={experiment.rounds}", f"--seconds={experiment.seconds}", *words[1:]])
     if refused := [option for option in REFUSED if getattr(arguments, option)]:
         raise Unusable(f"--{refused[0]} applies only to scripts/bench.")
+    if arguments.overrides:
+        raise Unusable("--with applies only to scripts/bench.")
     if isinstance(arguments.record, Path):
         raise Unusable("An experiment's --record takes no file.")
     return name, arguments

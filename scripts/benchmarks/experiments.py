@@ -10,7 +10,9 @@ from benchmarks.sweeps import Panel, by_contestant, by_ratio, by_round, by_row, 
 
 
 @dataclasses.dataclass
-class Experiment:
+class SweptRows:
+    """An experiment: the rows to measure, and how to draw them."""
+
     question: str
     x_label: str
     setups: list[Setup]
@@ -43,41 +45,41 @@ RINGS = {
 BOUNDED_RINGS = {"bounded-slots512": "bounded slots512 with hash pair 0", "bounded-rendezvous": "bounded rendezvous"}
 
 EXPERIMENTS = {
-    "cores": Experiment(
+    "cores": SweptRows(
         "How much faster can dht become on more cores, at most?", "cores",
         [setup for row, curve in (READS | WRITES).items() for setup in sweep(f"dht-bound-{row}", curve, "threads", DOUBLINGS)],
         [Panel(f"Bound on the speed-up of {title}", partial(by_ratio, names=rows.values()), PER_CPU_SECOND)
          for title, rows in {"reads": READS, "writes": WRITES}.items()],
     ),
-    "second-cpu": Experiment(
+    "second-cpu": SweptRows(
         "Does a second CPU really make dht faster?", "connections",
         sweep("dht-everyday-spread-sort", "SORT", "connections", (1, 4, 16, 32)),
         [Panel(f"SORTs of 3,000 elements {unit}", partial(by_contestant, name="SORT"), unit)
          for unit in (PER_SECOND, PER_CPU_SECOND)],
         seconds=2,
     ),
-    "latency": Experiment(
+    "latency": SweptRows(
         "What is the latency with 10,000 connections on one core?", "requests per second",
         sweep("dht-paced-10000", "latency", "rate", range(10_000, 60_001, 10_000), ["dht", "Valkey"]),
         [Panel(f"{title} in ms", partial(by_contestant, name="latency"), unit, is_log=True)
          for title, unit in {"Median": MILLISECONDS, "p99": "p99, ms"}.items()],
         seconds=0.25,
     ),
-    "hashing": Experiment(
+    "hashing": SweptRows(
         "How evenly does consistent hashing spread 10,000 requests?", "replicas",
         [setup for row, curve in (RINGS | BOUNDED_RINGS).items()
          for setup in sweep(f"balancer-spread-{row}", curve, "replicas", range(2, 7))],
         [Panel(f"Busiest replica / average, {title}", partial(by_row, names=rings.values()), imbalance)
          for title, rings in {"by the hash alone": RINGS, "with bounded loads": BOUNDED_RINGS}.items()],
     ),
-    "kills": Experiment(
+    "kills": SweptRows(
         "How soon does the balancer replace a killed replica?", "kill",
         sweep("balancer-kills", "three replicas at 5,000 requests per second", "times", [1]),
         [Panel("Until the replacement responds, in ms", by_round, "until the replacement responds, maximum ms"),
          Panel("p99 of all requests, in ms", by_round, "latency, p99 ms")],
         rounds=KILLS,
     ),
-    "workers": Experiment(
+    "workers": SweptRows(
         "How many tasks per second do more workers of faas run?", "workers",
         [*sweep("faas-modes", "sleeping", "workers", DOUBLINGS),
          *sweep("faas-modes", "empty", "workers", DOUBLINGS, milliseconds=0)],
@@ -85,7 +87,7 @@ EXPERIMENTS = {
          Panel("Empty tasks per second", partial(by_contestant, name="empty"), PER_SECOND)],
         seconds=0.1,
     ),
-    "election": Experiment(
+    "election": SweptRows(
         "How soon does the scheduler recover when a node dies?", "kill",
         [*sweep("scheduler-leaders", "the leader is killed", "times", [1]),
          *sweep("scheduler-workers", "a worker is killed", "times", [1])],
@@ -94,7 +96,7 @@ EXPERIMENTS = {
                               "Until its job runs elsewhere": "a worker is killed"}.items()],
         rounds=KILLS,
     ),
-    "waves": Experiment(
+    "waves": SweptRows(
         "How many messages do Echo and Finn send?", "units in a grid",
         [setup for name in ("Echo", "Finn") for setup in sweep(f"waves-{name}", name, "units", (4, 9, 16, 25, 36, 49))],
         [Panel("Messages", by_row, "messages", is_log=True), Panel("Messages per link", by_row, "messages per link")],

@@ -20,6 +20,7 @@ def sweep(
 ) -> list[Setup]:
     """Returns a copy of a row's set-up for each value of a parameter. The copied rows are named "CURVE: VALUE"."""
     [setup] = rows.select([row], [], Tier.SPECIAL)
+    assert {parameter, *fixed} <= parameters(setup.start) | parameters(setup.rows[0].load), f"{row} lacks a parameter"
 
     def point(value: int) -> Setup:
         def bound(function: Callable) -> Callable:

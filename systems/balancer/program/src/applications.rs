@@ -31,6 +31,7 @@ impl Serve {
         settings.host = Some(state.clone());
         let Some(sections) = &self.sections else {
             self.read_replica_files(&mut settings, state)?;
+            // Without sections, no shell starts the replicas.
             warn_of_lost_variables("--replica-env-file", &settings, true);
             return Ok(settings);
         };
