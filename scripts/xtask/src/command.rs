@@ -9,6 +9,10 @@ const BUILD_SECONDS_MAX: u32 = 3600;
 /// The time limit for a test program, script or tool. The slowest needs a few minutes.
 const TEST_SECONDS_MAX: u32 = 1800;
 
+/// The time limit for a program that runs a whole suite. On two slow CPUs, all end-to-end tests take more than an hour, and the
+/// simulations get only the CPU time that those leave.
+const SUITE_SECONDS_MAX: u32 = 4 * 3600;
+
 /// The number of arguments of `timeout` that precede the program.
 const LIMIT_WORDS: usize = 3;
 
@@ -44,6 +48,11 @@ pub fn program(path: &str) -> Command {
 /// Returns a command that runs `path` with the time limit for builds.
 pub fn builder(path: &str) -> Command {
     limited(BUILD_SECONDS_MAX, path)
+}
+
+/// Returns a command that runs `path` with the time limit for a whole suite.
+pub fn suite(path: &str) -> Command {
+    limited(SUITE_SECONDS_MAX, path)
 }
 
 /// Wraps a program in `timeout`. `--foreground` keeps the program in our process group, so that Ctrl-C stops it too.

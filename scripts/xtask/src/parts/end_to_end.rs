@@ -7,7 +7,7 @@ use super::test_run::{processors, run_captured};
 use std::path::Path;
 use std::process::Command;
 use std::sync::OnceLock;
-use xtask::command::{builder, cargo, limited, run};
+use xtask::command::{builder, cargo, limited, run, suite};
 
 /// More workers would make elections and health checks unreliable, and the longest module limits the gain anyway.
 const WORKERS_MAX: usize = 8;
@@ -60,7 +60,7 @@ pub(super) fn install(root: &Path, selection: &Selection) -> Result<(), String> 
 
 /// Runs the selected tests, except for those that need an idle machine.
 pub(super) fn parallel(root: &Path, selection: &Selection) -> Result<(), String> {
-    let mut command = builder(&python::environment(root)?);
+    let mut command = suite(&python::environment(root)?);
     command.args(["-m", "pytest", &workers_option()]);
     match selection.tier {
         Tier::Fast => command.args(["-m", "quick"]),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::OnceLock;
-use xtask::command::{cargo, check_status, combined, command_line, program};
+use xtask::command::{cargo, check_status, combined, command_line, program, suite};
 
 /// Text that identifies a source file with seeded simulation tests.
 const TAKES_SEEDS: &str = "seeds(";
@@ -80,7 +80,8 @@ impl Program {
 
     /// Prepares a run with the working directory and variables that cargo gives a test.
     fn test_run(&self) -> TestRun {
-        let mut command = program(self.file.as_str());
+        let with_time_limit = if self.is_simulation() { suite } else { program };
+        let mut command = with_time_limit(self.file.as_str());
         command
             .current_dir(&self.folder)
             .env("CARGO_MANIFEST_DIR", &self.folder)
