@@ -74,7 +74,7 @@ impl<W: Write> Output<W> {
 pub(super) struct LeftOut {
     pub(super) other_types: u64,
     pub(super) unreadable: u64,
-    has_messages: bool,
+    has_reported_idempotence_ids: bool,
 }
 
 impl LeftOut {
@@ -86,9 +86,9 @@ impl LeftOut {
         leave_out(&mut self.unreadable, key, reason);
     }
 
-    /// Notes that a stream is exported without a remembered message. The export still counts as complete.
-    pub(super) fn add_message(&mut self) {
-        if !std::mem::replace(&mut self.has_messages, true) {
+    /// Notes that a stream is exported without an ID that `XADD IDMP` remembers. The export still counts as complete.
+    pub(super) fn add_idempotence_id(&mut self) {
+        if !std::mem::replace(&mut self.has_reported_idempotence_ids, true) {
             eprintln!(
                 "left out the messages that XADD IDMP remembers, so a retry would add its entry again; --rdb keeps them"
             );

@@ -126,7 +126,7 @@ fn write_key(
             key.each_request(|words| {
                 // Redis 7 and Valkey must be able to load the export of a running server, and they lack this command.
                 if words[0] == b"XIDMPRECORD" {
-                    left_out.add_message();
+                    left_out.add_idempotence_id();
                 } else {
                     written = output.request(words);
                 }
