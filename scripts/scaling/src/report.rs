@@ -40,19 +40,21 @@ pub(crate) fn write(folder: &Path) -> Result<PathBuf, String> {
 }
 
 /// Draws the flame graphs of the last step (one measurement of the run) that has stack files. The flame graphs of all steps would not fit
-/// on one page.
+/// on one page. A recorded run lists its stack files, but the repository does not keep them, so missing files are skipped.
 fn flames(folder: &Path, findings: &Findings) -> Result<Vec<page::Flame>, String> {
     let stacks = |files: &[String]| -> Vec<String> {
         files.iter().filter(|file| file.ends_with(STACKS)).cloned().collect()
     };
+    let is_within =
+        |file: &str| Path::new(file).components().all(|part| matches!(part, Component::Normal(_)));
     let all = findings.steps.iter().rev().map(|step| stacks(&step.files));
     all.into_iter()
         .find(|files| !files.is_empty())
         .unwrap_or_default()
         .into_iter()
+        .filter(|file| !is_within(file) || folder.join(file).exists())
         .map(|file| {
-            let is_within = Path::new(&file).components().all(|part| matches!(part, Component::Normal(_)));
-            if !is_within {
+            if !is_within(&file) {
                 return Err(format!("{file}: the path is outside the run's directory"));
             }
             let path = folder.join(&file);
@@ -137,6 +139,13 @@ mod tests {
                 .expect_err("a path outside the run's directory should have been refused")
                 .contains("outside the run's directory")
         );
+    }
+
+    #[test]
+    fn missing_stack_files_are_skipped() {
+        let mut findings = findings();
+        findings.steps[0].files = vec!["step-1/node-1.folded".into()];
+        assert_eq!(flames(Path::new("."), &findings), Ok(Vec::new()));
     }
 
     #[test]
