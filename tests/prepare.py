@@ -22,7 +22,7 @@ if "--benchmarks" in sys.argv:
     sys.path.append(str(ROOT / "scripts"))
     from benchmarks import tools
 
-    for name in tools.CRATES:
+    for name in tools.CRATES - {"ecosystem"}:
         installs.cargo_output(ROOT / "scripts" / name)
     for package, version in tools.CONDA_VERSIONS.items():
         installs.conda_program(package, version)

@@ -24,10 +24,15 @@ def run(command, *words):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+def programs_of(crate):
+    # `scripts/test` builds the programs of `ecosystem` with ours, for the tests of the library.
+    return ROOT / "target/debug" if crate == "ecosystem" else cargo_output(ROOT / "scripts" / crate)
+
+
 @pytest.mark.parametrize("setup", rows.SETUPS, ids=lambda setup: setup.rows[0].name)
 def test_rows_report_a_result_for_each_contestant(setup, tmp_path):
     names, saved = [row.name for row in setup.rows], tmp_path / "run.json"
-    crates = [f"--use={name}={cargo_output(ROOT / 'scripts' / name)}" for name in tools.CRATES & {*setup.tools.split()}]
+    crates = [f"--use={name}={programs_of(name)}" for name in tools.CRATES & {*setup.tools.split()}]
     # On a busy machine, h2load needs a long warm-up, and loadgen must end after some requests instead of some time.
     warm_up = ["--with=warm_up_ms=5000"] * any("warm_up_ms" in parameters(row.load) for row in setup.rows)
     size = ["--rounds=1", "--seconds=0.5", "--scale=0.01", *warm_up, "--", *LOADGEN_OPTIONS.split()]
