@@ -369,7 +369,8 @@ pub struct Settings {
     /// longer.
     pub websocket_drain: Option<Duration>,
     /// How long WebSockets and idle streams may delay the stop of a replica or of the balancer, unless `websocket_drain` applies. By
-    /// default, they count as requests. A service that wraps the balancer must forward `on_parcel` if this is set.
+    /// default, they count as requests. It also limits the requests of a replica that is restarted for being unhealthy. A service that
+    /// wraps the balancer must forward `on_parcel` if this is set.
     #[doc(hidden)]
     pub stream_drain: Option<Duration>,
     /// Replaces [`Timeouts::stop`] for workers.

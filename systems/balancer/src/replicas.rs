@@ -83,6 +83,8 @@ pub struct ReplicaRegistry {
     is_held: bool,
     health_timeout: Duration,
     restart_after: Option<Duration>,
+    /// Replaces the drain timeout when a replica is restarted for being unhealthy. If it hangs, its requests are retried only after this time.
+    unhealthy_drain: Option<Duration>,
     has_tls: bool,
     pub(crate) has_http2: bool,
     rollout: Rollout,
@@ -134,6 +136,7 @@ impl ReplicaRegistry {
             is_held: settings.is_held,
             health_timeout: settings.health_timeout,
             restart_after: settings.restart_after,
+            unhealthy_drain: settings.stream_drain,
             has_tls: settings.replica_tls,
             has_http2: settings.replica_http2,
             rollout: Rollout::new(config),
@@ -216,6 +219,7 @@ impl ReplicaRegistry {
         let config = &settings.config;
         self.health_timeout = settings.health_timeout;
         self.restart_after = settings.restart_after;
+        self.unhealthy_drain = settings.stream_drain;
         self.is_held = settings.is_held;
         // If the reload shortened an interval, apply the new interval now, without waiting for the old one to elapse.
         for replica in &mut self.replicas {

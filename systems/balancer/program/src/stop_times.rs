@@ -27,7 +27,7 @@ pub(super) fn with_drain_default(arg: Arg) -> Arg {
     let parse = |text: &str| if text == "default" { Ok(UNSET) } else { values::span(text) };
     arg.default_value("default").hide_default_value(true).value_parser(parse).help(
         "How long requests in flight may take to finish before their replica is stopped, or after SIGTERM \
-         [default: 60s, but 10s for WebSockets and idle streams]",
+         [default: 60s, but 10s for WebSockets, idle streams and after --restart-after]",
     )
 }
 

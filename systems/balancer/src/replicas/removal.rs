@@ -7,6 +7,7 @@ use crate::docker::StopMode;
 use crate::message::ReplicaChange;
 use crate::replica_id::ReplicaInstance;
 use machine::{Address, CoreId, Instant, Signal};
+use std::time::Duration;
 
 impl ReplicaRegistry {
     pub(super) fn remove(
@@ -62,13 +63,13 @@ impl ReplicaRegistry {
     /// Removes a replica once its requests have finished or the drain timeout has expired.
     pub(super) fn drain(&mut self, index: usize, now: Instant) {
         self.replicas[index].is_leaving = true;
-        self.drain_and_stop(index, now);
+        self.drain_and_stop(index, self.config.timeouts.drain, now);
     }
 
-    /// Stops a replica after its requests have finished, or after the drain timeout. The replica is then started again,
+    /// Stops a replica after its requests have finished, or after `timeout`. The replica is then started again,
     /// unless it is being removed.
-    pub(super) fn drain_and_stop(&mut self, index: usize, now: Instant) {
-        let until = now + self.config.timeouts.drain;
+    pub(super) fn drain_and_stop(&mut self, index: usize, timeout: Duration, now: Instant) {
+        let until = now + timeout;
         let replica = &mut self.replicas[index];
         if replica.state.has_joined() {
             self.actions.push(Action::CancelProbes(replica.instance));

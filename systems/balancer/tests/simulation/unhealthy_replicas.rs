@@ -131,6 +131,22 @@ fn a_restart_waits_for_requests_and_sends_the_stop_signal_before_sigkill() {
 }
 
 #[test]
+fn a_hung_replica_does_not_hold_its_requests_for_the_whole_drain_timeout() {
+    let mut settings = Settings::from(with_health_path(process_config()));
+    settings.config.timeouts.drain = seconds(60);
+    settings.stream_drain = Some(seconds(10));
+    settings.restart_after = Some(seconds(1));
+    let (mut sim, app) = start(1, settings);
+    send_request(&mut sim, TRAFFIC, "GET", "/slow", "");
+    app.health.set(b"");
+    sim.run_until(|sim| status(sim) == "draining");
+    sim.run_for(seconds(9));
+    assert!(app.signals.borrow().is_empty());
+    sim.run_for(seconds(2));
+    assert_eq!(app.signals.borrow()[..], [Signal::Interrupt]);
+}
+
+#[test]
 fn an_unhealthy_replica_is_left_running_if_restarts_are_off() {
     let mut settings = Settings::from(with_health_path(process_config()));
     settings.restart_after = None;
