@@ -19,6 +19,8 @@ from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 from support.without_io_uring import EPOLL_PWAIT2, IO_URING_SETUP, refuse
 
+from common import sample
+
 UNDER_FILTER = [sys.executable, "-P", without_io_uring.__file__]
 
 OBSTACLES = {
@@ -74,6 +76,9 @@ def test_child_nodes_inherit_a_demand_for_epoll(monkeypatch):
 
 
 @pytest.mark.timeout(1200)  # Each of the inner tests has the usual timeout.
-def test_every_program_passes_its_quick_tests(tmp_path):
-    command = [*UNDER_FILTER, sys.executable, "-m", "pytest", "-m", "quick", "--basetemp", tmp_path]
+@pytest.mark.parametrize(
+    "selection", [sample.TESTS, pytest.param(["-m", "quick"], marks=pytest.mark.extended)], ids=["sample", "quick"]
+)
+def test_every_program_passes_its_tests(selection, tmp_path):
+    command = [*UNDER_FILTER, sys.executable, "-m", "pytest", *selection, "--basetemp", tmp_path]
     assert Process(command, cwd=ROOT).wait() == 0
