@@ -4,6 +4,7 @@ import base64
 import http.client
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -14,8 +15,8 @@ from pathlib import Path
 
 import dill
 import pytest
-from support.ports import address, addresses
-from support.processes import Process, stop
+from support.ports import address, addresses, claim
+from support.processes import Process, freeze
 from support.programs import FAAS, WAVES
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
@@ -129,12 +130,22 @@ def test_faas_hides_environment_output_and_error_messages():
 
 
 def test_faas_workers():
-    with running("faas serve --store memory --mode pull") as keys, token_files() as folder:
+    # Failures count for a minute, and a busy machine can take longer to start these workers. So they start before the
+    # service, and each stays frozen until it is its turn to log in.
+    port = claim()
+    workers = []
+    with token_files() as folder:
         for file in ["readers", *GUESSES, "full"]:
-            worker = Process([FAAS, "worker", "--auth-file", file, "1", f"tcp://{keys['dispatch']}"], cwd=folder)
+            worker = Process([FAAS, "worker", "--auth-file", file, "1", f"tcp://127.0.0.1:{port}"], cwd=folder)
+            until(lambda worker=worker: "cannot be reached" in worker.logged(), "the first attempt to connect")
+            freeze(worker)
+            workers.append((file, worker))
+    with running(f"faas serve --store memory --mode pull --dispatch-port {port}"):
+        for file, worker in workers:
+            worker.send_signal(signal.SIGCONT)
             until(lambda worker=worker: "refuses this worker" in worker.logged(), "a refusal")
-            stop(worker)
-            # The last guess reaches the limit, so its worker is locked out if it tries again before it stops.
+            worker.kill_tree()
+            # The last guess reaches the limit, so its worker is locked out if it tries again before it is killed.
             if file != GUESSES[-1]:
                 assert ("too many wrong tokens" in worker.logged()) == (file == "full")
 
