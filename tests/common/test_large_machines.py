@@ -30,13 +30,17 @@ IDLE_SECONDS = 3
 
 
 def all_cores(cpus, driver="auto"):
-    # A run of the tests under a filter that refuses io_uring must be able to fall back.
-    if (
-        driver == "uring"
-        and "epoll" in subprocess.run([DHT, "doctor"], capture_output=True, text=True, check=False).stdout
-    ):
-        driver = "auto"
     return [*machine(cpus, driver), f"RINGWISE_CORES=0-{cpus - 1}"]
+
+
+def has_io_uring():
+    """A run of the tests under a filter that refuses io_uring must be able to fall back."""
+    return "epoll" not in subprocess.run([DHT, "doctor"], capture_output=True, text=True, check=False).stdout
+
+
+def uses_io_uring(process):
+    links = subprocess.run(["ls", "-l", f"/proc/{process.pid}/fd"], capture_output=True, text=True, check=False).stdout
+    return "[io_uring]" in links
 
 
 def anonymous_mib(process):
@@ -45,7 +49,11 @@ def anonymous_mib(process):
 
 @pytest.mark.parametrize(("name", "cpus", "driver"), CASES)
 def test_a_program_works_with_bounded_resources_per_core(name, cpus, driver, tmp_path):
-    with WORKLOADS[name](all_cores(cpus, driver), tmp_path) as process:
+    # Since Linux 6.14, the usual limit on locked memory has room for the rings of only one program with 64 cores. The
+    # server must get them, but loadgen and the successor of an upgrade may fall back to epoll.
+    wants_io_uring = driver == "uring" and has_io_uring()
+    with WORKLOADS[name](all_cores(cpus, "auto" if driver == "uring" else driver), tmp_path) as process:
+        assert uses_io_uring(process) == wants_io_uring
         assert len(core_sleeps(process)) == cpus
         assert anonymous_mib(process) < 16 + 3 * cpus
         until(lambda: len(os.listdir(f"/proc/{process.pid}/fd")) < 24 * cpus, "connections to close")
