@@ -160,6 +160,8 @@ def test_a_small_cache_can_use_all_its_memory(under, cores):
         for index in range(300):
             client.set(index, "v" * 10_000)
         assert 180 < client.dbsize() < 210
+        # LRU counts whole seconds, so the large key could otherwise be evicted in place of an older one.
+        time.sleep(1)
         assert client.append("large", "v" * 500_000) == client.strlen("large")
 
 
