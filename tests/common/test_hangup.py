@@ -45,6 +45,10 @@ def status_of(at, path):
     return requests.get(f"http://{at}{path}", timeout=WAIT_SECONDS_MAX).status_code
 
 
+def workers_of(at):
+    return requests.get(f"http://{at}/workers", timeout=WAIT_SECONDS_MAX).json()["workers"]
+
+
 @pytest.mark.parametrize("command", SERVERS)
 def test_a_server_survives_during_and_after_its_start(command, tmp_path, closed_terminal):
     program, *words = command.split()
@@ -60,6 +64,9 @@ def test_a_server_survives_during_and_after_its_start(command, tmp_path, closed_
         server.send_signal(signal.SIGHUP)
     at = ready(server, program)[SERVERS[command]]
     until(lambda: status_of(at, "/healthz") == 200, "the start")
+    if program == "faas":
+        # The server is ready before its worker, which cannot block a signal until it has reached `main`.
+        until(lambda: workers_of(at), "the worker to join")
     own = {pid for pid in [server.pid, *descendants(server.pid)] if read(pid, "comm") == f"{program}\n"}
     for pid in own:
         os.kill(pid, signal.SIGHUP)
@@ -75,7 +82,7 @@ def test_a_worker_survives(closed_terminal):
 
         def has_joined():
             os.killpg(worker.pid, signal.SIGHUP)
-            return requests.get(f"http://{keys['http']}/workers", timeout=WAIT_SECONDS_MAX).json()["workers"]
+            return workers_of(keys["http"])
 
         until(has_joined, "the worker to join")
         stop(worker)
