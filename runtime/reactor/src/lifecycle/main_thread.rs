@@ -8,7 +8,7 @@
 use super::commands::{CoreCommand, CoreReport};
 use super::fatal::{self, ExitError};
 use super::restart::Restarter;
-use super::signals::Signals;
+use super::signals::{Signals, has_signalled_itself};
 use crate::config::RuntimeConfig;
 use crate::cores::channels::CoreHandles;
 use crate::hot_upgrade::child::{Progress, UpgradeChild};
@@ -79,8 +79,8 @@ struct State {
     complete: usize,
     /// The shutdown deadline, or `None` if no shutdown has begun.
     ends_at: Option<Instant>,
-    /// Whether SIGTERM or SIGINT has arrived. After a hot upgrade, the shutdown begins without such a signal.
-    was_signalled: bool,
+    /// How often SIGTERM or SIGINT has arrived. After a hot upgrade, the shutdown begins without such a signal.
+    terminations: u32,
     /// Whether some core acknowledges writes before they are durable.
     acknowledges_early: bool,
     failure: Option<ExitError>,
@@ -93,8 +93,13 @@ struct State {
 }
 
 impl State {
-    /// Ends the process after a second termination signal.
-    fn exit_at_once(&self, signals: &Signals) -> ! {
+    /// Counts a termination signal, and ends the process at the second one. The signal of [`terminate`](crate::terminate) is left out,
+    /// because a service manager sends its first SIGTERM right after a stop command such as `redis-cli shutdown`.
+    fn count_termination(&mut self, signals: &Signals) {
+        self.terminations += 1;
+        if self.terminations < 2 + u32::from(has_signalled_itself()) {
+            return;
+        }
         signals.die_if_interrupted();
         if self.acknowledges_early {
             fatal::exit(ExitError::cut_short("a second signal has ended the shutdown"));
@@ -229,9 +234,7 @@ impl<C: Clone> MainThread<'_, C> {
 
     /// Handles SIGTERM or SIGINT. The first signal requests a graceful shutdown, and the second ends the process immediately.
     fn handle_termination_signal(&self, state: &mut State) -> ControlFlow<()> {
-        if std::mem::replace(&mut state.was_signalled, true) {
-            state.exit_at_once(self.signals);
-        }
+        state.count_termination(self.signals);
         match state.ends_at {
             Some(at) => state.ends_at = Some(self.end_sooner(at)),
             // During recovery there is no work to finish, and recovery may take a long time, so abort it.
@@ -441,14 +444,13 @@ impl<C: Clone> MainThread<'_, C> {
         let mut unfinished = Vec::new();
         let mut stuck_at = state.ends_at.map(|at| at + STUCK_AFTER);
         loop {
-            match self.next_event(&Upgrade::default(), stuck_at.filter(|_| state.was_signalled)) {
+            match self.next_event(&Upgrade::default(), stuck_at.filter(|_| state.terminations > 0)) {
                 Event::AllEnded => return unfinished,
                 Event::Report(CoreReport::Unfinished(core)) => unfinished.push(core),
                 Event::Report(CoreReport::LostWrites(loss)) => _ = state.failure.get_or_insert(loss),
                 Event::Signal(libc::SIGTERM | libc::SIGINT) => match &state.failure {
                     Some(failure) => fatal::exit(failure.clone()),
-                    None if state.was_signalled => state.exit_at_once(self.signals),
-                    None => state.was_signalled = true,
+                    None => state.count_termination(self.signals),
                 },
                 Event::Nothing => {
                     self.signals.die_if_interrupted();

@@ -28,6 +28,8 @@ use std::sync::{LazyLock, OnceLock};
 
 /// The signals that the program's threads block.
 static BLOCKED: OnceLock<Vec<i32>> = OnceLock::new();
+/// Whether [`terminate`] has sent SIGTERM to this process.
+static HAS_SIGNALLED_ITSELF: AtomicBool = AtomicBool::new(false);
 
 /// Whether SIGTERM or SIGINT has arrived since this process first called [`run`](crate::run()). A program that calls
 /// `run` several times should not call it again once this is true.
@@ -73,14 +75,16 @@ pub fn wait_for_shutdown(begin: impl FnOnce()) -> Result<(), ExitError> {
 }
 
 /// Starts a graceful shutdown of all cores, as SIGTERM does. Does nothing if this function has been called before, or
-/// if SIGTERM or SIGINT has already arrived.
+/// if SIGTERM or SIGINT has already arrived. This call does not count towards the two signals that end the process at once.
 pub fn terminate() {
-    static HAS_BEGUN: AtomicBool = AtomicBool::new(false);
-    // A second signal would exit the process immediately, even in the middle of a write.
-    if shutdown_requested() || HAS_BEGUN.swap(true, Ordering::Relaxed) {
+    if shutdown_requested() || HAS_SIGNALLED_ITSELF.swap(true, Ordering::SeqCst) {
         return;
     }
     let _ = raise(SIGTERM);
+}
+
+pub(super) fn has_signalled_itself() -> bool {
+    HAS_SIGNALLED_ITSELF.load(Ordering::SeqCst)
 }
 
 /// Sends a signal to this process.

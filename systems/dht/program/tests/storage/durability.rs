@@ -301,3 +301,26 @@ fn overlapping_requests_to_shut_down_lose_nothing() {
         assert_eq!(Connection::to(&start(scratch.path(), &options)).ask("DBSIZE"), ":1", "{requests:?}");
     }
 }
+
+#[test]
+fn first_signal_after_a_shutdown_command_loses_nothing() {
+    use std::io::Write as _;
+    const LARGE: usize = 16 << 20;
+    for request in ["SHUTDOWN", "SHUTDOWN SAVE"] {
+        let scratch = scratch();
+        let start = || start(scratch.path(), &["--durability", "memory"]);
+        let mut server = start();
+        // The shutdown cannot end until this client has read its reply.
+        let mut reader = Connection::to(&server);
+        assert_eq!(reader.ask(&format!("SETRANGE large {} x", LARGE - 1)), format!(":{LARGE}"));
+        assert_eq!(reader.ask("GET large"), format!("${LARGE}"));
+        let mut operator = Connection::to(&server);
+        write!(operator.stream, "{request}\r\n").expect("the socket has room");
+        assert_eq!(operator.line(), None, "the shutdown closes the connection");
+        server.terminate();
+        assert_eq!(reader.line().map(|value| value.len()), Some(LARGE), "{request}");
+        drop(reader);
+        assert_eq!(server.child.wait().expect("the process exits").code(), Some(0), "{request}");
+        assert_eq!(Connection::to(&start()).ask("STRLEN large"), format!(":{LARGE}"), "{request}");
+    }
+}
