@@ -15,8 +15,8 @@ from released.programs import run, serving
 EXAMPLES_RELEASE = "9e792de"
 CLIENT = "systems/faas/client"
 CURRENT_CLIENT = f"{ROOT}/{CLIENT}/src"
-# The only changes to the tests of each release. Add a change of behaviour only if another release requires the
-# opposite, and list it in CHANGELOG.md.
+# The changes to the tests of each release. Add a change of behaviour only if another release requires the opposite,
+# and list it in CHANGELOG.md.
 EDITS = {
     "9e792de": {
         # The wording of messages is not part of the API.
@@ -36,6 +36,8 @@ EDITS = {
     "6e15616": {},
     "caf0486a": {},
 }
+# Every release has a test that must fill the service. On a busy machine, its tasks ended faster than it sent them.
+LONGER_TASKS = {"time.sleep, [0.01] * 20)": "time.sleep, [0.25] * 20)"}
 # CI runs the tests in which the releases differ, except for one that waits for the grace period of `shutdown`.
 SHORT = {
     "9e792de": "not older",
@@ -56,11 +58,12 @@ def git(*words):
 @pytest.mark.parametrize("release", EDITS)
 def test_the_tests_of_the_release_pass(release, extent, tmp_path):
     """The whole suite runs many tests a second time, through a proxy that imitates an even older service."""
-    unused = set(EDITS[release])
+    edits = EDITS[release] | LONGER_TASKS
+    unused = set(edits)
     names = set(git("ls-tree", "--name-only", f"{release}:{CLIENT}/tests").split())
     for name in names - {"test_notebooks.py"}:  # That module needs Jupyter.
         text = git("show", f"{release}:{CLIENT}/tests/{name}")
-        for old, new in EDITS[release].items():
+        for old, new in edits.items():
             if old in text:
                 unused.remove(old)
                 text = text.replace(old, new)

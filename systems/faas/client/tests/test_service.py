@@ -57,7 +57,7 @@ def test_calls_survive_a_restart_of_the_service(start, tmp_path, store):
 
 def test_the_client_waits_until_a_full_service_has_room(start, caplog):
     client = ringwise.Client(start("--store", "memory", "--tasks-max", "5").url)
-    assert list(client.map(time.sleep, [0.01] * 20)) == [None] * 20
+    assert list(client.map(time.sleep, [0.25] * 20)) == [None] * 20
     assert list(client.map(abs, range(-100, 0))) == list(range(100, 0, -1))
     client.submit(time.sleep, 0.2).result(30)
     assert "waiting until it has room" in caplog.text
