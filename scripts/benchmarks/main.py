@@ -13,7 +13,7 @@ its 95 % confidence interval. A ratio above 1 means that our program is better.
   scripts/bench --compare OLD.json NEW.json      check whether two saved runs agree
   scripts/bench --record RUN.json                publish a saved run
 
-The headline rows take about 18 minutes after the build. They need an idle machine, but not root.
+The headline rows take at least 18 minutes after the build. They need an idle machine, but not root.
 Exit status: 0 success, 1 a program failed, 2 a prerequisite is missing or an argument is wrong, 3 compared runs differ.
 """
 
