@@ -247,6 +247,14 @@ def test_a_submission_is_durable_or_raises(stores, tmp_path):
     assert (tmp_path / "starts").read_text() == "x" * 11
 
 
+def test_a_reset_while_connecting_is_an_outage(site, tasks):
+    """A service resets the connections in its listen queue when it dies."""
+    impatient = ringwise.App("inventory", site.service.base, TOKEN, outage_timeout=0.01)
+    reset = mock.patch("socket.create_connection", side_effect=ConnectionResetError)
+    with reset, pytest.raises(ringwise.NoServiceError):
+        impatient.task(tasks.echo.function).delay(1)
+
+
 def test_a_stopping_worker_logs_a_result_that_it_cannot_deliver(own_site):
     worker = own_site.worker("--drain-timeout", "2s")
     gate = own_site.folder / "gate"

@@ -220,7 +220,7 @@ class Connection:
         try:
             self.http.request(method, path, body, headers)
         except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
-            if not body and not isinstance(self.http.sock, ssl.SSLSocket):
+            if self.http.sock is None or not (body or isinstance(self.http.sock, ssl.SSLSocket)):
                 raise
             # The server may reject a large body or a client certificate early. Its response is still readable.
         response = self.http.getresponse()
