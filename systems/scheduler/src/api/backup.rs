@@ -51,7 +51,7 @@ struct Import {
 
 /// Stores the secrets that this cluster's key can decrypt, and returns the names of the others.
 fn import(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
-    node.require_upgrade("restore").map_err(|why| Reply::error(409, why))?;
+    node.require_level(1, "restore")?;
     let Import { secrets, history } = serde_json::from_slice(&call.body)
         .map_err(|why| Reply::error(400, format!("invalid backup: {why}")))?;
     let key = node.settings.cluster_key.as_ref();

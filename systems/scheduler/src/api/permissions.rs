@@ -13,9 +13,9 @@ pub(crate) struct Permissions {
     /// The only secrets that the request's token may use, or `None` if the token is not limited.
     secrets: Option<BTreeSet<String>>,
     /// Why the features of this release cannot be used yet.
-    outdated: Option<String>,
-    /// The name of a node that would ignore the option `like_cron`.
-    without_cron: Option<String>,
+    outdated: Option<Reply>,
+    /// Why the option `like_cron` cannot be used yet.
+    without_cron: Option<Reply>,
 }
 
 impl Permissions {
@@ -32,8 +32,8 @@ impl Permissions {
                 .get(name)
                 .or_else(|| others.find_map(|other| other.token_secrets.get(name)))
         });
-        let without_cron = node.outdated_member(2).filter(|_| !node.store().has_level(2)).map(str::to_owned);
-        Self { secrets: secrets.cloned(), without_cron, outdated: node.require_upgrade("this option").err() }
+        let without_cron = node.require_level(2, "like-cron").err();
+        Self { secrets: secrets.cloned(), without_cron, outdated: node.require_level(1, "this option").err() }
     }
 
     pub(super) fn check_unlimited(&self) -> Result<(), Reply> {
@@ -53,8 +53,8 @@ impl Permissions {
 
     pub(super) fn check_job(&self, options: &JobOptions) -> Result<(), Reply> {
         options.secrets.iter().try_for_each(|name| self.check_secret(name))?;
-        if let Some(name) = self.without_cron.as_ref().filter(|_| options.like_cron.is_some()) {
-            return Err(Reply::error(409, format!("like-cron needs a newer release on {name}")));
+        if let Some(refusal) = self.without_cron.as_ref().filter(|_| options.like_cron.is_some()) {
+            return Err(refusal.clone());
         }
         if options.user.is_some() {
             self.check_unlimited()
@@ -80,6 +80,6 @@ impl Permissions {
     }
 
     fn check_upgraded(&self) -> Result<(), Reply> {
-        self.outdated.as_ref().map_or(Ok(()), |why| Err(Reply::error(409, why.clone())))
+        self.outdated.clone().map_or(Ok(()), Err)
     }
 }

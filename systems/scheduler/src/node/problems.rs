@@ -156,7 +156,8 @@ impl Node {
                 }
             }
         }
-        if let Some(name) = self.outdated_member(LEVEL).filter(|_| topics.level < LEVEL) {
+        if let Some(member) = self.outdated_member(LEVEL).filter(|_| topics.level < LEVEL) {
+            let name = &member.name;
             problems.push(format!(
                 "the features of this release are off until {name} has been upgraded or removed"
             ));

@@ -4,19 +4,19 @@
 //! Any new operation, snapshot part or effect of an entry needs a new [`LEVEL`](crate::state_machine::LEVEL).
 
 use super::Node;
-use crate::state_machine::Operation;
+use crate::members::ListedNode;
+use crate::state_machine::{Operation, Reply};
 use machine::Instant;
 
 impl Node {
-    /// Returns the name of a member that may not support the level `needed`. A node that has never joined counts only if it is running.
-    pub(crate) fn outdated_member(&self, needed: u32) -> Option<&str> {
+    /// Returns a member that may not support the level `needed`. A node that has never joined counts only if it is running.
+    pub(crate) fn outdated_member(&self, needed: u32) -> Option<&ListedNode> {
         let mut members = self.member_list().nodes.iter();
-        let outdated = members.find(|member| {
+        members.find(|member| {
             self.peers
                 .get(&member.id)
                 .is_some_and(|peer| peer.level.map_or(member.has_joined, |level| level < needed))
-        });
-        outdated.map(|member| &*member.name)
+        })
     }
 
     pub(super) fn raise_level(&mut self, now: Instant) {
@@ -27,9 +27,15 @@ impl Node {
         }
     }
 
-    /// Fails with a message for the user if some node might not understand `feature`.
-    pub(crate) fn require_upgrade(&self, feature: &str) -> Result<(), String> {
-        let outdated = (!self.store.is_upgraded()).then(|| self.outdated_member(1)).flatten();
-        outdated.map_or(Ok(()), |name| Err(format!("{feature} needs a newer release on {name}")))
+    /// Fails with a reply for the user if some node might not understand `feature`, which needs `level`. The refusal is temporary if that
+    /// node has not announced its level yet, as just after the start of a cluster.
+    pub(crate) fn require_level(&self, level: u32, feature: &str) -> Result<(), Reply> {
+        let outdated = self.outdated_member(level).filter(|_| !self.store.has_level(level));
+        let Some(ListedNode { id, name, .. }) = outdated else { return Ok(()) };
+        Err(if self.peers[id].level.is_some() {
+            Reply::error(409, format!("{feature} needs a newer release on {name}"))
+        } else {
+            Reply::error(503, format!("{feature} must wait until {name} has reported its release"))
+        })
     }
 }
