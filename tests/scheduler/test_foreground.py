@@ -158,6 +158,16 @@ def test_a_single_command_that_handles_sigterm_has_its_own_result(node):
     assert sorted(results) == ["failed: exit status 3", "failed: it was killed", "succeeded"]
 
 
+def test_a_command_that_exits_before_its_shell_gets_the_cpu_has_its_own_result(node):
+    jobs = 20
+    (node.home / "graceful").write_text(f"trap 'exit 0' TERM; chrt --idle -p 0 $PPID; echo began; {AWAIT_GATE}")
+    crontab = "".join(f"@reboot cd . && sh graceful {job}\n" for job in range(jobs))
+    process = cron(node, crontab, prefix=["taskset", "-c", str(min(os.sched_getaffinity(0)))])
+    until(lambda: process.logged().count("began") == jobs, "the start of all jobs")
+    stop(process)
+    assert re.findall(r"\) (succeeded|failed)", process.logged()) == ["succeeded"] * jobs
+
+
 def test_sigterm_is_forwarded_and_the_job_is_awaited(node):
     line = f"{EVERY_SECOND} trap 'echo signalled' TERM; echo began; {AWAIT_GATE}; echo ended"
     process = cron(node, line, "--drain-timeout=1h", "--log-format=json")

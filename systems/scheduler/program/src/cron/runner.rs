@@ -5,6 +5,7 @@ use super::sendmail::{self, Envelope, MAIL_BYTES_MAX};
 use super::shell::{Shell, signal_descendants};
 use super::{NOT_STARTED, duplicate, launcher, read_message, write_message};
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use scheduler::cron::{MAILED, Mail, Mask, NO_MAILER, REFUSED, Report, Request, Session};
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek as _, Write as _};
@@ -43,7 +44,8 @@ pub(super) fn run() -> io::Result<i32> {
     let mut shell = Shell::start(&request).inspect_err(|why| {
         finish(&Report { exit: NOT_STARTED, signal: None, note: Some(why.to_string()) });
     })?;
-    std::thread::Builder::new().spawn(move || obey(control))?;
+    let shell_pid = shell.pid();
+    std::thread::Builder::new().spawn(move || obey(control, shell_pid))?;
     let mut spool = request.mail.as_ref().map(|mail| Spool::new(mail, &request));
     let mut printer = request.console.as_ref().map(Printer::new);
     let report = shell.wait(&IS_STOPPING, |bytes| {
@@ -66,13 +68,13 @@ pub(super) fn run() -> io::Result<i32> {
 }
 
 /// Passes the signals that the proxy gets on to the job. The death of a proxy that got no SIGTERM means that the node has stopped.
-fn obey(mut control: impl Read) {
+fn obey(mut control: impl Read, shell: Pid) {
     while control.read_exact(&mut [0]).is_ok() && !HAS_ENDED.load(SeqCst) {
         IS_STOPPING.store(true, SeqCst);
-        signal_descendants(Signal::SIGTERM);
+        signal_descendants(shell, Signal::SIGTERM);
     }
     while IS_STOPPING.load(SeqCst) && !HAS_ENDED.load(SeqCst) {
-        signal_descendants(Signal::SIGKILL);
+        signal_descendants(shell, Signal::SIGKILL);
         std::thread::sleep(KILL_EVERY);
     }
 }

@@ -20,6 +20,9 @@ const LATE_OUTPUT: Duration = Duration::from_millis(200);
 /// The largest capacity that a program can usually give a pipe. One read of this size empties the pipe.
 const PIPE_BYTES_MAX: usize = 1 << 20;
 
+/// How long the other processes of a job wait for SIGTERM while the shell is dying of it. A hung file system can delay that death forever.
+const DEATH_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// The process ID of the shell, if the kernel has no subreapers. The shell of an imported job leads a session.
 static SHELL_WITHOUT_SUBREAPER: OnceLock<Pid> = OnceLock::new();
 
@@ -58,6 +61,10 @@ impl Shell {
         let is_console = request.console.is_some();
         let only_waits = is_console && is_single_command(&request.command);
         Ok(Self { pid: child.id(), output, waits_for_output: is_console, only_waits })
+    }
+
+    pub(super) fn pid(&self) -> Pid {
+        Pid::from_raw(self.pid.cast_signed())
     }
 
     /// Passes the output to `print` until the shell has ended. If `waits_for_all` is set by then, its descendants must end too.
@@ -134,17 +141,36 @@ fn reap(shell: u32, only_waits: bool, waits_for_all: &AtomicBool) -> Report {
     report
 }
 
-/// Signals all descendants of this process, including those that have started their own session.
-pub(super) fn signal_descendants(signal: Signal) {
+/// Returns a numeric field of `/proc/PID/stat`. The fields are numbered as in proc(5).
+fn stat_field(pid: i32, number: usize) -> Option<i32> {
+    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
+    String::from_utf8_lossy(&stat).rsplit_once(") ")?.1.split(' ').nth(number - 3)?.parse().ok()
+}
+
+/// Waits until a shell that a signal has doomed is past its last system call. Before that, it can still reap its command, whose result
+/// would be lost. The kernel marks a doomed process with a pending SIGKILL.
+fn await_death(shell: Pid) {
+    const PENDING_SIGNALS: usize = 31;
+    const SIGKILL_BIT: i32 = 1 << (Signal::SIGKILL as i32 - 1);
+    let is_doomed = || stat_field(shell.as_raw(), PENDING_SIGNALS).is_some_and(|set| set & SIGKILL_BIT != 0);
+    let deadline = Instant::now() + DEATH_WAIT_MAX;
+    while is_doomed() && Instant::now() < deadline {
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Signals all descendants of this process, including those that have started their own session. The shell is the first.
+pub(super) fn signal_descendants(shell: Pid, signal: Signal) {
+    const PARENT: usize = 4;
     let with_parent = |entry: std::fs::DirEntry| -> Option<(i32, i32)> {
         let pid = entry.file_name().to_str()?.parse().ok()?;
-        let stat = std::fs::read(entry.path().join("stat")).ok()?;
-        Some((pid, String::from_utf8_lossy(&stat).rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()?))
+        Some((pid, stat_field(pid, PARENT)?))
     };
     let mut others: Vec<_> =
         std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(with_parent).collect();
     let own = Pid::this();
     others.retain(|(pid, _)| *pid != own.as_raw());
+    others.sort_by_key(|(pid, _)| *pid != shell.as_raw());
     let sessions = [Some(own), SHELL_WITHOUT_SUBREAPER.get().copied()];
     let is_in_session =
         |pid| nix::unistd::getsid(Some(Pid::from_raw(pid))).is_ok_and(|id| sessions.contains(&Some(id)));
@@ -152,6 +178,9 @@ pub(super) fn signal_descendants(signal: Signal) {
     while let Some(ancestor) = ancestors.pop() {
         for (pid, _) in others.extract_if(.., |(pid, parent)| *parent == ancestor || is_in_session(*pid)) {
             let _ = kill(Pid::from_raw(pid), signal);
+            if pid == shell.as_raw() && signal == Signal::SIGTERM {
+                await_death(shell);
+            }
             ancestors.push(pid);
         }
     }
