@@ -5,10 +5,14 @@
 
 use crate::lifecycle::init;
 use std::fs;
+use std::time::Duration;
 
 /// The programs that exit with their first child. Their later children are adopted orphans.
 const WRAPPERS: [&str; 9] =
     ["tini", "tini-static", "docker-init", "dumb-init", "catatonit", "podman-init", "su", "runuser", "sudo"];
+
+const WCHAN_READS_MAX: usize = 20;
+const WCHAN_READ_EVERY: Duration = Duration::from_millis(10);
 
 struct Process {
     id: u32,
@@ -75,11 +79,21 @@ impl Process {
         child.group == self.group && self.may_wait_for_child() && !self.children().any(is_later)
     }
 
-    /// `wchan` names the kernel function in which a process sleeps. It is 0 for the processes of other users.
     fn may_wait_for_child(&self) -> bool {
-        let function = fs::read_to_string(format!("/proc/{}/wchan", self.id)).unwrap_or_default();
-        let is_unknown = matches!(&*function, "" | "0");
         let waits = ["do_wait", "wait4", "sigsuspend", "sigtimedwait"];
-        self.is_asleep && (is_unknown || waits.iter().any(|name| function.contains(name)))
+        self.is_asleep && self.sleeps_in().is_none_or(|function| waits.iter().any(|it| function.contains(it)))
+    }
+
+    /// Returns the kernel function in which the process sleeps. `wchan` is always 0 for the processes of other users. On a busy CPU, it is
+    /// also 0 for a moment after a process has fallen asleep, until the kernel takes the process off the run queue.
+    fn sleeps_in(&self) -> Option<String> {
+        for _ in 0..WCHAN_READS_MAX {
+            let function = fs::read_to_string(format!("/proc/{}/wchan", self.id)).ok()?;
+            if !matches!(&*function, "" | "0") {
+                return Some(function);
+            }
+            std::thread::sleep(WCHAN_READ_EVERY);
+        }
+        None
     }
 }
