@@ -38,6 +38,12 @@ pub fn shutdown_requested() -> bool {
     handler::arrivals(SIGTERM) + handler::arrivals(SIGINT) > 0
 }
 
+/// Whether SIGINT has arrived since this process first called [`run`](crate::run()).
+#[must_use]
+pub fn was_interrupted() -> bool {
+    handler::arrivals(SIGINT) > 0
+}
+
 /// Returns the signals that all runs of the program share: SIGTERM, SIGINT and the `optional` ones of the first call. That call blocks
 /// them in this thread and in all threads that it spawns later, and ignores SIGPIPE.
 pub(crate) fn of_program(optional: &[i32]) -> Result<&'static Signals, ExitError> {
