@@ -14,6 +14,7 @@
 //! | the protocols of clients and applications | `resp`, `http`, `fastcgi` |
 //! | authentication, and the negotiation of TLS between nodes | `cluster_auth`, `link_tls` |
 //! | whether an error names a setting by its command-line option or by the library's API | `advice` |
+//! | the settings of Redis that have no effect in `dht` | `redis_settings` |
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]
@@ -33,6 +34,9 @@ pub mod link;
 pub mod link_tls;
 mod memory_amount;
 mod outcome;
+#[cfg(feature = "protocols")]
+#[doc(hidden)]
+pub mod redis_settings;
 mod released;
 #[cfg(feature = "protocols")]
 pub mod resp;

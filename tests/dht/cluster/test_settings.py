@@ -21,6 +21,7 @@ SETTINGS = {
     "maxclients": "500",
     "lua-time-limit": "1234",
     "hash-max-ziplist-entries": "7",
+    "slave-lazy-flush": "yes",
 }
 
 

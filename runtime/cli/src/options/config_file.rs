@@ -86,9 +86,8 @@ pub(super) fn with_file(
         let ignored;
         (settings, ignored) =
             redis_conf::options(settings, |key| known(&command, key).is_some()).map_err(about_first_word)?;
-        let sentence = format!("ignored these settings, which have no effect here: {}", ignored.join(", "));
-        let sentence = if command_line.is_plain() { place(None, sentence) } else { sentence };
-        ignored_warning = (!ignored.is_empty()).then_some(sentence);
+        ignored_warning = wire::redis_settings::warning(&ignored)
+            .map(|sentence| if command_line.is_plain() { place(None, sentence) } else { sentence });
     }
     let mut named = BTreeSet::new();
     for (key, value) in settings {

@@ -2,7 +2,7 @@
 //!
 //! A setting that affects access or persistence is never ignored: it either takes effect or causes an error. Other settings without a
 //! matching option are ignored and logged, because every release of Redis and Valkey adds new ones. A name is unknown if it is neither
-//! an option of `dht` nor in this module's list of Redis settings. An unknown name is an error in a TOML file. In a redis.conf it is
+//! an option of `dht` nor listed here or in [`redis_settings`]. An unknown name is an error in a TOML file. In a redis.conf it is
 //! ignored, unless it looks like a misspelling of a setting in `CRITICAL`.
 
 mod command_line;
@@ -15,6 +15,7 @@ use clap::{Arg, Command};
 pub use command_line::is_redis_server;
 pub(super) use command_line::{CommandLine, Defaults};
 pub(super) use file::{File, is_redis_syntax};
+use wire::redis_settings;
 
 /// The only program that accepts Redis's settings.
 const PROGRAM: &str = "dht";
@@ -54,45 +55,6 @@ const HANDLED: &str = "
 /// The classes of keyspace notifications that Redis 8.8 has and `dht` never publishes.
 const ABSENT_EVENTS: [char; 5] = ['a', 'I', 'S', 'T', 'V'];
 
-/// Settings of Redis that a TOML file and `dht serve` accept although they have no effect. In the names of these settings, Redis versions
-/// before 7 use `slave` instead of `replica`, and `ziplist` instead of `listpack`.
-const WITHOUT_OPTION: &str = "
-    active-defrag-cycle-max active-defrag-cycle-min active-defrag-cycle-us active-defrag-ignore-bytes active-defrag-max-scan-fields
-    active-defrag-threshold-lower active-defrag-threshold-upper active-expire-effort activedefrag activerehashing always-show-logo
-    aof-disable-auto-gc aof-load-corrupt-tail-max-size aof-load-truncated aof-rewrite-cpulist aof-rewrite-incremental-fsync
-    aof-timestamp-enabled aof-use-rdb-preamble appenddirname appendfilename array-slice-size array-sparse-kmax array-sparse-kmin
-    auto-aof-rewrite-min-size auto-aof-rewrite-percentage availability-zone bgsave-cpulist bind-source-addr bio-cpulist
-    client-query-buffer-limit cluster-allow-pubsubshard-when-down cluster-allow-reads-when-down cluster-allow-replica-migration
-    cluster-announce-bus-port cluster-announce-client-ipv4 cluster-announce-client-ipv6 cluster-announce-client-port
-    cluster-announce-client-tls-port cluster-announce-human-nodename cluster-announce-port cluster-blacklist-ttl
-    cluster-compatibility-sample-ratio cluster-config-file cluster-config-save-behavior cluster-databases cluster-link-sendbuf-limit
-    cluster-manual-failover-timeout cluster-migration-barrier cluster-node-timeout cluster-port cluster-preferred-endpoint-type
-    cluster-replica-no-failover cluster-replica-validity-factor cluster-require-full-coverage
-    cluster-slot-migration-handoff-max-lag-bytes cluster-slot-migration-log-max-len cluster-slot-migration-write-pause-timeout
-    cluster-slot-stats-enabled commandlog-large-reply-max-len commandlog-large-request-max-len commandlog-reply-larger-than
-    commandlog-request-larger-than crash-log-enabled crash-memcheck-enabled daemonize dbfilename disable-thp
-    dual-channel-replication-enabled dynamic-hz enable-debug-command enable-module-command enable-protected-configs
-    extended-redis-compatibility gopher-enabled hash-max-listpack-entries hash-max-listpack-value hash-seed hide-user-data-from-log
-    hll-sparse-max-bytes hz ignore-warnings import-mode io-threads io-threads-do-reads jemalloc-bg-thread key-memory-histograms
-    latency-tracking latency-tracking-info-percentiles lazyfree-lazy-eviction lazyfree-lazy-expire lazyfree-lazy-server-del
-    lazyfree-lazy-user-del lazyfree-lazy-user-flush lfu-decay-time lfu-log-factor list-compress-depth list-max-listpack-entries
-    list-max-listpack-size list-max-listpack-value loadmodule locale-collate log-timestamp-format logfile lookahead
-    max-new-connections-per-cycle max-new-tls-connections-per-cycle maxmemory-eviction-tenacity maxmemory-samples min-replicas-max-lag
-    min-replicas-to-write mptcp no-appendfsync-on-rewrite oom-score-adj oom-score-adj-values pidfile prefetch-batch-max-size
-    proc-title-template propagation-error-behavior rdb-del-sync-files rdb-key-save-delay rdb-save-incremental-fsync rdb-version-check
-    rdbchecksum rdbcompression rdma-bind rdma-completion-vector rdma-port rdma-rx-size repl-backlog-size repl-backlog-ttl
-    repl-disable-tcp-nodelay repl-diskless-load repl-diskless-sync repl-diskless-sync-delay repl-diskless-sync-max-replicas
-    repl-diskless-sync-period repl-mptcp repl-ping-replica-period repl-rdb-channel repl-timeout replica-announce-ip
-    replica-announce-port replica-announced replica-full-sync-buffer-limit replica-ignore-disk-write-errors replica-ignore-maxmemory
-    replica-lazy-flush replica-priority replica-read-only replica-serve-stale-data sanitize-dump-payload server-cpulist
-    set-max-intset-entries set-max-listpack-entries set-max-listpack-value set-proc-title shutdown-on-sigint shutdown-on-sigterm
-    shutdown-timeout slot-migration-max-failover-repl-bytes slowlog-entry-max-argc slowlog-entry-max-string-len socket-mark-id
-    stop-writes-on-bgsave-error stream-node-max-bytes stream-node-max-entries supervised
-    syslog-enabled syslog-facility syslog-ident tcp-backlog tls-auth-clients-user tls-auto-reload-interval tls-ciphers
-    tls-ciphersuites tls-client-key-file-pass tls-cluster tls-dh-params-file tls-key-file-pass tls-prefer-server-ciphers
-    tls-session-cache-size tls-session-cache-timeout tls-session-caching unixsocketgroup vset-force-single-threaded-execution
-    zset-max-listpack-entries zset-max-listpack-value";
-
 /// In a redis.conf, a name that looks like a misspelling of one of these settings is an error, because ignoring the line would leave the
 /// server unprotected or lose data.
 const CRITICAL: &[&str] = &[
@@ -115,6 +77,9 @@ const REDIS_FILES: &str = "redis-files";
 /// The hidden option that holds the same settings if they come from a TOML file.
 const TOML_FILES: &str = "toml-redis-files";
 
+/// The hidden option that holds the values of the [harmless settings](redis_settings::HARMLESS), for CONFIG GET.
+const HARMLESS_SETTINGS: &str = "harmless-settings";
+
 /// Settings for which Redis allows larger values than `dht` does, each with the maximum of `dht`. A larger value is reduced to that
 /// maximum.
 const MAXIMA: &[(&str, u64)] = &[
@@ -126,8 +91,17 @@ const MAXIMA: &[(&str, u64)] = &[
 ];
 
 /// The settings that determine which of Redis's data files are loaded, and when they are written.
-const FILE_SETTINGS: [&str; 7] =
-    ["dir", "dbfilename", "appenddirname", "appendfilename", "appendonly", "aof-load-truncated", "save"];
+const FILE_SETTINGS: [&str; 9] = [
+    "dir",
+    "dbfilename",
+    "appenddirname",
+    "appendfilename",
+    "appendonly",
+    "aof-load-truncated",
+    "save",
+    "shutdown-on-sigterm",
+    "shutdown-on-sigint",
+];
 
 /// A setting's [plain name](plain_name) and its value.
 pub(super) type Setting = (String, String);
@@ -168,6 +142,11 @@ pub(super) fn options(
         && FILE_SETTINGS.iter().any(|name| value_of(&settings, name).is_some())
     {
         options.push((TOML_FILES.to_owned(), file_settings(&settings)));
+    }
+    let harmless: Vec<_> =
+        settings.iter().filter(|(name, _)| redis_settings::find_harmless(name).is_some()).collect();
+    if is_option(HARMLESS_SETTINGS) && !harmless.is_empty() {
+        options.push((HARMLESS_SETTINGS.to_owned(), serde_json::json!(harmless).to_string()));
     }
     for (name, value) in settings {
         let word = value.to_ascii_lowercase();
@@ -211,7 +190,6 @@ pub(super) fn options(
             | "cluster-announce-hostname"
                 if value.is_empty() => {}
             "appendonly" | "appendfsync" | "save" => {}
-            "shutdown-on-sigterm" | "shutdown-on-sigint" if forces_save(&word) => {}
             // Valkey also has a `log-format` setting. These two of its values do not exist in dht, so they are ignored.
             "log-format" if matches!(&*word, "legacy" | "logfmt") => ignored.push(name),
             "log-format" => option(&name, &word),
@@ -224,7 +202,7 @@ pub(super) fn options(
             },
             REDIS_FILES => {}
             _ if FILE_SETTINGS.contains(&&*name) => {}
-            _ if is_without_option(&name) => ignored.push(name),
+            _ if redis_settings::is_listed(&name) => ignored.push(name),
             _ if is_redis_conf => match CRITICAL.iter().find(|known| is_misspelling(&name, known)) {
                 Some(known) => return Err(format!("there is no setting {name}; did you mean {known}?")),
                 None => ignored.push(name),
@@ -348,13 +326,8 @@ fn is_misspelling(name: &str, known: &str) -> bool {
 fn is_setting(name: &str) -> bool {
     ALIASES.iter().any(|(alias, _)| *alias == name)
         || HANDLED.split_whitespace().any(|known| known == name)
-        || is_without_option(name)
+        || redis_settings::is_listed(name)
         || name.contains('.')
-}
-
-fn is_without_option(name: &str) -> bool {
-    let current_name = name.replace("slave", "replica").replace("ziplist", "listpack");
-    WITHOUT_OPTION.split_whitespace().any(|known| known == current_name)
 }
 
 fn is_yes(name: &str, word: &str) -> Result<bool, String> {

@@ -4,6 +4,7 @@ pub mod access_control;
 pub mod auth;
 pub mod encoding_parameters;
 pub mod eviction_policy;
+pub mod harmless_settings;
 pub mod keyspace_events;
 pub mod memory_amount;
 pub mod message_window;

@@ -69,6 +69,9 @@ pub(super) struct RedisOptions {
     /// The `rename-command` lines of a redis.conf, each as an array of two names
     #[arg(long, hide = true, value_name = "JSON")]
     renamed_commands: Option<String>,
+    /// The settings of Redis that only CONFIG GET uses, each as an array of a name and a value
+    #[arg(long, hide = true, value_name = "JSON")]
+    harmless_settings: Option<String>,
 }
 
 impl RedisOptions {
@@ -107,6 +110,9 @@ impl RedisOptions {
         settings.tracked_keys_max = self.tracking_table_max_keys;
         settings.message_window =
             MessageWindow { duration_s: self.stream_idmp_duration, size_max: self.stream_idmp_maxsize };
+        let harmless: Option<Vec<[String; 2]>> =
+            self.harmless_settings.as_deref().and_then(|json| serde_json::from_str(json).ok());
+        harmless.iter().flatten().for_each(|[name, value]| settings.harmless.configure(name, value));
         settings
     }
 }

@@ -38,6 +38,7 @@ impl DhtCore {
         let mut words = words.to_vec();
         let intervals = if self.dumps.is_some() { Dumps::take_intervals(&mut words)? } else { None };
         self.set_parameters(session, &words, cx)?;
+        self.node_settings.warn_of_ignored(&words, &self.node);
         if let Some((dumps, intervals)) = self.dumps.as_mut().zip(intervals) {
             dumps.set_intervals(intervals, &mut self.engine);
         }
@@ -115,7 +116,7 @@ impl DhtCore {
         let view = self.engine.role.optional_view().map(|view| view.for_client(session.info.is_tls));
         let Node { config, settings, encoding, unix_socket, tls, acl, .. } = &self.node;
         let acl_file = acl.file.as_ref().map(|file| file.path.display().to_string());
-        let wanted: Vec<(&[u8], String)> = parameters::all(config, settings, *encoding, unix_socket, tls)
+        let mut wanted: Vec<(&[u8], String)> = parameters::all(config, settings, *encoding, unix_socket, tls)
             .into_iter()
             .filter(|(name, _)| *name != "save" || self.dumps.is_none())
             .chain(self.dumps.iter().flat_map(|dumps| dumps.parameters()))
@@ -127,6 +128,15 @@ impl DhtCore {
             .chain(view.iter().flat_map(|view| replication::parameters(view)))
             .filter_map(|(name, value)| shown_as(name).map(|name| (name, value)))
             .collect();
+        // A harmless setting is also found by its exact old name. If the server has reported a value in effect above, that value stands.
+        let by_pattern = settings.harmless.all().filter_map(|(name, value)| Some((shown_as(name)?, value)));
+        let by_name =
+            args.from(1).filter_map(|name| Some((name, settings.harmless.get(str::from_utf8(name).ok()?)?)));
+        for (name, value) in by_pattern.chain(by_name) {
+            if !wanted.iter().any(|(known, _)| known.eq_ignore_ascii_case(name)) {
+                wanted.push((name, value.to_owned()));
+            }
+        }
         self.clients.reply_resp(session, |writer| {
             writer.map(wanted.len());
             for (name, value) in &wanted {

@@ -25,6 +25,8 @@ use dht_data::config::settings::Settings;
 use dht_data::config::stored_settings::{VALUE_MAX, Values, stored_name};
 use dht_data::protocol::archive;
 use dht_data::protocol::errors::{Error, Result};
+use std::collections::BTreeSet;
+use wire::redis_settings;
 
 const STORE_SETTINGS: usize = id_of("store-settings");
 
@@ -42,6 +44,8 @@ pub(super) struct NodeSettings {
     overridden: Vec<String>,
     /// On core 0, the value of `maxmemory` that was last compared with the container's limit.
     checked_memory_max: Option<u64>,
+    /// The parameters without an effect that this core has warned of.
+    ignored: BTreeSet<String>,
 }
 
 impl NodeSettings {
@@ -53,6 +57,7 @@ impl NodeSettings {
             changes: restored.unwrap_or_default(),
             overridden: Vec::new(),
             checked_memory_max: None,
+            ignored: BTreeSet::new(),
         }
     }
 
@@ -68,6 +73,16 @@ impl NodeSettings {
         for change in changes {
             self.changes.retain(|earlier| !earlier.has_same_parameter(change));
             self.changes.push(change.clone());
+        }
+    }
+
+    /// Warns of the parameters without an effect in a CONFIG SET that has succeeded. A core warns of each only once, because some
+    /// applications set them on every connection.
+    pub(super) fn warn_of_ignored(&mut self, words: &[&[u8]], node: &Node) {
+        let new: Vec<_> =
+            parameters::without_effect(words).filter(|name| self.ignored.insert(name.clone())).collect();
+        if let Some(warning) = redis_settings::warning(&new) {
+            node.warn(&format!("CONFIG SET: {warning}"));
         }
     }
 

@@ -78,6 +78,11 @@ pub(super) fn find(name: &str) -> Option<(u8, &'static Syntax)> {
     Some((index as u8, &PARAMETERS[index].2))
 }
 
+/// Whether `name`, which must be in lower case, is one of the parameters that are only stored.
+pub(super) fn has_no_effect(name: &str) -> bool {
+    find(name).is_some() && ![HLL_SPARSE_MAX, STREAM_CHUNK_MAX].contains(&name)
+}
+
 /// Returns the first name of the parameter that `word` names in any case.
 pub(super) fn main_name(word: &[u8]) -> Option<&'static str> {
     let mut all = PARAMETERS.iter().map(|(names, ..)| *names);

@@ -1,11 +1,12 @@
 //! Parameters of CONFIG GET and CONFIG SET.
 //!
-//! CONFIG GET reports the values in effect. CONFIG SET changes the limits in [`ConfigChange`]. Most other parameters cannot change. Setting
-//! one of those to its current value still succeeds, unless it is listed in `IMMUTABLE`, because applications often set a parameter at
-//! start-up as a precaution.
+//! CONFIG GET reports the values in effect. CONFIG SET changes the limits in [`ConfigChange`], and records the
+//! [harmless settings](super::harmless_settings). Other parameters cannot change. Setting one of those to its current value still succeeds,
+//! unless it is listed in `IMMUTABLE`, because applications often set a parameter at start-up as a precaution.
 
 use crate::config::encoding_parameters::{self, EncodingParameters, Syntax};
-use crate::config::eviction_policy::{PolicyChoice, SAMPLES};
+use crate::config::eviction_policy::PolicyChoice;
+use crate::config::harmless_settings;
 use crate::config::keyspace_events::KeyspaceEvents;
 use crate::config::memory_amount::MemoryShare;
 use crate::config::message_window::MessageWindow;
@@ -17,6 +18,7 @@ use crate::protocol::errors::{Error, Result};
 use core::time::Duration;
 use rkyv::{Archive, Deserialize, Serialize};
 use wire::parse_bytes;
+use wire::redis_settings::{self, HARMLESS, find_harmless};
 
 /// A limit that CONFIG SET changes on every core.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -45,6 +47,7 @@ pub enum ConfigChange {
     MessageDurationS(u32),
     MessagesMax(u32),
     WriteBeforeReply,
+    Harmless { index: u8, value: String },
 }
 
 impl ConfigChange {
@@ -55,7 +58,8 @@ impl ConfigChange {
 
     pub fn has_same_parameter(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Encoding { index, .. }, Self::Encoding { index: other, .. }) => index == other,
+            (Self::Encoding { index, .. }, Self::Encoding { index: other, .. })
+            | (Self::Harmless { index, .. }, Self::Harmless { index: other, .. }) => index == other,
             _ => core::mem::discriminant(self) == core::mem::discriminant(other),
         }
     }
@@ -94,14 +98,13 @@ impl ConfigChange {
             Self::MessageDurationS(value) => settings.message_window.duration_s = value,
             Self::MessagesMax(value) => settings.message_window.size_max = value,
             Self::WriteBeforeReply => settings.writes_before_reply = true,
+            Self::Harmless { index, value } => settings.harmless.set(index.into(), value),
         }
     }
 }
 
 /// Parameters of Redis whose values are fixed in this server.
 const FIXED: &[(&str, &str)] = &[
-    ("activedefrag", "no"),
-    ("cluster-require-full-coverage", "no"),
     ("min-replicas-to-write", "0"),
     ("rdbcompression", "no"),
     // Only a server in Redis's place has intervals, and it reports them itself.
@@ -110,19 +113,10 @@ const FIXED: &[(&str, &str)] = &[
 ];
 
 /// Parameters that CONFIG SET refuses with any value. Some of them are not reported by CONFIG GET either.
-const IMMUTABLE: &[&str] = &[
-    "aclfile",
-    "cluster-enabled",
-    "daemonize",
-    "databases",
-    "dir",
-    "logfile",
-    "pidfile",
-    "protected-mode",
-    "unixsocket",
-];
+const IMMUTABLE: &[&str] =
+    &["aclfile", "cluster-enabled", "databases", "dir", "protected-mode", "unixsocket"];
 
-/// Returns all parameters with the values in effect. `unix_socket` is the socket's path, or empty.
+/// Returns all parameters with the values in effect, except the harmless ones. `unix_socket` is the socket's path, or empty.
 pub fn all(
     config: &Config,
     settings: &Settings,
@@ -155,7 +149,6 @@ pub fn all(
         ("maxmemory", limits.memory_max.to_string()),
         ("maxmemory-clients", limits.clients_memory.to_string()),
         ("maxmemory-policy", settings.policy(limits.policy).name().into()),
-        ("maxmemory-samples", SAMPLES.to_string()),
         ("notify-keyspace-events", settings.keyspace_events.to_string()),
         ("port", tls.plain_port(config).to_string()),
         ("proto-max-bulk-len", limits.value_max.to_string()),
@@ -192,32 +185,41 @@ pub fn parse_changes(words: &[&[u8]], config: &Config, tls: &TlsSetup) -> Result
     let mut known = all(config, &Settings::default(), EncodingParameters::default(), "", tls);
     // The password parameters are missing from `all`, because CONFIG GET does not report them.
     known.extend(["requirepass", "masterauth"].map(|name| (name, String::new())));
-    let mut seen: Vec<&str> = Vec::new();
+    let current_value =
+        |name: &str| known.iter().find(|(known, _)| *known == name).map(|(_, value)| &**value);
+    let mut seen: Vec<String> = Vec::new();
     for word in words.iter().step_by(2) {
         // An error about a parameter's name quotes the name as the client wrote it. An error about a value quotes the name in lower case.
         let shown = String::from_utf8_lossy(&word[..word.len().min(NAME_MAX)]);
-        if IMMUTABLE.iter().any(|name| shown.eq_ignore_ascii_case(name)) {
+        let name = shown.to_ascii_lowercase();
+        let is_known = current_value(&name).is_some() || find_harmless(&name).is_some();
+        if IMMUTABLE.contains(&&*name) || (!is_known && redis_settings::is_listed(&name)) {
             return Err(failed(&shown, "can't set immutable config"));
         }
-        let Some((known, _)) = known.iter().find(|(known, _)| shown.eq_ignore_ascii_case(known)) else {
+        if !is_known {
             let text = format!("ERR Unknown option or number of arguments for CONFIG SET - '{shown}'");
             return Err(text.into());
-        };
-        if seen.contains(known) {
+        }
+        if seen.contains(&name) {
             return Err(failed(&shown, "duplicate parameter"));
         }
-        seen.push(known);
+        seen.push(name);
     }
     let mut changes = Vec::new();
     for (name, value) in seen.into_iter().zip(words.iter().skip(1).step_by(2)) {
-        let current = known.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value.as_str());
-        changes.extend(parse_one(name, value, current, &config.limits)?);
+        changes.extend(parse_one(&name, value, current_value(&name).unwrap_or_default(), &config.limits)?);
         // The value is `yes`. That has been reported all along, but a client that sets it expects the guarantee of Redis.
         if name == "appendonly" && config.durability == Durability::Batch {
             changes.push(ConfigChange::WriteBeforeReply);
         }
     }
     Ok(changes)
+}
+
+/// Returns the names, in lower case, of the parameters without an effect among the arguments of CONFIG SET.
+pub fn without_effect(words: &[&[u8]]) -> impl Iterator<Item = String> {
+    let names = words.iter().step_by(2).map(|name| String::from_utf8_lossy(name).to_ascii_lowercase());
+    names.filter(|name| find_harmless(name).is_some() || encoding_parameters::has_no_effect(name))
 }
 
 /// The maximum length of a core's SLOWLOG. An entry usually takes a few hundred bytes, and at most a few thousand.
@@ -246,6 +248,10 @@ pub(super) fn parse_one(
             }
         };
         return Ok(Some(ConfigChange::Encoding { index, value }));
+    }
+    if let Some(index) = find_harmless(name) {
+        let value = harmless_settings::parse(HARMLESS[index].1, value).map_err(|why| failed(name, &why))?;
+        return Ok(Some(ConfigChange::Harmless { index: index as u8, value }));
     }
     Ok(Some(match name {
         "requirepass" => return Ok(None),
@@ -310,9 +316,6 @@ pub(super) fn parse_one(
         "maxmemory-policy" => ConfigChange::Policy(PolicyChoice::named(&text).ok_or_else(unknown_policy)?),
         "proto-max-bulk-len" if parse_bytes(&text) == Some(limits.value_max as u64) => return Ok(None),
         _ if current.as_bytes().eq_ignore_ascii_case(value) => return Ok(None),
-        "maxmemory-samples" if wire::resp::integer(value).is_none() => {
-            return Err(failed(name, "argument couldn't be parsed into an integer"));
-        }
         _ => return Err(failed(name, "can't set immutable config")),
     }))
 }

@@ -2,6 +2,7 @@
 //! where a new field would be a breaking change.
 
 use crate::config::eviction_policy::{EvictionPolicy, PolicyChoice};
+use crate::config::harmless_settings::HarmlessSettings;
 use crate::config::keyspace_events::KeyspaceEvents;
 use crate::config::message_window::MessageWindow;
 use crate::config::replica_of::ReplicaOf;
@@ -48,6 +49,9 @@ pub struct Settings {
     /// this field. It cannot be cleared while the service runs.
     #[doc(hidden)]
     pub writes_before_reply: bool,
+    /// The settings of Redis that are only reported.
+    #[doc(hidden)]
+    pub harmless: HarmlessSettings,
 }
 
 impl Settings {
@@ -80,6 +84,7 @@ impl Default for Settings {
             weighs_accesses: false,
             message_window: MessageWindow::STANDARD,
             writes_before_reply: false,
+            harmless: HarmlessSettings::default(),
         }
     }
 }

@@ -8,9 +8,10 @@ use crate::config::encoding_parameters::{self, EncodingParameters};
 use crate::config::parameters::{self, ConfigChange};
 use crate::config::settings::Settings;
 use rkyv::{Archive, Deserialize, Serialize};
+use wire::redis_settings::{HARMLESS, find_harmless};
 
-/// The parameters that a shard stores, apart from the encoding parameters. The settings for logging in to a Redis primary stay with the
-/// node, because the password must not be written to disk, and because TLS depends on the node's certificates.
+/// The parameters that a shard stores, apart from the encoding parameters and the harmless ones. The settings for logging in to a Redis
+/// primary stay with the node, because the password must not be written to disk, and because TLS depends on the node's certificates.
 const STORED: &[&str] = &[
     "acl-pubsub-default",
     "acllog-max-len",
@@ -40,7 +41,8 @@ pub const VALUE_MAX: usize = 1024;
 pub fn stored_name(word: &[u8]) -> Option<&'static str> {
     let word = if word.eq_ignore_ascii_case(b"lua-time-limit") { b"busy-reply-threshold" } else { word };
     let known = STORED.iter().copied().find(|name| word.eq_ignore_ascii_case(name.as_bytes()));
-    known.or_else(|| encoding_parameters::main_name(word))
+    let harmless = || Some(HARMLESS[find_harmless(str::from_utf8(word).ok()?)?].0);
+    known.or_else(|| encoding_parameters::main_name(word)).or_else(harmless)
 }
 
 /// The values of all parameters that CONFIG SET can change.
