@@ -9,11 +9,13 @@ import urllib.request
 
 import redis
 from support.programs import DHT
+from support.redis_server import Redis
 from support.resp import Closed, Wire, decoded
 from support.timeouts import QUICK_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.cluster.replicas import Cluster, ask
+from dht.contents import ask_all
 from dht.framed import Client as FramedClient
 from dht.server import Server
 
@@ -213,3 +215,32 @@ def test_the_acl_file_of_a_cluster_revives_no_user_and_lost_access_can_be_restor
         cluster.commands[1][-2] = "--auth-file"
         cluster.start(1)
         assert cluster.admin(1, "rescue rope")("ACL USERS") == [b"app", b"default", b"rescue"]
+
+
+def test_thousands_of_users_are_listed_as_in_redis(tmp_path):
+    """The unit tests of the user table check that a change copies only a few users."""
+    names = [f"user{number * 7919 % 9000}" for number in range(9000)]
+    requests = [["ACL", "SETUSER", name, "on", f">{name}", "+ping"] for name in names] + [["ACL", "USERS"]]
+    requests += [["ACL", "DELUSER", name] for name in names[:8000]]
+    requests += [["ACL", "SAVE"], ["ACL", "LOAD"]]
+
+    def replies(address):
+        with Wire(address) as wire:
+            changes = ask_all(wire, requests)
+        with Wire(address) as wire:
+            return changes + ask_all(wire, [["ACL", "USERS"], ["AUTH", names[-1], names[-1]]])
+
+    for name in ("ours", "theirs"):
+        (tmp_path / name).touch()
+    options = (
+        "--aclfile",
+        tmp_path / "ours",
+        "--data",
+        tmp_path / "data",
+        "--log-segment",
+        "1mb",
+        "--spread",
+        "always",
+    )
+    with Server(*options) as server, Redis(aclfile=tmp_path / "theirs") as reference:
+        assert replies(server.resp) == replies(reference.resp)

@@ -169,7 +169,7 @@ impl DhtCore {
             session.is_closing = accepted.is_err();
             accepted?;
         } else if session.must_authenticate()
-            || (text.starts_with(AUTH) && self.clients.users.iter().len() > 1)
+            || (text.starts_with(AUTH) && self.clients.users.count() > 1)
         {
             self.authenticate_line(session, text.strip_prefix(AUTH).ok_or(NOAUTH)?, cx)?;
         } else {

@@ -4,6 +4,7 @@ use super::command_line::{CommandLine, Defaults};
 use super::words::{is_name, split};
 use super::{ALIASES, REDIS_FILES, Setting};
 use crate::process::service_manager::SOCKET_VARIABLE;
+use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -29,6 +30,7 @@ pub(in crate::options) struct File {
     settings: Vec<Setting>,
     /// The arguments of each `user` line.
     users: Vec<Vec<String>>,
+    user_names: BTreeSet<String>,
     /// The arguments of each `rename-command` line.
     renames: Vec<Vec<String>>,
     include_depth: usize,
@@ -98,7 +100,7 @@ impl File {
                 return Err(format!("the value of {name} is not UTF-8"));
             }
             "include" => return self.include(&self.path(&value)),
-            "user" if self.users.iter().any(|user| user[0] == arguments[0]) => {
+            "user" if !self.user_names.insert(arguments[0].clone()) => {
                 return Err(format!("the user {:?} is declared twice", arguments[0]));
             }
             "user" => self.users.push(arguments),

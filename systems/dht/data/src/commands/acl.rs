@@ -80,7 +80,7 @@ fn set_user(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>)
         let context = users.context;
         let mut user = match users.table.get(args.at(1)) {
             Some(user) => User::clone(user),
-            None if users.table.iter().len() >= USERS_MAX => {
+            None if users.table.count() >= USERS_MAX => {
                 return Err(format!("ERR there may be at most {USERS_MAX} users").into());
             }
             None => User::new(parse_name(args.at(1)).map_err(|why| format!("ERR {why}"))?, new_id, context),
@@ -127,9 +127,9 @@ fn list(
     reply: &mut Reply<'_>,
     describe: fn(&User) -> Vec<u8>,
 ) -> Result {
-    let mut users = keyspace.users().table.iter();
-    reply.array(users.len());
-    users.try_for_each(|user| {
+    let users = &keyspace.users().table;
+    reply.array(users.count());
+    users.iter().try_for_each(|user| {
         reply.bulk(&describe(user));
         reply.check_length(args.limits.reply_max)
     })
