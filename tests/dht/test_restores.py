@@ -198,7 +198,8 @@ def test_a_copy_without_settings_of_redis_needs_an_intact_snapshot(tmp_path):
     volume = Volume(tmp_path / "data")
     with Server("--data", volume.path, "--log-segment", "256kb", "--cluster-enabled", "no") as server:
         volume.resp = server.resp
-        copy = volume.fill(300, 1000).save().copy_while_writing(tmp_path / "copy")
+        # The name of the directory must not be mistaken for the name of the damaged file.
+        copy = volume.fill(300, 1000).save().copy_while_writing(tmp_path / "core-0.snapshot.copy")
     assert not volume.dump.exists()
     damaged = Volume(shutil.copytree(copy, tmp_path / "damaged"))
     os.truncate(next(damaged.path.glob("era-*/core-0.snapshot")), 200_000)

@@ -48,6 +48,7 @@ mod limits;
 mod listeners;
 mod metrics;
 mod missing_settings;
+mod open_files;
 mod released;
 mod run;
 mod stall_detector;
@@ -89,13 +90,15 @@ pub use lifecycle::owner::Owner;
 #[doc(hidden)]
 pub use lifecycle::postponement::postpone_exit;
 #[doc(hidden)]
-pub use lifecycle::signals::{Signals, check_catchable, raise, signal_numbers};
+pub use lifecycle::signals::{Signals, check_catchable, raise, signal_numbers, was_interrupted};
 pub use lifecycle::signals::{shutdown_requested, terminate, wait_for_shutdown};
 pub use limits::Limits;
 #[doc(hidden)]
 pub use listeners::in_use::wait_for_dead_listeners;
 pub use listeners::{AddressLimit, ListenAddresses, PortPolicy, TlsMode};
 pub use metrics::collector::MetricsCollector;
+#[doc(hidden)]
+pub use open_files::{FileHolder, FileUse};
 #[doc(hidden)]
 pub use released::*;
 pub use run::{run, run_for, run_here, run_local, run_with_setup, run_with_stand_in};
@@ -109,11 +112,11 @@ pub use timers::clock;
 pub use unpin::unpin_this_thread;
 pub use wal::WalOptions;
 #[doc(hidden)]
-pub use wal::file_names::damage_of;
+pub use wal::errors::{LogDamage, LogError, set_recovery_advice};
 pub use wal::generations::first_snapshot::FirstSnapshot;
-#[doc(hidden)]
-pub use wal::generations::lock_directory;
 pub use wal::generations::{LogSummary, RecoveryScope, inspect_logs};
+#[doc(hidden)]
+pub use wal::generations::{lock_directory, read_logs};
 #[doc(hidden)]
 pub use wire::advice::option_or_api;
 pub use wire::auth;

@@ -35,6 +35,7 @@ use crate::supervisor::children::Children;
 use crate::timers::{RuntimeTimers, clock};
 use crate::turn::Core;
 use crate::udp::UdpSockets;
+use crate::wal::errors::failed_recovery;
 use crate::wal::generations::{Generations, RecoveryScope};
 use crate::wal::shared_reading::{SharedReader, TaskChannel};
 use crate::wal::storage::Storage;
@@ -236,7 +237,7 @@ where
     let imported = config.handover.as_mut().map(UpgradeHandover::receive_state).transpose()?;
     let imported = Arc::new(imported.unwrap_or_default());
     let open = |data| Generations::open(data, cpus.len() as u16, config.log_version, config.recovery);
-    let generations = config.data.as_deref().map(open).transpose()?;
+    let generations = config.data.as_deref().map(open).transpose().map_err(failed_recovery)?;
     let (reports, reported) = flume::unbounded();
     let (cores, inboxes) = CoreHandles::new(cpus.len())
         .map_err(|error| ExitError::machine(format!("no descriptor left for a core's eventfd: {error}")))?;
@@ -401,13 +402,15 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
             let (generations, options, progress) =
                 (generations.clone(), options.clone(), start.recovery.clone());
             move |on_recovered: &mut dyn FnMut(Recovered<'_>)| {
-                generations.read(shard, name, version, &options, is_shared, &mut |recovered| {
-                    if shard.core.0 == 0 {
-                        let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = recovered;
-                        progress.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
-                    }
-                    on_recovered(recovered);
-                })
+                generations
+                    .read(shard, name, version, &options, is_shared, &mut |recovered| {
+                        if shard.core.0 == 0 {
+                            let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = recovered;
+                            progress.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+                        }
+                        on_recovered(recovered);
+                    })
+                    .map_err(failed_recovery)
             }
         };
         let opening = match (start.recovery_tasks, start.shared_reader) {
@@ -417,7 +420,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
             }
             (Some(tasks), None) => {
                 tasks.serve(|task| service.on_recovery_task(task));
-                generations.find_end(shard, name, version, &options)
+                generations.find_end(shard, name, version, &options).map_err(failed_recovery)
             }
         };
         let (log, found) = generations.open_log(opening, &options, preparation)?;

@@ -19,7 +19,8 @@ mod current_segment;
 mod directory;
 mod disk_format;
 mod disk_io;
-pub(crate) mod file_names;
+pub(crate) mod errors;
+mod file_names;
 pub(crate) mod generations;
 mod group_commit;
 mod opening;
@@ -118,10 +119,12 @@ impl Log {
         version: u32,
         on_recovered: &mut dyn FnMut(Recovered<'_>),
     ) -> Result<Replayed, ExitError> {
-        Source::new(directory, shard, system, version).read(&mut |recovered| {
-            on_recovered(recovered);
-            Ok(())
-        })
+        Source::new(directory, shard, system, version)
+            .read(&mut |recovered| {
+                on_recovered(recovered);
+                Ok(())
+            })
+            .map_err(ExitError::from)
     }
 
     /// Appends a record and returns the position after it. If the log has failed, the record is discarded.

@@ -186,7 +186,7 @@ impl<C: Clone + Send> Runtime<C> {
     ) -> std::result::Result<Vec<S>, ExitError> {
         logger::install();
         let (settings, _metrics) = self.prepare(name)?;
-        reactor::run_for(owner, settings, identity).map_err(|error| explain_foreign_data(error, name))
+        reactor::run_for(owner, settings, identity)
     }
 
     /// Sets up everything that must exist before the cores start. `name` identifies the service in its files and links.
@@ -194,6 +194,7 @@ impl<C: Clone + Send> Runtime<C> {
         mut self,
         name: &'static str,
     ) -> std::result::Result<(RuntimeConfig<C>, Option<metrics_server::Closer>), ExitError> {
+        reactor::set_recovery_advice(explain_foreign_data);
         if let Some(directory) = self.settings.data.as_ref().filter(|directory| !directory.exists()) {
             log::info!("{} does not exist, so {name} starts without data", directory.display());
         }
@@ -351,7 +352,7 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
         #[cfg(feature = "tokio-runtime")]
         let run = |settings| crate::app::tokio_runtime::run_beside(settings, run);
         let (settings, _metrics) = self.prepare(name)?;
-        run(settings).map_err(|error| explain_foreign_data(error, name))
+        run(settings)
     }
 
     /// Adapts the app to real cores. Returns its process, and the signals that the run must use.
@@ -385,18 +386,15 @@ fn require_node(node: u16, count: usize) {
 }
 
 /// If the error refuses the data of a service with another name, adds what the operator can do.
-fn explain_foreign_data(mut error: ExitError, name: &str) -> ExitError {
-    let before = error.sentence.strip_suffix(&format!(", not by {name}"));
-    let Some((_, writer)) = before.and_then(|text| text.rsplit_once("it was written by ")) else {
-        return error;
-    };
-    error.sentence += &if [writer, name].iter().all(|name| [APP, REPLICATED_APP].contains(name)) {
+fn explain_foreign_data(error: reactor::LogError) -> ExitError {
+    let reactor::LogError::Foreign { writer, reader, .. } = &error else { return error.into() };
+    let advice = if [writer, reader].iter().all(|name| [APP, REPLICATED_APP].contains(&name.as_str())) {
         ". To move data between one node and a cluster, make a backup and restore it into an empty directory"
             .to_owned()
     } else {
         format!(". If the service was only renamed, keep its old name with `Runtime::name({writer:?})`")
     };
-    error
+    ExitError::unreadable(ExitError::from(error).sentence + &advice)
 }
 
 /// Returns the service's type name without the module path. This name identifies the service in messages, in its files and on links between

@@ -93,9 +93,9 @@ pub use node_config::FullConfig;
 pub use node_config::Host;
 #[doc(hidden)]
 pub use node_config::container_memory::{SMALL_MEMORY_MAX, cores_that_fit};
-pub use node_config::replication::Replication;
 #[doc(hidden)]
-pub use replicaof::PRIMARY_IS_DHT;
+pub use node_config::exit_cause::{ExitCause, ExitReport};
+pub use node_config::replication::Replication;
 #[doc(hidden)]
 pub use replication::exit::TO_JOIN_AGAIN;
 pub use service::{Dht, DhtWithSettings};

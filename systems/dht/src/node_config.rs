@@ -2,10 +2,12 @@
 
 pub(crate) mod container_memory;
 pub(crate) mod dumps;
+pub(crate) mod exit_cause;
 pub(crate) mod replication;
 
 use crate::arrangement::Spread;
 use crate::node_config::dumps::DumpSettings;
+use crate::node_config::exit_cause::ExitReport;
 use crate::node_config::replication::Replication;
 use dht_data::config::Config;
 use dht_data::config::access_control::AccessControl;
@@ -40,6 +42,8 @@ pub struct FullConfig {
     /// Present if the server runs in Redis's place.
     #[doc(hidden)]
     pub dumps: Option<DumpSettings>,
+    #[doc(hidden)]
+    pub exit_report: ExitReport,
     /// For simulations. If this is set, the service panics after any event that leaves its state inconsistent.
     #[doc(hidden)]
     pub checks_invariants: bool,
@@ -63,6 +67,7 @@ impl FullConfig {
             host: Host::default(),
             renamed_commands: RenamedCommands::default(),
             dumps: None,
+            exit_report: ExitReport::default(),
             checks_invariants: false,
             small_bytes_max: None,
         }

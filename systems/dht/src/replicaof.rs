@@ -13,6 +13,7 @@ mod decoder;
 mod link;
 
 use crate::message::DhtContext;
+use crate::node_config::exit_cause::{ExitCause, ExitReport};
 use crate::stats::replicaof::{LinkCounters, LinkState, ReplicaOfStatus};
 use crate::timer::Timer;
 use batch::{Batch, Outcome, Work};
@@ -44,7 +45,7 @@ pub(crate) const FROM_SENTINEL: Error = Error::new(
 );
 
 /// The reason for which a node refuses a primary that is a dht.
-pub const PRIMARY_IS_DHT: &str = "replicaof names this or another dht, but can only follow Redis or Valkey: to replicate a dht, \
+pub(crate) const PRIMARY_IS_DHT: &str = "replicaof names this or another dht, but can only follow Redis or Valkey: to replicate a dht, \
     give all nodes the same --key-file, and use --join instead of replicaof";
 
 /// The reason for which handshakes with the primary have failed.
@@ -156,10 +157,10 @@ impl Receiver {
 
     /// Does all work that is possible at the moment: it carries out orders, decodes input, and reconnects. Returns whether a batch is ready
     /// to be applied.
-    pub(crate) fn advance(&mut self, node: &Node<'_>, cx: &mut impl DhtContext) -> bool {
+    pub(crate) fn advance(&mut self, node: &Node<'_>, exit: &ExitReport, cx: &mut impl DhtContext) -> bool {
         if self.refusal == Refusal::Fatal {
             if self.is_idle() && node.journal.is_durable(self.last_log_batch) {
-                cx.fail(PRIMARY_IS_DHT);
+                exit.fail(ExitCause::Misconfigured, PRIMARY_IS_DHT, cx);
             }
             return self.next.is_some();
         }

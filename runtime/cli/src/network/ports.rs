@@ -51,6 +51,7 @@ pub struct Ports {
     /// The additional TLS port, if the main port is plain.
     tls_port: Option<u16>,
     credentials: Option<Arc<Credentials>>,
+    low_port_advice: Option<String>,
 }
 
 impl Ports {
@@ -77,6 +78,7 @@ impl Ports {
             policy: PortPolicy::default(),
             tls_port: None,
             credentials: None,
+            low_port_advice: None,
         }
     }
 
@@ -86,6 +88,13 @@ impl Ports {
     pub fn with_list(mut self, option: &'static str, list: &IpList) -> Self {
         self.lists.push((option, list.clone()));
         self
+    }
+
+    /// Returns a handle to the same ports, whose error for a port below 1024 has `advice` instead of the advice to choose a higher one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_low_port_advice(&self, advice: Option<String>) -> Self {
+        Self { low_port_advice: advice, ..self.clone() }
     }
 
     fn list(&self, option: &str, main: IpAddr) -> IpList {
@@ -206,7 +215,7 @@ impl Ports {
             )));
         }
         let list = self.list(option, at.ip());
-        let at = self.addresses.reserve_group(at, list.others())?;
+        let at = self.addresses.reserve_group(at, list.others(), self.low_port_advice.as_deref())?;
         if let Guard::Token(_) = guard {
             self.addresses.set_policy(at, self.policy.clone());
         }

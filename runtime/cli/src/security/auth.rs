@@ -24,8 +24,12 @@ impl fmt::Debug for Credentials {
 /// Returns all tokens in the file. The result is empty only if `path` is `None`, because a file without tokens is an error. A
 /// line `NAME:SECRET` yields both the whole line and the secret alone, so that one file works for all programs.
 pub fn tokens(path: Option<&Path>) -> Result<Vec<Box<str>>, ExitError> {
+    tokens_of("--auth-file", path)
+}
+
+fn tokens_of(option: &str, path: Option<&Path>) -> Result<Vec<Box<str>>, ExitError> {
     let Some(path) = path else { return Ok(Vec::new()) };
-    read(path, |all| {
+    read(option, path, |all| {
         let forms = all.iter().flat_map(|one| [Some(one.whole), one.name.map(|_| one.secret.trim())]);
         forms.flatten().filter(|token| !token.is_empty()).map(Into::into).collect()
     })
@@ -33,25 +37,36 @@ pub fn tokens(path: Option<&Path>) -> Result<Vec<Box<str>>, ExitError> {
 
 /// Like [`tokens`], for `--read-token-file`.
 pub fn read_only_tokens(path: Option<&Path>) -> Result<Vec<Box<str>>, ExitError> {
-    tokens(path)
-        .map_err(|error| ExitError::misuse(error.sentence.replacen("--auth-file", "--read-token-file", 1)))
+    tokens_of("--read-token-file", path)
 }
 
 /// Returns the first entry of a token file.
 pub fn first_credentials(path: &Path) -> Result<Credentials, ExitError> {
-    read(path, |all| Credentials {
+    read("--auth-file", path, |all| Credentials {
         token: all[0].whole.into(),
         name: all[0].name.map(Into::into),
         secret: all[0].secret.into(),
     })
 }
 
-fn read<T>(path: &Path, make: impl FnOnce(&[auth::Credential<'_>]) -> T) -> Result<T, ExitError> {
-    read_file(path, |text| Ok(make(&auth::read(text)?)))
+fn read<T>(
+    option: &str,
+    path: &Path,
+    make: impl FnOnce(&[auth::Credential<'_>]) -> T,
+) -> Result<T, ExitError> {
+    parse_file(option, path, |text| Ok(make(&auth::read(text)?)))
 }
 
 /// Decodes an `--auth-file` and passes its text, with LF line ends, to `parse`.
 pub fn read_file<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, ExitError> {
+    parse_file("--auth-file", path, parse)
+}
+
+fn parse_file<T>(
+    option: &str,
+    path: &Path,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<T, ExitError> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string());
     let parsed = bytes.and_then(|bytes| {
         let text = decode(&bytes)?;
@@ -62,7 +77,7 @@ pub fn read_file<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) 
         }
         parse(&text)
     });
-    parsed.map_err(|why| ExitError::misuse(format!("--auth-file {}: {why}", path.display())))
+    parsed.map_err(|why| ExitError::misuse(format!("{option} {}: {why}", path.display())))
 }
 
 fn is_acl_rule(line: &str) -> bool {

@@ -11,26 +11,38 @@ const ATTEMPTS_MAX: usize = 8;
 
 impl ListenAddresses {
     /// Like [`reserve`](Self::reserve), but also reserves the same port on `others`, which follow the policy of the returned address.
-    /// The addresses must not overlap. After an error, none of them has been reserved.
+    /// The addresses must not overlap. After an error, none of them has been reserved. If the process may not bind a port below 1024, the
+    /// error has `advice` instead of the advice to choose a higher port.
     #[doc(hidden)]
-    pub fn reserve_group(&self, at: SocketAddr, others: &[IpAddr]) -> Result<SocketAddr, ExitError> {
+    pub fn reserve_group(
+        &self,
+        at: SocketAddr,
+        others: &[IpAddr],
+        advice: Option<&str>,
+    ) -> Result<SocketAddr, ExitError> {
         if at.port() != 0 {
-            return self.try_group(at, at.port(), others);
+            return self.try_group(at, at.port(), others, advice);
         }
-        let first = self.try_group(at, self.next_inherited_port().unwrap_or(0), others);
-        (1..ATTEMPTS_MAX).fold(first, |result, _| result.or_else(|_| self.try_group(at, 0, others)))
+        let first = self.try_group(at, self.next_inherited_port().unwrap_or(0), others, advice);
+        (1..ATTEMPTS_MAX).fold(first, |result, _| result.or_else(|_| self.try_group(at, 0, others, advice)))
     }
 
-    fn try_group(&self, asked: SocketAddr, port: u16, others: &[IpAddr]) -> Result<SocketAddr, ExitError> {
+    fn try_group(
+        &self,
+        asked: SocketAddr,
+        port: u16,
+        others: &[IpAddr],
+        advice: Option<&str>,
+    ) -> Result<SocketAddr, ExitError> {
         let mut first = asked;
         first.set_port(port);
         if self.is_group(first, others) {
             return Ok(first);
         }
-        let first = self.reserve_unused(first)?;
+        let first = self.reserve_unused(first, advice)?;
         let mut found = Vec::new();
         for ip in others {
-            let other = self.reserve_unused(SocketAddr::new(*ip, first.port()));
+            let other = self.reserve_unused(SocketAddr::new(*ip, first.port()), advice);
             found.push(
                 other.inspect_err(|_| self.reserved().retain(|at, _| *at != first && !found.contains(at)))?,
             );
@@ -51,13 +63,13 @@ impl ListenAddresses {
             && !reserved.values().any(|address| address.others.contains(&first))
     }
 
-    fn reserve_unused(&self, at: SocketAddr) -> Result<SocketAddr, ExitError> {
+    fn reserve_unused(&self, at: SocketAddr, advice: Option<&str>) -> Result<SocketAddr, ExitError> {
         if self.reserved().keys().any(|own| overlap(*own, at)) {
             return Err(ExitError::taken(format!(
                 "cannot listen on {at}: the port has two uses; change one of them"
             )));
         }
-        self.reserve(at)
+        self.reserve_patiently(at).map_err(|error| error.with_low_port_advice(at, advice).into())
     }
 
     /// Returns the next port that the previous process got for port 0. It is kept even if the addresses have changed.
@@ -83,7 +95,7 @@ impl ListenAddresses {
             return at;
         }
         let was_picked = |own: &SocketAddr| self.reserved().get(own).is_some_and(|own| own.asked.port() == 0);
-        let reserve = |own: SocketAddr| self.reserve_unused(SocketAddr::new(at.ip(), own.port())).ok();
+        let reserve = |own: SocketAddr| self.reserve_unused(SocketAddr::new(at.ip(), own.port()), None).ok();
         earlier.filter(|own| own.ip() != at.ip()).filter(was_picked).find_map(reserve).unwrap_or(at)
     }
 

@@ -116,7 +116,7 @@ impl ListenAddresses {
         Ok(self.reserve_patiently(at)?)
     }
 
-    fn reserve_patiently(&self, at: SocketAddr) -> Result<SocketAddr, BindError> {
+    pub(super) fn reserve_patiently(&self, at: SocketAddr) -> Result<SocketAddr, BindError> {
         self.reserve_with(at, |at| self.wait_once(at, || claim(at)))
     }
 

@@ -5,6 +5,8 @@ use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 
+const LOW_PORT: &str = "ports below 1024 require root or CAP_NET_BIND_SERVICE";
+
 #[derive(Debug)]
 pub(super) struct BindError {
     pub(super) sentence: String,
@@ -14,6 +16,14 @@ pub(super) struct BindError {
 impl BindError {
     pub(super) fn new(at: impl Display, why: String, cause: io::Error) -> Self {
         Self { sentence: format!("cannot listen on {at}: {why}"), cause }
+    }
+
+    /// Replaces the advice to choose a higher port, if the process may not bind `at`.
+    pub(super) fn with_low_port_advice(self, at: SocketAddr, advice: Option<&str>) -> Self {
+        match advice.filter(|_| self.cause.raw_os_error() == Some(libc::EACCES)) {
+            Some(advice) => Self::new(at, format!("{LOW_PORT}; {advice}"), self.cause),
+            None => self,
+        }
     }
 
     pub(super) fn misuse(sentence: String) -> Self {
@@ -39,9 +49,7 @@ pub(super) fn unix_refusal(path: &str, error: io::Error) -> BindError {
 pub(super) fn refusal(at: SocketAddr, error: io::Error) -> BindError {
     let why = match error.raw_os_error() {
         Some(libc::EADDRINUSE) => "another program listens there; choose another port or stop it".into(),
-        Some(libc::EACCES) => {
-            "ports below 1024 require root or CAP_NET_BIND_SERVICE; choose a higher port".into()
-        }
+        Some(libc::EACCES) => format!("{LOW_PORT}; choose a higher port"),
         Some(libc::EADDRNOTAVAIL) => "this machine has no such address".into(),
         Some(libc::EAFNOSUPPORT) if at.is_ipv6() => "this machine has no IPv6; remove the address".into(),
         _ => error.to_string(),

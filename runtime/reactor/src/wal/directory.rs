@@ -13,7 +13,8 @@
 use super::aligned_blocks::{BLOCK, supports_direct_writes};
 use super::calls::{Call, Calls};
 use super::disk_format::{FileKind, HEADER, Header, watermarked};
-use super::file_names::{segment_name, segment_names, serial_of, snapshot_name, unusable};
+use super::errors::unusable;
+use super::file_names::{segment_name, segment_names, serial_of, snapshot_name};
 use super::operation::{DiskError, file_error};
 use super::recovery::Source;
 use crate::files::{create_private_folder, private_file, retry_lock};

@@ -1,7 +1,5 @@
-//! The names of a log's files, and the errors that name them.
+//! The names of a log's files.
 
-use crate::lifecycle::fatal::ExitError;
-use std::fmt::Display;
 use std::path::Path;
 use std::{fs, io};
 
@@ -36,26 +34,4 @@ pub(super) fn snapshot_name(core: u16, is_new: bool) -> String {
 
 pub(super) fn watermark_name(core: u16) -> String {
     format!("core-{core}.watermark")
-}
-
-/// The end of every message that reports lost or corrupt data.
-const DAMAGE_ADVICE: &str = ": restore a backup, or move the data directory away to start empty";
-
-/// If `error` reports lost or corrupt data, returns its message without the advice.
-#[must_use]
-pub fn damage_of(error: &ExitError) -> Option<&str> {
-    error.sentence.strip_suffix(DAMAGE_ADVICE)
-}
-
-pub(super) fn damaged(path: &Path, problem: impl Display) -> ExitError {
-    unusable(path, format!("{problem}{DAMAGE_ADVICE}"))
-}
-
-/// Reports a failed read. A bad sector is damage, whereas a missing permission, for example, is not.
-pub(super) fn unreadable(path: &Path, error: &io::Error) -> ExitError {
-    if error.raw_os_error() == Some(libc::EIO) { damaged(path, error) } else { unusable(path, error) }
-}
-
-pub(super) fn unusable(path: &Path, problem: impl Display) -> ExitError {
-    ExitError::unreadable(format!("cannot use {}: {problem}", path.display()))
 }

@@ -13,7 +13,8 @@ pub(crate) mod first_snapshot;
 
 use super::directory::{drop_page_cache, has_snapshot};
 use super::disk_format::{FileKind, HEADER, Header, ReadHeader};
-use super::file_names::{damaged, segment_names, unusable};
+use super::errors::{LogError, damaged, unusable};
+use super::file_names::segment_names;
 use super::recovery::{Scans, Source};
 use super::watermark::Watermark;
 use super::{Log, Opening, Preparation, Replayed, WalOptions};
@@ -69,7 +70,7 @@ impl Generations {
         cores: u16,
         version: u32,
         scope: RecoveryScope,
-    ) -> Result<Arc<Self>, ExitError> {
+    ) -> Result<Arc<Self>, LogError> {
         let wrong = |error: io::Error| unusable(data, error);
         let (mut earlier, mut current, mut lock) = (Vec::new(), data.to_owned(), None);
         if scope == RecoveryScope::All {
@@ -140,11 +141,11 @@ impl Generations {
         options: &WalOptions,
         is_shared: bool,
         on_recovered: &mut dyn FnMut(Recovered<'_>),
-    ) -> Result<Opening, ExitError> {
+    ) -> Result<Opening, LogError> {
         let on_recovered = &mut |recovered: Recovered<'_>| {
             on_recovered(recovered);
             if self.all_have_read.is_given_up() {
-                return Err(ExitError::machine("startup was aborted"));
+                return Err(ExitError::machine("startup was aborted").into());
             }
             Ok(())
         };
@@ -172,7 +173,7 @@ impl Generations {
         system: &str,
         version: u32,
         options: &WalOptions,
-    ) -> Result<Opening, ExitError> {
+    ) -> Result<Opening, LogError> {
         Opening::of(self.source(&self.current, shard, system, version), options, &mut |_| Ok(()))
     }
 
@@ -226,6 +227,20 @@ pub fn inspect_logs(
     version: u32,
     on_recovered: &mut dyn FnMut(u16, Recovered<'_>),
 ) -> Result<Vec<LogSummary>, ExitError> {
+    Ok(read_logs(data, node, system, version, on_recovered)?)
+}
+
+/// Like [`inspect_logs`], for a caller that acts on the kind of the error.
+///
+/// # Errors
+/// Fails if a log is unreadable, damaged or in use.
+pub fn read_logs(
+    data: &Path,
+    node: NodeId,
+    system: &str,
+    version: u32,
+    on_recovered: &mut dyn FnMut(u16, Recovered<'_>),
+) -> Result<Vec<LogSummary>, LogError> {
     let mut summaries = Vec::new();
     let mut generations = list(data).map_err(|error| unusable(data, error))?;
     generations.drain(..superseded(&generations));
@@ -240,8 +255,10 @@ pub fn inspect_logs(
                 attached.clone()?;
             }
             let shard = ShardInfo { node, core: CoreId(core), cores };
-            let mut on_recovered = |recovered: Recovered<'_>| on_recovered(core, recovered);
-            let replayed = Log::read(path, shard, system, version, &mut on_recovered)?;
+            let replayed = Source::new(path, shard, system, version).read(&mut |recovered| {
+                on_recovered(core, recovered);
+                Ok(())
+            })?;
             summaries.push(LogSummary { era: directory_name(number, cores), core, replayed });
         }
         generation.refuse_if_core_is_missing()?;
@@ -282,7 +299,7 @@ impl Generation {
     }
 
     /// Fails if this generation continues one that is missing. `previous` is the newest of the older generations that exist.
-    fn refuse_if_detached(&self, previous: Option<&Self>) -> Result<(), ExitError> {
+    fn refuse_if_detached(&self, previous: Option<&Self>) -> Result<(), LogError> {
         if self.number > previous.map_or(1, Self::next_number) && !self.has_all_snapshots() {
             let problem = "one of its snapshots, or the era-* directory before it, is missing";
             return Err(damaged(&self.path, problem));
@@ -291,7 +308,7 @@ impl Generation {
     }
 
     /// Fails if a core has lost its segments together with the watermark that would reveal that.
-    fn refuse_if_core_is_missing(&self) -> Result<(), ExitError> {
+    fn refuse_if_core_is_missing(&self) -> Result<(), LogError> {
         let has_watermark = |core: &u16| matches!(Watermark::read(&self.path, *core, false), Ok(Some(_)));
         let (marked, unmarked): (Vec<_>, Vec<_>) = (0..self.cores).partition(has_watermark);
         unmarked.into_iter().try_for_each(|core| {

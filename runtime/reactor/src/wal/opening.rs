@@ -5,13 +5,14 @@ use super::background_tasks::{BackgroundTasks, Outcome};
 use super::current_segment::CurrentSegment;
 use super::directory::{LogDirectory, LogFile, Preparation, Segment};
 use super::disk_format::HEADER;
+use super::errors::{LogError, unusable};
 use super::group_commit::GroupCommit;
 use super::operation::{DiskError, file_error};
 use super::recovery::{FoundLog, FoundSegment, OnRecovered, Source};
 use super::segments::Segments;
 use super::space::Space;
 use super::watermark_writer::WatermarkWriter;
-use super::{Log, Replayed, WalOptions, calls, file_names};
+use super::{Log, Replayed, WalOptions, calls};
 use crate::lifecycle::fatal::ExitError;
 use machine::{Recovered, ShardInfo};
 use std::fs::File;
@@ -45,6 +46,7 @@ impl Opening {
             on_recovered(recovered);
             Ok(())
         })
+        .map_err(ExitError::from)
     }
 
     /// Like `read`, but stops as soon as `on_recovered` returns an error.
@@ -52,7 +54,7 @@ impl Opening {
         source: Source,
         options: &WalOptions,
         on_recovered: &mut OnRecovered<'_>,
-    ) -> Result<Self, ExitError> {
+    ) -> Result<Self, LogError> {
         let directory = LogDirectory::open(source, options)?;
         let found = directory.source.recover(on_recovered)?;
         Ok(Self { directory, found, earlier_bytes: 0 })
@@ -82,7 +84,7 @@ impl Opening {
     pub fn finish(self) -> Result<(Log, Replayed), ExitError> {
         let (replayed, path) = (self.found.replayed, self.directory.source.path.clone());
         let log = self.reopen();
-        Ok((log.map_err(|error| file_names::unusable(&path, error))?, replayed))
+        Ok((log.map_err(|error| unusable(&path, error))?, replayed))
     }
 
     fn reopen(self) -> io::Result<Log> {

@@ -6,10 +6,10 @@ use super::aligned_blocks::BLOCK;
 use super::disk_format::{
     self, FileKind, HEADER, Header, Kind, NAME_MAX, NOTICE, PREFIX, Prefix, ReadHeader,
 };
-use super::file_names::{damaged, segment_names, serial_of, snapshot_name, unreadable, unusable};
+use super::errors::{LogError, damaged, unreadable, unusable};
+use super::file_names::{segment_names, serial_of, snapshot_name};
 use super::record_reader::{READ_AHEAD, RecordReader};
 use super::watermark::Watermark;
-use crate::lifecycle::fatal::ExitError;
 use machine::{Recovered, ShardInfo};
 use std::fs::File;
 use std::io;
@@ -33,7 +33,7 @@ pub struct Replayed {
 }
 
 /// A callback for each recovered snapshot part and record. Returning an error stops the recovery.
-pub(crate) type OnRecovered<'a> = dyn FnMut(Recovered<'_>) -> Result<(), ExitError> + 'a;
+pub(crate) type OnRecovered<'a> = dyn FnMut(Recovered<'_>) -> Result<(), LogError> + 'a;
 
 /// A log's location, owner (system, node and core) and version. File headers are checked against the owner and the
 /// version.
@@ -64,7 +64,7 @@ pub(super) struct FoundLog {
     /// The log's other files, whose contents are not needed.
     pub(super) spares: Vec<String>,
     /// Files whose header cannot be read, and why.
-    pub(super) broken: Vec<(String, ExitError)>,
+    pub(super) broken: Vec<(String, LogError)>,
     /// The serial numbers of the files whose records were rewritten to another file after a failed write or sync.
     replaced: Vec<u32>,
     pub(super) replayed: Replayed,
@@ -94,8 +94,8 @@ pub(super) struct FoundSegment {
 /// The results of searching one log's files. All cores that read the log share them, so that each search runs only once.
 #[derive(Debug, Default)]
 pub(super) struct Scans {
-    names: OnceLock<Result<Vec<String>, ExitError>>,
-    tail: OnceLock<Result<(), ExitError>>,
+    names: OnceLock<Result<Vec<String>, LogError>>,
+    tail: OnceLock<Result<(), LogError>>,
 }
 
 impl Source {
@@ -112,12 +112,12 @@ impl Source {
     }
 
     /// Reads the log without modifying it. The log must not be appended to meanwhile.
-    pub(crate) fn read(&self, on_recovered: &mut OnRecovered<'_>) -> Result<Replayed, ExitError> {
+    pub(crate) fn read(&self, on_recovered: &mut OnRecovered<'_>) -> Result<Replayed, LogError> {
         self.recover(on_recovered).map(|found| found.replayed)
     }
 
     /// Like `read`, but also returns the files that make up the log.
-    pub(super) fn recover(&self, on_recovered: &mut OnRecovered<'_>) -> Result<FoundLog, ExitError> {
+    pub(super) fn recover(&self, on_recovered: &mut OnRecovered<'_>) -> Result<FoundLog, LogError> {
         let mut found = FoundLog::default();
         found.upto = self.snapshot(on_recovered, &mut found)?;
         let headers = self.headers(&mut found)?;
@@ -141,7 +141,7 @@ impl Source {
     }
 
     /// Fails if the log lacks data that it had when `watermark` was written.
-    fn refuse_if_short(&self, found: &FoundLog, watermark: Watermark) -> Result<(), ExitError> {
+    fn refuse_if_short(&self, found: &FoundLog, watermark: Watermark) -> Result<(), LogError> {
         let core = self.shard.core.0;
         if watermark.has_snapshot && found.snapshot_bytes == 0 {
             return Err(damaged(&self.path.join(snapshot_name(core, false)), "it is missing"));
@@ -167,7 +167,7 @@ impl Source {
         headers: &[(String, Header)],
         on_recovered: &mut OnRecovered<'_>,
         found: &mut FoundLog,
-    ) -> Result<(), ExitError> {
+    ) -> Result<(), LogError> {
         let needed = headers.windows(2).take_while(|pair| pair[1].1.base <= found.upto).count();
         found.spares.extend(headers[..needed].iter().map(|(name, _)| name.clone()));
         let needed = &headers[needed..];
@@ -197,9 +197,10 @@ impl Source {
     }
 
     /// Returns the headers of this core's segments, in sequence order.
-    fn headers(&self, found: &mut FoundLog) -> Result<Vec<(String, Header)>, ExitError> {
-        let list =
-            || segment_names(&self.path, self.shard.core.0).map_err(|error| unusable(&self.path, error));
+    fn headers(&self, found: &mut FoundLog) -> Result<Vec<(String, Header)>, LogError> {
+        let list = || {
+            segment_names(&self.path, self.shard.core.0).map_err(|error| unusable(&self.path, error).into())
+        };
         let names = self.scans.names.get_or_init(list).clone()?;
         let mut headers = Vec::new();
         for name in names {
@@ -215,7 +216,7 @@ impl Source {
                 Ok(ReadHeader::Foreign(what)) => {
                     found.broken.push((name, damaged(&path, format!("it is {what}"))));
                 }
-                Ok(ReadHeader::Unsupported) => found.broken.push((name, unusable(&path, UNSUPPORTED))),
+                Ok(ReadHeader::Unsupported) => found.broken.push((name, unusable(&path, UNSUPPORTED).into())),
                 Err(error) => found.broken.push((name, unreadable(&path, &error))),
             }
         }
@@ -223,10 +224,11 @@ impl Source {
         Ok(headers)
     }
 
-    fn check_owner(&self, path: &Path, header: &Header) -> Result<(), ExitError> {
+    fn check_owner(&self, path: &Path, header: &Header) -> Result<(), LogError> {
         let (ours, theirs) = (self.shard, header.shard);
         let problem = if header.system != self.system {
-            format!("it was written by {}, not by {}", header.system, self.system)
+            let (writer, reader) = (header.system.clone(), self.system.clone());
+            return Err(LogError::Foreign { path: path.to_owned(), writer, reader });
         } else if header.version > self.version {
             let (theirs, ours) = (header.version, self.version);
             format!(
@@ -245,11 +247,11 @@ impl Source {
         } else {
             return Ok(());
         };
-        Err(unusable(path, problem))
+        Err(unusable(path, problem).into())
     }
 
     /// Reads the snapshot's parts and returns the position that it covers, or 0 if there is no snapshot.
-    fn snapshot(&self, on_recovered: &mut OnRecovered<'_>, found: &mut FoundLog) -> Result<u64, ExitError> {
+    fn snapshot(&self, on_recovered: &mut OnRecovered<'_>, found: &mut FoundLog) -> Result<u64, LogError> {
         let path = self.path.join(snapshot_name(self.shard.core.0, false));
         let at = |error: io::Error| unreadable(&path, &error);
         let file = match File::open(&path) {
@@ -261,7 +263,7 @@ impl Source {
         let bytes = reader.header().map_err(at)?;
         let header = match Header::read(&bytes, FileKind::Snapshot) {
             ReadHeader::Header(header) => header,
-            ReadHeader::Unsupported => return Err(unusable(&path, UNSUPPORTED)),
+            ReadHeader::Unsupported => return Err(unusable(&path, UNSUPPORTED).into()),
             ReadHeader::Torn => return Err(damaged_at(&path, 0)),
             ReadHeader::Foreign(what) => return Err(damaged(&path, format!("it is {what}"))),
         };
@@ -294,7 +296,7 @@ impl Source {
         next: Option<u64>,
         on_recovered: &mut OnRecovered<'_>,
         found: &mut FoundLog,
-    ) -> Result<FoundSegment, ExitError> {
+    ) -> Result<FoundSegment, LogError> {
         let path = self.path.join(name);
         let at = |error: io::Error| unreadable(&path, &error);
         let mut reader = RecordReader::open(File::open(&path).map_err(at)?, self.is_shared).map_err(at)?;
@@ -349,13 +351,7 @@ fn is_torn_at(path: &Path, length: u64, size: u64) -> io::Result<bool> {
 /// Fails if the invalid record at the offset `length` is damage and not a torn tail. Records are written in batches. A batch usually ends
 /// with a *notice*, which holds the position up to which the log was durable at that time. This function searches the rest of the file for
 /// a notice that reports a durable position beyond the invalid record. Such a notice proves that the record had been durable.
-fn refuse_if_was_durable(
-    path: &Path,
-    length: u64,
-    size: u64,
-    shift: u64,
-    salt: u64,
-) -> Result<(), ExitError> {
+fn refuse_if_was_durable(path: &Path, length: u64, size: u64, shift: u64, salt: u64) -> Result<(), LogError> {
     let at = |error: io::Error| unreadable(path, &error);
     let file = File::open(path).map_err(at)?;
     let end = length.wrapping_add(shift);
@@ -400,10 +396,10 @@ fn durable_at(bytes: &[u8], position: u64, salt: u64) -> Option<u64> {
     }
 }
 
-fn truncated(path: &Path, size: u64) -> ExitError {
+fn truncated(path: &Path, size: u64) -> LogError {
     damaged(path, format!("it has been truncated to {size} bytes"))
 }
 
-fn damaged_at(path: &Path, at: u64) -> ExitError {
+fn damaged_at(path: &Path, at: u64) -> LogError {
     damaged(path, format!("it is damaged at byte {at}, in data that had been synced"))
 }

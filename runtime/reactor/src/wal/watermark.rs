@@ -7,8 +7,8 @@
 //! a crash is thus true, although it may be old. No client waits for it. It is synced when the log has moved to another file and at exit,
 //! and is otherwise written to the page cache at most once in each [`RETRY_MS`](super::RETRY_MS).
 
-use super::file_names::{damaged, unreadable, watermark_name};
-use crate::lifecycle::fatal::ExitError;
+use super::errors::{LogError, damaged, unreadable};
+use super::file_names::watermark_name;
 use std::path::Path;
 use std::{fs, io};
 
@@ -29,7 +29,7 @@ pub(super) struct Watermark {
 
 impl Watermark {
     /// Reads the watermark of a core's log. If `is_required` is set, a missing or invalid file is an error.
-    pub(super) fn read(directory: &Path, core: u16, is_required: bool) -> Result<Option<Self>, ExitError> {
+    pub(super) fn read(directory: &Path, core: u16, is_required: bool) -> Result<Option<Self>, LogError> {
         let path = directory.join(watermark_name(core));
         let bytes = match fs::read(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(unreadable(&path, &error)),

@@ -122,12 +122,11 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     let tls_config = args.tls_config()?;
     let managed = tls_config.managed.clone().unwrap_or_default();
     let port = ports.secure(&args.accept_options(), tls_config, args.port())?.ok_or_else(no_port)?;
-    let advise = |error| args.with_port_advice(error);
-    let traffic =
-        ports.bind("--listen", "http", SocketAddr::new(common.listen, port), guard).map_err(advise)?;
+    let public = ports.with_low_port_advice(args.low_port_advice());
+    let traffic = public.bind("--listen", "http", SocketAddr::new(common.listen, port), guard)?;
     let admin = SocketAddr::new(args.admin_addresses().main(), args.admin_port);
     let admin = ports.bind("--admin-listen", "admin", admin, guard)?;
-    let secure = ports.bind_tls(traffic, guard).map_err(advise)?;
+    let secure = public.bind_tls(traffic, guard)?;
     let tls = tls_field(secure);
     let state = State::new(args);
     if args.sections.is_some() {

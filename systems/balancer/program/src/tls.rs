@@ -60,19 +60,16 @@ impl Serve {
         Plan::new(&self.acme, hosts, files, self.common.listen, || self.state_directory())
     }
 
-    /// Rewrites the error for a privileged port if ACME is enabled. The runtime's message advises choosing a higher port. That
-    /// advice does not work with ACME, because the certificate authority connects to port 80.
-    pub(super) fn with_port_advice(&self, bound: ExitError) -> ExitError {
-        if !self.acme.is_enabled() || !bound.sentence.contains("CAP_NET_BIND_SERVICE") {
-            return bound;
-        }
-        let problem = bound.sentence.split(';').next().unwrap_or_default();
-        let program = options::own_program().unwrap_or_else(|_| "balancer".into());
-        let sentence = format!(
-            "{problem}; run `sudo setcap cap_net_bind_service=+ep {program}`, use the packaged service, or forward \
-             ports 80 and 443 to a higher --port and --tls-port"
-        );
-        ExitError { sentence, ..bound }
+    /// Returns the advice for a privileged port if ACME is enabled. The runtime advises choosing a higher port. That advice does not work
+    /// with ACME, because the certificate authority connects to port 80.
+    pub(super) fn low_port_advice(&self) -> Option<String> {
+        self.acme.is_enabled().then(|| {
+            let program = options::own_program().unwrap_or_else(|_| "balancer".into());
+            format!(
+                "run `sudo setcap cap_net_bind_service=+ep {program}`, use the packaged service, or forward ports 80 and 443 to a \
+                 higher --port and --tls-port"
+            )
+        })
     }
 
     /// Returns whether connections to replicas use TLS. The setting applies to all replicas, including those added later through the `/add`

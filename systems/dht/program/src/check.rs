@@ -46,7 +46,7 @@ pub fn run(args: &Options) -> Result<(), ExitError> {
         let _ =
             writeln!(out, "flush {number} removed {} keys from {noun} {}", flush.keys, databases.join(", "));
     }
-    logs?;
+    logs.map_err(data_directory::advise)?;
     let number = restored
         .last_snapshot()
         .map_or("no snapshot".to_owned(), |number| format!("the last snapshot is number {number}"));

@@ -2,19 +2,19 @@
 
 use dht::export::Restored;
 use machine::{NodeId, Recovered};
-use reactor::{ExitError, LogSummary};
+use reactor::{ExitError, LogError, LogSummary};
 use std::path::Path;
 
 /// Replays the directory of the node `id` into `restored`, without changing the directory.
 ///
 /// # Errors
-/// Status 5 if the directory has no logs or cannot be read. After damage, `restored` has everything before that damage.
-pub(crate) fn read(path: &Path, id: u16, restored: &mut Restored) -> Result<Vec<LogSummary>, ExitError> {
+/// Fails if the directory has no logs or cannot be read. After damage, `restored` has everything before that damage.
+pub(crate) fn read(path: &Path, id: u16, restored: &mut Restored) -> Result<Vec<LogSummary>, LogError> {
     if !path.is_dir() {
-        return Err(ExitError::unreadable(format!("there is no directory {}", path.display())));
+        return Err(ExitError::unreadable(format!("there is no directory {}", path.display())).into());
     }
     let mut take = |_, stored: Recovered<'_>| restored.take(stored);
-    let logs = reactor::inspect_logs(path, NodeId(id), "dht", dht::LOG_VERSION, &mut take);
+    let logs = reactor::read_logs(path, NodeId(id), "dht", dht::LOG_VERSION, &mut take);
     let unknown = restored.end();
     let logs = logs?;
     let problem = if logs.is_empty() {
@@ -24,12 +24,12 @@ pub(crate) fn read(path: &Path, id: u16, restored: &mut Restored) -> Result<Vec<
     } else {
         return Ok(logs);
     };
-    Err(ExitError::unreadable(problem))
+    Err(ExitError::unreadable(problem).into())
 }
 
 /// If `error` reports damaged data, replaces the runtime's advice with the advice for `dht`.
-pub(crate) fn advise(error: ExitError) -> ExitError {
-    let Some(damage) = reactor::damage_of(&error) else { return error };
+pub(crate) fn advise(error: LogError) -> ExitError {
+    let LogError::Damaged(damage) = error else { return error.into() };
     ExitError::unreadable(format!(
         "{damage}: restore a backup, or copy the data before the damage with `dht salvage DIR NEW-DIR`. \
          A replicated node should instead rejoin its cluster with an empty directory"

@@ -233,14 +233,12 @@ pub fn main() -> ! {
     redis_server::answer_version();
     let is_server = |cli: &Cli| matches!(cli.what, Action::Serve(_));
     options::run_servers("dht", &help::HELP, is_server, |cli: Cli| match cli.what {
-        Action::Serve(args) => {
-            args.daemon.run(args.replication.is_enabled(), || serve(&args)).map_err(data_directory::advise)
-        }
+        Action::Serve(args) => args.daemon.run(args.replication.is_enabled(), || serve(&args)),
         Action::Client(args) => client::run(&args),
         Action::Cluster(args) => cluster::run(&args),
-        Action::Check(args) => check::run(&args).map_err(data_directory::advise),
+        Action::Check(args) => check::run(&args),
         Action::Salvage(args) => salvage::run(&args),
-        Action::Export(args) => exchange::export::run(&args).map_err(data_directory::advise),
+        Action::Export(args) => exchange::export::run(&args),
         Action::Import(args) => exchange::import::run(&args),
         Action::Doctor(certificates) => doctor::show_with_trials(
             Start::on_all_cores(Limits::default().clients_max as usize),
@@ -390,8 +388,11 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
             client::start_prompt(frame, this, credentials, prompt_tls);
         }
     });
+    let exit_report = plan.config.exit_report.clone();
+    reactor::set_recovery_advice(data_directory::advise);
     let outcome = reactor::run_with_stand_in::<DhtWithSettings>(plan, &resp_addresses, loading);
-    volume.close(outcome.map(drop)).map_err(replication::exit_error)?;
+    let cause = exit_report.cause();
+    volume.close(outcome.map(drop), cause).map_err(|error| replication::exit_error(error, cause))?;
     logs::say(Level::Info, "drained");
     Ok(())
 }

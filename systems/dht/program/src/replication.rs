@@ -9,7 +9,7 @@ use cli::options::values;
 use cli::process::logs::{self, Level};
 use cli::security::key_file;
 use cli::security::link_options::LinkOptions;
-use dht::Replication;
+use dht::{ExitCause, Replication};
 use machine::Address;
 use reactor::ExitError;
 use std::net::{IpAddr, SocketAddr};
@@ -190,11 +190,9 @@ fn read_key(option: &str, path: &Path) -> Result<Key, ExitError> {
     Ok(key)
 }
 
-/// Changes the exit status to 2 if the error means that the node cannot be a cluster member with its current data directory, or cannot
-/// follow its primary. A restart would not help, and status 2 stops systemd from restarting the node.
-pub(super) fn exit_error(error: ExitError) -> ExitError {
-    let is_misuse = [dht::TO_JOIN_AGAIN, dht::PRIMARY_IS_DHT].iter().any(|end| error.sentence.ends_with(end));
-    if is_misuse { ExitError::misuse(error.sentence) } else { error }
+/// Changes the exit status to 2 if a restart would not help. That status stops systemd from restarting the node.
+pub(super) fn exit_error(error: ExitError, cause: Option<ExitCause>) -> ExitError {
+    if cause == Some(ExitCause::Misconfigured) { ExitError::misuse(error.sentence) } else { error }
 }
 
 fn is_on_this_machine(address: &Address) -> bool {

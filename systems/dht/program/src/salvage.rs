@@ -5,7 +5,7 @@ use crate::data_directory;
 use clap::Args;
 use dht::export::Restored;
 use machine::NodeId;
-use reactor::{ExitError, FirstSnapshot};
+use reactor::{ExitError, FirstSnapshot, LogError};
 use std::io::Write as _;
 use std::path::{self, PathBuf};
 
@@ -74,7 +74,8 @@ impl Options {
         let mut restored = Restored::listing_flushes(self.before_flush);
         let damage = match data_directory::read(&self.data, self.id, &mut restored) {
             Ok(_) => None,
-            Err(error) => Some(reactor::damage_of(&error).map(str::to_owned).ok_or(error)?),
+            Err(LogError::Damaged(damage)) => Some(damage),
+            Err(error) => return Err(error.into()),
         };
         let ending = match (self.before_flush, damage) {
             (Some(number), _) if restored.has_stopped_at_flush() => format!("stopped before flush {number}"),

@@ -94,12 +94,16 @@ impl<'a> Volume<'a> {
     }
 
     /// Records how the server has ended. A node that has found its cluster starts again instead.
-    pub(crate) fn close(self, outcome: Result<(), ExitError>) -> Result<(), ExitError> {
+    pub(crate) fn close(
+        self,
+        outcome: Result<(), ExitError>,
+        cause: Option<dht::ExitCause>,
+    ) -> Result<(), ExitError> {
         if let Some(data) = self.files.data.filter(|_| self.has_recovered.load(Ordering::Relaxed)) {
             self.dumps.iter().for_each(|dumps| dumps.record_exit());
             Marker::write(OwnLog(data), true);
         }
-        outcome.map_err(|error| self.files.join_instead(error))
+        outcome.map_err(|error| self.files.join_instead(error, cause))
     }
 }
 

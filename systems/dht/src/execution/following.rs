@@ -9,6 +9,7 @@ use crate::log::SEQUENCER;
 use crate::log::recovery::Summary;
 use crate::membership::member_list::FOUNDER;
 use crate::message::{DhtContext, LogState};
+use crate::node_config::exit_cause::ExitReport;
 use crate::node_config::replication::Replication;
 use crate::replicaof::batch::Batch;
 use crate::replicaof::{Answer, Node, Order, PRIMARY_IS_DHT, Receiver};
@@ -35,6 +36,7 @@ const NOT_A_NEW_CLUSTER: Error = Error::new(
 
 #[derive(Debug, Default)]
 pub(crate) struct Following {
+    pub(crate) exit_report: ExitReport,
     /// Commands with any of these flags are refused.
     refused: Flags,
     /// Set from start-up if the configuration specifies a primary. It is cleared once the node has either stored that primary with its data
@@ -200,7 +202,7 @@ impl Following {
             // On a replicated node, a batch is applied only while this core holds the leader's lease. The lease proves that all cores have
             // applied the entries of earlier leaders.
             state => {
-                if receiver.advance(node, cx)
+                if receiver.advance(node, &self.exit_report, cx)
                     && state == LogState::Open
                     && raft.is_none_or(|replicated| replicated.may_lead(cx.now()))
                 {

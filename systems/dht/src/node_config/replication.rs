@@ -1,5 +1,6 @@
 //! The configuration of a node that is a member of a replicated cluster.
 
+use super::exit_cause::ExitReport;
 use core::time::Duration;
 use dht_data::config::tls::TlsAddress;
 use machine::Address;
@@ -25,6 +26,8 @@ pub struct Replication {
     pub host: Option<Box<str>>,
     /// A copy of [`TlsSetup::announced`](crate::TlsSetup::announced), which this node sends to the other members.
     pub(crate) tls_address: TlsAddress,
+    /// A clone of the report in [`FullConfig`](crate::FullConfig).
+    pub(crate) exit_report: ExitReport,
     /// The `links` addresses of some nodes of the cluster to join. If the list is empty and this node is not in a cluster yet, it creates
     /// one. If the list names this node too and is the same on all listed nodes, they form a cluster once all of them are running and at
     /// most one has keys.
@@ -66,10 +69,6 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// The error of a node that has only just loaded the files of Redis, and then finds its cluster.
-    #[doc(hidden)]
-    pub const CLUSTER_EXISTS: &str = "the node's cluster exists already";
-
     /// Returns the default settings for a node that creates a cluster.
     #[must_use]
     pub fn new(key: Key, secret: [u8; 32], links: SocketAddr) -> Self {
@@ -80,6 +79,7 @@ impl Replication {
             link_tls: LinkTls::Off,
             host: None,
             tls_address: TlsAddress::default(),
+            exit_report: ExitReport::default(),
             join: Vec::new(),
             shard: None,
             cluster_client_port: None,

@@ -16,6 +16,7 @@ use super::exit::TO_JOIN_AGAIN;
 use super::{Exit, Links, Raft, Reporter, START_UP_TICKS, Seeds, Shards, Status};
 use crate::log::replicated::{Checkpoint, Membership};
 use crate::membership::member_list::{FOUNDER, Member, MemberList};
+use crate::node_config::exit_cause::ExitCause;
 use crate::node_config::replication::Replication;
 use machine::Address;
 
@@ -194,7 +195,7 @@ impl Joining {
             let checkpoint = Checkpoint { member_list: status.member_list, ..Checkpoint::default() };
             Ok(Discovery::Admission(Membership { node, disk, checkpoint }))
         } else if is_wanted && self.has_data && self.has_converted_data {
-            Err(Exit::Fail(Replication::CLUSTER_EXISTS.to_owned()))
+            Err(Exit::FailBecause(ExitCause::ClusterExists, "the node's cluster exists already".to_owned()))
         } else if is_wanted && self.has_data {
             Err(unrelated_data())
         } else if is_wanted {
@@ -260,7 +261,7 @@ impl Joining {
             let why = format!("the data directory belongs to another cluster than that of the node at {at}");
             // A node that is alone may itself be the one that has lost its disk and created an empty cluster.
             let advice = if is_alone { String::new() } else { format!("{IF_LAST_COPY}; otherwise ") };
-            return Err(Exit::Fail(format!("{why}; {advice}{TO_JOIN_AGAIN}")));
+            return Err(Exit::misconfigured(format!("{why}; {advice}{TO_JOIN_AGAIN}")));
         } else if is_stray && ours.members.iter().any(|member| member.endpoint == *at) {
             reporter.warn_once(format!(
                 "the node at {at} belongs to another cluster, and is ignored; {IF_LAST_COPY}"
@@ -307,5 +308,5 @@ impl Joining {
 fn unrelated_data() -> Exit {
     let why = "the data directory holds unrelated data, which joining a cluster would destroy; to create a cluster from these \
                data, start this node without --join";
-    Exit::Fail(format!("{why}; otherwise {TO_JOIN_AGAIN}"))
+    Exit::misconfigured(format!("{why}; otherwise {TO_JOIN_AGAIN}"))
 }

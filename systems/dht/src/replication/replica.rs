@@ -362,11 +362,14 @@ impl Replica {
     fn exit(&mut self, exit: Exit, cx: &mut impl DhtContext) {
         match exit {
             Exit::Fail(why) if !self.raft.has_ended() => cx.fail(&why),
+            Exit::FailBecause(cause, why) if !self.raft.has_ended() => {
+                self.config.exit_report.fail(cause, &why, cx)
+            }
             Exit::Reload(why) if !self.raft.has_ended() && self.drained == 0 => {
                 cx.restart(&format!("{why}, so the node reloads its data from disk"))
             }
             Exit::Replace { record, why } => self.restart_at = Some((cx.append_record(&record), why)),
-            Exit::Fail(_) | Exit::Reload(_) => {}
+            Exit::Fail(_) | Exit::FailBecause(..) | Exit::Reload(_) => {}
         }
         self.end(cx);
     }

@@ -60,7 +60,9 @@ impl DhtCore {
         if let Some(replication) = &mut replication {
             engine.enable_replication(replication);
             replication.tls_address = tls.announced.clone();
+            replication.exit_report = full.exit_report.clone();
         }
+        engine.following.exit_report = full.exit_report;
         engine.following.configure_primary(settings.replica_of.primary.as_ref());
         let mut nodes = NodeConnections::new(&config);
         nodes.set_tls(&config, &tls);

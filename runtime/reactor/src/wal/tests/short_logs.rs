@@ -1,7 +1,8 @@
 //! Tests that a log which has lost durable data is refused, and that recovery first delivers the data before the damage.
 
 use super::*;
-use crate::damage_of;
+use crate::LogError;
+use crate::wal::recovery::Source;
 use machine::{Rng, Seed};
 
 /// The damage that a copy, a clean-up or a disk can do to one file.
@@ -54,11 +55,12 @@ fn write_log(is_graceful: bool, rng: &mut Rng) -> TestDirectory {
     directory
 }
 
-fn read(directory: &TestDirectory) -> (Vec<Vec<u8>>, Result<Replayed, ExitError>) {
+fn read(directory: &TestDirectory) -> (Vec<Vec<u8>>, Result<Replayed, LogError>) {
     let mut found = Vec::new();
-    let result = Log::read(&directory.0, shard(), "tally", 2, &mut |recovered| {
+    let result = Source::new(&directory.0, shard(), "tally", 2).read(&mut |recovered| {
         let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = recovered;
         found.push(bytes.to_vec());
+        Ok(())
     });
     (found, result)
 }
@@ -82,7 +84,7 @@ fn silent_loss(seed: u64, is_graceful: bool, ignores_watermark: bool) -> Option<
                 (found, Ok(_)) if found != whole => return Some(case),
                 (_, Ok(_)) => {}
                 (found, Err(error)) => {
-                    assert!(damage_of(&error).is_some(), "{case}: {error}");
+                    assert!(matches!(error, LogError::Damaged(_)), "{case}: {error:?}");
                     assert!(whole.starts_with(&found) || name.ends_with("snapshot"), "{case}");
                 }
             }

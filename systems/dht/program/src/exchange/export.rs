@@ -160,7 +160,7 @@ fn read_directories(options: &Options) -> Result<Restored, ExitError> {
 
 fn recover(path: &Path, id: u16) -> Result<Restored, ExitError> {
     let mut restored = Restored::default();
-    data_directory::read(path, id, &mut restored)?;
+    data_directory::read(path, id, &mut restored).map_err(data_directory::advise)?;
     Ok(restored)
 }
 

@@ -9,9 +9,11 @@ use super::origin::Marker;
 use super::own_log::OwnLog;
 use super::record::Record;
 use super::replacement::Replacement;
+use crate::data_directory::advise;
 use cli::process::logs::{self, Level};
 use dht::dumps::LogMark;
-use reactor::ExitError;
+use reactor::{ExitError, LogError};
+use std::fmt::Display;
 
 /// Sets aside the files of another log, which the recovery would mix with those of the copy.
 pub(super) fn separate_leftovers(marker: &Marker, log: OwnLog<'_>) -> Result<(), ExitError> {
@@ -45,21 +47,24 @@ pub(super) fn repair_if_short(
     let (end, Some(error)) = log.read(replacement.node, |_| ()) else { return Ok(()) };
     // The copy of a stopped server has no reason to be short, so only its last dump can make up for damage.
     let is_repairable = !marker.has_exited() || record.is_some();
-    let Some(damage) = reactor::damage_of(&error).filter(|_| is_repairable) else { return Err(error) };
+    let damage = match &error {
+        LogError::Damaged(damage) if is_repairable => damage,
+        LogError::Damaged(_) | LogError::Foreign { .. } | LogError::Other(_) => return Err(advise(error)),
+    };
     // Without dumps, SAVE writes a snapshot. That snapshot has been read whole if the damage is in another file of the newest era.
     let saved = Record::read(log.0).and_then(|record| record.mark()).unwrap_or(LogMark::FIRST_SNAPSHOT);
-    let is_after_snapshot = !damage.contains(OwnLog::SNAPSHOT)
-        && log.eras().last().is_some_and(|era| damage.contains(&*era.to_string_lossy()));
+    let is_after_snapshot = !damage.path.ends_with(OwnLog::SNAPSHOT)
+        && log.eras().last().is_some_and(|era| damage.path.starts_with(era));
     if is_after_snapshot && !end.has_other_records && end.mark >= saved && end.mark != LogMark::default() {
         report(damage, "and the readable log after it");
         return replacement.keep_readable_part(record);
     }
-    if load_dump(damage, record, replacement)? { Ok(()) } else { Err(error) }
+    if load_dump(damage, record, replacement)? { Ok(()) } else { Err(advise(error)) }
 }
 
 /// Replaces the log with the latest recorded dump. Returns false if there is none.
 fn load_dump(
-    problem: &str,
+    problem: impl Display,
     record: Option<&mut Record>,
     replacement: Replacement<'_>,
 ) -> Result<bool, ExitError> {
@@ -72,7 +77,7 @@ fn load_dump(
     Ok(true)
 }
 
-fn report(problem: &str, source: &str) {
+fn report(problem: impl Display, source: &str) {
     let warning = format!(
         "this directory is a copy with an incomplete log ({problem}), as is usual if the server was running: starting from the last \
          SAVE {source}, without any later writes"

@@ -10,7 +10,7 @@ use super::record::Record;
 use crate::exchange::import::conversion::convert;
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use cli::process::logs::{self, Level};
-use dht::{FullConfig, Replication};
+use dht::{ExitCause, FullConfig, Replication};
 use machine::{Address, NodeId};
 use reactor::{ExitError, FirstSnapshot};
 use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
@@ -88,10 +88,10 @@ impl<'a> RedisFiles<'a> {
         }
     }
 
-    /// If `error` means that the node has found its cluster, removes the converted copy of Redis's files, which no client has used, and
-    /// executes the program again to join. Returns any other error.
-    pub(super) fn join_instead(&self, error: ExitError) -> ExitError {
-        let Some(data) = self.data.filter(|_| error.sentence.ends_with(Replication::CLUSTER_EXISTS)) else {
+    /// If the node has failed because it has found its cluster, removes the converted copy of Redis's files, which no client has
+    /// used, and executes the program again to join. Returns any other error.
+    pub(super) fn join_instead(&self, error: ExitError, cause: Option<ExitCause>) -> ExitError {
+        let Some(data) = self.data.filter(|_| cause == Some(ExitCause::ClusterExists)) else {
             return error;
         };
         let mut words = std::env::args_os();

@@ -2,7 +2,7 @@
 
 use dht::dumps::MarkReader;
 use machine::{NodeId, Recovered};
-use reactor::ExitError;
+use reactor::LogError;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -65,9 +65,9 @@ impl OwnLog<'_> {
     }
 
     /// Passes each snapshot part and record to `take`. Returns where the readable data end, and the error that follows them.
-    pub(super) fn read(self, node: NodeId, mut take: impl FnMut(&[u8])) -> (MarkReader, Option<ExitError>) {
+    pub(super) fn read(self, node: NodeId, mut take: impl FnMut(&[u8])) -> (MarkReader, Option<LogError>) {
         let mut end = MarkReader::default();
-        let outcome = reactor::inspect_logs(self.0, node, "dht", dht::LOG_VERSION, &mut |_, stored| {
+        let outcome = reactor::read_logs(self.0, node, "dht", dht::LOG_VERSION, &mut |_, stored| {
             let (Recovered::Record(bytes) | Recovered::SnapshotPart(bytes)) = stored;
             end.read(stored);
             take(bytes);

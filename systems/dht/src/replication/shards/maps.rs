@@ -36,7 +36,7 @@ pub(crate) struct Maps {
     /// The log has committed a map that has not been reported to the service.
     pub(super) has_stored_map: bool,
     /// If this node's shard has been removed, the tick at which the node stops, and the error message that it then reports.
-    removal: Option<(u64, String)>,
+    removal: Option<(u64, Exit)>,
 }
 
 impl Maps {
@@ -136,7 +136,7 @@ impl Maps {
         // During start-up, the node stops with an error if `--shard` differs from the shard's name. Nodes that are already serving only log
         // a warning, because stopping them might cost the shard its majority.
         match self.wrong_name(placement.map.name_of(placement.shard)) {
-            Some(sentence) if self.own.is_none() => return Err(Exit::Fail(sentence)),
+            Some(sentence) if self.own.is_none() => return Err(Exit::misconfigured(sentence)),
             Some(sentence) => reporter.warn_once(sentence),
             None => {}
         }
@@ -189,24 +189,24 @@ impl Maps {
                 return Err(join_again());
             }
             None => {
-                let why = if is_forgotten && own.usage != Usage::New {
-                    format!(
+                let exit = if is_forgotten && own.usage != Usage::New {
+                    Exit::Fail(format!(
                         "the coordinator has forgotten shard {name} in a recovery, and the cluster has changed since: \
                          keep this directory, and save its keys with `dht export --allow-partial`"
-                    )
+                    ))
                 } else {
-                    format!("shard {name} has been removed from its cluster; {TO_JOIN_AGAIN}")
+                    Exit::rejected(&format!("shard {name} has been removed from its cluster"))
                 };
-                self.removal.get_or_insert((now + REMOVAL_TICKS, why));
+                self.removal.get_or_insert((now + REMOVAL_TICKS, exit));
                 self.awaits_map_until = u64::MAX;
             }
             Some(shard) if shard.generation > self.generation => {
-                return Err(Exit::Fail(format!(
+                return Err(Exit::misconfigured(format!(
                     "shard {name} was replaced by `dht cluster recover` on another node; {TO_JOIN_AGAIN}"
                 )));
             }
             Some(shard) if has_served_lost_slots(raft.member_list(), own, shard, &map) => {
-                return Err(Exit::Fail(format!(
+                return Err(Exit::misconfigured(format!(
                     "shard {name} was recovered from data that lack a newer shard, and may have accepted writes for that shard's slots: \
                      save the keys with `dht export --allow-partial`, and see \"Recovering a shard\" in the manual; {TO_JOIN_AGAIN}"
                 )));
@@ -218,7 +218,7 @@ impl Maps {
 
     /// Fails once this node must stop because its shard has been removed.
     pub(super) fn check_removal(&mut self, now: u64) -> Result<(), Exit> {
-        self.removal.take_if(|(at, _)| *at <= now).map_or(Ok(()), |(_, why)| Err(Exit::Fail(why)))
+        self.removal.take_if(|(at, _)| *at <= now).map_or(Ok(()), |(_, exit)| Err(exit))
     }
 
     /// Whether this shard's log has committed the newest known map.
