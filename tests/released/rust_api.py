@@ -18,7 +18,7 @@ from rust import listing, semver
 from rust.boundary import is_internal
 from rust.document import current_folder, document_current, document_release
 
-RELEASE = "caf0486a"
+RELEASE = "500e730c"
 # The last release whose hidden items are public.
 RELEASE_WITH_HIDDEN_ITEMS = "3780d8d"
 LISTING = Path(__file__).with_suffix(".txt")

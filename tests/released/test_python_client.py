@@ -35,8 +35,9 @@ EDITS = {
     },
     "6e15616": {},
     "caf0486a": {},
+    "500e730c": {},
 }
-# Every release has a test that must fill the service. On a busy machine, its tasks ended faster than it sent them.
+# Up to 0.1.4, every release has a test that must fill the service. On a busy machine, its tasks ended too soon.
 LONGER_TASKS = {"time.sleep, [0.01] * 20)": "time.sleep, [0.25] * 20)"}
 # CI runs the tests in which the releases differ, except for one that waits for the grace period of `shutdown`.
 SHORT = {
@@ -44,6 +45,7 @@ SHORT = {
     "3780d8d": "(test_executor or large_intermediate or an_id_can) and not (older or processes)",
     "6e15616": "(endless or huge or exit_does_not or needs_no_service or id_is_none) and not older",
     "caf0486a": "(needs_no_service or id_is_none or an_id_can) and not older",
+    "500e730c": "(needs_no_service or id_is_none or an_id_can) and not older",
 }
 EXAMPLE_URL = "http://127.0.0.1:8000"
 
@@ -59,7 +61,7 @@ def git(*words):
 def test_the_tests_of_the_release_pass(release, extent, tmp_path):
     """The whole suite runs many tests a second time, through a proxy that imitates an even older service."""
     edits = EDITS[release] | LONGER_TASKS
-    unused = set(edits)
+    unused = set(EDITS[release])
     names = set(git("ls-tree", "--name-only", f"{release}:{CLIENT}/tests").split())
     for name in names - {"test_notebooks.py"}:  # That module needs Jupyter.
         text = git("show", f"{release}:{CLIENT}/tests/{name}")

@@ -1,16 +1,29 @@
-"""The functions, results and queued tasks of faas, in its log and in a shared store."""
+"""The functions, results and queued tasks of faas, in its log and in a shared store, and those of an application."""
 
 import base64
 import contextlib
 import hashlib
+import json
 import sys
+import tempfile
 import time
 from functools import partial
+from pathlib import Path
 
 import dill
-from support.programs import DHT, FAAS
+from support.programs import DHT, FAAS, ROOT
 
-from released.programs import FLUSH_SECONDS, ask, serving
+from released.programs import FLUSH_SECONDS, ask, run, serving
+
+APPLICATION = """
+import ringwise
+
+app = ringwise.App("shop")
+
+@app.task(retry_on=OSError, timeout=300)
+def total(prices, *, discount=0):
+    return sum(prices) - discount
+"""
 
 
 @contextlib.contextmanager
@@ -72,7 +85,50 @@ def read(where, facts, is_shared):
         return wrong + list({facts["function"]} - {each["function_id"] for each in ask(at, "/functions")["functions"]})
 
 
+@contextlib.contextmanager
+def application(folder):
+    """Serves the log in `folder`. Yields a function that starts a worker, and one that evaluates code in a client."""
+    with tempfile.TemporaryDirectory() as home:
+        Path(home, "shop.py").write_text(APPLICATION)
+        tokens = Path(home, "tokens")
+        tokens.touch(0o600)
+        tokens.write_text("the-token-of-the-application")
+        options = ["--port", "0", "--mode", "push", "--store", f"log:{folder}", "--auth-file", tokens]
+        with serving(FAAS, "serve", *options, kill=True) as ready:
+            env = ["env", f"PYTHONPATH={ROOT}/systems/faas/client/src", "PYTHONDONTWRITEBYTECODE=1"]
+            env += [f"RINGWISE_URL=http://{ready['http']}", f"RINGWISE_TOKEN={tokens.read_text()}"]
+
+            def worker():
+                options = ["--app", "shop", "--auth-file", tokens, "--python", sys.executable]
+                return serving(*env, FAAS, "worker", "1", ready["dispatch"], *options, cwd=home)
+
+            def evaluate(code):
+                program = f"import json; from shop import app, total; print(json.dumps({code}))"
+                return json.loads(run(*env, sys.executable, "-c", program, cwd=home))
+
+            yield worker, evaluate
+
+
+def write_application(folder):
+    """Leaves a task that has completed, and a task that was submitted while no worker was running."""
+    with application(folder) as (worker, evaluate):
+        with worker():
+            completed = evaluate("total.delay([1, 2]).id")
+            assert evaluate(f"app.result({completed!r}).get()") == 3
+        queued = evaluate("total.delay([20, 30], discount=8).id")
+    return {"COMPLETED": {completed: 3}, "QUEUED": {queued: 42}}
+
+
+def read_application(where, facts):
+    with application(where) as (worker, evaluate):
+        wrong = [task for state in facts for task in facts[state] if evaluate(f"app.result({task!r}).state") != state]
+        with worker():
+            results = facts["COMPLETED"] | facts["QUEUED"]
+            return wrong + [task for task in results if evaluate(f"app.result({task!r}).get()") != results[task]]
+
+
 ARCHIVES = {
+    "faas-app": (write_application, read_application),
     "faas": (partial(write, is_shared=False), partial(read, is_shared=False)),
     "faas-shared": (partial(write, is_shared=True), partial(read, is_shared=True)),
 }

@@ -1,9 +1,10 @@
-"""The data of a scheduler cluster and of a single node, and a backup."""
+"""The data of a scheduler cluster and of a single node, a backup, and the volume of `scheduler cron`."""
 
 import contextlib
 import pathlib
 import shutil
 import tempfile
+from functools import partial
 
 from support.programs import SCHEDULER
 from support.waiting import until
@@ -28,6 +29,11 @@ HISTORY_FILE = """
 job.greets.command = "echo hello"
 job.fails.command = "exit 3"
 """
+# The sixth field is a year, so the history does not depend on the date.
+CRONTAB = """
+30 2 1 1 * 2099 echo hello
+30 3 1 1 * 2099 false
+"""
 
 
 def command(at, *words, **options):
@@ -36,7 +42,8 @@ def command(at, *words, **options):
 
 def apply_pipeline(at):
     """Applies `JOB_FILE` with its input file and its secret."""
-    with tempfile.TemporaryDirectory() as home:
+    # The scheduler stores the directory of the file, which must therefore be one that every machine has.
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as home:
         pathlib.Path(home, "nightly.toml").write_text(JOB_FILE)
         pathlib.Path(home, "input.txt").write_text("the input\n")
         command(at, "secrets", "set", "PASSWORD", stdin="hunter2")
@@ -124,8 +131,8 @@ def write_single(folder):
         return {"history": history(at), "output": {"greets": command(at, "logs", "greets")}, "defined": "second"}
 
 
-def read_single(where, facts):
-    with single_node(where) as at:
+def read_node(where, facts, start):
+    with start(where) as at:
         wrong = [f"output of {name}" for name, text in facts["output"].items() if command(at, "logs", name) != text]
         return wrong + read_history(at, facts)
 
@@ -144,8 +151,30 @@ def read_backup(where, facts):
         return read_history(at, facts)
 
 
+@contextlib.contextmanager
+def cron(folder):
+    """Runs `scheduler cron` with the crontab and the volume in `folder`, and yields its address."""
+    with serving(SCHEDULER, "cron", "crontab", "--port", "0", "--data", "data", cwd=folder) as ready:
+        yield ready["node-1"]
+
+
+def write_cron(folder):
+    """Adds a line in front of another with the same program, so that only the volume knows which one is `echo`."""
+    (folder / "crontab").write_text(CRONTAB)
+    with cron(folder) as at:
+        command(at, "run", "false")
+        until(lambda: history(at)["crontab:false"]["recent"], "the failure")
+        command(at, "run", "--wait", "echo")
+    (folder / "crontab").write_text(f"30 1 1 1 * 2099 echo added{CRONTAB}")
+    with cron(folder) as at:
+        command(at, "run", "--wait", "crontab:echo")
+        output = {"crontab:echo": command(at, "logs", "crontab:echo")}
+        return {"history": history(at), "output": output, "defined": "crontab:echo"}
+
+
 ARCHIVES = {
     "scheduler": (write_cluster, read_cluster),
-    "scheduler-single": (write_single, read_single),
+    "scheduler-single": (write_single, partial(read_node, start=single_node)),
+    "scheduler-cron": (write_cron, partial(read_node, start=cron)),
     "scheduler-backup": (write_backup, read_backup),
 }

@@ -13,8 +13,8 @@ TARGET = ROOT / "target"
 CURRENT = TARGET / "rust-api/current"
 # The programs of earlier releases have no API, and are not linted.
 PACKAGES = ("--workspace", "--exclude=released-programs")
-# The optional modules of the library are part of its API.
-FEATURES = "--features=ringwise/raft,ringwise/tls"
+# The optional modules of the library are part of its API. Clippy uses the same features, so the two share their dependencies.
+FEATURES = "--all-features"
 
 
 def document(source: Path, into: Path, **variables: str) -> None:
