@@ -6,11 +6,13 @@ app_client.py worker COUNT   runs a Celery worker with COUNT processes
 
 import os
 import sys
+from typing import Any
 
 from task_client import WARM_UP_TASKS, WORKER_OPTIONS, square, timed
 
 URL = os.environ["TASKS_URL"]
 
+app: Any
 if URL.startswith("http:"):
     from ringwise import App
 

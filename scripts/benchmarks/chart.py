@@ -10,6 +10,7 @@ import math
 import sys
 from collections.abc import Iterator
 from html import escape
+from typing import Any
 
 from benchmarks.ratios import LOWER_IS_BETTER, Figure, number
 
@@ -117,7 +118,7 @@ class Axis:
     def ticks(self) -> list[float]:
         """Returns powers of ten, or multiples of a step that is 1, 2 or 5 times a power of ten."""
         if self.is_log:
-            return [10.0**power for power in range(self.low, self.high + 1)]
+            return [10.0**power for power in range(self.low, int(self.high) + 1)]
         power = 10.0 ** math.floor(math.log10(self.high / TICKS_MAX))
         step = next(times * power for times in (1, 2, 5, 10, 20) if times * power * TICKS_MAX >= self.high)
         return [step * count for count in range(int(self.high / step) + 1)]
@@ -128,7 +129,7 @@ def short(value: float) -> str:
     return f"{value / 1e6:.4g}M" if value >= 1e6 else f"{value / 1e3:.4g}k" if value >= 1e4 else f"{value:.4g}"
 
 
-def style(line: dict) -> str:
+def style(line: dict[str, Any]) -> str:
     return f"c{line['colour'] % LINE_COLOURS}{LINE_CLASSES.get(line['kind'], '')}"
 
 
@@ -140,8 +141,8 @@ class LineChart:
     y_label: str
     is_log: bool
     marks: list[float]
-    lines: list[dict]
-    events: list = dataclasses.field(default_factory=list)
+    lines: list[dict[str, Any]]
+    events: list[Any] = dataclasses.field(default_factory=list)
 
     def __post_init__(self) -> None:
         lines = (line | {"points": [point for point in line["points"] if None not in point]} for line in self.lines)
@@ -156,14 +157,14 @@ class LineChart:
         for tick in y.ticks():
             yield f'<line class="grid" x1="{LEFT}" x2="{RIGHT}" y1="{y(tick):.1f}" y2="{y(tick):.1f}"/>'
             yield text(LEFT - 6, y(tick) + 4, short(tick), 'text-anchor="end"')
-        free_from = 0
+        free_from = 0.0
         for mark in self.marks or x.ticks():
             if x(mark) >= free_from:
                 yield text(x(mark), BOTTOM + 16, short(mark), MIDDLE)
                 free_from = x(mark) + LABEL_WIDTH
 
     def periods(self) -> Iterator[str]:
-        free_from = 0
+        free_from = 0.0
         for period, label in self.events:
             start, width = self.x(period["start"]), self.x(period["end"]) - self.x(period["start"])
             yield f'<rect class="period" x="{start:.1f}" y="{TOP}" width="{width:.1f}" height="{BOTTOM - TOP}"/>'

@@ -9,8 +9,8 @@ import select
 import shlex
 import subprocess
 import time
-from collections.abc import Callable, Iterator
-from typing import Any
+from collections.abc import Callable, Iterator, Sequence
+from typing import IO, Any
 
 from support.processes import Process
 from support.timeouts import WAIT_SECONDS_MAX
@@ -25,7 +25,7 @@ CLIENT_SECONDS_MAX = 3600
 Readings = list[tuple[float, float]]
 
 
-def start_client(bed: Testbed, command: list, cpus: list[int] = CLIENT_CPUS) -> Process:
+def start_client(bed: Testbed, command: Sequence[object], cpus: list[int] = CLIENT_CPUS) -> Process:
     return bed.spawn(command, cpus, stdout=subprocess.PIPE)
 
 
@@ -49,15 +49,29 @@ def start_loadgen(bed: Testbed, url: str, options: list[str]) -> Process:
     return start_client(bed, [bed.tools["loadgen"], *common.split(), *options])
 
 
-def checked_report(output: str) -> dict:
-    report = json.loads(output)
+def output_of(client: Process) -> IO[str]:
+    assert client.stdout, "the output is not a pipe"
+    return client.stdout
+
+
+def search(pattern: str, text: str) -> re.Match[str]:
+    """Returns the first match, and raises an error if there is none."""
+    found = re.search(pattern, text)
+    assert found, f"{pattern} is not in this text: {text}"
+    return found
+
+
+def checked_report(output: str) -> dict[str, Any]:
+    report: dict[str, Any] = json.loads(output)
     # A stall at the end of a run leaves requests unsent. These requests do not count as failures here, because their
     # waiting time is already included in the latency percentiles.
     assert set(report["errors"]) <= {"unsent"}, f"requests have failed: {report['errors']}"
     return report
 
 
-def run_loadgen(bed: Testbed, url: str, options: list[str], timer: CpuTimer | None = None) -> tuple[dict, Readings]:
+def run_loadgen(
+    bed: Testbed, url: str, options: list[str], timer: CpuTimer | None = None
+) -> tuple[dict[str, Any], Readings]:
     output, readings = finish(start_loadgen(bed, url, options), timer)
     return checked_report(output), readings
 
@@ -66,6 +80,7 @@ def interrupt(loadgen: Process) -> str:
     """Ends a run of loadgen that is still in progress, and returns its output."""
     assert loadgen.poll() is None, f"loadgen has ended early: {loadgen.logged()}"
     loadgen.terminate()
+    output: str
     output, _ = loadgen.communicate(timeout=CLIENT_SECONDS_MAX)
     assert output, f"loadgen has printed no report: {loadgen.logged()}"
     return output
@@ -81,10 +96,10 @@ def start_benchmark(
 
 def benchmark_rate(client: Process) -> float:
     """Waits for a client from `start_benchmark`, and returns its requests per second."""
-    return float(re.search(r"([\d.]+) requests per second", finish(client)[0])[1])
+    return float(search(r"([\d.]+) requests per second", finish(client)[0])[1])
 
 
-def run_jobs(bed: Testbed, server: Server, command: list, **variables: str) -> tuple[float, float]:
+def run_jobs(bed: Testbed, server: Server, command: Sequence[object], **variables: str) -> tuple[float, float]:
     """Runs a job queue's client. Returns the time that the client reports and the server's CPU time, both in seconds.
 
     The client must warm up, print a line to show that it is ready, and wait for a line on its standard input. It must
@@ -93,7 +108,8 @@ def run_jobs(bed: Testbed, server: Server, command: list, **variables: str) -> t
     client = bed.spawn(command, CPUS, env=os.environ | variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def read_line() -> str:
-        line = select.select([client.stdout], [], [], CLIENT_SECONDS_MAX)[0] and client.stdout.readline()
+        output = output_of(client)
+        line = output.readline() if select.select([output], [], [], CLIENT_SECONDS_MAX)[0] else ""
         assert line, f"the client has failed or timed out: {client.logged()}"
         return line
 

@@ -4,6 +4,7 @@ import json
 import signal
 from pathlib import Path
 from tempfile import mkdtemp
+from typing import Any
 
 from support.ports import own_host
 from support.processes import Process
@@ -56,7 +57,7 @@ class Dht(Cluster):
 
     def __init__(self, bed: Testbed) -> None:
         super().__init__(bed)
-        self.options: dict[int, list] = {}
+        self.options: dict[int, list[Any]] = {}
 
     def form(self) -> None:
         for node in THREE:
@@ -74,10 +75,10 @@ class Dht(Cluster):
         self.processes[node] = self.bed.serve(command)
         await_start(self.processes[node], lambda: ask(self.addresses[node], "PING"))
 
-    def query(self, node: int, *words: object) -> dict:
+    def query(self, node: int, *words: object) -> dict[str, Any]:
         """Repeats a command whose reply is JSON, until the node is able to answer it."""
 
-        def attempt() -> dict | None:
+        def attempt() -> dict[str, Any] | None:
             reply = ask(self.addresses[node], *words)
             assert reply.startswith((b"{", b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING")), f"{words} has failed: {reply}"
             return json.loads(reply) if reply.startswith(b"{") else None
@@ -90,17 +91,17 @@ class Dht(Cluster):
         def find() -> int | None:
             statuses = {node: self.query(node, "REPLICATION", "STATUS") for node in among}
             terms = {node: status["term"] for node, status in statuses.items() if status["leader"] == status["node"]}
-            return max(terms, key=terms.get, default=None)
+            return max(terms, key=lambda node: terms[node], default=None)
 
         return until(find, "a leader")
 
     def settle(self) -> int:
         """Waits until all three nodes have caught up, vote and accept writes. Returns the leader."""
 
-        def status() -> dict:
+        def status() -> dict[str, Any]:
             return self.query(self.leader(THREE), "REPLICATION", "STATUS")
 
-        def is_settled(member: dict) -> bool:
+        def is_settled(member: dict[str, Any]) -> bool:
             return member["role"] in ("leader", "follower") and member["reachable"] and member["index"] >= committed
 
         committed = status()["committed"]
@@ -145,7 +146,8 @@ class Valkey(Cluster):
         return self.primary
 
     def has_replicas(self) -> bool:
-        return ask(self.addresses[self.primary], "INFO", "replication").count(b"state=online") == 2
+        info: bytes = ask(self.addresses[self.primary], "INFO", "replication")
+        return info.count(b"state=online") == 2
 
     def is_monitored(self, node: int) -> bool:
         """Whether a Sentinel sees all servers and Sentinels as healthy, and no failover is in progress."""

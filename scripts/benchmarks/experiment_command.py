@@ -4,9 +4,11 @@ import argparse
 import shlex
 from pathlib import Path
 
+from support.programs import ROOT
+
 from benchmarks import main, results
 from benchmarks.experiments import EXPERIMENTS
-from benchmarks.tools import ROOT, Unusable
+from benchmarks.tools import Unusable
 
 RECORDED = ROOT / "bench-results/experiments"
 REPORTS = ROOT / "report/experiments"

@@ -5,14 +5,23 @@ set each of its parameters that has a default.
 """
 
 import bisect
-import re
 import shlex
 import signal
 import time
+from typing import Any
 
 from support.process_tree import read
 
-from benchmarks.clients import CLIENT_SECONDS_MAX, POLL_SECONDS, Readings, finish, run_loadgen, spin_until, start_client
+from benchmarks.clients import (
+    CLIENT_SECONDS_MAX,
+    POLL_SECONDS,
+    Readings,
+    finish,
+    run_loadgen,
+    search,
+    spin_until,
+    start_client,
+)
 from benchmarks.ratios import INVALID, MILLISECONDS, PER_CPU_SECOND, PER_SECOND, Sample
 from benchmarks.testbed import CLIENT_CPUS, CPUS, CpuTimer, Server, Testbed, ask
 
@@ -60,7 +69,9 @@ def timed_options(bed: Testbed, options: str, length: float) -> list[str]:
     return [*shlex.split(f"--keys {KEYS} {times} {options}"), *bed.loadgen_options]
 
 
-def timed_run(bed: Testbed, server: Server, options: str, length: float, has_tls: bool = False) -> tuple[dict, Sample]:
+def timed_run(
+    bed: Testbed, server: Server, options: str, length: float, has_tls: bool = False
+) -> tuple[dict[str, Any], Sample]:
     """Runs loadgen while reading the server's CPU time. Returns the report, and a sample with the rates."""
     words = timed_options(bed, options + " --tls-insecure" * has_tls, length)
     report, readings = run_loadgen(bed, server.url(has_tls), words, CpuTimer(server))
@@ -68,12 +79,12 @@ def timed_run(bed: Testbed, server: Server, options: str, length: float, has_tls
     return report, rates(report["rate"], 1, utilization(readings, start, report["seconds"])) | verdict(report)
 
 
-def verdict(report: dict) -> Sample:
+def verdict(report: dict[str, Any]) -> Sample:
     return {} if report["verdict"] == "VALID" else {INVALID: report["why"]}
 
 
-def latency_ms(report: dict, percentile: str) -> float:
-    return report["latency_us"]["response"][percentile] / 1000
+def latency_ms(report: dict[str, Any], percentile: str) -> float:
+    return float(report["latency_us"]["response"][percentile]) / 1000
 
 
 def throughput(
@@ -126,7 +137,7 @@ def idle(bed: Testbed, server: Server) -> Sample:
 
 def catches(pid: int, number: signal.Signals) -> bool:
     """Whether a process has a handler for a signal."""
-    return bool(int(re.search(r"SigCgt:\s*(\w+)", read(pid, "status"))[1], 16) >> (number - 1) & 1)
+    return bool(int(search(r"SigCgt:\s*(\w+)", read(pid, "status"))[1], 16) >> (number - 1) & 1)
 
 
 def wrk(
@@ -149,5 +160,5 @@ def wrk(
     client.send_signal(signal.SIGINT)
     output, _ = finish(client)
     assert "Non-2xx" not in output and "Socket errors" not in output, output
-    count, rate = map(float, re.search(r"(?s)(\d+) requests in.*Requests/sec: *([\d.]+)", output).groups())
+    count, rate = map(float, search(r"(?s)(\d+) requests in.*Requests/sec: *([\d.]+)", output).groups())
     return rates(count, count and count / rate, timer.seconds())

@@ -34,10 +34,13 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from support.programs import ROOT
+
 from benchmarks import flame, profiles, results, rows, tools
+from benchmarks.ratios import Sample
 from benchmarks.setups import Setup, Tier
 from benchmarks.testbed import CPUS, Testbed, parameters, undisturbed
-from benchmarks.tools import ROOT, Unusable
+from benchmarks.tools import Unusable
 
 ROUNDS = 14
 SECONDS = 0.3
@@ -63,18 +66,18 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
         "scripts/bench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
-    names = {"type": lambda text: text.lower().split(","), "action": "extend", "default": [], "metavar": "NAME,..."}
-    add("--only", **names, help="select rows by name or part of a name")
+    add_names = partial(add, type=lambda text: text.lower().split(","), action="extend", default=[], metavar="NAME,...")
+    add_names("--only", help="select rows by name or part of a name")
     add("--all", action="store_true", help="also measure the extra rows; special rows run only if --only selects them")
     add("--published", action="store_true", help="measure all rows of docs/benchmarks.md")
     add("--profile", action="store_true", help="run each load once on our program under perf, without the peers")
-    add("--peers", **names, help=f"compare only with these peers; the choices are {', '.join(rows.PEERS)}")
+    add_names("--peers", help=f"compare only with these peers; the choices are {', '.join(rows.PEERS)}")
     add("--rounds", type=int, default=ROUNDS, help="more rounds narrow the intervals (default: %(default)s)")
     add("--seconds", type=float, default=SECONDS, help="the length of a typical measurement (default: %(default)s)")
     add("--scale", type=float, default=1, help="multiply the sizes of large data sets and of experiments by this")
-    pairs = {"type": assignment, "action": "append", "default": []}
-    add("--with", **pairs, dest="overrides", metavar="NAME=VALUE", help="set a parameter of the rows; repeatable")
-    add("--use", **pairs, metavar="TOOL=PATH", help="use this program instead of building or finding it; repeatable")
+    add_pairs = partial(add, type=assignment, action="append", default=[])
+    add_pairs("--with", dest="overrides", metavar="NAME=VALUE", help="set a parameter of the rows; repeatable")
+    add_pairs("--use", metavar="TOOL=PATH", help="use this program instead of building or finding it; repeatable")
     add("--programs", type=lambda text: Path(text).resolve(), metavar="DIR", help="use these programs; build nothing")
     add("--commit", help="the commit from which --programs were built")
     add("--no-install", action="store_true", help="use only the peers that are already installed")
@@ -159,7 +162,7 @@ def provenance(arguments: argparse.Namespace) -> dict[str, str]:
 
 
 def patterns(arguments: argparse.Namespace) -> list[str]:
-    return arguments.only + rows.PUBLISHED * arguments.published
+    return [*arguments.only, *rows.PUBLISHED * arguments.published]
 
 
 def select(arguments: argparse.Namespace, peers: list[str]) -> list[Setup]:
@@ -201,7 +204,7 @@ def prepare(setups: list[Setup], arguments: argparse.Namespace) -> tuple[dict[st
     run = {}
     for setup, row in chosen:
         used = {name: version for name, version in versions.items() if name in setup.tools_of(row)}
-        samples = {name: [] for name in setup.contestants}
+        samples: dict[str, list[Sample]] = {name: [] for name in setup.contestants}
         run[row.name] = results.Result(f"{setup.title}: {row.title}", samples, used, objections=[], **facts)
     # These variables would change the default configuration of our programs.
     for name in [name for name in os.environ if name.startswith("RINGWISE_")]:
@@ -296,7 +299,7 @@ def profile(arguments: argparse.Namespace) -> int:
                 stacks, result = profiles.sample(bed, server, row), run[row.name]
                 (REPORTS / f"{row.name}.folded").write_text(flame.fold(stacks))
                 (REPORTS / f"flame-{row.name}.svg").write_text(flame.draw(f"{result.program}, {result.title}", stacks))
-                found[row.name] = results.Profile(**profiles.summarize(stacks), versions=result.versions, **facts)
+                found[row.name] = results.Profile(**profiles.summarize(stacks) | facts, versions=result.versions)
                 print(f"{row.name}: {found[row.name]}", flush=True)
     print(f"The flame graphs are in {REPORTS}.")
     if arguments.record:

@@ -3,8 +3,9 @@
 import re
 import subprocess
 from collections import Counter
+from typing import Any
 
-from benchmarks.clients import finish, start_client
+from benchmarks.clients import finish, output_of, start_client
 from benchmarks.flame import Frame, Stacks
 from benchmarks.loads import fill
 from benchmarks.setups import Row
@@ -40,7 +41,7 @@ def sample(bed: Testbed, server: Server, row: Row) -> Stacks:
     # the line from `echo` shows that sampling has begun. Closing the shell's input ends `cat`, and perf then stops.
     command = [bed.tools["perf"], *RECORD.split(), "-o", data, "-p", pids, "--", "sh", "-c", "echo; exec cat"]
     perf = bed.spawn(command, CPUS, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-    if not perf.stdout.readline():
+    if not output_of(perf).readline():
         raise Unusable(f"{perf.logged()}perf cannot sample the server. {PERMISSION_ADVICE}")
     bed.call(row.load, server)
     finish(perf)
@@ -52,7 +53,7 @@ def sample(bed: Testbed, server: Server, row: Row) -> Stacks:
     return stacks
 
 
-def summarize(stacks: Stacks) -> dict:
+def summarize(stacks: Stacks) -> dict[str, Any]:
     """Returns the measured fields of `results.Profile`."""
     total = stacks.total()
     leaves: Counter[Frame] = Counter()

@@ -8,7 +8,7 @@ interval for the mean of their logarithms. No round is discarded.
 import functools
 import math
 from statistics import fmean, geometric_mean, median, stdev, variance
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 PER_CPU_SECOND = "per CPU-second"
 PER_SECOND = "per second"
@@ -25,7 +25,7 @@ BISECTION_STEPS = 50
 
 # One measurement of one server, which maps each unit to its value. If the measurement was disturbed, the additional key
 # INVALID holds the reason.
-Sample = dict[str, float | str]
+Sample = dict[str, Any]
 
 
 class Figure(NamedTuple):
@@ -71,7 +71,7 @@ def student(degrees: int, risk: float) -> float:
             area = (math.cos(angle) ** (power - 1) * math.sin(angle) + (power - 1) * area) / power
         return area
 
-    low, high = 0, math.pi / 2
+    low, high = 0.0, math.pi / 2
     target = (1 - risk) * integral(high)
     for _ in range(BISECTION_STEPS):
         middle = (low + high) / 2

@@ -19,10 +19,12 @@ import statistics
 import subprocess
 import sys
 import time
+from typing import Any
 
 from support.processes import Process, resident
 
 from benchmarks import tools
+from benchmarks.clients import output_of
 from benchmarks.ratios import PER_CPU_SECOND, PER_SECOND
 from benchmarks.testbed import CLIENT_CPUS, CPUS, LOG_BYTES_MAX, CpuTimer, Server, Testbed
 
@@ -70,7 +72,7 @@ def built_in(program: str, runtime: str, workload: str) -> Contestant:
 
 def replies(client: Process, command: str) -> int:
     print(command, file=client.stdin, flush=True)
-    line = client.stdout.readline()
+    line = output_of(client).readline()
     assert line, client.logged()[-LOG_BYTES_MAX:]
     return int(line)
 
@@ -101,7 +103,7 @@ def apply_load(bed: Testbed, program: str, server: Server, kind: str, connection
     return sample
 
 
-def print_table(results: dict[tuple[str, int], dict[str, list[dict]]]) -> None:
+def print_table(results: dict[tuple[str, int], dict[str, list[dict[str, Any]]]]) -> None:
     print(
         "| server | connections | runtime | requests per second | per CPU-second | range | ratio "
         "| bytes per idle connection | MiB after the load |\n|---|--:|---|--:|--:|--:|--:|--:|--:|"
@@ -170,7 +172,7 @@ def main() -> None:
         for workload in options.servers
         for count in ([BULK_CONNECTIONS] if workload in BULK_WORKLOADS else options.connections)
     ]
-    results: dict = {row: collections.defaultdict(list) for row in rows}
+    results: dict[tuple[str, int], Any] = {row: collections.defaultdict(list) for row in rows}
     failures = []
     for index in range(options.rounds):
         for (workload, connections), row in results.items():

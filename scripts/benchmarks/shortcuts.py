@@ -14,9 +14,12 @@ import shutil
 import sys
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
+
+from support.programs import ROOT
 
 from benchmarks import chart, main, results
-from benchmarks.tools import ROOT, Unusable
+from benchmarks.tools import Unusable
 
 
 @dataclasses.dataclass
@@ -96,7 +99,7 @@ def add_common_options(parser: argparse.ArgumentParser) -> None:
         parser.add_argument(option, metavar="FILE", default=argparse.SUPPRESS, help="use this instead of a build")
 
 
-def parse(command: str, shortcuts: dict[str, Shortcut], words: list[str]) -> dict:
+def parse(command: str, shortcuts: dict[str, Shortcut], words: list[str]) -> dict[str, Any]:
     parser = argparse.ArgumentParser(f"scripts/{command}", description="Runs rows of scripts/bench.")
     add_common_options(parser)
     subcommands = parser.add_subparsers(dest="name", required=True)
@@ -126,7 +129,7 @@ def parse(command: str, shortcuts: dict[str, Shortcut], words: list[str]) -> dic
     return vars(parser.parse_args(["--help"] if words == ["help"] else words))
 
 
-def common_words(arguments: dict, programs: dict[str, str]) -> list[str]:
+def common_words(arguments: dict[str, Any], programs: dict[str, str]) -> list[str]:
     """Returns the options of scripts/bench for --record and for the programs. loadgen may lie next to a program."""
     paths = {tool: Path(arguments[option]) for option, tool in programs.items() if arguments.get(option)}
     siblings = [path.with_name("loadgen") for path in paths.values() if path.with_name("loadgen").exists()]
@@ -142,7 +145,7 @@ def override(option: str, value: object) -> str:
     return f"--with={PARAMETERS.get(option, option.replace('-', '_'))}={value}"
 
 
-def plan(shortcut: Shortcut, arguments: dict) -> list[tuple[list[str], list[str]]]:
+def plan(shortcut: Shortcut, arguments: dict[str, Any]) -> list[tuple[list[str], list[str]]]:
     """Returns the runs of scripts/bench. Each has its `--with` options, and its other options."""
     rows, defaults = shortcut.rows, shortcut.options
     if arguments.get("record") and any(defaults.values()):
@@ -182,7 +185,8 @@ def run_and_capture(words: list[str]) -> tuple[int, str]:
 def run_shortcut(command: str, shortcuts: dict[str, Shortcut], words: list[str]) -> int:
     arguments = parse(command, shortcuts, words)
     folder = arguments.get("save") or ROOT / "report" / command / arguments["name"]
-    path, merged, page = folder / "result.json", {}, f"# scripts/{command} {arguments['name']}\n"
+    merged: results.Run = {}
+    path, page = folder / "result.json", f"# scripts/{command} {arguments['name']}\n"
     for overrides, options in plan(shortcuts[arguments["name"]], arguments):
         status, report = run_and_capture([*options, *overrides, f"--save={path}"])
         if status:

@@ -4,6 +4,7 @@ import dataclasses
 from collections.abc import Callable, Container, Iterable, Iterator
 from functools import partial
 from statistics import median
+from typing import Any
 
 from benchmarks import chart, results, rows
 from benchmarks.ratios import INVALID, PER_CPU_SECOND, Sample, number
@@ -23,7 +24,7 @@ def sweep(
     assert {parameter, *fixed} <= parameters(setup.start) | parameters(setup.rows[0].load), f"{row} lacks a parameter"
 
     def point(value: int) -> Setup:
-        def bound(function: Callable) -> Callable:
+        def bound(function: Callable[..., Any]) -> Callable[..., Any]:
             given = fixed | {parameter: value}
             return partial(function, **{name: given[name] for name in parameters(function) & given.keys()})
 

@@ -11,6 +11,7 @@ import statistics
 import sys
 import time
 from collections.abc import Callable
+from typing import Any
 
 WARM_UP_TASKS = 20
 # Celery's optimization guide recommends a large prefetch multiplier for many short tasks.
@@ -21,13 +22,14 @@ def square(number: int) -> int:
     return number * number
 
 
-def timed(function: Callable, argument: object, expected: object) -> float:
+def timed(function: Callable[..., Any], argument: object, expected: object) -> float:
     start = time.perf_counter()
     assert function(argument) == expected
     return time.perf_counter() - start
 
 
 def main(url: str, mode: str, count: int) -> None:
+    run: dict[str, Callable[[Any], object]]
     if url.startswith("http:"):
         from ringwise import Client
 

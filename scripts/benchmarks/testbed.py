@@ -11,7 +11,7 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +20,7 @@ from support.ports import claim, release
 from support.process_tree import descendants
 from support.processes import Process, scope
 from support.resp import Wire, decoded
-from support.waiting import until
+from support.waiting import Value, until
 
 from benchmarks.ratios import INVALID, Sample
 
@@ -69,7 +69,7 @@ class Server:
         return f"{scheme}://{self.host}:{port}{self.path}"
 
 
-def family(process: subprocess.Popen) -> list[int]:
+def family(process: subprocess.Popen[Any]) -> list[int]:
     return [process.pid, *descendants(process.pid)]
 
 
@@ -119,22 +119,22 @@ def undisturbed(load: Callable[[], Sample], others: list[Server]) -> Sample:
     return sample | {INVALID: f"the other servers used {share:.0%} of a CPU"} if share > IDLE_SHARE_MAX else sample
 
 
-def await_start(process: Process, condition: Callable[[], Any]) -> Any:
+def await_start(process: Process, condition: Callable[[], Value | None]) -> Value:
     """Waits for a condition and returns its value. Fails with the end of the log if the process exits first."""
 
-    def has_started() -> Any:
+    def has_started() -> Value | None:
         assert process.poll() is None, f"a process has exited: {process.logged()[-LOG_BYTES_MAX:]}"
         return condition()
 
     return until(has_started, lambda: f"the start of {process.args}")
 
 
-def announced(process: Process, pattern: str) -> re.Match:
+def announced(process: Process, pattern: str) -> re.Match[str]:
     """Waits until a process has printed text that matches `pattern`."""
     return await_start(process, lambda: re.search(pattern, process.logged()))
 
 
-def parameters(function: Callable) -> set[str]:
+def parameters(function: Callable[..., Any]) -> set[str]:
     """Returns the names of the parameters that --with can set, which are those that have a default."""
     return {name for name, each in inspect.signature(function).parameters.items() if each.default is not each.empty}
 
@@ -164,7 +164,7 @@ class Testbed(contextlib.ExitStack):
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
         self.enter_context(scope())
 
-    def call(self, function: Callable, argument: object) -> Any:
+    def call(self, function: Callable[..., Any], argument: object) -> Any:
         """Calls a load or a set-up's `start` with this testbed, and with the overrides for which it has parameters."""
         names = parameters(function)
         return function(self, argument, **{name: value for name, value in self.overrides.items() if name in names})
@@ -181,7 +181,8 @@ class Testbed(contextlib.ExitStack):
     @functools.cached_property
     def certificate(self) -> Pair:
         self.authority = Authority()  # Keep a reference, because freeing the Authority deletes its files.
-        return self.authority.self_signed("localhost")
+        pair: Pair = self.authority.self_signed("localhost")
+        return pair
 
     @functools.cached_property
     def cluster_key(self) -> Path:
@@ -191,13 +192,17 @@ class Testbed(contextlib.ExitStack):
         path.write_text(os.urandom(32).hex())
         return path
 
-    def spawn(self, command: list, cpus: list[int], **options: Any) -> Process:
+    def spawn(self, command: Sequence[object], cpus: list[int], **options: Any) -> Process:
         # Servers and clients all stay in this script's session. Linux can divide CPU time between sessions instead of
         # threads (autogroup scheduling), so separate sessions would distort the results.
         return Process(["taskset", "-c", ",".join(map(str, cpus)), *command], text=True, **options)
 
     def serve(
-        self, command: list, port: int | None = None, files: dict[str, str] | None = None, cpus: list[int] | None = None
+        self,
+        command: Sequence[object],
+        port: int | None = None,
+        files: dict[str, str] | None = None,
+        cpus: list[int] | None = None,
     ) -> Process:
         """Starts a server in a new directory that contains `files`. With `port`, waits until the server listens."""
         folder = Path(tempfile.mkdtemp(dir=self.folder))

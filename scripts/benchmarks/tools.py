@@ -9,6 +9,7 @@ import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 from support import installs
@@ -83,6 +84,7 @@ def find_program(name: str, may_install: bool) -> str:
 
 def find_library(name: str, may_install: bool) -> str:
     """Returns the directory in which Celery or BullMQ is installed."""
+    install: Callable[[Path], Path]
     if name == "Celery":
         install, source, debian = installs.python_with, LIBRARIES[name], "python3-venv"
     else:

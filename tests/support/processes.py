@@ -31,6 +31,8 @@ class Process(subprocess.Popen):
     Without `log`, the file is temporary. The words of the command may be paths or numbers.
     """
 
+    args: list[Any]
+
     def __init__(self, command: Iterable[object], log: Path | None = None, **options: Any) -> None:
         self.has_temporary_log = log is None
         if log is None:

@@ -15,7 +15,7 @@ Value = TypeVar("Value")
 
 
 def until(
-    condition: Callable[[], Value],
+    condition: Callable[[], Value | None],
     what: str | Callable[[], str] = "a condition",
     seconds_max: float = WAIT_SECONDS_MAX,
     ignoring: tuple[type[Exception], ...] = (OSError,),

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from random import uniform
+from typing import Any
 
 from support.process_tree import command_of
 from support.programs import ROOT
@@ -24,6 +25,8 @@ from benchmarks.clients import (
     Http,
     checked_report,
     interrupt,
+    output_of,
+    search,
     spin_until,
     start_client,
     start_loadgen,
@@ -161,7 +164,7 @@ def h2load(bed: Testbed, server: Server, warm_up_ms: int = 150) -> Sample:
         server.url(True),
     ]
     timer, output, readings = CpuTimer(server), "", []
-    for line in start_client(bed, command).stdout:
+    for line in output_of(start_client(bed, command)):
         output += line
         # Each thread prints such a line at the start and at the end of its measurement.
         if "Main benchmark duration is" in line:
@@ -188,6 +191,7 @@ def with_replicas(bed: Testbed, _name: str, replicas: int = 3, ring: str = "", b
 
 
 def admin(server: Server) -> Http:
+    assert server.admin_port, "the server has no admin port"
     return Http((server.host, server.admin_port))
 
 
@@ -208,7 +212,7 @@ def replace_replica(server: Server, turn: int, number: signal.Signals) -> float:
     pids, client = replica_pids(server), Http(server.address)
     start = time.monotonic()
     os.kill(pids[sorted(pids)[turn % len(pids)]], number)
-    spin_until(lambda: int(re.search(REPLICA_ID, client.text("GET", server.path))[1]) > max(pids), "a replacement")
+    spin_until(lambda: int(search(REPLICA_ID, client.text("GET", server.path))[1]) > max(pids), "a replacement")
     milliseconds = (time.monotonic() - start) * 1000
     await_healthy(server, len(pids))
     return milliseconds
@@ -246,7 +250,7 @@ def spread(bed: Testbed, server: Server, requests: int = 10_000) -> Sample:
         for client in clients:
             response = b"".join(iter(partial(client.recv, 4096), b"")).decode()
             assert response.startswith("HTTP/1.1 200 "), f"a request has failed: {response}"
-            answered[int(re.search(REPLICA_ID, response)[1])] += 1
+            answered[int(search(REPLICA_ID, response)[1])] += 1
     shares = {f"share of replica {replica}": answered[replica] / count for replica in sorted(answered)}
     return shares | {"standard deviation of the requests per replica": statistics.pstdev(answered.values())}
 
@@ -261,7 +265,7 @@ def proxy_rows(prefix: str) -> list[Row]:
 
 CLOSE = "-H 'Connection: close'"
 # The typical traffic of a web site: few connections, large bodies and short connections.
-EVERYDAY: list[tuple[str, str, Callable]] = [
+EVERYDAY: list[tuple[str, str, Callable[..., Any]]] = [
     ("small-1", "1 kB, 1 connection", partial(wrk, connections=1)),
     ("small-8", "1 kB, 8 connections", partial(wrk, connections=8)),
     ("medium", "200 kB, 8 connections", partial(wrk, path="/files/medium", connections=8)),

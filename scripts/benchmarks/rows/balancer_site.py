@@ -7,12 +7,12 @@ requests have the headers of a browser.
 import argparse
 import math
 import random
-import re
 import shutil
 from functools import partial
 from pathlib import Path
+from typing import Any
 
-from benchmarks.clients import Http, finish, start_client
+from benchmarks.clients import Http, finish, search, start_client
 from benchmarks.loads import rates
 from benchmarks.ratios import Sample
 from benchmarks.servers import nginx
@@ -123,13 +123,13 @@ def visits(
         timer = CpuTimer(server)
         output, _ = finish(start_client(bed, [bed.tools["h2load"], *options, server.url(has_tls=True) + path]))
         assert f"status codes: {count} 2xx" in output and "Application protocol: h2" in output, output
-        return rates(count, count / float(re.search(r"([\d.]+) req/s", output)[1]), timer.seconds())
+        return rates(count, count / float(search(r"([\d.]+) req/s", output)[1]), timer.seconds())
 
     run(connections)
     return run(max(connections, math.ceil(bed.scaled(typical_rate) * bed.seconds)))
 
 
-def load(path: str, typical_rate: int, **options: object) -> partial:
+def load(path: str, typical_rate: int, **options: Any) -> partial[Sample]:
     return partial(visits, path=path, typical_rate=typical_rate, **options)
 
 

@@ -57,7 +57,7 @@ def restart(bed: Testbed, server: Server, keys: int = RESTART_KEYS) -> Sample:
 
     def has_keys() -> bool:
         with contextlib.suppress(OSError):
-            return ask(server.address, "DBSIZE") == keys
+            return bool(ask(server.address, "DBSIZE") == keys)
         return False
 
     [old], keys = server.processes, bed.scaled(keys)
@@ -104,8 +104,8 @@ def eviction(
     policy: str = "allkeys-lru",
 ) -> Sample:
     """Uses the server as a read-through cache with zipfian keys, whose values take twice the memory limit."""
-    for name, value in ("maxmemory", max_memory), ("maxmemory-policy", policy):
-        assert ask(server.address, "CONFIG", "SET", name, value) == b"OK", f"{value} is no valid {name}"
+    for name, setting in ("maxmemory", max_memory), ("maxmemory-policy", policy):
+        assert ask(server.address, "CONFIG", "SET", name, setting) == b"OK", f"{setting} is no valid {name}"
     keys = range(bed.scaled(2 * int(ask(server.address, "CONFIG", "GET", "maxmemory")[1]) // value_size))
     weights = list(itertools.accumulate((key + 1) ** -ZIPF_EXPONENT for key in keys))
     rng, value, misses = random.Random(bed.seed), b"x" * value_size, []

@@ -72,7 +72,8 @@ def three_nodes(bed: Testbed) -> Server:
 
 def request_template(command: str) -> bytes:
     """Encodes a command as a format string that takes a number for each KEY."""
-    return encoded(command.encode().split()).replace(KEY.encode(), b"k%06d")
+    request: bytes = encoded(command.encode().split())
+    return request.replace(KEY.encode(), b"k%06d")
 
 
 def write_keys(server: Server, count: int) -> None:

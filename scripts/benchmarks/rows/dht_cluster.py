@@ -106,7 +106,7 @@ def rebalance(cluster: Dht) -> None:
 
     def has_ended() -> bool:
         last = cluster.query(1, "SHARDING", "STATUS")["last_operation"]
-        return last and last["id"] >= (plan["id"] or 0)
+        return bool(last and last["id"] >= (plan["id"] or 0))
 
     until(has_ended, "the end of the move", CLIENT_SECONDS_MAX)
 

@@ -8,8 +8,9 @@ import os
 import select
 import shlex
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
+from typing import Any
 from unittest import mock
 
 from support.processes import resident
@@ -175,12 +176,12 @@ def element_size(bed: Testbed, server: Server, request: str, per_key: int) -> Sa
     return {BYTES: (after - before) / count}
 
 
-def operation(request: str, typical_rate: int, **options: object) -> partial:
+def operation(request: str, typical_rate: int, **options: Any) -> partial[Sample]:
     return partial(commands, request=request, typical_rate=typical_rate, **options)
 
 
 # Each of these loads becomes a row at depth 1 and a row at depth 16.
-PIPELINED = [
+PIPELINED: list[tuple[str, str, Callable[..., Sample]]] = [
     ("collection-sadd", "SADD", operation(f"SADD added element:{RANDOM}", 300_000, keys=ELEMENTS)),
     ("collection-sismember", "SISMEMBER", operation(f"SISMEMBER set element:{RANDOM}", 300_000, keys=200_000)),
     ("collection-sinter", "SINTER of 200 and 200", operation("SINTER left right", 100_000)),

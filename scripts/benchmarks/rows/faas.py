@@ -7,8 +7,10 @@ import pickle
 import secrets
 import time
 from functools import partial
+from typing import Any
 
 from support.processes import Process
+from support.programs import ROOT
 from support.waiting import until
 
 from benchmarks.clients import Http, run_jobs
@@ -17,14 +19,14 @@ from benchmarks.ratios import MILLISECONDS, Sample
 from benchmarks.servers import store
 from benchmarks.setups import Row, Setup, Special
 from benchmarks.testbed import Server, Testbed, announced, ask
-from benchmarks.tools import HERE, ROOT
+from benchmarks.tools import HERE
 
 TASK_PROCESSES = 2
 TOKEN = secrets.token_hex()
 MODES = {"faas with local workers": "local", "faas in pull mode": "pull", "faas in push mode": "push"}
 
 
-def task_client(bed: Testbed, server: Server, mode: str, count: int) -> list:
+def task_client(bed: Testbed, server: Server, mode: str, count: int) -> list[Any]:
     return [f"{bed.tools['Celery']}/bin/python3", "-B", HERE / "task_client.py", server.url(), mode, count]
 
 
@@ -46,7 +48,7 @@ def task_service(bed: Testbed, name: str, shares_store: bool = False) -> Server:
         return redis
     port = bed.port()
     # The workers use the same interpreter and packages as the client.
-    command = ["env", f"PATH={bed.tools['Celery']}/bin:{os.environ['PATH']}", bed.tools["faas"]]
+    command: list[object] = ["env", f"PATH={bed.tools['Celery']}/bin:{os.environ['PATH']}", bed.tools["faas"]]
     command += ["serve", "--port", port, "--workers", TASK_PROCESSES]
     if not shares_store:
         return Server([bed.serve(command, port)], port, "http")

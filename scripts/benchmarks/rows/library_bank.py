@@ -11,6 +11,7 @@ import signal
 import subprocess
 import tempfile
 from pathlib import Path
+from typing import Any
 
 from support.processes import Process
 from support.timeouts import WAIT_SECONDS_MAX
@@ -32,14 +33,14 @@ def postgres(bed: Testbed) -> tuple[Process, str]:
     """Starts PostgreSQL with its default durability. Returns its process and its connection string."""
     program, port = Path(bed.tools["PostgreSQL"]).resolve(), bed.port()
     folder = tempfile.mkdtemp(dir=bed.folder)
-    options: dict = {"cwd": folder}
+    options: dict[str, Any] = {"cwd": folder}
     if os.geteuid() == 0:
         # PostgreSQL refuses to run as root.
         nobody = pwd.getpwnam("nobody")
         bed.folder.chmod(0o755)
         os.chown(folder, nobody.pw_uid, nobody.pw_gid)
         options |= {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
-    initdb = [program.with_name("initdb"), "--auth=trust", "--username=bank", "--no-locale", folder]
+    initdb: list[str | Path] = [program.with_name("initdb"), "--auth=trust", "--username=bank", "--no-locale", folder]
     done = subprocess.run(initdb, capture_output=True, text=True, check=False, **options)
     assert done.returncode == 0, f"{done.stderr}Set TMPDIR to a directory on a disk that every user can reach."
     # The socket's directory is private, unlike a TCP port. The bank reaches it through /proc, because the length of a
@@ -58,7 +59,7 @@ def audit(server: Server) -> dict[str, int]:
         connection.request("GET", "/audit")
         response = connection.getresponse()
         assert response.status == 200, f"the audit has failed: {response.read()!r}"
-        return json.load(response)
+        return dict(json.load(response))
 
 
 def bank(bed: Testbed, name: str) -> Server:

@@ -30,7 +30,7 @@ def start(bed: Testbed, name: str, workload: str) -> Server:
     if workload in runtimes.UPSTREAMS and not bed.origin:
         bed.origin = runtimes.built_in(program(bed), "tokio", runtimes.UPSTREAMS[workload]).start(bed, CLIENT_CPUS)
     contestant = runtimes.built_in(program(bed), name.lower(), workload)
-    return contestant.start(bed, bed.cpus, bed.origin and bed.origin.port)
+    return contestant.start(bed, bed.cpus, bed.origin.port if bed.origin else None)
 
 
 def closed_loop(bed: Testbed, server: Server, workload: str, connections: int = 1) -> Sample:

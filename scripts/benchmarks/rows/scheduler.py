@@ -4,7 +4,6 @@ import base64
 import contextlib
 import json
 import os
-import re
 import selectors
 import shlex
 import signal
@@ -14,6 +13,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from typing import Any
 
 from support.ports import address, own_host
 from support.process_tree import alive, read
@@ -21,7 +21,7 @@ from support.processes import stop
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from benchmarks.clients import CLIENT_SECONDS_MAX, Http, on_client_cpus, spin_until
+from benchmarks.clients import CLIENT_SECONDS_MAX, Http, on_client_cpus, search, spin_until
 from benchmarks.loads import idle, rates, throughput
 from benchmarks.ratios import INVALID, MILLISECONDS, Sample
 from benchmarks.setups import Experiment, Setup, Special
@@ -37,18 +37,19 @@ WARM_UP_JOBS = 20
 DUE_IN_SECONDS = 15
 
 
-def nodes(at: Address) -> list[dict]:
+def nodes(at: Address) -> list[dict[str, Any]]:
     status, text = Http(at).request("GET", "/api/v1/nodes")
     return json.loads(text)["nodes"] if status == 200 else []
 
 
-def settled_leader(at: Address) -> dict:
+def settled_leader(at: Address) -> dict[str, Any]:
     """Waits until all nodes are running and one of them is the leader. Returns that node."""
 
-    def find() -> dict | None:
+    def find() -> dict[str, Any] | None:
         found = nodes(at)
         if all(node["state"] == "alive" and alive([node["pid"]]) for node in found):
             return next((node for node in found if node["role"] == "leader"), None)
+        return None
 
     return until(find, "a leader and all nodes")
 
@@ -102,14 +103,14 @@ def puts(bed: Testbed, server: Server, job: bytes, connections: int) -> Sample:
         clients = [stack.enter_context(socket.create_connection(server.address)) for _ in range(connections)]
         timer, start, own_start = CpuTimer(server), time.monotonic(), time.process_time()
         for client in clients:
-            selector.register(client, selectors.EVENT_READ)
+            selector.register(client, selectors.EVENT_READ, client)
             client.sendall(request)
         while (seconds := time.monotonic() - start) < bed.seconds or not count:
             events = selector.select(WAIT_SECONDS_MAX)
             assert events, "beanstalkd does not reply"
             for key, _ in events:
-                assert key.fileobj.recv(4096).startswith(b"INSERTED "), "a put has failed"
-                key.fileobj.sendall(request)
+                assert key.data.recv(4096).startswith(b"INSERTED "), "a put has failed"
+                key.data.sendall(request)
             count += len(events)
         is_limited = time.process_time() - own_start > CLIENT_SHARE_MAX * seconds
         return rates(count, seconds, timer.seconds()) | ({INVALID: "the client was saturated"} if is_limited else {})
@@ -130,11 +131,15 @@ def percentiles(name: str, seconds: list[float]) -> Sample:
 
 def alone(bed: Testbed, server: Server, times: int = 50) -> Sample:
     client, acknowledgements, results = Http(server.address), [], []
+
+    def exists(path: str) -> bool:
+        return client.request("GET", path)[0] == 200
+
     for _ in range(WARM_UP_JOBS + bed.scaled(times)):
         start = time.monotonic()
         path = f"{JOBS}/{client.json('POST', JOBS, TRUE)['id']}/result"
         acknowledgements.append(time.monotonic() - start)
-        spin_until(lambda path=path: client.request("GET", path)[0] == 200, "the result")
+        spin_until(partial(exists, path), "the result")
         results.append(time.monotonic() - start)
     sample = percentiles("until two of three disks have the job", acknowledgements[WARM_UP_JOBS:])
     return sample | percentiles("until the result", results[WARM_UP_JOBS:])
@@ -145,7 +150,7 @@ def kill_worker(server: Server) -> float:
     at = address(settled_leader(server.address)["address"])
     path = f"{JOBS}/{Http(at).json('POST', JOBS, TRUE | {'program': 'date +%s.%N; sleep 2'})['id']}"
 
-    def job_in(state: str) -> dict:
+    def job_in(state: str) -> dict[str, Any]:
         return until(lambda: (job := Http(at).json("GET", path))["state"] == state and job, f"the job to be {state}")
 
     worker = job_in("running")["worker"]
@@ -170,7 +175,7 @@ def recovery(bed: Testbed, server: Server, kill: Callable[[Server], float], time
     return percentiles("recovery", [kill(server) for _ in range(bed.scaled(times))])
 
 
-def submit_all(server: Server, job: dict, count: int, clients: int, cancels: bool = False) -> None:
+def submit_all(server: Server, job: dict[str, Any], count: int, clients: int, cancels: bool = False) -> None:
     def submit(first: int) -> None:
         client = Http(server.address)
         for _ in range(first, count, clients):
@@ -184,7 +189,7 @@ def submit_all(server: Server, job: dict, count: int, clients: int, cancels: boo
 
 def await_metric(server: Server, pattern: str, count: int) -> None:
     def value() -> int:
-        return int(re.search(rf"(?m)^{pattern}.* (\d+)$", Http(server.address).text("GET", "/metrics"))[1])
+        return int(search(rf"(?m)^{pattern}.* (\d+)$", Http(server.address).text("GET", "/metrics"))[1])
 
     until(lambda: value() >= count, f"{pattern} to reach {count}", CLIENT_SECONDS_MAX)
 
@@ -234,7 +239,7 @@ def schedules(bed: Testbed, server: Server, count: int = 10_000) -> Sample:
     return sample
 
 
-def experiment(name: str, title: str, load: Callable, workers: int = 3, options: str = "") -> Setup:
+def experiment(name: str, title: str, load: Callable[..., Any], workers: int = 3, options: str = "") -> Setup:
     start = partial(scheduler, workers=workers, scheduler_options=options)
     return Setup(f"{workers + 1} nodes", ["scheduler"], start, [Experiment(f"scheduler-{name}", title, load, "")])
 

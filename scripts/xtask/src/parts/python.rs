@@ -9,11 +9,7 @@ use xtask::command::{program, run, with};
 /// The packages of the environment, one per line.
 const REQUIREMENTS: &str = "tests/requirements.txt";
 
-/// Directories of tests and benchmarks. Files in these directories are only linted. All other Python files are also
-/// type-checked.
-const TESTS: &[&str] = &["scripts/", "tests/"];
-
-/// Checks all Python files except those that `ruff.toml` excludes.
+/// Checks all Python files except those that `ruff.toml` excludes. Tests are only linted, and other files are also type-checked.
 pub(super) fn check(root: &Path) -> Result<(), String> {
     let python = environment(root)?;
     let tool =
@@ -21,11 +17,7 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
     run(tool(&["ruff", "check"]))?;
     run(tool(&["ruff", "format", "--check"]))?;
     let sources = sources(tool(&["ruff", "check", "--show-files"]), root)?;
-    if sources.is_empty() {
-        println!("mypy: nothing to check, because all files are tests or are excluded in ruff.toml");
-        return Ok(());
-    }
-    run(with(tool(&["mypy", "--strict", "--cache-dir", "target/mypy"]), |command| command.args(sources)))
+    run(with(tool(&["mypy"]), |command| command.args(sources)))
 }
 
 /// Returns the files that the linter checks, without the tests.
@@ -37,10 +29,8 @@ fn sources(mut checked: Command, root: &Path) -> Result<Vec<PathBuf>, String> {
 }
 
 fn is_source(file: &Path) -> bool {
-    let text = file.to_string_lossy();
     let name = file.file_name().unwrap_or_default().to_string_lossy();
-    let tests = TESTS.iter().any(|folder| text.starts_with(folder) || text.contains(&format!("/{folder}")));
-    name.ends_with(".py") && !name.starts_with("test_") && !tests
+    name.ends_with(".py") && !name.starts_with("test_") && !file.iter().any(|folder| folder == "tests")
 }
 
 /// Returns the interpreter for the end-to-end tests, creating its environment if needed.
@@ -60,6 +50,7 @@ mod tests {
     fn sources_are_distinguished_from_tests() {
         let check = |file, expected| assert_eq!(is_source(Path::new(file)), expected, "{file}");
         check("systems/faas/src/python/worker.py", true);
+        check("scripts/benchmarks/main.py", true);
         check("systems/faas/tests/worker.py", false);
         check("systems/faas/src/python/test_worker.py", false);
         check("tests/dht/server.py", false);
