@@ -98,7 +98,7 @@ fuzz_target!(|data: &[u8]| {
                 session.engine.remove(replica, "dd", mode, &mut session.cx);
             }
             (2, _) => {
-                session.cx.now = session.cx.now + Duration::from_secs(u64::from(detail));
+                session.cx.now += Duration::from_secs(u64::from(detail));
                 session.engine.tick(&mut session.cx);
             }
             (3, Some(conn)) => {

@@ -3,6 +3,7 @@
 //! A failure does not stop the run. Each part reports its duration, and the last line counts the tests that passed and
 //! failed. Every program that a part starts has a time limit, so a hang is reported as a failure.
 
+mod clippy;
 mod counts;
 mod deny;
 mod end_to_end;
@@ -27,9 +28,6 @@ use std::path::Path;
 use test_run::run_captured;
 use xtask::command::{self, cargo, combined, program, with};
 
-const CLIPPY: &[&str] =
-    &["clippy", "--workspace", "--all-targets", "--locked", "--quiet", "--", "-D", "warnings"];
-
 /// All parts, each with the tiers that include it. The parts of one lane run in this order.
 ///
 /// Parts with real servers wait for the lane that compiles, because compilers take so much CPU time and memory bandwidth that they cause
@@ -38,7 +36,9 @@ const PARTS: &[(&[Tier], Part)] = &[
     (&[Fast, Ci, System, All], Part::new("build", Compiler, end_to_end::build)),
     (&[Fast, Ci, System, All], Part::new("build tests", Compiler, programs::build)),
     (&[Ci, System, All], Part::new("doctests", Compiler, |root, _| doctests(root))),
-    (&[Ci, System, All], Part::new("clippy", Compiler, |root, _| clippy(root))),
+    (&[Ci, System, All], Part::new("clippy", Compiler, |root, _| clippy::main_workspace(root))),
+    (&[Ci, System, All], Part::new("tool lints", Compiler, |root, _| clippy::other_workspaces(root))),
+    (&[Ci, System, All], Part::new("probes on tokio", Compiler, |root, _| probes_on_tokio(root))),
     (&[System, All], Part::new("ecosystem", Compiler, ecosystem)),
     (&[All], Part::new("sanitizer", Compiler, |root, _| sanitizer(root))),
     (&[All], Part::new("new system", Compiler, |root, _| new_system::check(root))),
@@ -107,24 +107,17 @@ fn doctests(root: &Path) -> Result<(), String> {
     run_captured(cargo(root, &["test", "--workspace", "--locked", "--doc", "--quiet"]))
 }
 
-/// Lints the workspace, where the library has all features that need no tokio runtime, and then the library alone, as its users build it.
-fn clippy(root: &Path) -> Result<(), String> {
-    const LIBRARY: &str = "clippy -p ringwise --locked --quiet -- -D warnings";
-    run_captured(cargo(root, CLIPPY))?;
-    run_captured(cargo(root, &LIBRARY.split(' ').collect::<Vec<_>>()))
+/// Runs the library's probes on tokio, which shows that their assertions describe tokio's behaviour.
+fn probes_on_tokio(root: &Path) -> Result<(), String> {
+    run_captured(end_to_end::cargo_in_ecosystem(root, &["test", "-p", "probes", "--locked", "--quiet"]))
 }
 
-/// Lints and tests the library's features `axum` and `tokio-runtime`, and its examples with third-party crates, if the library is selected.
+/// Tests the library's features `axum` and `tokio-runtime`, and its examples with third-party crates, if the library is selected.
 fn ecosystem(root: &Path, selection: &Selection) -> Result<(), String> {
     if !selection.includes_library() {
         return Ok(());
     }
-    let commands =
-        [&["test", "--locked", "--quiet"], CLIPPY].map(|words| end_to_end::cargo_in_ecosystem(root, words));
-    // Clippy lints only the members of a workspace, so this command runs in the root.
-    let library =
-        ["clippy", "-p", "ringwise", "--features=axum", "--locked", "--quiet", "--", "-D", "warnings"];
-    combined(commands.into_iter().chain([cargo(root, &library)]).map(run_captured))
+    run_captured(end_to_end::cargo_in_ecosystem(root, &["test", "--locked", "--quiet"]))
 }
 
 /// Runs the tests of the reactor and the library under AddressSanitizer.
@@ -147,13 +140,12 @@ fn sanitizer(root: &Path) -> Result<(), String> {
     }))
 }
 
-/// Lints and tests the tool for scaling runs, which is a workspace of its own.
+/// Tests the tool for scaling runs, which is a workspace of its own.
 fn scaling(root: &Path) -> Result<(), String> {
     // The extended tests use the program in this directory.
     let target = root.join("target/installs/scripts-scaling");
-    let commands = [CLIPPY, &["test", "--locked", "--quiet"], &["build", "--locked", "--quiet"]];
-    combined(commands.into_iter().map(|words| {
-        let command = cargo(&root.join("scripts/scaling"), words);
+    combined(["test", "build"].into_iter().map(|action| {
+        let command = cargo(&root.join("scripts/scaling"), &[action, "--locked", "--quiet"]);
         run_captured(with(command, |command| command.env("CARGO_TARGET_DIR", &target)))
     }))
 }

@@ -1,6 +1,6 @@
 //! Small programs that must behave alike on io_uring, on epoll, in the simulator and on tokio.
 //!
-//! The probes call their runtime `rt`. `scripts/ecosystem/tests/probes.rs` runs the same files on tokio, which shows that their
+//! The probes call their runtime `rt`. `scripts/ecosystem/probes` runs the same files on tokio, which shows that their
 //! assertions describe tokio's behaviour.
 
 use ringwise as rt;

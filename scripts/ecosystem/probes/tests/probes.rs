@@ -19,7 +19,7 @@ macro_rules! real_probes {
     ($($probes:tt)*) => { probes![$($probes)*]; };
 }
 
-#[path = "../../../runtime/ringwise/tests/integration/probes"]
+#[path = "../../../../runtime/ringwise/tests/integration/probes"]
 mod probes {
     use tokio as rt;
 
