@@ -80,7 +80,7 @@ def test_the_configuration_and_config_set_share_the_warning_and_the_values(tmp_p
     with Server("--config", tmp_path / "redis.conf", "--log-level", "warn", "--spread", "always") as dht:
         assert f"{WARNING}hz, lfu-log-factor" in dht.log()
         with Wire(dht.resp) as wire:
-            expected = {"hz": "20", "lfu-log-factor": "10", "tcp-keepalive": "7"}
+            expected = {"hz": "20", "lfu-log-factor": "10", "tcp-keepalive": "7", "loglevel": "warning"}
             assert get(wire, *expected, "tls-key-file-pass") == expected
             for _ in range(2):
                 wire.ask("CONFIG", "SET", "hz", 30, "timeout", 0, "set-max-intset-entries", 1)

@@ -193,7 +193,8 @@ def test_a_list_that_cannot_be_meant_is_refused_with_status_2(tmp_path):
         "not a list": "EOF",
         json.dumps({"1": node}): "ids 0 to 0",
         json.dumps({"0": node, "1": node}): "both have 127.0.0.1:5050",
-        json.dumps({"0": {**node, "port": 5051}}): "--id N",
+        json.dumps({"0": {**node, "ip": "127.0.0.2"}}): "--id N",
+        json.dumps({"0": {**node, "port": 5051}, "1": {**node, "port": 5052}}): "--id N",
     }
     for text, words in wrong.items():
         file.write_text("" if text == "not a list" else text)

@@ -250,7 +250,7 @@ pub fn main() -> ! {
 fn serve(args: &Serve) -> Result<(), ExitError> {
     logs::want(args.common.log_level, args.common.log_format);
     let users = args.limits.users()?;
-    let mut settings = args.acl.settings(args.redis.settings());
+    let mut settings = args.acl.settings(args.redis.settings(&args.common));
     settings.replica_of = args.replica_of.settings()?;
     settings.weighs_accesses = args.refinements.policy.weighs_accesses;
     settings.writes_before_reply = args.refinements.writes_before_reply;
@@ -270,9 +270,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     }
     let durability = args.durability()?;
     let key = args.replication.key()?;
-    let this_at = |ip| args.cluster.this(ip, args.ports.frame_port.unwrap_or(FRAME_PORT));
-    let this = this_at(common.listen)
-        .or_else(|error| common.addresses().others().iter().find_map(|ip| this_at(*ip).ok()).ok_or(error))?;
+    let own_addresses: Vec<_> = common.addresses().iter().collect();
+    let this = args.cluster.find(&own_addresses, args.ports.frame_port, args.ports.given_port())?;
     let nodes = this.as_ref().map(This::sharing).unwrap_or_default();
     args.check(this.is_some(), !nodes.is_empty())?;
     let cores = match &this {

@@ -8,6 +8,7 @@ use cli::network::free_ports::LASTING;
 use cli::network::ports::{self, Guard, MainPort, Ports};
 use cli::process::logs::{self, Level};
 use cli::security::tls_options::AcceptOptions;
+use reactor::fatal::STATUS_TAKEN;
 use reactor::{ExitError, ListenAddresses};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -75,10 +76,33 @@ pub(super) struct Listeners {
     unix: Option<String>,
 }
 
+/// Binds `count` default ports from `first` on. A static node takes free ports instead if its list needs one of them, or if one is taken
+/// and the list has other nodes on the same address. Nobody relies on these ports, because they are not in the list.
+fn bind_default<T>(
+    this: Option<&This>,
+    first: u16,
+    count: usize,
+    bind: impl Fn(u16) -> Result<T, ExitError>,
+) -> Result<T, ExitError> {
+    let ports = usize::from(first)..usize::from(first) + count;
+    if this.is_some_and(|this| this.lists_any(&ports)) {
+        return bind(0);
+    }
+    match bind(first) {
+        Err(error) if error.status == STATUS_TAKEN && this.is_some_and(This::shares_address) => bind(0),
+        result => result,
+    }
+}
+
 impl PortOptions {
     /// Returns whether RESP is served over TCP.
     pub(super) fn has_tcp(&self) -> bool {
         self.port != Some(MainPort(None)) || self.tls.tls_port.is_some()
+    }
+
+    /// Returns the value of `--port`, if it is a number.
+    pub(super) fn given_port(&self) -> Option<u16> {
+        self.port?.0
     }
 
     /// Loads the certificates of `config` into `ports`. Returns the number of the main RESP port, or `None` without TCP.
@@ -124,24 +148,37 @@ impl PortOptions {
         };
         let default = |port: u16| if main == 0 { 0 } else { port };
         let optional = |port| (!self.as_redis_server).then_some(default(port));
-        let resp = bind("resp", main)?;
+        let resp = match self.port.is_some() || this.is_some_and(|this| this.node().resp.is_some()) {
+            true => bind("resp", main)?,
+            false => bind_default(this, main, 1, |port| bind("resp", port))?,
+        };
         let tls = ports.bind_tls(resp, guard)?;
         let listed_frame_port = this.map(|this| this.node().frame.port());
-        let frame = bind_if("frame", self.frame_port.or(listed_frame_port).or(optional(FRAME_PORT)))?;
+        let frame = bind_if("frame", self.frame_port.or(listed_frame_port).or(optional(FRAME_PORT)))
+            .map_err(|mut error| {
+                if this.is_some_and(This::shares_address) {
+                    error.sentence += " (--id selects another node of the list)";
+                }
+                error
+            })?;
         // Redis cluster nodes often use ports from 7000 on, so the RESP port may collide with the default core ports. The
         // cores then use free ports.
         let is_core_port = |at: SocketAddr| {
             at.port().checked_sub(CORE_PORT).is_some_and(|core| usize::from(core) < core_count)
         };
         let overlaps = is_core_port(resp) || tls.is_some_and(is_core_port);
-        let core_port = self.core_port.unwrap_or(if overlaps { 0 } else { default(CORE_PORT) });
-        let cores = ports.bind_each("core", listen, core_port, core_count, guard).map_err(|mut error| {
-            if self.core_port.is_none() {
+        let bind_cores = |first| ports.bind_each("core", listen, first, core_count, guard);
+        let cores = match self.core_port.or(overlaps.then_some(0)) {
+            Some(first) => bind_cores(first)?,
+            None => bind_default(this, default(CORE_PORT), core_count, bind_cores).map_err(|mut error| {
                 error.sentence += " (--core-port sets the ports of the cores)";
-            }
-            error
-        })?;
-        let metrics = bind_if("metrics", self.metrics_port.or(optional(METRICS_PORT)))?;
+                error
+            })?,
+        };
+        let metrics = match (self.metrics_port, optional(METRICS_PORT)) {
+            (None, Some(port)) => Some(bind_default(this, port, 1, |port| bind("metrics", port))?),
+            (given, _) => bind_if("metrics", given)?,
+        };
         Ok(Listeners {
             resp,
             tls,

@@ -1,7 +1,10 @@
 //! Options of `dht serve` that are named after Redis settings, and hidden options that only a redis.conf sets.
 
+use crate::exchange::import::redis_files::FileSettings;
 use clap::{Args, value_parser};
+use cli::options::Common;
 use cli::options::values::bytes;
+use cli::process::logs::Level;
 use dht::{KeyspaceEvents, Limits, MessageWindow, RenamedCommands, Settings};
 use reactor::ExitError;
 use std::time::Duration;
@@ -101,7 +104,7 @@ impl RedisOptions {
     }
 
     /// Returns the settings that are not part of [`Limits`].
-    pub(super) fn settings(&self) -> Settings {
+    pub(super) fn settings(&self, common: &Common) -> Settings {
         let mut settings = Settings::default();
         settings.script_busy_after = Duration::from_millis(self.busy_reply_threshold);
         settings.script_time_max = Duration::from_millis(self.script_time_limit);
@@ -110,9 +113,20 @@ impl RedisOptions {
         settings.tracked_keys_max = self.tracking_table_max_keys;
         settings.message_window =
             MessageWindow { duration_s: self.stream_idmp_duration, size_max: self.stream_idmp_maxsize };
+        let files =
+            FileSettings { redis: self.redis_files.as_deref(), toml: self.toml_redis_files.as_deref() };
+        settings.compresses_dumps = files.flag("rdbcompression") != Some(false);
         let harmless: Option<Vec<[String; 2]>> =
             self.harmless_settings.as_deref().and_then(|json| serde_json::from_str(json).ok());
         harmless.iter().flatten().for_each(|[name, value]| settings.harmless.configure(name, value));
+        let level = match common.log_level {
+            Level::Error => "nothing",
+            Level::Warn => "warning",
+            Level::Info => "notice",
+            Level::Debug => "debug",
+        };
+        settings.harmless.configure("loglevel", level);
+        settings.harmless.configure("tcp-keepalive", &common.tcp_keepalive.as_secs().to_string());
         settings
     }
 }

@@ -4,6 +4,7 @@
 //! Other nodes rely on the listed address and, with `ring` placement, on the listed number of cores. A command line
 //! that contradicts the list is therefore refused.
 
+use crate::listeners::FRAME_PORT;
 use crate::nodes_file::{self, PLACEMENTS};
 use clap::Args;
 use cli::options::values::one_of;
@@ -12,6 +13,7 @@ use dht::nodes::{Node, Rule};
 use machine::NodeId;
 use reactor::ExitError;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::path::PathBuf;
 
 /// Options for running as one of several static nodes.
@@ -21,7 +23,8 @@ pub struct Options {
     /// RESP port), "cores" (its number of cores, default 1), "tls" (its --tls-port) and "hostname" (the name in its certificate)
     #[arg(long, env = "RINGWISE_NODES", value_name = "FILE.json")]
     pub(super) nodes: Option<PathBuf>,
-    /// This node's ID in --nodes. By default, the server uses the entry whose address matches --listen and --frame-port
+    /// This node's ID in --nodes. By default, the server uses the entry with its --listen address. If several entries have that
+    /// address, --frame-port or --port selects one
     #[arg(long, env = "RINGWISE_ID", value_name = "N", requires = "nodes")]
     id: Option<u16>,
     /// Rule that selects which of the n nodes in --nodes stores a key. Use ring with Redis clients. md5-mod is only for
@@ -58,10 +61,20 @@ impl Options {
     /// # Errors
     /// Status 2 if the list is invalid or does not contain this node.
     pub fn this(&self, listen: IpAddr, frame_port: u16) -> Result<Option<This>, ExitError> {
+        self.find(&[listen], Some(frame_port), None)
+    }
+
+    /// Like [`this`](Self::this), for all addresses of `--listen`, and the values of `--frame-port` and `--port` if they were given.
+    pub(super) fn find(
+        &self,
+        addresses: &[IpAddr],
+        frame_port: Option<u16>,
+        resp_port: Option<u16>,
+    ) -> Result<Option<This>, ExitError> {
         let Some(file) = &self.nodes else { return Ok(None) };
         let nodes = nodes_file::read(file)?;
         let id = match self.id {
-            None => nodes_file::own_id(&nodes, SocketAddr::new(listen, frame_port))?,
+            None => own_id(&nodes, addresses, frame_port, resp_port)?,
             Some(id) if usize::from(id) < nodes.len() => id,
             Some(id) => {
                 let last = nodes.len() - 1;
@@ -75,7 +88,44 @@ impl Options {
     }
 }
 
+/// Returns the ID of the entry that has one of `addresses`. Unless `frame_port` is given, the only such entry is taken, or else the only one
+/// with `resp_port`, or else the one with the default port.
+fn own_id(
+    nodes: &[Node],
+    addresses: &[IpAddr],
+    frame_port: Option<u16>,
+    resp_port: Option<u16>,
+) -> Result<u16, ExitError> {
+    let only = |is_wanted: &dyn Fn(&Node) -> bool| {
+        let mut found = nodes.iter().filter(|node| addresses.contains(&node.frame.ip()) && is_wanted(node));
+        found.next().filter(|_| found.next().is_none()).map(|node| node.frame)
+    };
+    let listed =
+        only(&|_| true).or_else(|| only(&|node| node.resp.is_some_and(|at| Some(at.port()) == resp_port)));
+    if let (Some(at), None) = (listed, frame_port) {
+        return nodes_file::own_id(nodes, at);
+    }
+    let id_at = |ip| nodes_file::own_id(nodes, SocketAddr::new(ip, frame_port.unwrap_or(FRAME_PORT)));
+    addresses.iter().find_map(|ip| id_at(*ip).ok()).map_or_else(|| id_at(addresses[0]), Ok)
+}
+
 impl This {
+    /// Returns the nodes with this node's IP address, including this node.
+    fn local_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| node.frame.ip() == self.node().frame.ip())
+    }
+
+    /// Whether other nodes have this node's IP address, and therefore compete for its default ports.
+    pub(super) fn shares_address(&self) -> bool {
+        self.local_nodes().count() > 1
+    }
+
+    /// Whether the list assigns one of `ports` on this node's IP address.
+    pub(super) fn lists_any(&self, ports: &Range<usize>) -> bool {
+        let mut listed = self.local_nodes().flat_map(|node| [Some(node.frame), node.resp]).flatten();
+        listed.any(|at| ports.contains(&at.port().into()))
+    }
+
     /// Returns this node's entry in the list.
     #[must_use]
     pub fn node(&self) -> &Node {
@@ -108,7 +158,8 @@ impl This {
             ))),
             (Rule::Ring, 0) => Ok(allowed[..count].to_vec()),
             (Rule::Ring, given) if given != count => Err(ExitError::misuse(format!(
-                "--nodes gives node {id} {count} cores (\"cores\"), but --cores names {given}"
+                "--nodes gives node {id} {count} cores (\"cores\"), but --cores names {given}: it takes the numbers of CPUs, not a count, \
+                 and can be left out"
             ))),
             (Rule::Ring, _) => Ok(chosen),
         }
@@ -156,6 +207,32 @@ mod tests {
         check(Rule::Ring, 2, &[1, 0], Ok(&[1, 0]));
         check(Rule::Ring, 3, &[], Err("may use only 2"));
         check(Rule::Ring, 1, &[0, 1], Err("--cores names 2"));
+    }
+
+    #[test]
+    fn node_is_found_by_its_address_and_then_by_its_ports() {
+        let ip = |last| IpAddr::from([127, 0, 0, last]);
+        let entries = [(1, 5050, 6379), (1, 5051, 6380), (2, 4000, 4001), (3, 4000, 4001), (3, 4002, 4003)];
+        let nodes = entries.map(|(last, frame, resp)| Node {
+            frame: (ip(last), frame).into(),
+            resp: Some((ip(last), resp).into()),
+            cores: 1,
+        });
+        for (addresses, frame_port, resp_port, expected) in [
+            (&[ip(2)][..], None, None, Some(2)),
+            (&[ip(9), ip(2)], None, Some(0), Some(2)),
+            (&[ip(2)], Some(5050), None, None),
+            (&[ip(1)], None, None, Some(0)),
+            (&[ip(2), ip(1)], None, None, Some(0)),
+            (&[ip(1)], Some(5051), None, Some(1)),
+            (&[ip(1)], None, Some(6380), Some(1)),
+            (&[ip(3)], None, Some(4001), Some(3)),
+            (&[ip(3)], None, None, None),
+            (&[ip(9)], None, None, None),
+        ] {
+            let found = own_id(&nodes, addresses, frame_port, resp_port).ok();
+            assert_eq!(found, expected, "{addresses:?} {frame_port:?} {resp_port:?}");
+        }
     }
 
     #[test]

@@ -168,9 +168,7 @@ impl DhtCore {
             session.peer.is_static_node = accepted.is_ok();
             session.is_closing = accepted.is_err();
             accepted?;
-        } else if session.must_authenticate()
-            || (text.starts_with(AUTH) && self.clients.users.count() > 1)
-        {
+        } else if session.must_authenticate() || (text.starts_with(AUTH) && self.clients.users.count() > 1) {
             self.authenticate_line(session, text.strip_prefix(AUTH).ok_or(NOAUTH)?, cx)?;
         } else {
             self.engine.stats.counters.unknown_commands += 1;
