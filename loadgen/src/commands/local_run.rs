@@ -21,7 +21,9 @@ pub(super) fn run_locally(
     let progress = Arc::new(Mutex::new(Progress::new(plan)));
     let shown = progress.clone();
     let (cores, pinned) = cores(plan);
-    let defaults = RuntimeConfig::new("loadgen", plan.load.clone());
+    let defaults =
+        RuntimeConfig { cores: plan.cores.clone(), warn, ..RuntimeConfig::new("loadgen", plan.load.clone()) };
+    defaults.warn_of_single_core();
     if let Some(credentials) = &plan.load.login.transport.credentials {
         defaults.listen.set_tls(credentials.clone());
     }
@@ -33,7 +35,6 @@ pub(super) fn run_locally(
         spin: plan.spin,
         shutdown_timeout: plan.load.timeout + Duration::from_secs(1),
         reload: when_prepared,
-        warn,
         metrics_hook: Some((UPDATE_INTERVAL, Box::new(move |cores| lock(&shown).update(cores)))),
         ..defaults
     })?;

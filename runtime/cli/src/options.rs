@@ -54,8 +54,8 @@ pub struct Common {
     /// addresses and the machine's host name are accepted. Repeatable
     #[arg(long = "host-name", env = "RINGWISE_HOST_NAME", value_delimiter = ',', value_name = "NAME", value_parser = values::host_name)]
     pub host_names: Vec<Box<str>>,
-    /// CPUs to run on, as the kernel numbers them, such as 0,2-5 [default: all allowed CPUs, or as many as the
-    /// limits on CPU time, memory and open files allow]
+    /// CPUs to run on, as the kernel numbers them, such as 0,2-5. This is not a count: 8 is one CPU, and 0-7 are eight
+    /// [default: all allowed CPUs, or as many as the limits on CPU time, memory and open files allow]
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     pub cores: Option<Cores>,
     /// Directory for persistent data
@@ -98,7 +98,8 @@ impl Common {
         self.host_names.iter().cloned().chain(own).collect()
     }
 
-    /// Returns a runtime configuration with these options, for a service whose ports are reserved in `listen`.
+    /// Returns a runtime configuration with these options, for a service whose ports are reserved in `listen`. Logs a warning if
+    /// `--cores` looks like a count.
     #[must_use]
     pub fn runtime<C>(&self, name: &'static str, config: C, listen: ListenAddresses) -> RuntimeConfig<C> {
         let mut runtime = RuntimeConfig::new(name, config);
@@ -108,6 +109,7 @@ impl Common {
         runtime.limits.keepalive = self.tcp_keepalive;
         runtime.spin = Duration::from_micros(self.spin_us);
         runtime.warn = |sentence| logs::say(logs::Level::Warn, sentence);
+        runtime.warn_of_single_core();
         runtime
     }
 }

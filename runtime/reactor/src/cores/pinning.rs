@@ -6,6 +6,7 @@ use super::cgroup::ContainerLimits;
 use crate::config::RuntimeConfig;
 use crate::lifecycle::fatal::ExitError;
 use core_affinity::CoreId;
+use wire::advice::names_options;
 
 /// Returns the CPUs that this process may run on, as numbered by the kernel.
 #[must_use]
@@ -51,6 +52,28 @@ pub fn core_count(named: &[usize]) -> usize {
     if named.is_empty() { default_cores().len() } else { named.len() }
 }
 
+/// If `--cores` is a single number that may have been meant as a count, returns advice on how to get that many cores.
+fn core_count_advice(named: &[usize]) -> Option<String> {
+    match *named {
+        [count] if count > 1 && names_options() => Some(advice_for(count, &allowed_cores())),
+        _ => None,
+    }
+}
+
+fn advice_for(count: usize, allowed: &[usize]) -> String {
+    let cpus = &allowed[..count.min(allowed.len())];
+    let ranges = cpus.chunk_by(|cpu, next| cpu + 1 == *next).map(|range| match range {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => range[0].to_string(),
+    });
+    let list = ranges.collect::<Vec<_>>().join(",");
+    let wanted = match cpus.len() {
+        available if available < count => format!("for all available CPUs ({available})"),
+        _ => format!("for {count} CPUs"),
+    };
+    format!("--cores takes the numbers of CPUs, not a count: {wanted}, use --cores {list}")
+}
+
 pub(crate) fn pin_this_thread(core: usize) -> Result<(), String> {
     let is_pinned = test_cpus().is_some() || core_affinity::set_for_current(CoreId { id: core });
     is_pinned.then_some(()).ok_or_else(|| format!("cannot pin a thread to core {core}"))
@@ -92,6 +115,17 @@ impl<C> RuntimeConfig<C> {
         self.pinned &= !named.is_empty() || !has_cpu_quota();
     }
 
+    /// Warns if `cores`, which must be the value of `--cores`, looks like a count. An unavailable CPU gets no warning, because the start
+    /// then fails with the same advice.
+    #[doc(hidden)]
+    pub fn warn_of_single_core(&self) {
+        if let Some(advice) = core_count_advice(&self.cores)
+            && allowed_cores().contains(&self.cores[0])
+        {
+            (self.warn)(&format!("using only one core, on CPU {}; {advice}", self.cores[0]));
+        }
+    }
+
     /// Returns the cores to run on, and whether to pin threads to them.
     pub(crate) fn chosen_cores(&self) -> Result<(Vec<usize>, bool), ExitError> {
         if self.cores.is_empty() {
@@ -102,7 +136,8 @@ impl<C> RuntimeConfig<C> {
         match self.cores.iter().find(|core| !allowed.contains(core)) {
             None => Ok((self.cores.clone(), self.pinned)),
             Some(core) => Err(ExitError::misuse(format!(
-                "core {core} is not available to this process: choose from {allowed:?}"
+                "core {core} is not available to this process: choose from {allowed:?}{}",
+                core_count_advice(&self.cores).map_or_else(String::new, |advice| format!("; {advice}"))
             ))),
         }
     }
@@ -118,6 +153,15 @@ mod tests {
         assert_eq!(within_quota((0..64).collect(), &limits), [0, 1]);
         assert_eq!(within_quota(vec![3], &limits), [3]);
         assert_eq!(within_quota(vec![3, 5, 9], &ContainerLimits::default()), [3, 5, 9]);
+    }
+
+    #[test]
+    fn advice_names_only_allowed_cpus() {
+        let check =
+            |count, allowed: &[usize], end| assert!(advice_for(count, allowed).ends_with(end), "{end}");
+        check(2, &[0, 1, 2], "for 2 CPUs, use --cores 0-1");
+        check(4, &[2, 4, 5, 6, 7], "for 4 CPUs, use --cores 2,4-6");
+        check(8, &[8, 9], "for all available CPUs (2), use --cores 8-9");
     }
 
     #[test]

@@ -332,7 +332,9 @@ fn check_sandbox(mut config: Config, sibling: &Path) -> Result<(), ExitError> {
     run_trial().map(drop).map_err(|why| {
         let advice = if why.contains("Permission denied") {
             "; set TMPDIR to a directory that every user can reach"
-        } else if why.contains("SUN_LEN") {
+        } else if std::os::unix::net::SocketAddr::from_pathname(faas::worker::trial::launch(&config).0)
+            .is_err()
+        {
             "; set TMPDIR to a shorter path"
         } else {
             ""
@@ -360,7 +362,18 @@ fn run(cli: &Worker, settings: Settings, supervisor: ProcessSupervisor) -> Resul
         plan.listen.encrypt_dials();
     }
     match &cli.cores {
-        Some(cores) => plan.use_one_core(&cores.0, 0),
+        Some(cores) => {
+            if let [cpu] = cores.0[..]
+                && cpu > 1
+            {
+                let note = format!(
+                    "using one core, on CPU {cpu}; --cores takes the number of a CPU, not a count: to run {cpu} tasks at once on any \
+                     CPUs, use `faas worker {cpu}`"
+                );
+                logs::say(Level::Warn, &note);
+            }
+            plan.use_one_core(&cores.0, 0);
+        }
         // Use the process ID to spread the workers of one machine over its cores.
         None => plan.use_one_core(&[], std::process::id() as usize),
     }
