@@ -1,4 +1,7 @@
-"""A server compacts its log before the log fills a small disk, and reports at exit if a full disk has lost writes."""
+"""A server compacts its log before the log fills a small disk, and reports at exit if a full disk has lost writes.
+
+Dumps fit beside the log on a volume that was sized for Redis, and never take the room for the next snapshot.
+"""
 
 import contextlib
 import shutil
@@ -6,11 +9,15 @@ from pathlib import Path
 
 import pytest
 import redis
+from support.programs import DHT
+from support.redis_server import installed
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.disks import command, loop_disk, memory_disk
+from dht.documents import Documents
 from dht.server import Server
+from dht.volumes import Volume
 
 pytestmark = pytest.mark.usefixtures("own_network")
 
@@ -73,3 +80,48 @@ def test_the_exit_status_shows_whether_acknowledged_writes_were_lost(durability,
         server.process.communicate(timeout=WAIT_SECONDS_MAX)
         assert server.process.returncode == status
         assert "the latest changes are lost" in server.log()
+
+
+def write_pages(volume):
+    """Stores or overwrites 60 MB of JSON, and fails if a write is refused."""
+    new = Documents()
+    with redis.Redis(*volume.resp) as client:
+        for number in range(50):
+            page = new.page(25)
+            client.mset({f"page:{number}:{copy}": page for copy in range(300)})
+        client.incr("rounds")
+    return volume
+
+
+def volume_of_redis(place):
+    """Returns a volume on which a Redis with `appendonly yes` has left the pages."""
+    volume = Volume(place, "--appendonly", "yes", "--auto-aof-rewrite-percentage", 0, own_options=())
+    with volume.start(installed()).process:
+        write_pages(volume).ask("BGREWRITEAOF")
+        until(lambda: volume.info("aof_rewrite_in_progress") == "0", "the rewrite")
+        return volume.stop()
+
+
+def test_a_volume_that_redis_filled_to_less_than_a_fifth_holds_the_log_and_the_dumps():
+    with memory_disk("256m") as place:
+        volume = volume_of_redis(place)
+        assert 0.15 < shutil.disk_usage(place).used / shutil.disk_usage(place).total < 0.2
+        for _ in range(2):
+            with volume.start(DHT).process:
+                # On so small a disk, a dump gives way to a snapshot that begins meanwhile.
+                until(lambda: volume.ask("SAVE") == b"OK", "a dump")
+                until(lambda: write_pages(volume).ask("SAVE") == b"OK", "a dump after overwrites")
+                rounds = volume.ask("GET", "rounds")
+                assert "OUTDATED" not in volume.stop().log()
+        assert (place / "set-aside-1/dump.rdb").exists()
+        with volume.start(installed()).process:
+            assert (volume.ask("DBSIZE"), volume.ask("GET", "rounds")) == (15_001, rounds)
+
+
+def test_a_compressed_dump_does_not_take_the_room_of_an_uncompressed_snapshot():
+    with memory_disk("224m") as place:
+        volume = volume_of_redis(place)
+        with volume.start(DHT).process:
+            for _ in range(2):
+                assert b"no room" in volume.ask("SAVE")
+                write_pages(volume)

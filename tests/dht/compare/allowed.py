@@ -30,7 +30,7 @@ INFO_SECTIONS = {"server", "clients", "memory", "persistence", "stats", "cpu", "
 # Parameters whose values are the server's own; every other one that both know must be equal.
 OWN_PARAMETERS = {b"port", b"bind", b"dir", b"maxclients", b"pidfile", b"logfile", b"appendonly", b"loglevel"}
 OWN_PARAMETERS |= {b"maxmemory-clients", b"cluster-enabled", b"cluster-require-full-coverage"}
-OWN_PARAMETERS |= {b"rdbcompression", b"stop-writes-on-bgsave-error"}
+OWN_PARAMETERS |= {b"stop-writes-on-bgsave-error"}
 
 
 def both_integers(theirs, ours, _):

@@ -90,14 +90,15 @@ const MAXIMA: &[(&str, u64)] = &[
     ("slowlog-max-len", 65_536),
 ];
 
-/// The settings that determine which of Redis's data files are loaded, and when they are written.
-const FILE_SETTINGS: [&str; 9] = [
+/// The settings that determine which of Redis's data files are loaded, and when and how they are written.
+const FILE_SETTINGS: [&str; 10] = [
     "dir",
     "dbfilename",
     "appenddirname",
     "appendfilename",
     "appendonly",
     "aof-load-truncated",
+    "rdbcompression",
     "save",
     "shutdown-on-sigterm",
     "shutdown-on-sigint",

@@ -29,6 +29,7 @@ mod replication;
 mod restart_memory;
 mod salvage;
 mod shard_map;
+mod small_disk;
 pub mod static_nodes;
 mod tls_setup;
 mod volume;
@@ -369,6 +370,9 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     plan.log_version = dht::LOG_VERSION;
     plan.wal_options =
         Keeping { segment_bytes: args.limits.log_segment, calls: args.limits.log_calls.clone() };
+    if let Some(data) = plan.data.as_deref().filter(|_| plan.config.dumps.is_some()) {
+        plan.wal_options.segment_bytes = args.limits.log_segment.min(small_disk::segment_bytes_max(data));
+    }
     plan.stall_threshold = args.limits.stall_threshold;
     args.limits.enlarge_buffers(&mut plan.limits);
     let prompt_at = listeners.frame.filter(|_| args.cluster.prompt);

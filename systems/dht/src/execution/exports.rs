@@ -12,7 +12,7 @@ use crate::message::{DhtContext, ExportRequest};
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::config::Limits;
-use dht_data::keyspace::export::{Backlog, BacklogLimits, Chunk, ExportId};
+use dht_data::keyspace::export::{Backlog, BacklogLimits, Chunk, ExportId, Pressure};
 use dht_data::keyspace::snapshot::Output as _;
 use dht_data::keyspace::snapshot::Snapshot;
 use dht_data::keyspace::store::Store;
@@ -66,13 +66,20 @@ impl Exports {
             return ExportPart::Refused;
         }
         let limits = backlog_limits(id, limits, stores.len());
+        let pressure = Pressure::default();
         for store in &mut stores {
-            store.exports.push(Snapshot::new(Backlog::new(id, write_entry, limits.clone())));
+            store.exports.push(Snapshot::new(Backlog::new(
+                id,
+                write_entry,
+                limits.clone(),
+                pressure.clone(),
+            )));
         }
         ExportPart::Began {
             version: version_for(stores.iter().map(|store| &**store)),
             libraries,
             holders: transaction.stops.iter().map(|stop| stop.core).collect(),
+            pressure,
         }
     }
 
@@ -135,8 +142,9 @@ impl Exports {
             return Some(ExportPart::Keys { chunks, remaining });
         }
         if export.output.bytes() < PART_BYTES && export.output.large.is_empty() {
+            export.output.is_scanning = true;
             export.scan_some(&store.databases, STEP_ENTRIES, STEP_BYTES);
-            export.output.on_scanned();
+            export.output.is_scanning = false;
         }
         let chunks = export.output.take(PART_BYTES);
         // The parts of a large key must not be interleaved with other keys, so the backlog is sent before a large key begins.

@@ -23,7 +23,7 @@ use dht_data::keyspace::common::{Common, Source};
 use dht_data::keyspace::directory::TopicChange;
 use dht_data::keyspace::effect::parts::Part;
 use dht_data::keyspace::events::Event;
-use dht_data::keyspace::export::{Chunk, ExportId};
+use dht_data::keyspace::export::{Chunk, ExportId, Pressure};
 use dht_data::keyspace::invalidations::Invalidation;
 use dht_data::keyspace::loan::Loan;
 use dht_data::keyspace::stores::Stores;
@@ -237,6 +237,7 @@ pub(crate) enum ExportPart {
         libraries: Vec<u8>,
         /// The cores that have the keys.
         holders: VecDeque<CoreId>,
+        pressure: Pressure,
     },
     /// Too many exports are running.
     Refused,

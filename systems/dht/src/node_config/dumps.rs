@@ -30,8 +30,14 @@ pub trait DumpDirectory: Debug + Send + Sync + RefUnwindSafe {
 
 /// An unfinished dump. Dropping it keeps the previous dump.
 pub trait DumpFile: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
-    /// Appends the next bytes of the RDB file.
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
+    /// Appends the next bytes of the RDB file, which hold `data_bytes` bytes of uncompressed keys.
+    fn write(&mut self, bytes: &[u8], data_bytes: usize) -> io::Result<()>;
+
+    /// Replaces written bytes, beginning `distance` bytes before the end of the file.
+    fn overwrite(&mut self, distance: u64, bytes: &[u8]) -> io::Result<()>;
+
+    /// Whether the dump would also fit without compression.
+    fn has_ample_room(&self) -> bool;
 
     /// Replaces the previous dump atomically and durably.
     fn commit(self: Box<Self>) -> io::Result<()>;

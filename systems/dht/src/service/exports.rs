@@ -137,7 +137,7 @@ impl Exports {
                 return clients.reply_late(reply_to, |_| Err(TOO_MANY), cx);
             }
             ExportPart::Overflowed => return self.abort(index, Some(OVERFLOWED), clients, cx),
-            ExportPart::Began { version, libraries, holders } => {
+            ExportPart::Began { version, libraries, holders, .. } => {
                 if !export.omits_keys {
                     export.cores = holders;
                 }

@@ -48,6 +48,7 @@ pub enum ConfigChange {
     MessagesMax(u32),
     WriteBeforeReply,
     Harmless { index: u8, value: String },
+    CompressesDumps(bool),
 }
 
 impl ConfigChange {
@@ -97,6 +98,7 @@ impl ConfigChange {
             Self::Encoding { index, value } => encoding.set(index, value),
             Self::MessageDurationS(value) => settings.message_window.duration_s = value,
             Self::MessagesMax(value) => settings.message_window.size_max = value,
+            Self::CompressesDumps(value) => settings.compresses_dumps = value,
             Self::WriteBeforeReply => settings.writes_before_reply = true,
             Self::Harmless { index, value } => settings.harmless.set(index.into(), value),
         }
@@ -106,7 +108,6 @@ impl ConfigChange {
 /// Parameters of Redis whose values are fixed in this server.
 const FIXED: &[(&str, &str)] = &[
     ("min-replicas-to-write", "0"),
-    ("rdbcompression", "no"),
     // Only a server in Redis's place has intervals, and it reports them itself.
     ("save", ""),
     ("stop-writes-on-bgsave-error", "no"),
@@ -152,6 +153,7 @@ pub fn all(
         ("notify-keyspace-events", settings.keyspace_events.to_string()),
         ("port", tls.plain_port(config).to_string()),
         ("proto-max-bulk-len", limits.value_max.to_string()),
+        ("rdbcompression", yes_or_no(settings.compresses_dumps)),
         ("script-memory-limit", settings.script_memory_max.to_string()),
         ("script-time-limit", settings.script_time_max.as_millis().to_string()),
         ("slowlog-log-slower-than", limits.slow_us.to_string()),
@@ -240,6 +242,10 @@ pub(super) fn parse_one(
 ) -> Result<Option<ConfigChange>> {
     let text = String::from_utf8_lossy(value);
     let not_memory = || failed(name, "argument must be a memory value");
+    let is_yes = || match &*text.to_ascii_lowercase() {
+        word @ ("yes" | "no") => Ok(word == "yes"),
+        _ => Err(failed(name, "argument must be 'yes' or 'no'")),
+    };
     if let Some((index, syntax)) = encoding_parameters::find(name) {
         let value = match syntax {
             Syntax::Integer(range) => number(name, value, *range.start(), *range.end())?,
@@ -260,10 +266,8 @@ pub(super) fn parse_one(
         }
         "masteruser" => ConfigChange::PrimaryUser(text.into_owned()),
         "masterauth" => ConfigChange::PrimaryPassword(value.to_vec()),
-        "tls-replication" => match &*text.to_ascii_lowercase() {
-            word @ ("yes" | "no") => ConfigChange::PrimaryTls(word == "yes"),
-            _ => return Err(failed(name, "argument must be 'yes' or 'no'")),
-        },
+        "tls-replication" => ConfigChange::PrimaryTls(is_yes()?),
+        "rdbcompression" => ConfigChange::CompressesDumps(is_yes()?),
         "acl-pubsub-default" => match &*text.to_ascii_lowercase() {
             "allchannels" => ConfigChange::GrantsAllChannels(true),
             "resetchannels" => ConfigChange::GrantsAllChannels(false),

@@ -49,6 +49,9 @@ pub struct Settings {
     /// this field. It cannot be cleared while the service runs.
     #[doc(hidden)]
     pub writes_before_reply: bool,
+    /// Whether the dumps of a server in Redis's place are compressed (`rdbcompression`). The default is true.
+    #[doc(hidden)]
+    pub compresses_dumps: bool,
     /// The settings of Redis that are only reported.
     #[doc(hidden)]
     pub harmless: HarmlessSettings,
@@ -84,6 +87,7 @@ impl Default for Settings {
             weighs_accesses: false,
             message_window: MessageWindow::STANDARD,
             writes_before_reply: false,
+            compresses_dumps: true,
             harmless: HarmlessSettings::default(),
         }
     }

@@ -24,6 +24,7 @@ const STORED: &[&str] = &[
     "maxmemory-clients",
     "maxmemory-policy",
     "notify-keyspace-events",
+    "rdbcompression",
     "script-memory-limit",
     "script-time-limit",
     "slowlog-log-slower-than",

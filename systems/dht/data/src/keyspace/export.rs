@@ -50,6 +50,40 @@ pub struct BacklogLimits {
     pub total: Option<Arc<AtomicUsize>>,
 }
 
+/// Counts the backlogs of an export that have more than half of their soft limit. While there is one, clients may soon have to wait, so
+/// the reader of the export should not take the time to compress it.
+#[derive(Clone, Debug, Default)]
+pub struct Pressure(Arc<AtomicUsize>);
+
+impl Pressure {
+    pub fn is_high(&self) -> bool {
+        self.0.load(Relaxed) > 0
+    }
+}
+
+/// One backlog's part in the [`Pressure`].
+#[derive(Debug)]
+struct PressureShare {
+    of: Pressure,
+    is_high: bool,
+}
+
+impl PressureShare {
+    fn set(&mut self, is_high: bool) {
+        match (core::mem::replace(&mut self.is_high, is_high), is_high) {
+            (false, true) => _ = self.of.0.fetch_add(1, Relaxed),
+            (true, false) => _ = self.of.0.fetch_sub(1, Relaxed),
+            (false, false) | (true, true) => {}
+        }
+    }
+}
+
+impl Drop for PressureShare {
+    fn drop(&mut self) {
+        self.set(false);
+    }
+}
+
 /// Encoded keys of one database.
 #[derive(Debug)]
 pub struct Chunk {
@@ -64,6 +98,8 @@ pub struct LargeKey {
     pub(crate) name: Box<[u8]>,
     pub(crate) expiry: Option<WallTime>,
     value: SharedValue,
+    /// The bytes that count towards the soft limit. They are 0 if the scan has added the key, because its value is not an old one.
+    old_bytes: usize,
 }
 
 impl LargeKey {
@@ -89,34 +125,52 @@ pub struct Backlog {
     /// The backlog has exceeded its hard limit and was discarded, so the export cannot be completed.
     pub has_overflowed: bool,
     pub large: Vec<LargeKey>,
-    /// The number of keys at the start of `large` that the scan has added. The others were about to change.
-    scanned: usize,
+    /// The sum of `old_bytes` in `large`.
+    old_bytes: usize,
+    /// Whether the keys that are added now come from the scan. All others are about to change.
+    pub is_scanning: bool,
+    pressure: PressureShare,
 }
 
 impl Backlog {
-    pub fn new(id: ExportId, encode: fn(&Entry<'_>, &mut Vec<u8>), limits: BacklogLimits) -> Self {
+    pub fn new(
+        id: ExportId,
+        encode: fn(&Entry<'_>, &mut Vec<u8>),
+        limits: BacklogLimits,
+        pressure: Pressure,
+    ) -> Self {
         let (closed, open, large) = Default::default();
-        Self { id, encode, closed, open, bytes: 0, limits, has_overflowed: false, large, scanned: 0 }
+        Self {
+            id,
+            encode,
+            closed,
+            open,
+            bytes: 0,
+            limits,
+            has_overflowed: false,
+            large,
+            old_bytes: 0,
+            is_scanning: false,
+            pressure: PressureShare { of: pressure, is_high: false },
+        }
     }
 
     /// Whether the encoded keys and the old values of large keys together exceed the soft limit.
     pub fn is_congested(&self) -> bool {
-        let old_values = self.large[self.scanned..].iter().map(|key| match &key.value {
-            SharedValue::String(blob) => blob.len(),
-            SharedValue::Collection(_, object) => object.bytes().min(COLLECTION_BYTES_MAX),
-        });
-        self.bytes + old_values.sum::<usize>() > self.limits.soft
+        self.bytes + self.old_bytes > self.limits.soft
     }
 
-    /// Must follow each step of the scan, which begins only when no large key is waiting.
-    pub fn on_scanned(&mut self) {
-        self.scanned = self.large.len();
+    fn report_pressure(&mut self) {
+        if !self.is_scanning {
+            self.pressure.set(self.bytes + self.old_bytes > self.limits.soft / 2);
+        }
     }
 
     pub fn take_large(&mut self) -> Option<LargeKey> {
-        let key = self.large.pop();
-        self.scanned = self.scanned.min(self.large.len());
-        key
+        let key = self.large.pop()?;
+        self.old_bytes -= key.old_bytes;
+        self.report_pressure();
+        Some(key)
     }
 
     /// Removes and returns chunks of about `bytes_max` bytes in total, or all chunks if the backlog is smaller.
@@ -133,6 +187,7 @@ impl Backlog {
             }
             chunks.push(chunk);
         }
+        self.report_pressure();
         chunks
     }
 
@@ -151,12 +206,20 @@ impl Output for Backlog {
             return;
         }
         if let Some(value) = SharedValue::of(entry) {
-            return self.large.push(LargeKey {
+            let old_bytes = match &value {
+                _ if self.is_scanning => 0,
+                SharedValue::String(blob) => blob.len(),
+                SharedValue::Collection(_, object) => object.bytes().min(COLLECTION_BYTES_MAX),
+            };
+            self.old_bytes += old_bytes;
+            self.large.push(LargeKey {
                 database,
                 name: entry.key.into(),
                 expiry: entry.expiry,
                 value,
+                old_bytes,
             });
+            return self.report_pressure();
         }
         let open = &mut self.open[usize::from(database)];
         let before = open.len();
@@ -166,6 +229,7 @@ impl Output for Backlog {
         if open.len() >= CHUNK_BYTES {
             self.close(database);
         }
+        self.report_pressure();
         let total = self.limits.total.as_ref().map(|total| total.fetch_add(added, Relaxed) + added);
         if total.unwrap_or(self.bytes) > self.limits.hard {
             self.has_overflowed = true;
@@ -183,5 +247,43 @@ impl Output for Backlog {
 
     fn into_objects(self) -> impl Iterator<Item = Box<dyn Object>> {
         self.large.into_iter().filter_map(LargeKey::into_object)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keyspace::Keyspace;
+    use crate::keyspace::journal::Journal;
+    use crate::keyspace::snapshot::Snapshot;
+    use crate::keyspace::store::Store;
+    use crate::keyspace::stores::Stores;
+    use crate::rdb::write::write_entry;
+    use machine::Seed;
+    use state::{Expiry, Value};
+
+    fn set(stores: &mut Stores, name: u8, length: usize) {
+        let mut journal = Journal::default();
+        let mut keyspace = Keyspace::new(stores, &mut journal, WallTime::from_millis(1));
+        keyspace.set_string(keyspace.key(&[name]), Value::Bytes(&vec![0; length]), Expiry::Never);
+    }
+
+    #[test]
+    fn old_values_raise_the_pressure_before_they_congest_the_backlog() {
+        for length in [1000, 100_000] {
+            let mut stores = Stores::from(Store::whole(Seed::new(1)));
+            (0..5).for_each(|name| set(&mut stores, name, length));
+            let pressure = Pressure::default();
+            let limits = BacklogLimits { soft: length * 7 / 2, hard: usize::MAX, total: None };
+            let backlog =
+                Backlog::new(ExportId::of_dump(CoreId(0), 1), write_entry, limits, pressure.clone());
+            stores[0].exports.push(Snapshot::new(backlog));
+            for (name, expected) in (0..).zip([(false, false), (true, false), (true, false), (true, true)]) {
+                set(&mut stores, name, 0);
+                assert_eq!((pressure.is_high(), stores[0].exports[0].output.is_congested()), expected);
+            }
+            stores[0].exports.clear();
+            assert!(!pressure.is_high());
+        }
     }
 }

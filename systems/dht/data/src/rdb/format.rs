@@ -61,6 +61,9 @@ pub(crate) mod opcode {
     pub(crate) const END: u8 = 0xff;
 }
 
+/// The first byte of a compressed string.
+pub(crate) const COMPRESSED: u8 = 0xc3;
+
 /// Redis stores a list as a chain of nodes. A plain node holds one large element, and a packed node holds a listpack.
 pub(crate) const PLAIN_NODE: u64 = 1;
 pub(crate) const PACKED_NODE: u64 = 2;
@@ -69,6 +72,11 @@ pub(crate) const PACKED_NODE: u64 = 2;
 pub(crate) const ENTRY_DELETED: i64 = 1;
 pub(crate) const ENTRY_SAME_FIELDS: i64 = 2;
 
+/// Multiplies a polynomial by x, modulo that of the checksum. The highest bit of a number is the coefficient of 1.
+const fn times_x(sum: u64) -> u64 {
+    (sum >> 1) ^ if sum & 1 == 1 { 0x95ac_9329_ac4b_c9b5 } else { 0 }
+}
+
 /// `CRC_TABLES[n][byte]` is the checksum of `byte` followed by `n` zero bytes.
 static CRC_TABLES: [[u64; 256]; 8] = {
     let mut tables = [[0; 256]; 8];
@@ -76,7 +84,7 @@ static CRC_TABLES: [[u64; 256]; 8] = {
     while index < 256 {
         let (mut sum, mut bit) = (index as u64, 0);
         while bit < 64 {
-            sum = (sum >> 1) ^ if sum & 1 == 1 { 0x95ac_9329_ac4b_c9b5 } else { 0 };
+            sum = times_x(sum);
             tables[bit / 8][index] = sum;
             bit += 1;
         }
@@ -93,6 +101,21 @@ pub fn crc64(before: u64, bytes: &[u8]) -> u64 {
         mixed.iter().zip(&CRC_TABLES).fold(0, |sum, (byte, table)| sum ^ table[usize::from(*byte)])
     });
     rest.iter().fold(sum, |sum, byte| CRC_TABLES[0][usize::from(sum as u8 ^ byte)] ^ (sum >> 8))
+}
+
+/// Extends a checksum with `count` zero bytes, in logarithmic time. Each of them multiplies the checksum by x to the power of 8.
+pub(super) fn crc64_zeros(mut sum: u64, mut count: u64) -> u64 {
+    let multiply =
+        |one: u64, other: u64| (0..64).fold(0, |product, bit| times_x(product) ^ ((one >> bit & 1) * other));
+    let mut power = 1 << (63 - 8);
+    while count > 0 {
+        if count & 1 == 1 {
+            sum = multiply(sum, power);
+        }
+        power = multiply(power, power);
+        count /= 2;
+    }
+    sum
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ mod collections;
 pub mod file;
 mod groups;
 pub mod input;
-mod lzf;
 mod packed;
 #[doc(hidden)]
 pub mod pieces;

@@ -1,8 +1,9 @@
 //! Writes values in the RDB format, for DUMP and for files.
 //!
 //! Every value gets the oldest and plainest encoding that can hold it, so that as many servers as possible can read it. Redis converts
-//! values to its own compact encodings while loading them. Nothing is compressed.
+//! values to its own compact encodings while loading them. Only dumps are [compressed](compression), in a second pass.
 
+pub mod compression;
 mod encoder;
 pub mod file;
 mod listpack;

@@ -2,6 +2,7 @@
 //!
 //! A dump's fingerprint is recorded durably before the dump is put in place, so a crash never makes it look like a restored file.
 
+mod room;
 mod temporary;
 
 use super::append_only::AppendOnlyFiles;
@@ -16,6 +17,8 @@ use cli::process::logs::{self, Level};
 use dht::FullConfig;
 use dht::dumps::{DumpDirectory, DumpFile, DumpPlan, DumpSettings, SaveIntervals};
 use machine::WallTime;
+use room::Room;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,9 +28,6 @@ use temporary::Temporary;
 
 /// The intervals of Redis 7.
 const DEFAULT_INTERVALS: &str = "3600 1 300 100 60 10000";
-/// A dump leaves this fraction of the disk to the log, up to `RESERVE_MAX` bytes, which is two segments.
-const RESERVE_DIVISOR: u64 = 16;
-const RESERVE_MAX: u64 = 64 * 1024 * 1024;
 /// The last dump may outlast `--drain-timeout` for as long as each of its writes ends within `STEP_MAX`. The shutdown then has `EXIT_MAX`.
 const STEP_MAX: Duration = Duration::from_secs(10);
 const EXIT_MAX: Duration = Duration::from_secs(1);
@@ -145,21 +145,6 @@ impl DumpFiles {
         [Temporary::path_for(&self.directory, &self.rdb_name), Temporary::path_for(directory, name)]
     }
 
-    /// Fails unless `bytes` are free besides the reserve for the log.
-    fn check_room(&self, bytes: u64) -> io::Result<()> {
-        let Some(disk) = self.record.as_ref().and_then(|_| rustix::fs::statvfs(&self.directory).ok()) else {
-            return Ok(());
-        };
-        let reserve = (disk.f_blocks * disk.f_frsize / RESERVE_DIVISOR).min(RESERVE_MAX);
-        // Some file systems report no size at all.
-        if disk.f_blocks > 0 && disk.f_bavail * disk.f_frsize < bytes + reserve {
-            return Err(io::Error::other(
-                "the disk has no room for the dump besides the space that the log needs",
-            ));
-        }
-        Ok(())
-    }
-
     fn explain(&self, error: &io::Error) -> io::Error {
         io::Error::other(format!("cannot write to {}: {error}", self.directory.display()))
     }
@@ -167,8 +152,7 @@ impl DumpFiles {
 
 impl DumpDirectory for DumpFiles {
     fn create(self: Arc<Self>, plan: DumpPlan) -> io::Result<Box<dyn DumpFile>> {
-        let mut dump =
-            Box::new(Dump { files: self, plan, rdb: None, base: None, bytes: 0, replaced_bytes: 0 });
+        let mut dump = Box::new(Dump { files: self, plan, rdb: None, base: None, bytes: 0, room: None });
         dump.step(Dump::create)?;
         Ok(dump)
     }
@@ -182,22 +166,31 @@ struct Dump {
     rdb: Option<Temporary>,
     base: Option<Temporary>,
     bytes: u64,
-    /// The size of the earlier dumps that the commit deletes.
-    replaced_bytes: u64,
+    /// A server without a log may fill its disk.
+    room: Option<Room>,
 }
 
 impl DumpFile for Dump {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if bytes.is_empty() {
-            return Ok(());
-        }
+    fn write(&mut self, bytes: &[u8], data_bytes: usize) -> io::Result<()> {
         self.bytes += bytes.len() as u64;
         self.step(|dump| {
-            // The log would fill the disk if the dump took the room for the next snapshot, which has about the same size.
-            dump.files
-                .check_room(dump.bytes.saturating_sub(dump.replaced_bytes).max(2 * bytes.len() as u64))?;
+            if let Some(room) = &mut dump.room {
+                room.take(bytes.len() as u64, data_bytes as u64, OwnLog(&dump.files.directory))?;
+            }
             dump.copies().try_for_each(|file| file.write(bytes))
         })
+    }
+
+    fn overwrite(&mut self, distance: u64, bytes: &[u8]) -> io::Result<()> {
+        let offset = self.bytes - distance;
+        let overwrite = |file: &mut Temporary| {
+            fs::File::options().write(true).open(&file.path)?.write_all_at(bytes, offset)
+        };
+        self.step(|dump| dump.copies().try_for_each(overwrite))
+    }
+
+    fn has_ample_room(&self) -> bool {
+        self.room.as_ref().is_none_or(Room::is_ample)
     }
 
     fn commit(mut self: Box<Self>) -> io::Result<()> {
@@ -231,8 +224,14 @@ impl Dump {
         let old_rdb =
             self.rdb.as_ref().map(|_| self.files.rdb_path()).filter(|path| self.files.is_own_dump(path));
         let old_base = self.base.as_ref().and_then(|_| append_only.own_base());
-        self.replaced_bytes =
+        let replaced_bytes =
             old_rdb.into_iter().chain(old_base).flat_map(fs::metadata).map(|file| file.len()).sum();
+        let copies = self.copies().count() as u64;
+        self.room = self
+            .files
+            .record
+            .as_ref()
+            .and_then(|_| Room::measure(copies, replaced_bytes, OwnLog(&self.files.directory)));
         Ok(())
     }
 

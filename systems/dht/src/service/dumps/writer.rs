@@ -1,4 +1,7 @@
-//! Writes one dump. Core 0 pulls the parts of an export from the cores, and a pool thread checksums and writes them.
+//! Writes one dump. Core 0 pulls the parts of an export from the cores, and a pool thread compresses, checksums and writes them.
+//!
+//! Compression must not make clients wait for the dump. It is therefore skipped while old values pile up, unless the disk is so small that
+//! the dump might then fail.
 //!
 //! The log takes precedence over the dump at the next start. A dump is therefore committed only when the log is durable up to the dump's
 //! state, because a crash could otherwise lose writes that SAVE has confirmed.
@@ -11,7 +14,8 @@ use crate::message::{DhtContext, ExportRequest, Message};
 use crate::node_config::dumps::{DumpDirectory, DumpFile, DumpPlan};
 use crate::timer::Timer;
 use core::time::Duration;
-use dht_data::keyspace::export::{Chunk, ExportId};
+use dht_data::keyspace::export::{Chunk, ExportId, Pressure};
+use dht_data::rdb::write::compression::{Compressed, Compressor};
 use dht_data::rdb::write::file::FileWriter;
 use machine::{CoreId, Parcel, StorageEvent, Ticket, Work};
 use std::collections::VecDeque;
@@ -35,6 +39,7 @@ pub(in crate::service) struct Writer {
     id: ExportId,
     directory: Arc<dyn DumpDirectory>,
     plan: DumpPlan,
+    compresses: bool,
     /// The RDB version is known once the cores have begun their copies.
     version: Option<u16>,
     /// The cores that still have keys. The next part is pulled from the first one.
@@ -53,6 +58,24 @@ pub(in crate::service) struct Writer {
 struct Output {
     file: Box<dyn DumpFile>,
     framing: FileWriter,
+    compressor: Option<Compressor>,
+    pressure: Pressure,
+}
+
+impl Output {
+    fn write(&mut self, Chunk { database, bytes: keys }: Chunk) -> io::Result<()> {
+        let data_bytes = keys.len();
+        let Compressed { patches, bytes } = match &mut self.compressor {
+            Some(compressor) => compressor.add(&keys, self.pressure.is_high() && self.file.has_ample_room()),
+            None => Compressed { patches: Vec::new(), bytes: keys },
+        };
+        for patch in &patches {
+            self.framing.patch(patch);
+            self.file.overwrite(patch.distance, &patch.bytes)?;
+        }
+        self.file.write(&self.framing.add(database, &bytes), 0)?;
+        self.file.write(&bytes, data_bytes)
+    }
 }
 
 /// The result of a pool thread. It has no file after a commit.
@@ -72,6 +95,7 @@ impl Writer {
             id,
             directory,
             plan: DumpPlan { follows_primary: engine.following.follows_primary(), ..plan },
+            compresses: engine.settings.current().settings.compresses_dumps,
             version: None,
             cores: VecDeque::new(),
             is_pulling: false,
@@ -106,12 +130,12 @@ impl Writer {
         match part {
             // An abandoned dump may have had a part in flight.
             _ if id != self.id => {}
-            ExportPart::Began { version, libraries, holders } => {
+            ExportPart::Began { version, libraries, holders, pressure } => {
                 self.version = Some(version);
                 self.cores = holders;
                 self.mark_log(engine, cx);
                 incompleteness(engine).inspect(|cause| self.fail(cause));
-                self.create(version, &libraries, cx);
+                self.create(version, &libraries, pressure, cx);
             }
             ExportPart::Keys { chunks, remaining } => {
                 self.is_pulling = false;
@@ -132,14 +156,15 @@ impl Writer {
         }
     }
 
-    fn create(&mut self, version: u16, libraries: &[u8], cx: &mut impl DhtContext) {
+    fn create(&mut self, version: u16, libraries: &[u8], pressure: Pressure, cx: &mut impl DhtContext) {
         let (directory, plan) = (self.directory.clone(), self.plan);
+        let compressor = self.compresses.then(Compressor::default);
         let mut framing = FileWriter::for_dump();
         let header = framing.begin(version, libraries, cx.wall_time());
         self.run(cx, move || {
             let mut file = directory.create(plan)?;
-            file.write(&header)?;
-            Ok(Some(Output { file, framing }))
+            file.write(&header, header.len())?;
+            Ok(Some(Output { file, framing, compressor, pressure }))
         });
     }
 
@@ -204,14 +229,11 @@ impl Writer {
         } else if is_complete || self.is_queue_full() {
             let chunks = core::mem::take(&mut self.queue);
             self.run(cx, move || {
-                for Chunk { database, bytes } in chunks {
-                    output.file.write(&output.framing.add(database, &bytes))?;
-                    output.file.write(&bytes)?;
-                }
+                chunks.into_iter().try_for_each(|chunk| output.write(chunk))?;
                 if !is_complete {
                     return Ok(Some(output));
                 }
-                output.file.write(&output.framing.end())?;
+                output.file.write(&output.framing.end(), 0)?;
                 output.file.commit().map(|()| None)
             });
         } else {

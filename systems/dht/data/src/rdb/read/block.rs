@@ -1,8 +1,9 @@
 //! Reads a [packed block](super::packed) in chunks. Redis's settings limit the size of a block, but they may allow any size.
 
-use super::input::{COMPRESSED, DAMAGED_COMPRESSION, Input, Result, TOO_LARGE, ensure};
-use super::lzf;
+use super::input::{DAMAGED_COMPRESSION, Input, Result, TOO_LARGE, ensure};
 use super::packed::{Element, Packing, Unpacker};
+use crate::rdb::format::COMPRESSED;
+use crate::rdb::lzf;
 
 /// One step reads at most this many bytes of input. Decompressed, they are less than a megabyte.
 const CHUNK_BYTES: u64 = 8 * 1024;

@@ -1,6 +1,6 @@
 //! The elements of the RDB format, such as lengths and strings, and the errors of reading them.
 
-use super::lzf;
+use crate::rdb::lzf;
 use crate::values::stream::Id;
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ pub enum ReadError {
     Invalid(String),
 }
 
-pub(super) type Result<T = ()> = core::result::Result<T, ReadError>;
+pub(in crate::rdb) type Result<T = ()> = core::result::Result<T, ReadError>;
 
 pub(super) fn invalid<T>(reason: impl Into<String>) -> Result<T> {
     Err(ReadError::Invalid(reason.into()))
@@ -46,8 +46,8 @@ impl Dialect {
 
 /// The bytes that have not been read yet.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Input<'a> {
-    pub(super) bytes: &'a [u8],
+pub(in crate::rdb) struct Input<'a> {
+    pub(in crate::rdb) bytes: &'a [u8],
     /// The number of bytes that decoding may still add to the value. Compressed strings count against this limit, and so do the field names
     /// that a stream stores once for several entries.
     pub(super) expansion_max: usize,
@@ -56,12 +56,10 @@ pub(super) struct Input<'a> {
 /// The reason for refusing input that exceeds [`Input::expansion_max`].
 pub(crate) const TOO_LARGE: &str = "the value expands to more bytes than a request may have";
 
-/// The first byte of a compressed string.
-pub(super) const COMPRESSED: u8 = 0xc3;
 pub(super) const DAMAGED_COMPRESSION: &str = "a compressed string is damaged";
 
 impl<'a> Input<'a> {
-    pub(super) fn new(bytes: &'a [u8]) -> Self {
+    pub(in crate::rdb) fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, expansion_max: usize::MAX }
     }
 
@@ -72,18 +70,18 @@ impl<'a> Input<'a> {
     }
 
     #[inline]
-    pub(super) fn take(&mut self, count: u64) -> Result<&'a [u8]> {
+    pub(in crate::rdb) fn take(&mut self, count: u64) -> Result<&'a [u8]> {
         let missing = count.saturating_sub(self.bytes.len() as u64);
         self.bytes.split_off(..count as usize).ok_or(ReadError::Truncated(missing))
     }
 
     #[inline]
-    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
+    pub(in crate::rdb) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
         Ok(self.take(N as u64)?.try_into().expect("the slice has N bytes"))
     }
 
     #[inline]
-    pub(super) fn byte(&mut self) -> Result<u8> {
+    pub(in crate::rdb) fn byte(&mut self) -> Result<u8> {
         self.array().map(|[byte]| byte)
     }
 
@@ -98,7 +96,7 @@ impl<'a> Input<'a> {
     }
 
     #[inline]
-    pub(super) fn length(&mut self) -> Result<u64> {
+    pub(in crate::rdb) fn length(&mut self) -> Result<u64> {
         Ok(match self.byte()? {
             first @ 0..0x40 => first.into(),
             first @ 0x40..0x80 => u16::from_be_bytes([first & 0x3f, self.byte()?]).into(),

@@ -43,18 +43,7 @@ impl<'a> Encoder<'a> {
 
     #[inline]
     pub(super) fn number(&mut self, number: u64) {
-        match number {
-            0..0x40 => self.bytes.push(number as u8),
-            0x40..0x4000 => self.raw(&(0x4000 | number as u16).to_be_bytes()),
-            0x4000..=0xffff_ffff => {
-                self.bytes.push(0x80);
-                self.raw(&(number as u32).to_be_bytes());
-            }
-            _ => {
-                self.bytes.push(0x81);
-                self.raw(&number.to_be_bytes());
-            }
-        }
+        write_number(number, self.bytes);
     }
 
     #[inline]
@@ -103,6 +92,25 @@ impl<'a> Encoder<'a> {
                 if core::mem::replace(&mut is_resumed, true) { Poll::Ready(()) } else { Poll::Pending }
             };
             core::future::poll_fn(suspend).await;
+        }
+    }
+}
+
+/// The first byte of a number that has eight more bytes.
+pub(super) const LONG_NUMBER: u8 = 0x81;
+
+#[inline(always)]
+pub(super) fn write_number(number: u64, into: &mut Vec<u8>) {
+    match number {
+        0..0x40 => into.push(number as u8),
+        0x40..0x4000 => into.extend_from_slice(&(0x4000 | number as u16).to_be_bytes()),
+        0x4000..=0xffff_ffff => {
+            into.push(0x80);
+            into.extend_from_slice(&(number as u32).to_be_bytes());
+        }
+        _ => {
+            into.push(LONG_NUMBER);
+            into.extend_from_slice(&number.to_be_bytes());
         }
     }
 }

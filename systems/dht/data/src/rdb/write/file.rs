@@ -2,7 +2,8 @@
 
 use crate::config::REDIS_VERSION;
 use crate::keyspace::store::Store;
-use crate::rdb::format::{crc64, opcode};
+use crate::rdb::format::{crc64, crc64_zeros, opcode};
+use crate::rdb::write::compression::Patch;
 use crate::rdb::write::encoder::write_at_once;
 use machine::WallTime;
 
@@ -77,6 +78,11 @@ impl FileWriter {
         let select = if is_selected { Vec::new() } else { vec![opcode::SELECT, database] };
         self.checksum = crc64(crc64(self.checksum, &select), keys);
         select
+    }
+
+    /// Corrects the checksum for bytes that replace zeros. The checksum is linear, so the change does not depend on the other bytes.
+    pub fn patch(&mut self, patch: &Patch) {
+        self.checksum ^= crc64_zeros(crc64(0, &patch.bytes), patch.distance - patch.bytes.len() as u64);
     }
 
     /// Returns the last bytes of the file.

@@ -1,8 +1,15 @@
-//! Builds a listpack, in which Redis stores the entries of a stream.
+//! Builds a listpack, in which Redis stores the entries of a stream, and the elements of lists and of small collections.
+
+use crate::values::element::Element;
 
 /// The size of the header, which has 4 bytes for the total length and 2 bytes for the number of elements.
 const HEADER: usize = 6;
 const END: u8 = 0xff;
+/// The initial capacity in bytes, which spares small listpacks all reallocations.
+const CAPACITY: usize = 256;
+
+/// No listpack with a string of this length is readable by all servers; see `Listpack::element`.
+pub(super) const AMBIGUOUS_LENGTH: usize = 16_378;
 
 #[derive(Debug)]
 pub(super) struct Listpack {
@@ -12,7 +19,9 @@ pub(super) struct Listpack {
 
 impl Listpack {
     pub(super) fn new() -> Self {
-        Self { bytes: vec![0; HEADER], count: 0 }
+        let mut bytes = Vec::with_capacity(CAPACITY);
+        bytes.resize(HEADER, 0);
+        Self { bytes, count: 0 }
     }
 
     /// The number of elements.
@@ -20,11 +29,25 @@ impl Listpack {
         self.count
     }
 
+    pub(super) fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Appends a string, or the integer whose decimal form it is.
+    pub(super) fn add(&mut self, string: &[u8]) {
+        match Element::new(string) {
+            Element::Text(text) => self.string(text),
+            Element::Integer(number) => self.integer(number),
+        }
+    }
+
     pub(super) fn integer(&mut self, number: i64) {
         let bytes = number.to_le_bytes();
         match number {
             0..128 => self.element(&[], &bytes[..1]),
             -4096..4096 => self.element(&[0xc0 | bytes[1] & 0x1f], &bytes[..1]),
+            -0x8000..0x8000 => self.element(&[0xf1], &bytes[..2]),
+            -0x80_0000..0x80_0000 => self.element(&[0xf2], &bytes[..3]),
             _ if i32::try_from(number).is_ok() => self.element(&[0xf3], &bytes[..4]),
             _ => self.element(&[0xf4], &bytes),
         }
