@@ -38,7 +38,9 @@ impl Data {
             };
             let (mut log, _) = generations
                 .open_log(
-                    generations.read(shard, "tally", version, &options, shard.core.0 == 0, &mut on_recovered),
+                    generations
+                        .read(shard, "tally", version, &options, shard.core.0 == 0, &mut on_recovered)
+                        .map_err(ExitError::from),
                     &options,
                     Preparation::ZeroFill,
                 )
@@ -147,6 +149,7 @@ fn second_process_with_a_different_core_count_is_refused() {
         let refused = Generations::open(&data.0, 1, 1, RecoveryScope::All)
             .map(|_| ())
             .expect_err("opening a directory that is in use should fail");
+        let refused = ExitError::from(refused);
         assert!(refused.sentence.contains("stop it first"), "{refused}");
     });
 }

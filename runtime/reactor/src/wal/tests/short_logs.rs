@@ -131,7 +131,7 @@ fn a_log_of_an_earlier_release_is_refused_if_it_ends_within_a_sector() {
     fs::remove_file(directory.0.join("core-1.watermark")).unwrap();
     assert_eq!(read(&directory).1.unwrap().records, 100);
     fs::File::options().write(true).open(directory.only_segment()).unwrap().set_len(1000).unwrap();
-    assert!(read(&directory).1.unwrap_err().sentence.contains("truncated to 1000 bytes"));
+    assert!(ExitError::from(read(&directory).1.unwrap_err()).sentence.contains("truncated to 1000 bytes"));
 }
 
 #[test]
