@@ -13,6 +13,7 @@ pub(crate) mod labels;
 mod options;
 mod order;
 pub(crate) mod output;
+pub(crate) mod reasons;
 mod relations;
 pub(crate) mod secrets;
 mod spec;

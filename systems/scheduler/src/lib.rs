@@ -80,4 +80,6 @@ pub use config::{Config, Member, NodeKind, ProcessHooks, Settings};
 pub use crash_point::CrashPoint;
 pub use node::Node;
 pub use schedule::check_schedule;
+#[doc(hidden)]
+pub use schedule::ever_matches;
 pub use service::Scheduler;

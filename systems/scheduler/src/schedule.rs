@@ -10,4 +10,4 @@ mod timetable;
 pub(crate) use position::{CATCH_UP_MAX, Occurrence, Occurrences, Position, REWIND_AFTER_MS, Step};
 pub(crate) use spec::{MissedPolicy, OverlapPolicy, ScheduleSpec};
 pub(crate) use timetable::Timetable;
-pub use timetable::check_schedule;
+pub use timetable::{check_schedule, ever_matches};

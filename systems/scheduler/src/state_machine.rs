@@ -42,6 +42,8 @@ mod topics;
 mod transitions;
 pub(crate) mod workers;
 
+pub(crate) use crate::job::reasons::CANCELLED;
+pub use crate::job::reasons::NODE_STOPPED;
 pub use apply_result::{ApplyResult, Rejection};
 pub(crate) use definitions::{
     Cause, DefinitionChange, DefinitionFile, Definitions, JobDefinition, Schedule, hung,
@@ -52,11 +54,11 @@ pub(crate) use notices::Notice;
 pub(crate) use operation::{OPERATION_BYTES_MAX, OperationEntry};
 pub(crate) use reply::Reply;
 pub(crate) use retention::UNFINISHED_BYTES_MAX;
-pub use retries::{ATTEMPTS_MAX, NODE_STOPPED};
+pub use retries::ATTEMPTS_MAX;
 pub(crate) use runs::{RUN_JOBS_MAX, Run, RunState};
 pub(crate) use snapshot::SnapshotParts;
 pub(crate) use topics::{LEVEL, Operation};
-pub(crate) use transitions::{AppliedEntry, CANCELLED};
+pub(crate) use transitions::AppliedEntry;
 
 use crate::job::{Job, JobId};
 use dependencies::Graph;

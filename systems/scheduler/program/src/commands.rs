@@ -15,6 +15,7 @@ pub(super) mod nodes;
 mod pipelines;
 mod reload;
 mod report;
+mod request_error;
 mod runs;
 mod schedules;
 mod secrets;
@@ -29,6 +30,7 @@ pub(super) use late_options::protect_job_arguments;
 pub(super) use lists::{List, list};
 pub(super) use logs::{Logs, logs};
 pub(super) use reload::FollowedCrontab;
+pub(super) use request_error::RequestError;
 pub(super) use runs::{Run, Runs, run, runs};
 pub(super) use schedules::{Schedules, schedules, set_file_paused};
 pub(super) use secrets::{Secrets, Webhook, secrets, webhook};
@@ -194,7 +196,7 @@ impl Server {
 
     /// Sends a request, follows one redirect, and parses the response as JSON. An error status becomes an error with the
     /// server's message.
-    pub(super) fn json(&self, request: ClientRequest) -> Result<Value, ExitError> {
+    pub(super) fn json(&self, request: ClientRequest) -> Result<Value, RequestError> {
         let (mut at, _) = split_url(&self.server);
         let mut answer = self.ask(&at, request.clone())?;
         if answer.status() == 307 {
@@ -205,7 +207,7 @@ impl Server {
         read_json(&at, answer.status(), answer)
     }
 
-    fn get(&self, target: &str) -> Result<Value, ExitError> {
+    fn get(&self, target: &str) -> Result<Value, RequestError> {
         self.json(ClientRequest::get(target))
     }
 }
@@ -220,7 +222,7 @@ fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
-fn read_json(at: &str, status: u16, mut answer: BlockingResponse<Stream>) -> Result<Value, ExitError> {
+fn read_json(at: &str, status: u16, mut answer: BlockingResponse<Stream>) -> Result<Value, RequestError> {
     let mut text = Vec::new();
     answer.read_to_end(&mut text).map_err(|error| ExitError::machine(format!("{at}: {error}")))?;
     // A body that is not JSON is a plain-text error message.
@@ -229,14 +231,7 @@ fn read_json(at: &str, status: u16, mut answer: BlockingResponse<Stream>) -> Res
     if matches!(status, 200..=299) {
         return Ok(value);
     }
-    let sentence = match value["error"].as_str() {
-        Some(why) if status == 401 => {
-            format!("{status}: {why}\nPass --auth-file, or set RINGWISE_AUTH_FILE.")
-        }
-        Some(why) => format!("{status}: {why}"),
-        None => format!("the server responded with status {status}"),
-    };
-    Err(ExitError { status: 1, sentence })
+    Err(RequestError::refused(status, value["error"].as_str()))
 }
 
 /// Returns a job's API path. An empty ID is refused, because its path would address all jobs.
@@ -263,7 +258,7 @@ fn list_request(collection: &str, limit: u32, filters: &[(&str, &Option<String>)
 }
 
 /// Polls a job until it has ended, and returns it. Failed requests are retried, because the leader may be changing.
-fn wait(server: &Server, id: &str) -> Result<Value, ExitError> {
+fn wait(server: &Server, id: &str) -> Result<Value, RequestError> {
     let job_path = job_path(id)?;
     let (mut failures, mut polls_waiting) = (0, 0);
     loop {
@@ -275,9 +270,8 @@ fn wait(server: &Server, id: &str) -> Result<Value, ExitError> {
                 failures = 0;
                 reason_to_report(&job, &mut polls_waiting).into_iter().for_each(follow::note);
             }
-            Err(why) if why.sentence.starts_with("404") => return Err(why),
-            // Status 2 means that an option or a certificate is wrong, so a retry cannot succeed.
-            Err(why) if failures > 100 || why.status == 2 => return Err(unreachable_error(server, id, why)),
+            Err(why) if why.http_status == Some(404) => return Err(why),
+            Err(why) if failures > 100 || why.is_misuse() => return Err(unreachable_error(server, id, why)),
             Err(_) => failures += 1,
         }
         std::thread::sleep(POLL_INTERVAL);
@@ -293,13 +287,11 @@ fn reason_to_report<'a>(job: &'a Value, polls_waiting: &mut u32) -> Option<&'a s
 }
 
 /// Extends a connection error with a hint: the job still exists, and `scheduler result --wait` resumes waiting for it.
-fn unreachable_error(server: &Server, id: &str, why: ExitError) -> ExitError {
-    let sentence = format!(
-        "{}\nThe job is kept. When a node answers again: scheduler result --wait {id}{}",
-        why.sentence,
-        server.options()
-    );
-    ExitError { sentence, ..why }
+fn unreachable_error(server: &Server, id: &str, why: RequestError) -> RequestError {
+    let options = server.options();
+    why.with_advice(&format!(
+        "\nThe job is kept. When a node answers again: scheduler result --wait {id}{options}"
+    ))
 }
 
 /// Prints the output of a job that has ended, and returns its exit status.
@@ -386,10 +378,10 @@ pub(super) fn result(args: &Output) -> Result<(), ExitError> {
     })
 }
 
-fn result_of(server: &Server, id: &str, is_waiting: bool) -> Result<(), ExitError> {
+fn result_of(server: &Server, id: &str, is_waiting: bool) -> Result<(), RequestError> {
     let job_path = job_path(id)?;
     if is_waiting {
-        return wait(server, id).and_then(|job| print_result(server, &job));
+        return Ok(print_result(server, &wait(server, id)?)?);
     }
     let job = server.get(&job_path)?;
     match job["state"].as_str() {
@@ -397,9 +389,9 @@ fn result_of(server: &Server, id: &str, is_waiting: bool) -> Result<(), ExitErro
             let why = job["waits"].as_str().map(|why| format!(" ({why})")).unwrap_or_default();
             let sentence =
                 format!("the job is {state}{why}: there is no result yet (add --wait to wait for it)");
-            Err(ExitError { status: 1, sentence })
+            Err(ExitError { status: 1, sentence }.into())
         }
-        _ => print_result(server, &job),
+        _ => Ok(print_result(server, &job)?),
     }
 }
 
@@ -433,26 +425,26 @@ pub(super) fn change(args: &Job, action: &str) -> Result<(), ExitError> {
 }
 
 /// Adds to a refused cancellation how to stop a lost job, whose processes no node controls.
-fn explain_lost(server: &Server, id: &str, mut error: ExitError) -> ExitError {
-    let is_lost = || job_path(id).and_then(|path| server.get(&path)).is_ok_and(|job| job["state"] == "lost");
-    if error.sentence.starts_with("409") && is_lost() {
-        error.sentence += &format!(
+fn explain_lost(server: &Server, id: &str, error: RequestError) -> RequestError {
+    let is_lost = || job_path(id).is_ok_and(|path| server.get(&path).is_ok_and(|job| job["state"] == "lost"));
+    if error.http_status == Some(409) && is_lost() {
+        return error.with_advice(&format!(
             ". An imported job can outlive its node. To stop it, run this on its machine, as its user or root: \
              kill $(grep -lsxz JOB_ID={id} /proc/[0-9]*/environ | cut -d/ -f3)"
-        );
+        ));
     }
     error
 }
 
-fn change_job(args: &Job, id: &str, action: &str) -> Result<(), ExitError> {
+fn change_job(args: &Job, id: &str, action: &str) -> Result<(), RequestError> {
     let mut job = args.server.json(ClientRequest::post(format!("{}/{action}", job_path(id)?)))?;
     if args.wait {
         job = wait(&args.server, id)?;
         if action != "cancel" {
-            return print_result(&args.server, &job);
+            return Ok(print_result(&args.server, &job)?);
         }
         if job["state"].as_str() != Some("cancelled") {
-            return Err(unexpected_end(&job));
+            return Err(unexpected_end(&job).into());
         }
     }
     print(&format!(

@@ -169,7 +169,7 @@ fn await_leader(server: &Server) -> Result<(), ExitError> {
     loop {
         match server.json(ClientRequest::get("/healthz")) {
             Err(_) if began.elapsed() < START_TIMEOUT => std::thread::sleep(Duration::from_millis(100)),
-            result => return result.map(drop),
+            result => return Ok(result.map(drop)?),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Runs the nodes of a single-machine cluster as child processes and relays their output. A node that exits is
 //! restarted after a delay, so that users can watch how the cluster continues without that node.
 
-use crate::members::REMOVED;
+use crate::members::{REMOVED_LINE, SUPERVISED_VARIABLE};
 use core::time::Duration;
 use machine::{ChildEvent, ChildId, Command, ConnId, Context, Instant, PipeKind, Signal};
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ struct Child {
     start_at: Instant,
     /// Whether the child has printed its READY line.
     is_ready: bool,
-    /// Whether the child's last line reported its removal from the cluster. Such a child is not restarted.
+    /// Whether the child has reported its removal from the cluster. Such a child is not restarted.
     is_removed: bool,
 }
 
@@ -76,7 +76,9 @@ impl NodeSupervisor {
     pub(super) fn start_due(&mut self, cx: &mut impl Context) {
         for child in self.children.iter_mut().filter(|child| child.process.is_none()) {
             if child.start_at <= cx.now() && !self.is_stopping && !child.is_removed {
-                child.process = Some(cx.spawn(child.spec.command.clone()));
+                let mut command = child.spec.command.clone();
+                command.env.push((SUPERVISED_VARIABLE.into(), "1".into()));
+                child.process = Some(cx.spawn(command));
             }
         }
     }
@@ -129,8 +131,9 @@ impl NodeSupervisor {
         for line in text.lines() {
             if kind == PipeKind::Output && line.starts_with("READY ") {
                 self.children[at].is_ready = true;
+            } else if kind == PipeKind::Output && line == REMOVED_LINE {
+                self.children[at].is_removed = true;
             } else {
-                self.children[at].is_removed = line.contains(REMOVED);
                 lines.push(line.to_owned());
             }
         }
@@ -177,6 +180,16 @@ mod tests {
         assert_eq!(failed.failure(), None, "the failure should wait for the end of the output");
         assert!(failed.on_close(CONN));
         assert_eq!(failed.failure().map(|(status, _)| status), Some(5));
+    }
+
+    #[test]
+    fn only_its_own_line_marks_a_node_as_removed() {
+        let mut supervisor = supervisor(true);
+        supervisor.on_open(CONN, ChildId(7), PipeKind::Output);
+        supervisor.on_bytes(CONN, format!("job failed: {}\n", crate::members::REMOVED).as_bytes());
+        assert!(!supervisor.children[0].is_removed);
+        supervisor.on_bytes(CONN, b"REMOVED\na later line\n");
+        assert!(supervisor.children[0].is_removed);
     }
 
     #[test]

@@ -150,9 +150,12 @@ impl Node {
             if status.state != "alive" {
                 problems.push(format!("{name} is {}; see `scheduler nodes`", status.state));
             } else if topics.workers.is_disk_low(status.member.node.0) || self.lacks_space(status.member) {
-                let problem = format!("the disk of {name} is full");
-                if !problems.iter().any(|listed| listed.contains(&problem)) {
-                    problems.push(problem);
+                // The refusal of changes has already reported this node's own disk.
+                let is_listed = status.member.node == self.me.node
+                    && self.storage.is_deferring()
+                    && self.minority_reason(now.at).is_none();
+                if !is_listed {
+                    problems.push(format!("the disk of {name} is full"));
                 }
             }
         }

@@ -1,8 +1,9 @@
 //! The sentences about jobs that operators read in the log and in the list of problems.
 
 use crate::config::Severity;
+use crate::job::reasons::Reason;
 use crate::job::{Job, JobResult, JobState};
-use crate::state_machine::{JobStore, NODE_STOPPED, Notice};
+use crate::state_machine::{JobStore, Notice};
 
 /// The search for interrupted jobs examines this many waiting jobs, and as many of the newest.
 const EXAMINED_MAX: usize = 1000;
@@ -55,7 +56,7 @@ pub(super) fn interruptions(store: &JobStore, now_ms: u64) -> Vec<String> {
 }
 
 fn interrupted(why: &str) -> String {
-    let why = if why == NODE_STOPPED {
+    let why = if Reason::of(why) == Reason::NodeStopped {
         "its node was stopped, and it did not end within --drain-timeout"
     } else {
         why

@@ -34,11 +34,16 @@ const FIELD_NAMES: [&str; 7] = [
 /// # Errors
 /// Returns a message for the user if the expression is invalid or never matches, or if the zone is unknown.
 pub fn check_schedule(cron: &str, timezone: &str) -> Result<(), String> {
-    match Timetable::parse(cron, timezone)?.next_after(0) {
-        Some(_) => Ok(()),
-        None if is_reboot(cron) => Ok(()),
-        None => Err(format!("the cron expression {cron:?} never matches, because there is no such date")),
-    }
+    let never = || format!("the cron expression {cron:?} never matches, because there is no such date");
+    ever_matches(cron, timezone)?.then_some(()).ok_or_else(never)
+}
+
+/// Like [`check_schedule`], but returns false for a valid expression that never matches.
+///
+/// # Errors
+/// Returns a message for the user if the expression is invalid, or if the zone is unknown.
+pub fn ever_matches(cron: &str, timezone: &str) -> Result<bool, String> {
+    Ok(Timetable::parse(cron, timezone)?.next_after(0).is_some() || is_reboot(cron))
 }
 
 pub(super) fn is_reboot(cron: &str) -> bool {

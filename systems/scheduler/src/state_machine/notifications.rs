@@ -3,6 +3,7 @@
 use super::JobStore;
 use super::secrets::DEFAULT_WEBHOOK;
 use crate::job::cron_mail::{IMPLIED, MAILED, NO_MAILER};
+use crate::job::reasons::Reason;
 use crate::job::secrets::{MAILTO, Webhook};
 use crate::job::{Job, JobId, JobResult, JobSpec, JobState};
 use crate::schedule::{Occurrences, ScheduleSpec};
@@ -157,7 +158,7 @@ fn has_exited(job: &Job) -> bool {
 }
 
 fn is_exit(why: &str) -> bool {
-    why.starts_with("exit status")
+    Reason::of(why) == Reason::Exited
 }
 
 /// Returns the end of standard output, followed by the end of standard error. The worker has already masked the job's secrets.

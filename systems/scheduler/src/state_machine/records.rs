@@ -1,6 +1,7 @@
 //! The results of each defined job's latest runs. A record is small, and outlives the job itself.
 
 use super::JobStore;
+use crate::job::reasons::Reason;
 use crate::job::{Job, JobId, JobState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -14,9 +15,6 @@ const TOTAL_MAX: usize = 200_000;
 
 /// A record has at most this many bytes of a failure's reason.
 const WHY_BYTES_MAX: usize = 200;
-
-/// The start of the reason with which an overdue run is cancelled.
-pub(super) const OVERDUE: &str = "it could not start in time";
 
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
@@ -38,7 +36,7 @@ impl Record {
         Self {
             job: Some(job.id),
             run: job.run(),
-            state: if why.starts_with(OVERDUE) { "missed" } else { job.state_name() }.into(),
+            state: if Reason::of(why) == Reason::Overdue { "missed" } else { job.state_name() }.into(),
             why: (job.state != JobState::Finished)
                 .then(|| why[..why.floor_char_boundary(WHY_BYTES_MAX)].into()),
             at_ms: job.started_ms().unwrap_or(job.accepted_ms),

@@ -3,6 +3,7 @@
 
 use super::transitions::AppliedEntry;
 use super::{ApplyResult, Rejection};
+use crate::job::reasons::{REPEATED, Reason};
 use crate::job::{Job, JobEvent, JobResult, JobState};
 use core::time::Duration;
 
@@ -24,13 +25,6 @@ const RETRY_DELAY_MAX_MS: u64 = 24 * 3600 * 1000;
 
 /// The history records at most this many characters of a failed program's last stderr line.
 const LINE_CHARS_MAX: usize = 200;
-
-/// The reason recorded when a job loses its worker to a shutdown. Such a loss does not count towards `ATTEMPTS_MAX`.
-pub const NODE_STOPPED: &str = "not finished, its node was stopped";
-
-/// The reason recorded when an imported job is repeated.
-const REPEATED: &str =
-    "it is repeated once, because it was killed with its node, which has restarted without a reboot";
 
 /// The name of the history event that is recorded when a stopping worker gives a job back without having started it.
 const RETURNED: &str = "returned";
@@ -65,8 +59,11 @@ impl JobResult {
 impl Job {
     /// Returns why a running attempt last lost its worker, unless a user has retried the job since.
     pub(crate) fn interruption(&self) -> Option<&str> {
-        let mut events =
-            self.history.iter().rev().take_while(|event| event.what != "accepted" || event.why == REPEATED);
+        let mut events = self
+            .history
+            .iter()
+            .rev()
+            .take_while(|event| event.what != "accepted" || Reason::of(&event.why) == Reason::Repeated);
         let loss = events.find(|event| event.what == "expired")?;
         events.any(|event| event.what == "running").then_some(&loss.why)
     }
@@ -91,7 +88,7 @@ impl Job {
     }
 
     pub(crate) fn was_repeated(&self) -> bool {
-        self.history.iter().any(|event| event.why == REPEATED)
+        self.history.iter().any(|event| Reason::of(&event.why) == Reason::Repeated)
     }
 
     pub(super) fn lose_worker(
@@ -104,7 +101,7 @@ impl Job {
         if !self.state.is_with_worker() || attempt != self.attempt {
             return ApplyResult::Stale;
         }
-        self.workers_lost += u32::from(why != NODE_STOPPED);
+        self.workers_lost += u32::from(Reason::of(why) != Reason::NodeStopped);
         self.log(at, "expired", why);
         if self.spec.at_most_once {
             return self.finish(

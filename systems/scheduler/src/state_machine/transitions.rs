@@ -1,11 +1,8 @@
 //! The state transitions of a job. Retries are in `retries`.
 
 use super::{ApplyResult, Rejection};
+use crate::job::reasons::{EXITED, Reason};
 use crate::job::{HISTORY_MAX, Job, JobEvent, JobId, JobResult, JobSpec, JobState, LATE_MAX, LateResult};
-
-/// The failure reason of a program that was killed because its job was cancelled. If a result has this reason, the job keeps
-/// only the result's output.
-pub(crate) const CANCELLED: &str = "it was cancelled";
 
 /// The entry that is being applied.
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +71,7 @@ impl Job {
         if !self.state.is_with_worker() || !self.is_last_attempt(by) {
             return self.add_late_result(at, by, result);
         }
-        let mut why = result.why.clone().unwrap_or_else(|| format!("exit status {}", result.exit));
+        let mut why = result.why.clone().unwrap_or_else(|| format!("{EXITED} {}", result.exit));
         if let Some(note) = &result.note {
             why = format!("{why}; {note}");
         }
@@ -99,7 +96,7 @@ impl Job {
         if self.has_result_of(by) || attempt == 0 || attempt > self.attempt {
             return ApplyResult::Stale;
         }
-        if result.why.as_deref() == Some(CANCELLED) {
+        if result.why.as_deref().map(Reason::of) == Some(Reason::Cancelled) {
             self.store_output(by, result);
             return ApplyResult::AlreadyDone(self.id);
         }

@@ -288,7 +288,8 @@ impl Attempt {
 
     pub(super) fn on_child(&mut self, now: Instant, event: &ChildEvent) {
         let draining = |exit, signal| Phase::Draining { exit, signal, checks: 0, next_check: now };
-        if matches!(event, ChildEvent::Unstarted(why) if **why == *LEASE_EXPIRED) {
+        let has_lease_expired = matches!(event, ChildEvent::Unstarted(why) if **why == *LEASE_EXPIRED);
+        if has_lease_expired {
             self.stop_reason.get_or_insert(StopReason::LeaseExpired);
         }
         self.phase = match event {
@@ -298,7 +299,7 @@ impl Attempt {
             }
             // If the process was already running, `Unstarted` means that the supervisor has stopped it.
             ChildEvent::Unstarted(why) if matches!(self.phase, Phase::Running { .. }) => {
-                self.over_memory = (**why != *LEASE_EXPIRED).then(|| why.clone());
+                self.over_memory = (!has_lease_expired).then(|| why.clone());
                 draining(128 + SIGKILL, Some(SIGKILL))
             }
             ChildEvent::Unstarted(why) => Phase::Done(Box::new(JobResult {

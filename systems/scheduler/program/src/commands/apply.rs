@@ -9,7 +9,7 @@ mod keys;
 
 use super::report::{items, print_reply, table, text, utc};
 use super::submit::read_text;
-use super::{Server, files, item_path};
+use super::{RequestError, Server, files, item_path};
 use clap::{Args, ValueEnum};
 use cli::process::logs;
 use document::{Document, FileError, check_name};
@@ -110,27 +110,25 @@ fn store(args: &Apply) -> Result<Value, ExitError> {
         .map_err(|(status, error)| ExitError { status, ..invalid(error) })?;
     let request = ClientRequest::put(target(Some(&name), args.dry_run)?).json(&body).timeout(APPLY_TIMEOUT);
     let reply =
-        put(&args.server, request, origin).map_err(|error| match error.sentence.strip_prefix("400: ") {
-            Some(why) => {
+        put(&args.server, request, origin).map_err(|error| match (error.http_status, &error.reason) {
+            (Some(400), Some(why)) => {
                 locate(&document, why).map_or_else(|| ExitError::misuse(format!("{file}: {why}")), invalid)
             }
-            None if error.sentence.starts_with("503") => {
-                let advice = "The file may have been stored, and it is safe to apply it again.";
-                ExitError { sentence: format!("{}\n{advice}", error.sentence), ..error }
+            (Some(503), _) => {
+                error.with_advice("\nThe file may have been stored, and it is safe to apply it again.").into()
             }
-            None => error,
+            _ => error.into(),
         })?;
     defaults::warn(&body);
     Ok(reply)
 }
 
-/// Sends the request with the file's directory. Nodes of earlier releases refuse that parameter, and get the request again without it.
-fn put(server: &Server, request: ClientRequest, origin: Option<&str>) -> Result<Value, ExitError> {
+/// Sends the request with the file's directory. Nodes of earlier releases refuse that parameter, so a refused request is repeated
+/// without it. An invalid file is then refused again.
+fn put(server: &Server, request: ClientRequest, origin: Option<&str>) -> Result<Value, RequestError> {
     let Some(origin) = origin else { return server.json(request) };
     match server.json(request.clone().query("origin", origin)) {
-        Err(error) if error.sentence.starts_with("400") && error.sentence.contains("origin") => {
-            server.json(request)
-        }
+        Err(error) if error.http_status == Some(400) => server.json(request),
         reply => reply,
     }
 }

@@ -155,7 +155,7 @@ pub(crate) fn restore(
         let request = ClientRequest::put(item_path("definitions", Some(name))?).json(&file).timeout(TIMEOUT);
         server
             .json(request)
-            .map_err(|error| ExitError { sentence: format!("{name}: {}", error.sentence), ..error })?;
+            .map_err(|error| ExitError { sentence: format!("{name}: {}", error.exit), ..error.exit })?;
         for id in items(&backup["paused"])
             .iter()
             .filter_map(Value::as_str)

@@ -2,7 +2,7 @@
 
 use super::follow::note;
 use super::lookup::{Wanted, with_id};
-use super::{Server, job_path, read_json, wait};
+use super::{RequestError, Server, job_path, read_json, wait};
 use crate::cluster::split_url;
 use clap::Args;
 use cli::process::logs::print;
@@ -103,8 +103,8 @@ fn exchange(server: &Server, request: &ClientRequest) -> Result<Vec<u8>, ExitErr
                 }
             }
             Ok(response) => match (response.status(), read_json(&at, response.status(), response)) {
-                (418 | 503, Err(error)) => error,
-                (_, other) => return other.map(|_| Vec::new()),
+                (418 | 503, Err(error)) => error.into(),
+                (_, other) => return Ok(other.map(|_| Vec::new())?),
             },
             Err(error) => error,
         };
@@ -132,8 +132,8 @@ pub(super) fn set_id(base: &Path, paths: &[PathBuf]) -> Result<String, ExitError
 pub(super) fn upload(server: &Server, base: &Path, paths: &[PathBuf]) -> Result<String, ExitError> {
     let id = set_id(base, paths)?;
     match server.json(ClientRequest::post(format!("/api/v1/uploads/{}/seal/{id}?probe", random()))) {
-        Err(error) if error.sentence.starts_with("409") => {}
-        known => return known.map(|_| id),
+        Err(error) if error.http_status == Some(409) => {}
+        known => return Ok(known.map(|_| id)?),
     }
     let upload = format!("/api/v1/uploads/{}", random());
     let packer = Packer::of_inputs(base, paths).map_err(bad_input)?;
@@ -183,7 +183,7 @@ fn download_to(server: &Server, reader: &mut Reader, to: &Path) -> Result<(), Ex
     download(server, reader, Unpacker::replacing(root, format!(".fetch-{:x}", random()).into()))
 }
 
-fn fetch_from(args: &Fetch, id: &str) -> Result<(), ExitError> {
+fn fetch_from(args: &Fetch, id: &str) -> Result<(), RequestError> {
     let path = relative_path(args.path.as_deref().unwrap_or(Path::new(""))).ok_or_else(|| {
         ExitError::misuse("PATH names an output of the job; choose the destination with --to DIR")
     })?;
@@ -205,7 +205,8 @@ fn fetch_from(args: &Fetch, id: &str) -> Result<(), ExitError> {
         return Err(failure(format!(
             "the job has no output {path:?}; see scheduler fetch --list {}",
             args.id
-        )));
+        ))
+        .into());
     }
     Ok(())
 }

@@ -1,7 +1,9 @@
 //! Streams the output of a running job by polling for the bytes after the last known offsets.
 
-use super::{POLL_INTERVAL, Server, exit_status, job_path, print_output, report_missing, unreachable_error};
-use reactor::ExitError;
+use super::{
+    POLL_INTERVAL, RequestError, Server, exit_status, job_path, print_output, report_missing,
+    unreachable_error,
+};
 use serde_json::Value;
 use std::io::Write as _;
 
@@ -29,7 +31,11 @@ pub(super) fn note(text: &str) {
 }
 
 /// Prints new output and returns the job's state, or `None` if standard output was closed.
-fn print_new(server: &Server, job_path: &str, position: &mut Position) -> Result<Option<String>, ExitError> {
+fn print_new(
+    server: &Server,
+    job_path: &str,
+    position: &mut Position,
+) -> Result<Option<String>, RequestError> {
     loop {
         let Position { attempt, stdout, stderr, is_missing } = *position;
         let response =
@@ -58,7 +64,7 @@ fn print_new(server: &Server, job_path: &str, position: &mut Position) -> Result
 
 /// Prints a job's output until the job ends, and returns the job's exit status. If the job has to wait, this function prints
 /// why.
-pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
+pub(super) fn follow(server: &Server, id: &str) -> Result<(), RequestError> {
     let job_path = job_path(id)?;
     // Fail immediately if the job does not exist.
     let mut job = server.get(&job_path)?;
@@ -66,7 +72,7 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
         note(&format!(
             "the output follows when the array has ended; to follow one of its jobs, use {id}.INDEX"
         ));
-        return super::print_result(server, &super::wait(server, id)?);
+        return Ok(super::print_result(server, &super::wait(server, id)?)?);
     }
     let mut position = Position::start_of(job["attempt"].as_u64().unwrap_or_default().max(1));
     let (mut failures, mut reported) = (0, None);
@@ -80,13 +86,13 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
                 failures = 0;
                 job = server.get(&job_path).unwrap_or(job);
                 if state != "accepted" && job["state"] == *state {
-                    return exit_status(&job);
+                    return Ok(exit_status(&job)?);
                 }
                 new_reason(&job, &mut reported).into_iter().for_each(note);
             }
-            // Status 2 means that this client refused the TLS certificate of the job's worker, or the worker refused the client's
+            // This client refused the TLS certificate of the job's worker, or the worker refused the client's
             // certificate. A retry would not help.
-            Err(why) if why.status == 2 => return Err(unreachable_error(server, id, why)),
+            Err(why) if why.is_misuse() => return Err(unreachable_error(server, id, why)),
             // A node that is shutting down stops responding while its jobs finish, so the request for output fails. Such a failure
             // does not count towards `FAILURES_MAX` if the other nodes still report the job as assigned or running.
             Err(why) => match server.get(&job_path) {

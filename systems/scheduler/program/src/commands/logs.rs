@@ -58,7 +58,7 @@ fn event_log(args: &Logs) -> Result<(), ExitError> {
     let mut answer = args.server.ask(log, ClientRequest::get("/logging?follow=1"))?;
     let status = answer.status();
     if status != 200 {
-        return read_json(log, status, answer).map(drop);
+        return Ok(read_json(log, status, answer).map(drop)?);
     }
     // The server sends the existing log immediately and then keeps the connection open. Without `--follow`, a short pause is
     // therefore treated as the end of the log.

@@ -1,5 +1,6 @@
 //! Lets commands take a name, a run's ID or the beginning of an ID in place of a complete ID.
 
+use super::RequestError;
 use super::Server;
 use super::report::text;
 use reactor::ExitError;
@@ -29,17 +30,18 @@ pub(super) fn with_id(
     server: &Server,
     given: &str,
     wanted: Wanted,
-    act: impl Fn(&Found) -> Result<(), ExitError>,
+    act: impl Fn(&Found) -> Result<(), RequestError>,
 ) -> Result<(), ExitError> {
     if !given.is_empty() && JobId::parse(given.split('.').next().unwrap_or_default()).is_none() {
-        return act(&find(server, given, wanted)?);
+        return Ok(act(&find(server, given, wanted)?)?);
     }
     match act(&Found { id: given.to_owned(), run: None }) {
-        Err(error) if error.sentence.starts_with("404") => {
+        Err(error) if error.http_status == Some(404) => {
             act(&find(server, given, wanted).ok().filter(|found| found.id != given).ok_or(error)?)
         }
         result => result,
     }
+    .map_err(ExitError::from)
 }
 
 /// Returns the ID of the job that `given` stands for, if `given` looks like a part of an ID. Otherwise returns `given`.

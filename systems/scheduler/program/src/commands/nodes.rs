@@ -68,7 +68,7 @@ struct NewNode {
 
 pub(crate) fn run(args: &Nodes) -> Result<(), ExitError> {
     match &args.change {
-        None => args.server.get(PATH).map(|all| lists::print_nodes(&all, args.json)),
+        None => Ok(args.server.get(PATH).map(|all| lists::print_nodes(&all, args.json))?),
         Some(Change::Add(new)) => add(PATH, new),
         Some(Change::Replace { node, new }) => add(&format!("{PATH}/{}/replace", percent_encode(node)), new),
         Some(Change::Remove { node, no_wait, server }) => {
@@ -83,11 +83,6 @@ pub(crate) fn run(args: &Nodes) -> Result<(), ExitError> {
     }
 }
 
-/// Whether a request that failed with `error` might succeed if it is repeated.
-pub(crate) fn is_transient(error: &ExitError) -> bool {
-    error.status > 2 || ["503", "418"].iter().any(|status| error.sentence.starts_with(status))
-}
-
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
@@ -96,8 +91,8 @@ fn change(server: &Server, request: &ClientRequest) -> Result<Value, ExitError> 
     let began = Instant::now();
     loop {
         match server.json(request.clone()) {
-            Err(error) if error.sentence.starts_with("503") && began.elapsed() < RETRY_FOR => {}
-            result => return result,
+            Err(error) if error.http_status == Some(503) && began.elapsed() < RETRY_FOR => {}
+            result => return Ok(result?),
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -193,7 +188,7 @@ fn watch(
                     why.clone_into(&mut reported);
                 }
             }
-            Err(error) if answered_at.elapsed() >= RETRY_FOR => return Err(error),
+            Err(error) if answered_at.elapsed() >= RETRY_FOR => return Err(error.into()),
             Err(_) => servers.rotate_left(1),
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -7,7 +7,7 @@ use super::apply::conflicts::{commands, stored_files};
 use super::crontab::supercronic::{Crontab, Entry, Policy, When};
 use super::report::{items, text};
 use super::submit::read_text;
-use super::{Server, item_path, set_file_paused};
+use super::{RequestError, Server, item_path, set_file_paused};
 use cli::process::logs::{self, Level};
 use reactor::ExitError;
 use scheduler::cron::FOREGROUND_FILE;
@@ -68,7 +68,7 @@ impl FollowedCrontab {
             if let Err(error) =
                 server.json(ClientRequest::post(format!("/api/v1/run/{FOREGROUND_FILE}:{}", entry.name)))
             {
-                logs::say(Level::Warn, &format!("cannot start {}: {}", entry.name, error.sentence));
+                logs::say(Level::Warn, &format!("cannot start {}: {}", entry.name, error.exit));
             }
         }
         if !can_change {
@@ -101,7 +101,7 @@ impl FollowedCrontab {
         parsed.map(|crontab| self.crontab = crontab).is_ok()
     }
 
-    fn store(&mut self, server: &Server) -> Result<(), ExitError> {
+    fn store(&mut self, server: &Server) -> Result<(), RequestError> {
         let path = item_path("definitions", Some(FOREGROUND_FILE))?;
         if stored_files(server)?.iter().any(|file| file["name"] == FOREGROUND_FILE) {
             self.crontab.keep_names(&server.get(&path)?);
@@ -122,7 +122,7 @@ impl FollowedCrontab {
     }
 
     /// Pauses earlier imports of the crontab, which a volume of `scheduler serve` may hold. Their jobs would otherwise run twice.
-    fn pause_imports(&self, server: &Server) -> Result<(), ExitError> {
+    fn pause_imports(&self, server: &Server) -> Result<(), RequestError> {
         for name in stored_files(server)?
             .iter()
             .map(|file| text(&file["name"]))
@@ -164,18 +164,18 @@ fn set_refusal(why: Option<&str>) {
 }
 
 /// Repeats a request until the node accepts it, or refuses it with a status 4xx. Each new cause of a failure is logged.
-fn retry(mut request: impl FnMut() -> Result<(), ExitError>) -> Result<(), ExitError> {
+fn retry(mut request: impl FnMut() -> Result<(), RequestError>) -> Result<(), ExitError> {
     let mut logged = String::new();
     loop {
         match request() {
-            Err(error) if !(error.status == 1 && error.sentence.starts_with('4')) => {
+            Err(RequestError { exit: error, http_status: None | Some(..400 | 500..), .. }) => {
                 if error.sentence != logged {
                     logs::say(Level::Warn, &format!("cannot store the crontab yet: {}", error.sentence));
                     logged = error.sentence;
                 }
                 std::thread::sleep(READ_EVERY);
             }
-            result => return result,
+            result => return Ok(result?),
         }
     }
 }

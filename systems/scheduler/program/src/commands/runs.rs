@@ -6,7 +6,7 @@ use super::lists::duration;
 use super::lookup::{Wanted, with_id};
 use super::report::{items, print_reply, table, text, utc};
 use super::submit::check_key;
-use super::{POLL_INTERVAL, Server, item_path, list_request};
+use super::{POLL_INTERVAL, RequestError, Server, item_path, list_request};
 use clap::{Args, ValueEnum};
 use reactor::ExitError;
 use serde_json::Value;
@@ -118,21 +118,21 @@ pub(crate) fn runs(args: &Runs) -> Result<(), ExitError> {
     with_id(server, given, wanted, |found| change(server, &found.id, action, outcome))
 }
 
-fn show(server: &Server, id: &str, outcome: &Outcome) -> Result<(), ExitError> {
+fn show(server: &Server, id: &str, outcome: &Outcome) -> Result<(), RequestError> {
     let run = server.get(&item_path("runs", Some(id))?)?;
     if outcome.wait {
-        return print_ended(server, &wait(server, id)?, "finished", outcome);
+        return Ok(print_ended(server, &wait(server, id)?, "finished", outcome)?);
     }
     print_reply(&run, outcome.json, details);
     Ok(())
 }
 
 /// Cancels or retries a run.
-pub(super) fn change(server: &Server, id: &str, action: &str, outcome: &Outcome) -> Result<(), ExitError> {
+pub(super) fn change(server: &Server, id: &str, action: &str, outcome: &Outcome) -> Result<(), RequestError> {
     let run = server.json(ClientRequest::post(format!("{}/{action}", item_path("runs", Some(id))?)))?;
     if outcome.wait {
         let expected = if action == "cancel" { "cancelled" } else { "finished" };
-        return print_ended(server, &wait(server, id)?, expected, outcome);
+        return Ok(print_ended(server, &wait(server, id)?, expected, outcome)?);
     }
     print_reply(&run, outcome.json, |run| format!("{} {}\n", text(&run["id"]), text(&run["state"])));
     Ok(())
@@ -159,7 +159,7 @@ fn list(args: &Runs) -> Result<(), ExitError> {
 }
 
 /// Polls a run until it has ended, and returns it. If no job of the run can start, the reason is printed once.
-fn wait(server: &Server, id: &str) -> Result<Value, ExitError> {
+fn wait(server: &Server, id: &str) -> Result<Value, RequestError> {
     let path = item_path("runs", Some(id))?;
     let mut interval = POLL_INTERVAL;
     let mut failures = 0;
@@ -175,14 +175,11 @@ fn wait(server: &Server, id: &str) -> Result<Value, ExitError> {
                     reported = job["id"].clone();
                 }
             }
-            Err(why) if why.sentence.starts_with("404") => return Err(why),
-            Err(why) if failures >= FAILURES_MAX || why.status == 2 => {
+            Err(why) if why.http_status == Some(404) => return Err(why),
+            Err(why) if failures >= FAILURES_MAX || why.is_misuse() => {
                 let advice =
                     format!("When a node answers again: scheduler runs show --wait {id}{}", server.options());
-                return Err(ExitError {
-                    sentence: format!("{}\nThe run is kept. {advice}", why.sentence),
-                    ..why
-                });
+                return Err(why.with_advice(&format!("\nThe run is kept. {advice}")));
             }
             Err(_) => failures += 1,
         }

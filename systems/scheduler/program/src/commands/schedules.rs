@@ -3,7 +3,7 @@
 use super::follow::note;
 use super::report::{items, print_reply, table, text};
 use super::runs::{self, Outcome};
-use super::{Server, item_path, list_request};
+use super::{RequestError, Server, item_path, list_request};
 use clap::{Args, ValueEnum};
 use reactor::ExitError;
 use serde_json::Value;
@@ -78,7 +78,7 @@ pub(crate) fn schedules(args: &Schedules) -> Result<(), ExitError> {
 }
 
 /// Pauses or resumes the schedules of a file, of which there may be up to 1,000.
-pub(crate) fn set_file_paused(server: &Server, file: &str, is_paused: bool) -> Result<(), ExitError> {
+pub(crate) fn set_file_paused(server: &Server, file: &str, is_paused: bool) -> Result<(), RequestError> {
     let reply = server.json(list_request("schedules", 1000, &[("file", &Some(file.to_owned()))]))?;
     items(&reply["schedules"]).iter().try_for_each(|schedule| {
         let path = item_path("schedules", schedule["id"].as_str())?;

@@ -206,7 +206,7 @@ pub(crate) fn submit(options: &Submit) -> Result<(), ExitError> {
     let answer = options.server.json(request)?;
     let id = answer["id"].as_str().unwrap_or_default();
     if options.wait {
-        return wait(&options.server, id).and_then(|job| print_result(&options.server, &job));
+        return print_result(&options.server, &wait(&options.server, id)?);
     }
     print(&format!("{id}\n"));
     Ok(())

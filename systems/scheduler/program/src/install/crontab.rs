@@ -189,5 +189,5 @@ fn stored_name(jobs: &Path) -> Option<String> {
 pub(super) fn pause_imported(jobs: &Path, server: &Server, is_paused: bool) -> Result<(), ExitError> {
     let name = stored_name(jobs)
         .ok_or_else(|| ExitError::misuse(format!("{} has no key \"name\"", jobs.display())))?;
-    commands::set_file_paused(server, &name, is_paused)
+    Ok(commands::set_file_paused(server, &name, is_paused)?)
 }

@@ -5,7 +5,7 @@
 
 use super::NodeOptions;
 use crate::cluster::{ClusterNode, split_url};
-use crate::commands::{Server, nodes::is_transient};
+use crate::commands::{RequestError, Server};
 use clap::Args;
 use cli::network::free_ports::{self, LASTING};
 use cli::options::ip_list::IpList;
@@ -185,8 +185,8 @@ fn register(args: &NodeOptions, kind: NodeKind, key: Option<&Key>) -> Result<Reg
             Ok(registration) => return Ok(registration),
             Err(error) => error,
         };
-        let sentence = format!("cannot join through {seed}: {}", error.sentence);
-        if !is_transient(&error) {
+        let sentence = format!("cannot join through {seed}: {}", error.exit);
+        if !error.is_transient() {
             return Err(ExitError::misuse(sentence));
         }
         if began.elapsed() >= JOIN_TIMEOUT {
@@ -206,7 +206,7 @@ fn ask(
     kind: NodeKind,
     (port, link_port): (u16, u16),
     key: Option<&Key>,
-) -> Result<Registration, ExitError> {
+) -> Result<Registration, RequestError> {
     let (address, is_https) = split_url(seed);
     let at = values::socket(&address).map_err(ExitError::machine)?;
     let local = local_ip(at).map_err(|error| ExitError::machine(error.to_string()))?;
@@ -214,7 +214,8 @@ fn ask(
     if is_remote && args.common.listen.is_loopback() {
         return Err(ExitError::misuse(format!(
             "other machines cannot reach a node on a loopback address: add --listen {local}"
-        )));
+        ))
+        .into());
     }
     let host = given_host(args).unwrap_or_else(|| local.to_string());
     let own = host

@@ -6,9 +6,9 @@
 use super::history::{Event, EventKind};
 use super::schedules::Schedule;
 use crate::job::JobId;
+use crate::job::reasons::OVERDUE;
 use crate::schedule::MissedPolicy;
 use crate::state_machine::deadlines::Deadlines;
-use crate::state_machine::records::OVERDUE;
 use crate::state_machine::transitions::AppliedEntry;
 use crate::state_machine::{JobStore, Run};
 use serde_json::json;

@@ -7,9 +7,10 @@
 
 use super::history::{Event, EventKind};
 use super::schedules::Schedule;
+use crate::job::reasons::{BY_USER, Reason};
 use crate::job::{Job, JobId, JobSpec};
 use crate::schedule::{CATCH_UP_MAX, MissedPolicy, Occurrence, OverlapPolicy, Step};
-use crate::state_machine::records::{OVERDUE, Record};
+use crate::state_machine::records::Record;
 use crate::state_machine::transitions::AppliedEntry;
 use crate::state_machine::{JobStore, Notice, Reply};
 use serde::{Deserialize, Serialize};
@@ -26,8 +27,6 @@ const IMPORTED_RUNS_MAX: usize = 10_000;
 /// The leader stops adding steps to a log entry once their cost reaches this limit. The cost is the number of calendar
 /// searches plus the number of jobs. The limit keeps nodes responsive when thousands of schedules are due at once.
 const ENTRY_COST_MAX: usize = 200;
-
-const BY_USER: &str = "a user requested it";
 
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ScheduleStep {
@@ -210,7 +209,7 @@ impl JobStore {
         let run = self.start_run(at, key, &schedule.id, jobs)?;
         // If the request repeats an earlier idempotency key, the run already exists and no jobs were added. Do not record the run twice.
         if self.count() != count_before {
-            self.set_deadlines(run, (why != BY_USER).then_some(occurrence.at_ms));
+            self.set_deadlines(run, (Reason::of(why) != Reason::ByUser).then_some(occurrence.at_ms));
             schedule.last_outcome.take_if(|outcome| outcome == "missed");
             schedule.runs = self.active_runs(schedule).take(self.runs_max(schedule)).chain([run]).collect();
             self.record(
@@ -278,7 +277,7 @@ impl JobStore {
         }
         let schedule = self.definitions().schedules.get(&run.name);
         let mut events = schedule.into_iter().flat_map(|schedule| &schedule.history.events);
-        if events.any(|event| event.run == Some(run.id) && event.why != BY_USER) {
+        if events.any(|event| event.run == Some(run.id) && Reason::of(&event.why) != Reason::ByUser) {
             Cause::Boot
         } else {
             Cause::User
@@ -319,7 +318,7 @@ impl JobStore {
     pub(super) fn record(&mut self, schedule: &mut Schedule, event: Event) {
         let was_skipping = schedule.history.events.last().is_some_and(|last| last.what == EventKind::Skipped);
         let is_news = event.what == EventKind::Missed || (event.what == EventKind::Skipped && !was_skipping);
-        let is_overdue = event.why.starts_with(OVERDUE);
+        let is_overdue = Reason::of(&event.why) == Reason::Overdue;
         if event.what == EventKind::Missed && !is_overdue && self.is_upgraded() {
             let jobs = self.definitions().jobs_of(schedule).into_iter();
             for name in jobs.map(|(job, _)| format!("{}:{job}", schedule.names().0)).collect::<Vec<_>>() {

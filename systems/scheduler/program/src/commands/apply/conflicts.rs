@@ -3,6 +3,7 @@
 use super::super::crontab::slug;
 use super::super::report::{entries, items, text};
 use super::super::{Server, item_path};
+use crate::commands::RequestError;
 use cli::process::logs::{self, Level};
 use reactor::ExitError;
 use serde_json::Value;
@@ -26,7 +27,7 @@ pub(super) fn check(server: &Server, name: &str, origin: Option<&str>, new: &Val
     }
 }
 
-pub(crate) fn stored_files(server: &Server) -> Result<Vec<Value>, ExitError> {
+pub(crate) fn stored_files(server: &Server) -> Result<Vec<Value>, RequestError> {
     Ok(items(&server.get("/api/v1/definitions")?["definitions"]).to_vec())
 }
 

@@ -213,13 +213,13 @@ impl<'a> Converter<'a> {
     /// Validates a cron expression. For an expression that never matches, it adds a warning and returns false. The job is
     /// then imported without a schedule.
     fn check_times(&mut self, times: &str) -> Result<bool, String> {
-        let why = match scheduler::check_schedule(times, "UTC") {
-            Ok(()) => return Ok(true),
-            // People disable a line by giving it a date such as 30 February, so this is not an error.
-            Err(why) if why.contains("never matches") => format!("{times:?} never matches"),
-            Err(why) => return Err(why),
-        };
-        self.warn(&format!("{why}, so this job has no schedule; start it with `scheduler run`"));
+        if scheduler::ever_matches(times, "UTC")? {
+            return Ok(true);
+        }
+        // People disable a line by giving it a date such as 30 February, so this is not an error.
+        self.warn(&format!(
+            "{times:?} never matches, so this job has no schedule; start it with `scheduler run`"
+        ));
         Ok(false)
     }
 

@@ -223,11 +223,7 @@ fn when(fields: &[&str]) -> Result<When, String> {
     let first = usize::from(all.len() == 5);
     let all: Vec<String> = (first..).zip(all).map(|(position, field)| translate(position, field)).collect();
     let cron = shorten_names(&all.join(" "));
-    match scheduler::check_schedule(&cron, "UTC") {
-        Ok(()) => Ok(When::Times(cron)),
-        Err(why) if why.contains("never matches") => Ok(When::Never),
-        Err(why) => Err(why),
-    }
+    Ok(if scheduler::ever_matches(&cron, "UTC")? { When::Times(cron) } else { When::Never })
 }
 
 /// Rewrites the field at a position from 0 (the second) to 6 (the year). Steps get explicit ranges where the dialects differ: in
