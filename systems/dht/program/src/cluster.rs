@@ -1,6 +1,7 @@
 //! `dht cluster` shows and changes a replicated cluster. The server's `REPLICATION` command only begins a change, so each subcommand then
 //! polls the status until the change is complete.
 
+mod node_error;
 mod nodes;
 mod overview;
 mod progress;
@@ -8,6 +9,7 @@ mod resharding;
 mod status;
 
 use crate::exchange::connection::Access;
+use crate::exchange::refusal::{Detail, Refusal};
 use crate::shard_map::{Member, Shard, ShardMap};
 use clap::{Args, Subcommand};
 use cli::options::values;
@@ -17,6 +19,7 @@ use overview::Overview;
 use reactor::ExitError;
 use resharding::MoveOptions;
 use status::Status;
+use std::borrow::Borrow;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -295,7 +298,7 @@ fn recover(nodes: &mut Nodes<'_>, is_confirmed: bool) -> Result<(), ExitError> {
         )));
     }
     // Ignore a connection error, because the node may restart before it has replied.
-    if let Ok(Some(refusal)) = nodes.request(&["RECOVER"]) {
+    if let Ok(Some((_, refusal))) = nodes.request(&["RECOVER"]) {
         return Err(failed(refusal));
     }
     let is_done = |new: &Status| new.has_leader() && new.cluster != status.cluster;
@@ -327,10 +330,10 @@ fn change(
         nodes.add_members(&status);
         match nodes.request(words)? {
             None => break,
-            Some(refusal) if refusal.ends_with("try again") && Instant::now() < deadline => {
+            Some((Refusal::General(Detail::ChangeInProgress), _)) if Instant::now() < deadline => {
                 std::thread::sleep(POLL_INTERVAL)
             }
-            Some(refusal) => return Err(failed(refusal)),
+            Some((_, reason)) => return Err(failed(reason)),
         }
     }
     let is_done = |status: &Status| status.has_leader() && is_done(status);
@@ -356,15 +359,15 @@ fn current(nodes: &mut Nodes<'_>) -> Result<Status, ExitError> {
 
 /// Repeats `attempt` until its result satisfies `is_done` or is a permanent error, and returns that result. After `timeout`,
 /// returns the result of the last attempt.
-fn retry<T>(
+fn retry<T, E: Borrow<ExitError>>(
     timeout: Duration,
-    mut attempt: impl FnMut() -> Result<T, ExitError>,
+    mut attempt: impl FnMut() -> Result<T, E>,
     is_done: impl Fn(&T) -> bool,
-) -> Result<T, ExitError> {
+) -> Result<T, E> {
     let began = Instant::now();
     loop {
         let result = attempt();
-        if result.as_ref().map_or_else(|error| !nodes::is_temporary(error), &is_done)
+        if result.as_ref().map_or_else(|error| !nodes::is_temporary(error.borrow()), &is_done)
             || began.elapsed() >= timeout
         {
             return result;

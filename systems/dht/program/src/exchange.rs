@@ -5,4 +5,5 @@ pub(super) mod connection;
 pub mod export;
 pub mod import;
 mod marker;
+pub(super) mod refusal;
 mod window;

@@ -381,9 +381,8 @@ impl ScriptHost<'_, '_, '_> {
 
 fn resolve(names: &CommandNames, words: &[&[u8]]) -> Result<&'static Command> {
     let command = names.find(words[0]).ok_or(UNKNOWN_COMMAND)?;
-    let is_unknown = |error: &Error| error.text().starts_with("ERR unknown");
-    table::resolve(command, words).map_err(|error| match words {
-        _ if !is_unknown(&error) => WRONG_ARITY,
+    table::resolve(command, words).map_err(|_| match words {
+        _ if table::row_of(command, words).is_some() => WRONG_ARITY,
         // The subcommands that only Redis has, such as CLUSTER RESET, concern the server.
         [name, subcommand, ..]
             if acl_rules::is_known(&[*name, subcommand].join(&b'|').to_ascii_lowercase()) =>
@@ -426,13 +425,12 @@ impl Host for ScriptHost<'_, '_, '_> {
     }
 
     fn is_permitted(&mut self, words: &[&[u8]]) -> core::result::Result<bool, &'static str> {
-        match resolve(self.environment.names, words) {
-            Ok(command) => {
-                Ok(self.environment.user.is_none_or(|user| permissions::check(user, command, words).is_ok()))
-            }
-            Err(error) if error != WRONG_ARITY => Err("Invalid command passed to redis.acl_check_cmd()"),
-            Err(_) => Err("Wrong number of args for redis.acl_check_cmd()"),
+        let command = self.environment.names.find(words[0]).and_then(|command| table::row_of(command, words));
+        let command = command.ok_or("Invalid command passed to redis.acl_check_cmd()")?;
+        if !command.takes(words.len()) {
+            return Err("Wrong number of args for redis.acl_check_cmd()");
         }
+        Ok(self.environment.user.is_none_or(|user| permissions::check(user, command, words).is_ok()))
     }
 
     fn log(&mut self, level: u8, text: &[u8]) {

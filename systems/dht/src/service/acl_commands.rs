@@ -73,10 +73,9 @@ fn dry_run(session: &mut Session, args: Args<'_>, clients: &mut Clients, engine:
     let not_found = |kind, index| format!("ERR {kind} '{}' not found", shown(args.at(index)));
     let user = engine.common.users.get(args.at(1)).ok_or_else(|| not_found("User", 1))?;
     let words = &args.words[2..];
-    let resolved = engine.names.find(words[0]).map(|command| table::resolve(command, words));
-    let known =
-        resolved.filter(|row| !row.as_ref().is_err_and(|error| error.text().starts_with("ERR unknown")));
-    let decision = permissions::check(user, known.ok_or_else(|| not_found("Command", 2))??, words);
+    let known = engine.names.find(words[0]).filter(|command| table::row_of(command, words).is_some());
+    let command = table::resolve(known.ok_or_else(|| not_found("Command", 2))?, words)?;
+    let decision = permissions::check(user, command, words);
     clients.reply_resp(session, |writer| match decision {
         Ok(()) => writer.ok(),
         Err(denial) => writer.bulk(&denial.explanation()),

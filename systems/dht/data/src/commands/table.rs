@@ -199,16 +199,20 @@ pub(super) fn find_in(places: &Places, name: &[u8]) -> Option<&'static Command> 
 
 /// Returns the row that executes the request, and checks the number of arguments against that row. If `command` has subcommands, the second
 /// word of the request selects the row.
-pub fn resolve(mut command: &'static Command, words: &[&[u8]]) -> Result<&'static Command> {
-    if let (1.., Some(wanted)) = (command.subcommands, words.get(1)) {
-        let is_wanted =
-            |row: &&Command| wanted.eq_ignore_ascii_case(&row.name.as_bytes()[command.name.len() + 1..]);
-        let unknown = || {
-            format!("ERR unknown subcommand '{}'. Try {} HELP.", shown(wanted), command.name.to_uppercase())
-        };
-        command = subcommands(command).iter().find(is_wanted).ok_or_else(unknown)?;
-    }
-    if command.takes(words.len()) { Ok(command) } else { Err(Error::arity(command.name)) }
+pub fn resolve(command: &'static Command, words: &[&[u8]]) -> Result<&'static Command> {
+    let unknown =
+        || format!("ERR unknown subcommand '{}'. Try {} HELP.", shown(words[1]), command.name.to_uppercase());
+    let row = row_of(command, words).ok_or_else(unknown)?;
+    if row.takes(words.len()) { Ok(row) } else { Err(Error::arity(row.name)) }
+}
+
+/// Like [`resolve`], without the check of the arguments. Returns `None` for an unknown subcommand.
+#[inline]
+pub fn row_of(command: &'static Command, words: &[&[u8]]) -> Option<&'static Command> {
+    let (1.., Some(wanted)) = (command.subcommands, words.get(1)) else { return Some(command) };
+    subcommands(command)
+        .iter()
+        .find(|row| wanted.eq_ignore_ascii_case(&row.name.as_bytes()[command.name.len() + 1..]))
 }
 
 /// The error for a request whose first word is not a known command.

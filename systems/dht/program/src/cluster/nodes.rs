@@ -1,8 +1,10 @@
 //! Finds the leader of a cluster and sends requests to that leader. The search starts at the addresses that the operator has given.
 
+use super::node_error::NodeError;
 use super::status::Status;
 use super::{LEADER_TIMEOUT, failed, retry};
 use crate::exchange::connection::{Access, Connection, error_text, json};
+use crate::exchange::refusal::{Detail, Refusal};
 use crate::shard_map::{Shard, ShardMap};
 use dht::export::Reply;
 use reactor::{ExitError, fatal};
@@ -42,7 +44,7 @@ impl<'a> Nodes<'a> {
 
     /// Returns the shard map of the first node that answers. Returns `None` if that node is still joining, or if it runs a release that
     /// does not support sharding.
-    pub(super) fn shard_map(&mut self) -> Result<Option<ShardMap>, ExitError> {
+    pub(super) fn shard_map(&mut self) -> Result<Option<ShardMap>, NodeError> {
         self.first_answer(|nodes, address| match nodes.call(address, &["SHARDING", "STATUS"], TIMEOUT)? {
             Ok(map) => Ok(Some(map)),
             // The node may also have refused because it is loading or needs a password. `ask` sends `REPLICATION STATUS`, and
@@ -60,7 +62,7 @@ impl<'a> Nodes<'a> {
     pub(super) fn discover_shards(&mut self) -> Result<ShardMap, ExitError> {
         let map = match self.shard_map() {
             Ok(Some(map)) => map,
-            Err(error) if !error.sentence.contains("LOADING") => return Err(error),
+            Err(error) if error.refusal != Some(Refusal::Loading) => return Err(error.exit),
             Ok(None) | Err(_) => retry(LEADER_TIMEOUT, || self.sharding(&["STATUS"]), |_| true)?,
         };
         for shard in &map.shards {
@@ -70,19 +72,26 @@ impl<'a> Nodes<'a> {
     }
 
     /// Sends a subcommand of `SHARDING` to one node. After a temporary error, the next call uses another node.
-    pub(super) fn sharding<T: DeserializeOwned>(&mut self, words: &[&str]) -> Result<T, ExitError> {
+    pub(super) fn sharding<T: DeserializeOwned>(&mut self, words: &[&str]) -> Result<T, NodeError> {
         let timeout = if words == ["STATUS"] { TIMEOUT } else { COORDINATOR_TIMEOUT };
-        let classify = |error: String| match error.split_once(' ') {
-            Some(("TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "BUSY", reason)) => {
-                ExitError::unreadable(reason.to_owned())
-            }
-            _ if error.starts_with("ERR unknown command") => {
-                failed("this version of the server has no shards: upgrade all nodes first".to_owned())
-            }
-            _ => failed(error.trim_start_matches("ERR ").to_owned()),
+        let classify = |error: String| {
+            let refusal = Refusal::of(&error);
+            let exit = match refusal {
+                _ if refusal.is_temporary() => {
+                    ExitError::unreadable(error.split_once(' ').unwrap_or_default().1)
+                }
+                Refusal::General(Detail::UnknownCommand) => {
+                    failed("this version of the server has no shards: upgrade all nodes first".to_owned())
+                }
+                _ => failed(error.trim_start_matches("ERR ").to_owned()),
+            };
+            NodeError { exit, refusal: Some(refusal) }
         };
         let reply = self.call(&self.addresses[0], &[&["SHARDING"], words].concat(), timeout);
-        reply.and_then(|reply| reply.map_err(classify)).inspect_err(|_| self.prefer_next())
+        reply
+            .map_err(NodeError::from)
+            .and_then(|reply| reply.map_err(classify))
+            .inspect_err(|_| self.prefer_next())
     }
 
     /// Asks the first node whether its shard follows a Redis primary. If so, returns the primary's address.
@@ -137,26 +146,29 @@ impl<'a> Nodes<'a> {
     }
 
     /// Sends a subcommand of `REPLICATION` to the node whose status was returned last. Returns the reason if the node refuses it.
-    pub(super) fn request(&self, words: &[&str]) -> Result<Option<String>, ExitError> {
+    pub(super) fn request(&self, words: &[&str]) -> Result<Option<(Refusal, String)>, ExitError> {
         let words: Vec<&[u8]> = ["REPLICATION"].iter().chain(words).map(|word| word.as_bytes()).collect();
         let error = Connection::connect(&self.current, &self.access, TIMEOUT)?.call(&words, error_text)?;
-        Ok(error.map(|error| error.trim_start_matches("ERR ").to_owned()))
+        Ok(error.map(|error| (Refusal::of(&error), error.trim_start_matches("ERR ").to_owned())))
     }
 
     /// Tries each address in turn. The address that answers becomes the first one.
-    fn first_answer<T>(&mut self, ask: impl Fn(&Self, &str) -> Result<T, ExitError>) -> Result<T, ExitError> {
+    /// If none answers, the error's refusal is `Loading` if any node is loading.
+    fn first_answer<T>(&mut self, ask: impl Fn(&Self, &str) -> Result<T, NodeError>) -> Result<T, NodeError> {
         let mut failures = Vec::new();
+        let mut refusal = None;
         for _ in 0..self.addresses.len() {
             match ask(self, &self.addresses[0]) {
-                Err(error) if is_temporary(&error) => failures.push(error.sentence),
+                Err(error) if is_temporary(&error.exit) => {
+                    refusal = refusal.or(error.refusal.filter(|refusal| *refusal == Refusal::Loading));
+                    failures.push(error.exit.sentence);
+                }
                 answer => return answer,
             }
             self.prefer_next();
         }
-        Err(ExitError::unreadable(format!(
-            "{}; name another node with --server HOST:PORT",
-            failures.join("; ")
-        )))
+        let sentence = format!("{}; name another node with --server HOST:PORT", failures.join("; "));
+        Err(NodeError { exit: ExitError::unreadable(sentence), refusal })
     }
 
     /// Returns the JSON in a node's reply, or the text of its error reply.
@@ -170,23 +182,27 @@ impl<'a> Nodes<'a> {
         Connection::connect(address, &self.access, timeout)?.call(&words, json)
     }
 
-    fn ask(&self, address: &str) -> Result<Status, ExitError> {
+    fn ask(&self, address: &str) -> Result<Status, NodeError> {
         if let Some(expected) = &self.shard
             && let Ok(ShardMap { shard, .. }) = self.call(address, &["SHARDING", "STATUS"], TIMEOUT)?
             && shard != *expected
         {
-            return Err(ExitError::unreadable(format!("the node at {address} belongs to shard {shard}")));
+            return Err(
+                ExitError::unreadable(format!("the node at {address} belongs to shard {shard}")).into()
+            );
         }
         self.call(address, &["REPLICATION", "STATUS"], TIMEOUT)?.map_err(|error| {
             let sentence =
                 format!("the server at {address} has no status: {}", error.trim_start_matches("ERR "));
-            match error.split(' ').next() {
-                Some("LOADING" | "BUSY") => ExitError::unreadable(sentence),
-                Some("NOAUTH") => ExitError::misuse(format!(
+            let refusal = Refusal::of(&error);
+            let exit = match refusal {
+                Refusal::Loading | Refusal::Busy => ExitError::unreadable(sentence),
+                Refusal::NeedsPassword => ExitError::misuse(format!(
                     "the server at {address} requires a password: pass --auth-file"
                 )),
                 _ => ExitError::misuse(sentence),
-            }
+            };
+            NodeError { exit, refusal: Some(refusal) }
         })
     }
 }

@@ -1,9 +1,11 @@
 //! `dht cluster rebalance`, `drain` and `cancel`, and the removal of a shard. A rebalance or a drain is called an operation. The
 //! cluster carries out operations by itself, so these subcommands only start them and watch their progress.
 
+use super::node_error::NodeError;
 use super::nodes::{Nodes, is_temporary};
 use super::progress::Progress;
 use super::{CHANGE_TIMEOUT, align, failed, print, retry};
+use crate::exchange::refusal::{Detail, Refusal};
 use crate::shard_map::{Move, Operation, Shard, ShardMap, format_bytes};
 use clap::Args;
 use cli::options::values;
@@ -147,7 +149,7 @@ pub(super) fn remove_shard(nodes: &mut Nodes<'_>, name: &str) -> Result<(), Exit
     match request::<IgnoredAny>(nodes, &["REMOVE", name]) {
         // `request` retries after a lost reply. The shard existed a moment ago, so this error means that an earlier try has removed it. A
         // reply can be lost if the request was sent to a node of the removed shard.
-        Err(error) if error.sentence.contains("has no shard named") => {}
+        Err(error) if error.refusal == Some(Refusal::General(Detail::NoSuchShard)) => {}
         result => _ = result?,
     }
     await_map(nodes, |map| map.named(name).is_none())?;
@@ -173,12 +175,12 @@ fn confirm(plan: &Plan) -> Result<(), ExitError> {
 }
 
 /// Sends a subcommand of `SHARDING`, and repeats it during a failover.
-fn request<T: DeserializeOwned>(nodes: &mut Nodes<'_>, words: &[&str]) -> Result<T, ExitError> {
+fn request<T: DeserializeOwned>(nodes: &mut Nodes<'_>, words: &[&str]) -> Result<T, NodeError> {
     let mut progress = Progress::default();
     let attempt = || {
-        nodes
-            .sharding(words)
-            .inspect_err(|error| progress.set_obstacle(is_temporary(error).then(|| error.sentence.clone())))
+        nodes.sharding(words).inspect_err(|error| {
+            progress.set_obstacle(is_temporary(&error.exit).then(|| error.exit.sentence.clone()))
+        })
     };
     retry(CHANGE_TIMEOUT, attempt, |_| true)
 }
@@ -186,7 +188,8 @@ fn request<T: DeserializeOwned>(nodes: &mut Nodes<'_>, words: &[&str]) -> Result
 /// Polls the shard map until `has_change` returns true. The polled node may need some time to learn of a change that the coordinating shard
 /// has committed. A node that still lags after the timeout causes no error, because the change is already in effect.
 fn await_map(nodes: &mut Nodes<'_>, has_change: impl Fn(&ShardMap) -> bool) -> Result<(), ExitError> {
-    retry(CHANGE_TIMEOUT, || nodes.sharding(&["STATUS"]), has_change).map(drop)
+    retry(CHANGE_TIMEOUT, || nodes.sharding(&["STATUS"]), has_change)?;
+    Ok(())
 }
 
 /// Shows the progress of an operation until it has ended, and returns its final state.
@@ -194,7 +197,7 @@ fn watch(nodes: &mut Nodes<'_>, id: u64) -> Result<Operation, ExitError> {
     let mut progress = Progress::default();
     let mut answered_at = Instant::now();
     loop {
-        match nodes.sharding(&["STATUS"]) {
+        match nodes.sharding(&["STATUS"]).map_err(ExitError::from) {
             Ok(ShardMap { last_operation: Some(last), .. }) if last.id == id => return Ok(last),
             Ok(ShardMap { last_operation: Some(last), .. }) if last.id > id => {
                 return Err(failed(

@@ -1,6 +1,7 @@
 //! A blocking connection to a RESP server, on which requests can be pipelined.
 
 use crate::client::connection::{connect, read_more};
+use crate::exchange::refusal::Refusal;
 use crate::shard_map::ShardMap;
 use cli::network::connect::Stream;
 use cli::security::tls_options::DialOptions;
@@ -83,8 +84,9 @@ impl Connection {
         let mut connection = Self::connect(address, access, IO_TIMEOUT)?;
         match connection.call(&[b"PING"], error_text)? {
             // A user who may not send PING may still be allowed to read or write keys. A server with a disk error still serves reads.
-            Some(error) if !error.starts_with("NOPERM") && !error.starts_with("MISCONF") => {
-                let hint = if error.starts_with("NOAUTH") { " (pass --auth-file)" } else { "" };
+            Some(error) if !matches!(Refusal::of(&error), Refusal::NoPermission | Refusal::DiskError) => {
+                let hint =
+                    if Refusal::of(&error) == Refusal::NeedsPassword { " (pass --auth-file)" } else { "" };
                 let address = connection.address;
                 Err(ExitError::unreadable(format!("the server at {address} refuses commands{hint}: {error}")))
             }
@@ -132,7 +134,7 @@ impl Connection {
         };
         match error {
             None => Ok(()),
-            Some(error) if error.starts_with("CLUSTERDOWN") => Err(ExitError::unreadable(error)),
+            Some(error) if Refusal::of(&error) == Refusal::ClusterDown => Err(ExitError::unreadable(error)),
             Some(error) => Err(ExitError::misuse(error)),
         }
     }

@@ -8,6 +8,7 @@
 use super::key_commands::{KeyCommands, write_with};
 use super::source::{GONE, Replied, Source, array, integer, scan_page, string, strings};
 use super::stream_reader::{StreamPage, StreamReader};
+use crate::exchange::refusal::{Detail, Refusal};
 use dht::export::{Reply, write_request, write_set};
 use machine::WallTime;
 use reactor::ExitError;
@@ -198,10 +199,11 @@ impl KeyReader {
             self.step,
             Step::Fields | Step::ListStart | Step::ListPage(_) | Step::StreamOutline | Step::StreamPage
         );
+        let refusal = Refusal::of(&error);
         // These errors mean that the key was deleted or changed while it was being read.
-        if ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|start| error.starts_with(start)) {
+        if matches!(refusal, Refusal::KeyChanged | Refusal::General(Detail::NoSuchKey)) {
             self.restart(TRIES_MAX)
-        } else if error.starts_with("ERR") && is_paged && self.page_size() > 1 {
+        } else if matches!(refusal, Refusal::General(_)) && is_paged && self.page_size() > 1 {
             // dht refuses a request whose reply would be too long. Repeating the step halves the page size.
             self.repeat()
         } else {

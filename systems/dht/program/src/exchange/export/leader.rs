@@ -2,6 +2,7 @@
 
 use super::download_error::DownloadError;
 use crate::exchange::connection::{Access, Connection, json};
+use crate::exchange::refusal::Refusal;
 use crate::shard_map::Member;
 use serde::Deserialize;
 
@@ -27,7 +28,7 @@ pub(super) fn connect(mut server: Connection, access: &Access<'_>) -> Result<Con
         Ok(status) if status.is_from_leader() => return Ok(server),
         Ok(status) => status,
         // Only a replicated node has the command.
-        Err(error) if error.starts_with("ERR") => return Ok(server),
+        Err(error) if matches!(Refusal::of(&error), Refusal::General(_)) => return Ok(server),
         Err(error) => return Err(DownloadError::other(format!("REPLICATION STATUS failed: {error}"))),
     };
     let member = status.members.iter().find(|member| Some(member.node) == status.leader);

@@ -5,6 +5,7 @@ use super::key_reader::{KeyReader, Progress};
 use super::output::{LeftOut, Output};
 use super::source::{Replied, Source, array, describe, scan_page};
 use crate::exchange::connection::{Access, Connection, error_text};
+use crate::exchange::refusal::{Detail, Refusal};
 use dht::export::Reply;
 use reactor::ExitError;
 use std::collections::VecDeque;
@@ -14,8 +15,6 @@ use std::io::Write;
 const KEYS: &[u8] = b"512";
 /// Once a pipeline of requests has this many bytes, it is sent, and its replies are read before more requests follow.
 const AHEAD_BYTES: usize = 64 * 1024;
-/// After one of these errors, a server may have data that it cannot return at the moment.
-const TEMPORARY_ERRORS: [&str; 5] = ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "TRYAGAIN"];
 
 /// Connects to a server, and warns if it holds only part of the keys.
 pub(super) fn connect(address: &str, access: &Access<'_>) -> Result<Connection, ExitError> {
@@ -34,8 +33,8 @@ pub(super) fn export(mut server: Connection, output: &mut Output<impl Write>) ->
     match server.call(&[b"FUNCTION", b"LIST", b"WITHCODE"], |reply| array(reply, library_code))? {
         Ok(libraries) => libraries.iter().try_for_each(|code| output.library(code))?,
         // Redis has functions since version 7.
-        Err(error) if error.starts_with("ERR unknown command") => {}
-        Err(error) if TEMPORARY_ERRORS.iter().any(|code| error.starts_with(code)) => {
+        Err(error) if Refusal::of(&error) == Refusal::General(Detail::UnknownCommand) => {}
+        Err(error) if Refusal::of(&error).is_temporary() => {
             return Err(ExitError::unreadable(format!("the function libraries cannot be read: {error}")));
         }
         Err(error) => eprintln!("the export has no function libraries, because they cannot be read: {error}"),
@@ -121,7 +120,7 @@ fn databases_to_read(server: &mut Connection) -> Result<Vec<u64>, ExitError> {
     // fails with NOPERM, the server is therefore a replicated node.
     if server
         .call(&[b"REPLICATION", b"STATUS"], error_text)?
-        .is_some_and(|error| !error.starts_with("NOPERM"))
+        .is_some_and(|error| Refusal::of(&error) != Refusal::NoPermission)
     {
         return server.call(&[b"INFO", b"keyspace"], databases)?;
     }
@@ -129,10 +128,10 @@ fn databases_to_read(server: &mut Connection) -> Result<Vec<u64>, ExitError> {
     for database in 1..=u64::from(u8::MAX) {
         match server.call(&[b"SELECT", database.to_string().as_bytes()], error_text)? {
             None => found.push(database),
-            Some(error) if error.starts_with("ERR") => break,
+            Some(error) if matches!(Refusal::of(&error), Refusal::General(_)) => break,
             // The user may not select this database. If INFO shows keys in this database or a later one, include that database anyway,
             // so that the export fails if it cannot read those keys.
-            Some(error) if error.starts_with("NOPERM") => {
+            Some(error) if Refusal::of(&error) == Refusal::NoPermission => {
                 let known = server.call(&[b"INFO", b"keyspace"], databases)??;
                 found.extend(known.into_iter().filter(|known| *known >= database));
                 break;

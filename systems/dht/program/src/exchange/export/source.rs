@@ -1,6 +1,7 @@
 //! The connection to a server that is being exported, and the differences between the versions of Redis.
 
 use crate::exchange::connection::{Connection, error_text};
+use crate::exchange::refusal::{Detail, Refusal};
 use dht::export::{Reply, write_request};
 use reactor::ExitError;
 
@@ -27,7 +28,9 @@ impl Source {
     pub(super) fn new(mut server: Connection) -> Result<Self, ExitError> {
         let mut knows = |words: &[&[u8]]| {
             let error = server.call(words, error_text)?;
-            Ok::<_, ExitError>(error.is_none_or(|error| !error.starts_with("ERR unknown command")))
+            Ok::<_, ExitError>(
+                error.is_none_or(|error| Refusal::of(&error) != Refusal::General(Detail::UnknownCommand)),
+            )
         };
         let has_expiretime = knows(&[b"PEXPIRETIME", b""])?;
         let has_field_expiry = knows(&[b"HPEXPIRETIME", b"", b"FIELDS", b"1", b""])?;

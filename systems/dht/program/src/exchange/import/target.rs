@@ -8,6 +8,7 @@
 
 use super::report::{Report, shorten};
 use crate::exchange::connection::{Connection, config_number, error_text};
+use crate::exchange::refusal::Refusal;
 use dht::export::{Reply, write_request};
 use dht::import::{Loaded, LoadedKey, LoadedLibrary};
 use reactor::ExitError;
@@ -124,7 +125,10 @@ impl Target {
             let error = self.server.call(&words, error_text)?;
             // `ERR` and `NOPERM` show that the server does not accept RESTORE. Other errors, such as `MOVED`, concern only this
             // key.
-            if error.as_ref().is_none_or(|error| error.starts_with("ERR") || error.starts_with("NOPERM")) {
+            if matches!(
+                error.as_deref().map(Refusal::of),
+                None | Some(Refusal::General(_) | Refusal::NoPermission)
+            ) {
                 self.can_restore = Some(error.is_none());
             }
             if error.is_none() {
