@@ -17,7 +17,7 @@ use crate::config::{RedisUrl, SharedStore};
 use cluster::{Migration, Redirection};
 use core::time::Duration;
 use diagnosis::Failure;
-pub(crate) use diagnosis::public_reason;
+pub(crate) use diagnosis::{Condition, Problem};
 use machine::{Address, ConnId, Context, CoreId, DisconnectReason, Input, Instant};
 use socket::Socket;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -116,7 +116,7 @@ struct Outage {
     failures: usize,
     /// The number of consecutive failures that only the operator can fix.
     misconfigurations: usize,
-    problem: Option<String>,
+    problem: Option<Problem>,
     logged: BTreeSet<String>,
 }
 
@@ -158,8 +158,8 @@ impl Redis {
     }
 
     /// Returns why the client is not connected.
-    pub(crate) fn problem(&self) -> &str {
-        self.outage.problem.as_deref().unwrap_or("the store is not connected yet")
+    pub(crate) fn problem(&self) -> Problem {
+        self.outage.problem.clone().unwrap_or_else(|| "the store is not connected yet".into())
     }
 
     /// Returns the total size of the unanswered commands. The client does not limit this size, so the caller must.
@@ -212,7 +212,9 @@ impl Redis {
         let Some(link) = self.link(conn) else { return };
         let handled = match self.socket(link).receive(bytes, cx.now()) {
             Ok(replies) => replies.into_iter().try_for_each(|reply| self.on_reply(link, reply, cx)),
-            Err(fault) => Err(Failure::Misconfigured(format!("does not use the Redis protocol: {fault}"))),
+            Err(fault) => {
+                Err(Failure::Misconfigured(format!("does not use the Redis protocol: {fault}").into()))
+            }
         };
         if let Err(failure) = handled {
             self.on_failure(link, failure, cx);
@@ -328,9 +330,9 @@ impl Redis {
         let (reason, target) = match failure {
             Failure::Transient(reason) | Failure::Misconfigured(reason) => (reason, None),
             Failure::Moved(target) if target == self.socket(link).address => {
-                ("is moving the hash slot, or has moved it".into(), Some(target))
+                (Condition::MovingSlot.problem("is moving the hash slot, or has moved it"), Some(target))
             }
-            Failure::Moved(target) => (format!("reports that the master is {target}"), Some(target)),
+            Failure::Moved(target) => (format!("reports that the master is {target}").into(), Some(target)),
         };
         // If only the Sentinel socket failed, keep the session, because the master is still usable. The next ping dials a Sentinel.
         if let (Link::Sentinel, None, State::Connected { ping_at }) = (link, &target, &mut self.state) {
@@ -338,7 +340,8 @@ impl Redis {
             return self.close(link, cx);
         }
         let server = if link == Link::Sentinel { "Sentinel" } else { "store" };
-        let problem = format!("the {server} at {} {reason}", self.socket(link).address);
+        let sentence = format!("the {server} at {} {}", self.socket(link).address, reason.sentence);
+        let problem = Problem { sentence, ..reason };
         if self.is_connected() {
             self.events.push_back(Event::Disconnected);
         }
@@ -366,13 +369,13 @@ impl Redis {
 
     /// Logs a failure. If the client has never connected and every host has rejected its configuration, ends the
     /// program instead.
-    fn report(&mut self, problem: String, is_misconfigured: bool, cx: &mut impl Context) {
+    fn report(&mut self, problem: Problem, is_misconfigured: bool, cx: &mut impl Context) {
         self.outage.failures += 1;
         self.outage.misconfigurations = if is_misconfigured { self.outage.misconfigurations + 1 } else { 0 };
         if self.has_connected || self.outage.misconfigurations < self.url.hosts.len() {
-            self.log_once(format!("{problem}; retrying"), cx);
+            self.log_once(format!("{}; retrying", problem.sentence), cx);
         } else if cx.core() == CoreId(0) {
-            cx.fail(&problem);
+            cx.fail(&problem.sentence);
         }
         self.outage.problem = Some(problem);
     }

@@ -35,7 +35,7 @@ use crate::config::{self, Config};
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
 use crate::message::Cx;
-use crate::redis::Redis;
+use crate::redis::{Problem, Redis};
 use crate::tasks::{Attempt, Counts};
 use crate::uuid::Uuid;
 use attempts::Attempts;
@@ -86,7 +86,7 @@ pub(crate) struct SharedStore {
     /// The reason why the local worker is not running, as last published.
     missing_worker: Option<String>,
     /// The error of the latest exchange. A repeated error is logged once.
-    error: Option<String>,
+    error: Option<Problem>,
     readiness: Readiness,
     log_warning: fn(&str),
     /// A callback that runs once, when the initial attempt to connect is over. It is `None` afterwards.
@@ -352,11 +352,11 @@ impl SharedStore {
         }
     }
 
-    fn on_exchange_failed(&mut self, error: String, cx: &impl Context) {
+    fn on_exchange_failed(&mut self, error: Problem, cx: &impl Context) {
         self.exchange.on_failure(cx.now());
         // The connection logs its own failures.
         if self.redis().is_connected() && cx.core() == CoreId(0) && self.error.as_ref() != Some(&error) {
-            (self.log_warning)(&error);
+            (self.log_warning)(&error.sentence);
         }
         self.error = Some(error);
     }

@@ -23,19 +23,16 @@ const RETRY_FIRST: Duration = Duration::from_millis(100);
 
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// If a process could not be started at all, its error message begins with this text.
-const UNSTARTED: &str = "could not be started";
-
 impl ReplicaRegistry {
     pub(crate) fn on_child(&mut self, child: ChildId, event: &ChildEvent, now: Instant) {
         let why = match event {
             ChildEvent::Started { .. } => return,
-            ChildEvent::Unstarted(why) => format!("{UNSTARTED}: {why}"),
+            ChildEvent::Unstarted(why) => format!("could not be started: {why}"),
             ChildEvent::Exited(status) => format!("exited with status {status}"),
             ChildEvent::Killed(signal) => format!("was ended by signal {signal}"),
         };
         match self.replicas.iter().position(|replica| replica.child == Some(child)) {
-            Some(index) => self.on_ended(index, &why, now),
+            Some(index) => self.on_ended(index, &why, !matches!(event, ChildEvent::Unstarted(_)), now),
             None => self.on_exported_ended(child, now),
         }
     }
@@ -54,17 +51,17 @@ impl ReplicaRegistry {
 
     pub(crate) fn on_container_removed(&mut self, instance: ReplicaInstance, now: Instant) {
         if let Some(index) = self.find(instance) {
-            self.on_ended(index, "lost its container", now);
+            self.on_ended(index, "lost its container", true, now);
         }
     }
 
-    /// Handles the end of a run, whether or not the balancer caused it.
-    pub(super) fn on_ended(&mut self, index: usize, why: &str, now: Instant) {
+    /// Handles the end of a run, whether or not the balancer caused it. `has_run` is false if the replica could not be started at all.
+    pub(super) fn on_ended(&mut self, index: usize, why: &str, has_run: bool, now: Instant) {
         let replica = &mut self.replicas[index];
         replica.child = None;
         replica.container = None;
         match replica.state {
-            ReplicaState::Starting { .. } if why.starts_with(UNSTARTED) || self.role != Role::Replicas => {
+            ReplicaState::Starting { .. } if !has_run || self.role != Role::Replicas => {
                 self.on_start_failed(index, why, now)
             }
             ReplicaState::Starting { .. } => {

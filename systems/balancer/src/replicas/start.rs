@@ -155,7 +155,7 @@ impl ReplicaRegistry {
                 if is_starting {
                     self.on_start_failed(index, &why, now);
                 } else {
-                    self.on_ended(index, &why, now);
+                    self.on_ended(index, &why, false, now);
                 }
                 self.tick(now);
             }

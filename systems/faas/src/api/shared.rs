@@ -64,7 +64,8 @@ impl From<Response> for Step {
 }
 
 impl From<Unavailable> for Response {
-    fn from(Unavailable(why): Unavailable) -> Self {
+    fn from(Unavailable(problem): Unavailable) -> Self {
+        let why = problem.sentence;
         refusal(503, &why)
     }
 }

@@ -7,6 +7,7 @@
 //! `ASK` is valid for one request. Until the migration ends, each batch of commands is held until the source has repeated its redirection,
 //! and is then sent to the target with `ASKING`.
 
+use super::Condition;
 use super::diagnosis::Failure;
 use super::{Link, Redis, Request, Value};
 use crate::config::redis_url::address;
@@ -105,7 +106,11 @@ impl Redis {
                     Some(Migration { slot, target, held: VecDeque::new(), held_bytes: 0, batch: 0 });
                 self.count_keys(link, slot, cx);
             }
-            (true, _) => return Err(Failure::Transient("is moving the hash slot to another node".into())),
+            (true, _) => {
+                return Err(Failure::Transient(
+                    Condition::MovingSlot.problem("is moving the hash slot to another node"),
+                ));
+            }
         }
         Ok(())
     }
@@ -140,7 +145,9 @@ impl Redis {
         let Migration { slot, target, batch, .. } =
             self.migration.as_ref().expect("only a migration counts keys");
         if *count != Value::Integer(0) {
-            return Err(Failure::Transient(format!("is moving the hash slot {slot} to {target}")));
+            return Err(Failure::Transient(
+                Condition::MovingSlot.problem(format!("is moving the hash slot {slot} to {target}")),
+            ));
         }
         if link == Link::Source {
             self.release(*batch, cx);

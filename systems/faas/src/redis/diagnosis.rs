@@ -9,33 +9,89 @@ const VERSION_MIN: [u32; 2] = [6, 2];
 const UNAVAILABLE: &[&str] =
     &["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "NOAUTH", "NOSCRIPT", "READONLY", "TRYAGAIN"];
 
-/// The summaries of problems, each after the texts that identify it in a server's error or in one of our messages. The first match applies.
-const PUBLIC_REASONS: &[(&[&str], &str)] = &[
-    (&["NOREPLICAS"], "the store has too few replicas to accept writes"),
-    (&["OOM ", "the store is full"], "the store is out of memory"),
-    (&["MISCONF"], "the store cannot write to its disk"),
-    (&["READONLY", "read-only replica", "is not the master"], "the store is a read-only replica"),
-    (&["LOADING"], "the store is loading its data"),
-    (&["BUSY"], "the store is busy with a script"),
-    (
-        &["NOPERM", "ACL ", "user executing the script"],
-        "the store's ACL denies a permission that the service needs",
-    ),
-    (&["WRONGPASS", "requires a password"], "the store rejects the password"),
-    (&["CLUSTERDOWN", "MASTERDOWN"], "the store's cluster is down"),
-    (&["TRYAGAIN", "moving the hash slot"], "the store is moving the hash slot to another node"),
-    (&["FORMAT"], "the store's data has the format of another version"),
-    (&["cannot keep up"], "the store cannot keep up with the requests"),
-];
+/// A state of the store that `/readyz` can name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Condition {
+    FewReplicas,
+    OutOfMemory,
+    DiskError,
+    Replica,
+    Loading,
+    Busy,
+    Denied,
+    WrongPassword,
+    ClusterDown,
+    MovingSlot,
+    OtherFormat,
+    Overloaded,
+    Other,
+}
 
-/// The reason for abandoning a server. Each string completes a sentence whose subject is the server. For example, "the store at ADDRESS" is
-/// followed by "refused the connection".
+impl Condition {
+    /// Interprets an error reply. Redis 6 wraps the error of a command that a script has called, so the code may be anywhere in the text.
+    pub(crate) fn of(error: &str) -> Self {
+        const MARKS: &[(&[&str], Condition)] = &[
+            (&["NOREPLICAS"], Condition::FewReplicas),
+            (&["OOM "], Condition::OutOfMemory),
+            (&["MISCONF"], Condition::DiskError),
+            (&["READONLY", "read-only replica"], Condition::Replica),
+            (&["LOADING"], Condition::Loading),
+            (&["BUSY"], Condition::Busy),
+            (&["NOPERM", "ACL ", "user executing the script"], Condition::Denied),
+            (&["WRONGPASS"], Condition::WrongPassword),
+            (&["CLUSTERDOWN", "MASTERDOWN"], Condition::ClusterDown),
+            (&["TRYAGAIN"], Condition::MovingSlot),
+            (&["FORMAT"], Condition::OtherFormat),
+        ];
+        let known = MARKS.iter().find(|(marks, _)| marks.iter().any(|mark| error.contains(mark)));
+        known.map_or(Self::Other, |(_, condition)| *condition)
+    }
+
+    pub(crate) fn problem(self, sentence: impl Into<String>) -> Problem {
+        Problem { sentence: sentence.into(), condition: self }
+    }
+
+    /// Returns the summary for clients without a token, who must not see addresses, user names or keys.
+    pub(crate) fn public_reason(self) -> &'static str {
+        match self {
+            Self::FewReplicas => "the store has too few replicas to accept writes",
+            Self::OutOfMemory => "the store is out of memory",
+            Self::DiskError => "the store cannot write to its disk",
+            Self::Replica => "the store is a read-only replica",
+            Self::Loading => "the store is loading its data",
+            Self::Busy => "the store is busy with a script",
+            Self::Denied => "the store's ACL denies a permission that the service needs",
+            Self::WrongPassword => "the store rejects the password",
+            Self::ClusterDown => "the store's cluster is down",
+            Self::MovingSlot => "the store is moving the hash slot to another node",
+            Self::OtherFormat => "the store's data has the format of another version",
+            Self::Overloaded => "the store cannot keep up with the requests",
+            Self::Other => "the store is unavailable",
+        }
+    }
+}
+
+/// A problem with the store, and its description for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Problem {
+    pub(crate) sentence: String,
+    pub(crate) condition: Condition,
+}
+
+impl<T: Into<String>> From<T> for Problem {
+    fn from(sentence: T) -> Self {
+        Condition::Other.problem(sentence)
+    }
+}
+
+/// The reason for abandoning a server. Each description completes a sentence whose subject is the server. For example, "the store at
+/// ADDRESS" is followed by "refused the connection".
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     /// A later attempt may succeed.
-    Transient(String),
+    Transient(Problem),
     /// The operator must change the server or our options.
-    Misconfigured(String),
+    Misconfigured(Problem),
     /// Another server has the keys.
     Moved(Address),
 }
@@ -61,26 +117,25 @@ impl Failure {
     pub(super) fn from_error(error: &str) -> Self {
         // The error for an unknown command repeats the arguments, which may include a password.
         let error = error.split(", with args").next().unwrap_or_default();
+        let replied = Condition::of(error).problem(format!("replied: {error}"));
         match code(error) {
-            "WRONGPASS" => Self::Misconfigured("rejected the user name or password (WRONGPASS)".into()),
-            "NOAUTH" => Self::Misconfigured("requires a password; set it with --store-password-file".into()),
-            "READONLY" => Self::Transient("is a read-only replica".into()),
+            "WRONGPASS" => Self::Misconfigured(
+                Condition::WrongPassword.problem("rejected the user name or password (WRONGPASS)"),
+            ),
+            "NOAUTH" => Self::Misconfigured(
+                Condition::WrongPassword.problem("requires a password; set it with --store-password-file"),
+            ),
+            "READONLY" => Self::Transient(Condition::Replica.problem("is a read-only replica")),
             "ERR" | "NOPERM" | "DENIED" if !error.contains("max number of clients") => {
-                Self::Misconfigured(format!("replied: {error}"))
+                Self::Misconfigured(replied)
             }
-            _ => Self::Transient(format!("replied: {error}")),
+            _ => Self::Transient(replied),
         }
     }
 }
 
 fn code(error: &str) -> &str {
     error.split(' ').next().unwrap_or_default()
-}
-
-/// Summarizes a problem with the store for clients without a token, who must not see addresses, user names or keys.
-pub(crate) fn public_reason(problem: &str) -> &'static str {
-    let known = PUBLIC_REASONS.iter().find(|(marks, _)| marks.iter().any(|mark| problem.contains(mark)));
-    known.map_or("the store is unavailable", |(_, reason)| reason)
 }
 
 /// Returns whether this error calls for a new connection.
@@ -109,10 +164,12 @@ pub(super) fn check_server(info: &str, must_be_master: bool) -> Result<(), Failu
         && version.split('.').map_while(|part| part.parse::<u32>().ok()).lt(VERSION_MIN)
     {
         let [major, minor] = VERSION_MIN;
-        return Err(Failure::Misconfigured(format!("is Redis {version}; use {major}.{minor} or newer")));
+        return Err(Failure::Misconfigured(
+            format!("is Redis {version}; use {major}.{minor} or newer").into(),
+        ));
     }
     if must_be_master && field(info, "role").is_some_and(|role| role != "master") {
-        return Err(Failure::Transient("is not the master".into()));
+        return Err(Failure::Transient(Condition::Replica.problem("is not the master")));
     }
     Ok(())
 }
@@ -138,6 +195,14 @@ mod tests {
         {
             assert_eq!(check_server(&format!("redis_version:{version}\r\n"), true).is_ok(), is_supported);
         }
+    }
+
+    #[test]
+    fn the_condition_does_not_depend_on_our_description() {
+        assert_eq!(Problem::from("knows no master named BUSY").condition, Condition::Other);
+        let wrapped =
+            Failure::from_error("ERR Error running script: @user_script:1: -READONLY You can't write");
+        assert!(matches!(wrapped, Failure::Misconfigured(Problem { condition: Condition::Replica, .. })));
     }
 
     #[test]

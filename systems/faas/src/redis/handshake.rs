@@ -143,7 +143,7 @@ impl Redis {
                 let name = self.url.master_name.as_deref().unwrap_or_default();
                 Err(Failure::Transient(format!(
                     "knows no master named {name} (either a failover is in progress, or the name in the URL is wrong)"
-                )))
+                ).into()))
             }
         }
     }

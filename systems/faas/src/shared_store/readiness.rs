@@ -3,14 +3,14 @@
 
 use super::session::{Ticket, Unavailable};
 use super::{Event, SharedStore};
-use crate::redis::public_reason;
+use crate::redis::Problem;
 
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
     /// The probe in flight. Concurrent checks share it, so that clients without a token cannot flood the store.
     pub probe: Option<Ticket>,
     /// The error of the latest probe. A repeated error is logged once.
-    error: Option<String>,
+    error: Option<Problem>,
 }
 
 impl SharedStore {
@@ -18,7 +18,7 @@ impl SharedStore {
     pub(crate) fn check_readiness(&mut self) {
         let connection = if self.redis().is_connected() { self.check() } else { Err(self.session.outage()) };
         if let Err(Unavailable(problem)) = connection {
-            self.events.push_back(Event::Readiness(Err(public_reason(&problem))));
+            self.events.push_back(Event::Readiness(Err(problem.condition.public_reason())));
         } else if self.readiness.probe.is_none() {
             self.readiness.probe = Some(self.session.probe());
         }
@@ -30,11 +30,13 @@ impl SharedStore {
         if let Some(error) =
             error.as_ref().filter(|_| error != self.readiness.error && self.redis().is_connected())
         {
-            (self.log_warning)(error);
+            (self.log_warning)(&error.sentence);
         }
         // An exchange uses more commands than the probe, so it may fail alone. It is retried until it succeeds.
-        let problem = error.as_deref().or(self.error.as_deref());
-        self.events.push_back(Event::Readiness(problem.map(public_reason).map_or(Ok(()), Err)));
+        let problem = error.as_ref().or(self.error.as_ref());
+        self.events.push_back(Event::Readiness(
+            problem.map_or(Ok(()), |problem| Err(problem.condition.public_reason())),
+        ));
         self.readiness = Readiness { probe: None, error };
     }
 }

@@ -4,7 +4,7 @@
 use super::script::{self, Operation, Reply, split_ids};
 use crate::config::{self, Limits};
 use crate::failure_log::FailureLog;
-use crate::redis::{self, Redis, Value};
+use crate::redis::{self, Condition, Problem, Redis, Value};
 use crate::uuid::Uuid;
 use core::time::Duration;
 use machine::{Context, Instant};
@@ -23,7 +23,7 @@ pub(crate) struct Ticket(u64);
 
 /// Why a request failed, as a sentence for the client. The request may have been executed nevertheless.
 #[derive(Clone, Debug)]
-pub(crate) struct Unavailable(pub String);
+pub(crate) struct Unavailable(pub Problem);
 
 #[derive(Debug)]
 pub(super) enum Event {
@@ -121,13 +121,15 @@ impl Session {
             return Err(self.outage());
         }
         if self.unsent_bytes > UNSENT_BYTES_MAX || self.unsent.len() > UNSENT_MAX {
-            return Err(Unavailable("the store cannot keep up with the requests; try again".to_owned()));
+            return Err(Unavailable(
+                Condition::Overloaded.problem("the store cannot keep up with the requests; try again"),
+            ));
         }
         Ok(())
     }
 
     pub(super) fn outage(&self) -> Unavailable {
-        Unavailable(self.redis.problem().into())
+        Unavailable(self.redis.problem())
     }
 
     pub(super) fn new_ticket(&mut self) -> Ticket {
@@ -200,15 +202,16 @@ impl Session {
         let (ticket, via) = self.in_flight.pop_front().expect("each command has one reply");
         let answer = match (value, via) {
             (None, _) => Err(self.outage()),
-            (Some(Value::Error(error)), _) if error.contains("OOM ") => {
+            (Some(Value::Error(error)), _) if Condition::of(&error) == Condition::OutOfMemory => {
                 self.is_full |= !matches!(via, Via::Probe);
                 Err(Unavailable(
-                    "the store is full: fetch results or raise its maxmemory, then try again".to_owned(),
+                    Condition::OutOfMemory
+                        .problem("the store is full: fetch results or raise its maxmemory, then try again"),
                 ))
             }
-            (Some(Value::Error(error)), _) => {
-                Err(Unavailable(format!("the store returned an error: {error}")))
-            }
+            (Some(Value::Error(error)), _) => Err(Unavailable(
+                Condition::of(&error).problem(format!("the store returned an error: {error}")),
+            )),
             (Some(value), Via::Command) => Ok(value.into()),
             (Some(value), Via::Script | Via::Probe) => Ok(self.open_envelope(ticket, value.into(), now)),
         };
