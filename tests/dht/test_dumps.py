@@ -1,6 +1,7 @@
 """In Redis's place, dht keeps dump.rdb and the append-only files current. test_restores.py covers their loading."""
 
 import shutil
+import signal
 import subprocess
 
 import pytest
@@ -51,7 +52,50 @@ def test_save_and_bgsave_write_the_dump_and_survive_a_kill(tmp_path, settings):
     until(lambda: volume.ask("LASTSAVE") > before, "the dump")
     assert in_dump(volume) == b"background"
     assert (volume.info("rdb_changes_since_last_save"), volume.info("rdb_saves")) == ("1", "1")
-    assert in_dump(volume.stop()) == (b"background" if settings == "cache" else b"later")
+    assert in_dump(volume.stop()) == (b"background" if settings in ("cache", "appendonly") else b"later")
+
+
+@pytest.mark.parametrize(
+    "settings, step, is_written",
+    [
+        ("--appendonly yes", signal.SIGTERM, True),
+        ("--appendonly yes --save ", signal.SIGTERM, False),
+        ("--appendonly yes --save ", "SHUTDOWN", False),
+        ("--appendonly yes --save ", "SHUTDOWN SAVE", True),
+        ("--appendonly yes", "BGREWRITEAOF", False),
+        ("--appendonly no", "CONFIG SET appendonly yes", False),
+        ("--appendonly yes", "CONFIG SET auto-aof-rewrite-percentage 0", False),
+        ("--shutdown-on-sigterm nosave", signal.SIGTERM, False),
+        ("--shutdown-on-sigterm nosave", signal.SIGINT, True),
+        ("--shutdown-on-sigterm nosave", "SHUTDOWN", True),
+        ("--shutdown-on-sigint save --save ", signal.SIGINT, True),
+        ("--shutdown-on-sigint save --save ", signal.SIGTERM, False),
+        ("--shutdown-on-sigterm save --save ", "SHUTDOWN", False),
+    ],
+)
+def test_the_rdb_file_is_written_only_when_redis_writes_it(tmp_path, settings, step, is_written):
+    for name, program in [("redis", installed()), ("dht", DHT)]:
+        volume = Volume(tmp_path / name, "--dir", ".", *settings.split(" ")).start(program)
+        volume.ask("SET", "key", "value")
+        if isinstance(step, signal.Signals):
+            volume.process.send_signal(step)
+            assert volume.process.wait(WAIT_SECONDS_MAX) == 0
+        elif step.startswith("SHUTDOWN"):
+            volume.shut_down(*step.split()[1:])
+        else:
+            assert volume.write(*step.split()).settle().info("rdb_changes_since_last_save") == "1"
+        assert volume.dump.exists() == is_written, name
+
+
+@pytest.mark.parametrize("settings", ["default", "appendonly", "at shutdown"])
+def test_a_stop_that_cannot_write_its_dump_fails_and_loses_nothing(tmp_path, settings):
+    volume = Volume(tmp_path, *SETTINGS[settings]).start().settle()
+    obstacle = tmp_path / ("appendonlydir/temp-dht-appendonly.aof" if settings == "appendonly" else "temp-dht-dump.rdb")
+    obstacle.mkdir()
+    volume.ask("SET", "key", "kept")
+    assert "OUTDATED" in volume.failed_stop()
+    obstacle.rmdir()
+    assert volume.start().stop().start(installed()).ask("GET", "key") == b"kept"
 
 
 def test_an_interval_counts_the_changes_of_all_cores_and_can_be_changed(tmp_path):
@@ -80,7 +124,7 @@ def test_the_append_only_files_are_current_and_the_originals_are_kept(tmp_path, 
         volume.kill()
     else:
         volume.shut_down(command.split()[1])
-    assert in_dump(volume) == (b"redis" if "NOSAVE" in command else b"dht")
+    assert in_dump(volume) == (b"dht" if command == "SHUTDOWN SAVE" else b"redis")
     assert volume.start(installed()).ask("GET", "key") == b"dht"
     assert Volume(tmp_path / "set-aside-1", *settings).start(installed()).ask("GET", "key") == b"redis"
 
@@ -113,7 +157,7 @@ def test_a_dump_without_room_keeps_the_previous_one_and_writes_go_on():
                 assert b"no room" in volume.ask(*command)
             assert (volume.info("rdb_last_bgsave_status"), volume.ask("LASTSAVE")) == ("err", saved_at)
             assert volume.write("SET", "key", "later").ask("PING") == b"PONG"
-            assert "OUTDATED" in volume.stop().log()
+            assert "OUTDATED" in volume.failed_stop()
         assert volume.dump.read_bytes() == before and not list(path.glob("temp-*"))
         (path / "other").unlink()
         with volume.start().process:

@@ -1,11 +1,12 @@
 """An operator performs the same random steps on two volumes. Only Redis uses one of them, and dht replaces it on the other.
 
-After each step, both have the same data, except that dht keeps all acknowledged writes after a kill. RINGWISE_SEEDS selects the seeds.
+After a restore, dht has exactly the data of Redis. Other steps may cost Redis writes, but dht keeps all that it has
+acknowledged. If dht refuses to start, the operator follows its advice. RINGWISE_SEEDS selects the seeds.
 """
 
-import collections
 import os
 import random
+import re
 import shutil
 import subprocess
 
@@ -18,13 +19,12 @@ from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.disks import memory_disk
-from dht.volumes import Volume, next_second
+from dht.volumes import PLACEMENTS, Volume, next_second, next_tick
 
 RELEASED = ROOT / "tests/released/caf0486a/dht-redis-volume.tar.xz"
+REDIS_FILES = ["dump.rdb", "appendonlydir"]
 FILLER_BYTES = 2_000_000
 FUTURE_MS = 33_333_333_333_333
-
-Backup = collections.namedtuple("Backup", "folders program")
 
 
 class Operator:
@@ -32,7 +32,9 @@ class Operator:
         self.random = random.Random(seed)
         self.scratch = scratch
         self.is_append_only = appendonly == "yes"
-        settings = ["--appendonly", appendonly, "--save", "3600 1"]
+        intervals = self.random.choice(["3600 1", ""]) if self.is_append_only else "3600 1"
+        # The compression of dumps would shrink the filler, with which a dump needs a known amount of room.
+        settings = ["--appendonly", appendonly, "--save", intervals, "--rdbcompression", "no"]
         spread = self.random.choice(["auto", "always", "random"])
         self.ours = Volume(small_disk / "data", *settings, own_options=["--log-segment", "1mb", "--spread", spread])
         self.theirs = Volume(scratch / "redis", *settings)
@@ -52,6 +54,7 @@ class Operator:
             volume.fill(4, FILLER_BYTES // 4)
         if origin == "redis":
             self.change_image()
+        self.ours.settle()
 
     def align(self):
         """Gives Redis the data that only dht has kept."""
@@ -75,11 +78,8 @@ class Operator:
                 volume.write(*command)
 
     def save(self):
-        folders = [
-            shutil.copytree(each.save().path, self.new_folder(), ignore=shutil.ignore_patterns("era-*", "set-*"))
-            for each in self.both
-        ]
-        self.backups.append(Backup(folders, self.ours.program))
+        ignore = shutil.ignore_patterns("era-*", "set-*")
+        self.backups.append([shutil.copytree(each.save().path, self.new_folder(), ignore=ignore) for each in self.both])
 
     def stop(self):
         for volume in self.both:
@@ -92,6 +92,8 @@ class Operator:
     def visit_redis(self):
         self.change_image()
         self.check()
+        if self.is_append_only:
+            assert "open for writing" in Volume(self.ours.path, *self.ours.settings).refusal()
         self.write()
         self.random.choice([self.save, self.kill, self.write])()
         next_second()
@@ -121,12 +123,12 @@ class Operator:
 
     def save_without_room(self):
         other = self.ours.path.with_name("other")
-        before = self.redis_files(self.ours.path)
+        before = self.ours.redis_files()
         with other.open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(other).free - FILLER_BYTES * 3 // 4)
         assert b"no room" in self.ours.ask("SAVE")
         self.write()
-        assert self.redis_files(self.ours.path) == before
+        assert self.ours.redis_files() == before
         other.unlink()
 
     def copy(self):
@@ -137,28 +139,78 @@ class Operator:
             shutil.move(copy, volume.path)
             volume.start()
 
-    def redis_files(self, folder):
-        """Returns the contents of the files that Redis would load."""
-        paths = folder.glob("appendonlydir/*" if self.is_append_only else "dump.rdb")
-        return {path.relative_to(folder): path.read_bytes() for path in paths}
-
     def restore(self):
         if not self.backups:
             self.save()
-        backup = self.random.choice(self.backups)
-        acknowledged = self.theirs.contents()
-        # After a kill, dht cannot know that append-only files of Redis are old, and asks the operator.
-        is_killed = self.random.random() < 0.5 and (backup.program == DHT or not self.is_append_only)
-        is_unchanged = self.redis_files(backup.folders[0]) == self.redis_files(self.ours.path)
-        for volume, folder in zip(self.both, backup.folders):
-            volume.kill() if is_killed else volume.stop()
-            shutil.copy(folder / "dump.rdb", volume.path)
+        self.put_back(self.random.choice(self.backups))
+
+    def restore_latest(self):
+        self.save()
+        self.write()
+        self.put_back(self.backups[-1])
+
+    def put_back(self, backup):
+        end = self.random.choice([Volume.kill, Volume.stop])
+        place = PLACEMENTS[self.random.choice(sorted(PLACEMENTS))]
+        cleared = self.random.choice([[], ["appendonlydir/*"]])
+        for volume, folder in zip(self.both, backup):
+            end(volume)
+            place(folder / "dump.rdb", volume.dump)
             if self.is_append_only:
-                shutil.rmtree(volume.path / "appendonlydir")
-                shutil.copytree(folder / "appendonlydir", volume.path / "appendonlydir")
-            volume.start()
-        if is_killed and is_unchanged:
-            self.expect(acknowledged)
+                volume.remove(*cleared)
+                for part in (folder / "appendonlydir").iterdir():
+                    place(part, volume.path / "appendonlydir" / part.name)
+        if self.random.random() < 0.3:
+            self.chown()
+        self.theirs.start()
+        if not self.ours.try_start():
+            self.ours.remove(re.search(r"to load Redis's data, move \S+/(\S+) away", self.ours.log())[1]).start()
+
+    def restart_ours(self, between=lambda: None):
+        """Kills or stops only dht, which must keep its data whatever happens in between."""
+        self.random.choice([Volume.kill, Volume.stop])(self.ours)
+        between()
+        self.ours.start()
+
+    def chown(self):
+        owner = self.random.randrange(3)
+        subprocess.run(["chown", "-R", f"{owner}:{owner}", self.ours.path], check=True, timeout=WAIT_SECONDS_MAX)
+
+    def change_owner(self):
+        self.restart_ours(self.chown)
+
+    def delete_redis_files(self):
+        patterns = self.random.choice([REDIS_FILES, ["dump.rdb"], ["appendonlydir"], ["appendonlydir/*.rdb"]])
+        self.restart_ours(lambda: self.ours.remove(*patterns))
+
+    def download(self):
+        self.ours.download(self.ours.dump)
+        next_tick()
+        self.write()
+        self.random.choice([self.restart_ours, self.change_owner, self.stop_without_intervals, self.write])()
+
+    def stop_without_intervals(self):
+        before = self.ours.redis_files().get("dump.rdb")
+        self.ours.write("CONFIG", "SET", "save", "").stop()
+        assert self.ours.redis_files().get("dump.rdb") == before
+        self.ours.start()
+
+    def second_dht(self):
+        assert "another process is using" in Volume(self.ours.path, *self.ours.settings).refusal()
+        other = Volume(self.ours.path, *self.ours.settings, "--dbfilename", "b.rdb", "--appendfilename", "b.aof")
+        self.restart_ours(other.refusal)
+
+    def second_redis(self):
+        """Redis runs beside dht with the same settings, and may replace dump.rdb with outdated data when it stops."""
+        second = Volume(self.ours.path, *self.ours.settings).start(installed())
+        self.write()
+        if self.is_append_only:
+            assert b" open" in self.ours.ask("SAVE")
+        second.stop()
+        self.random.choice([Volume.kill, Volume.stop])(self.ours)
+        if not self.ours.try_start():
+            assert "to keep dht's data, move the files of Redis away" in self.ours.log()
+            self.ours.remove(*REDIS_FILES).start()
 
     def check(self):
         ours, theirs = self.ours.contents(), self.theirs.contents()
@@ -166,7 +218,8 @@ class Operator:
 
     def run(self):
         steps = [self.save, self.stop, self.visit_redis, self.kill, self.kill_during_dump, self.save_without_room]
-        steps += [self.copy, self.restore]
+        steps += [self.copy, self.restore, self.restore_latest, self.second_dht, self.second_redis, self.download]
+        steps += [self.stop_without_intervals, self.change_owner, self.delete_redis_files]
         steps += self.random.choices(steps, k=4)
         self.random.shuffle(steps)
         for step in steps:
@@ -175,8 +228,7 @@ class Operator:
                 self.write()
             step()
             self.check()
-            for aside in self.ours.path.glob("set-aside-*"):
-                shutil.rmtree(aside)
+            self.ours.settle().remove("set-aside-*")
 
 
 @pytest.mark.root

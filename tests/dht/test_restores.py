@@ -3,17 +3,15 @@
 import itertools
 import os
 import shutil
-import subprocess
 
 import pytest
 from support.programs import DHT
 from support.redis_server import installed
-from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.cluster.replicas import ask
 from dht.server import Server
-from dht.volumes import Volume, next_second
+from dht.volumes import PLACEMENTS, Volume, next_second, next_tick
 
 APPENDONLY = ["--appendonly", "yes"]
 
@@ -100,19 +98,122 @@ def test_an_earlier_dump_of_redis_is_restored_after_a_kill(tmp_path):
     assert value(volume) == b"redis"
 
 
-def test_a_download_into_the_directory_is_no_restore(tmp_path):
-    volume = Volume(tmp_path).start()
-    subprocess.run(["redis-cli", "-p", str(volume.resp[1]), "--rdb", volume.dump], check=True, timeout=WAIT_SECONDS_MAX)
-    next_second()
-    assert value(volume.write("SET", "key", "new").kill()) == b"new"
+def loaded_file(volume):
+    """Returns the file with the data that Redis would load, if dht has written it."""
+    return next(volume.path.glob("appendonlydir/*.base.rdb"), volume.dump)
+
+
+@pytest.mark.parametrize("settings", [[], APPENDONLY])
+@pytest.mark.parametrize("placement", PLACEMENTS)
+def test_the_latest_dump_is_restored_after_a_kill_again_and_again(tmp_path, settings, placement):
+    for program in [installed(), DHT]:
+        volume = Volume(tmp_path / os.path.basename(program), *settings).start(program).write("SET", "key", "good")
+        if program == DHT or not settings:
+            volume.save()
+        backup = shutil.copytree(volume.path, volume.path.with_suffix(".backup"))
+        for _ in range(2):
+            volume.write("SET", "key", "spoiled").kill()
+            for name in Volume(backup).redis_files():
+                PLACEMENTS[placement](backup / name, volume.path / name)
+            assert volume.start().ask("GET", "key") == b"good"
+        if program == DHT:
+            assert "replaces the data" in volume.log() and "set aside" in volume.log()
+
+
+def relink(path):
+    link = path.with_name("link")
+    os.link(path, link)
+    link.unlink()
+
+
+def copy_over_itself(folder):
+    shutil.copytree(shutil.copytree(folder, folder.with_name("copy")), folder, dirs_exist_ok=True)
+
+
+def replace_by_copy(folder, copy_function):
+    shutil.copytree(folder.rename(folder.with_name("original")), folder, copy_function=copy_function)
+
+
+NO_RESTORES = {
+    "owner": lambda path, _: os.chown(path, 999, 999),
+    "mode": lambda path, _: path.chmod(0o640),
+    "label": lambda path, _: os.setxattr(path, "user.label", bytes(200)),
+    "hard link": lambda path, folder: os.link(path, folder.with_name("link")),
+    "removed hard link": lambda path, _: relink(path),
+    "renamed volume": lambda _, folder: folder.rename(folder.with_name("away")).rename(folder),
+    "cp -a": lambda _, folder: replace_by_copy(folder, shutil.copy2),
+    "cp -r": lambda _, folder: replace_by_copy(folder, shutil.copyfile),
+    "cp -a over itself": lambda _, folder: copy_over_itself(folder),
+}
+
+
+@pytest.mark.parametrize("settings", [[], APPENDONLY])
+@pytest.mark.parametrize(
+    "change", [pytest.param(name, marks=[pytest.mark.root] * (name == "owner")) for name in NO_RESTORES]
+)
+def test_new_metadata_and_copies_of_the_volume_are_no_restore(tmp_path, settings, change):
+    volume, _ = with_backup(tmp_path / "data", *settings)
+    NO_RESTORES[change](loaded_file(volume.kill()), volume.path)
+    assert value(volume) == b"new" and "replaces the data" not in volume.log()
+    assert value(volume.write("SET", "key", "later").kill()) == b"later"
+
+
+@pytest.mark.parametrize(
+    "settings, pattern",
+    [
+        ([], "dump.rdb"),
+        *[(APPENDONLY, f"appendonlydir{part}") for part in ("", "/*", "/*.rdb", "/*.aof", "/*.manifest")],
+    ],
+)
+def test_a_missing_file_is_logged_and_the_log_stays(tmp_path, settings, pattern):
+    volume, _ = with_backup(tmp_path, *settings)
+    assert value(volume.kill().remove(pattern)) == b"new" and "is missing" in volume.log()
+    assert volume.stop().start(installed()).ask("GET", "key") == b"new"
+
+
+def test_deleting_the_append_only_files_revives_no_dump_that_was_ignored(tmp_path):
+    volume, backup = with_backup(tmp_path, *APPENDONLY, "--save", "")
+    volume.dump.write_bytes(backup)
+    assert value(volume.stop().remove("appendonlydir")) == b"new" and "NOT loaded" in volume.log()
+    volume.stop()
+    assert value(Volume(tmp_path)) == b"old"
+
+
+@pytest.mark.parametrize("program", [installed(), DHT], ids=["redis", "dht"])
+def test_append_only_files_that_are_restored_before_the_stop_are_loaded(tmp_path, program):
+    volume = Volume(tmp_path / "data", *APPENDONLY).start(program).write("SET", "key", "old")
+    backup = shutil.copytree(volume.stop().path / "appendonlydir", tmp_path / "backup")
+    volume.start().write("SET", "key", "new").remove("appendonlydir")
+    shutil.copytree(backup, volume.path / "appendonlydir")
+    assert volume.stop().start().ask("GET", "key") == b"old"
+
+
+def change_modes(folder):
+    for path in [*folder.rglob("*"), folder]:
+        path.chmod(path.stat().st_mode | 0o040)
+
+
+@pytest.mark.parametrize("ending", [Volume.kill, lambda volume: volume.shut_down("NOSAVE")], ids=["kill", "nosave"])
+@pytest.mark.parametrize("change", ["none", "chmod -R", "cp -a", "cp -r"])
+def test_a_download_into_the_directory_is_no_restore(tmp_path, ending, change):
+    volume = Volume(tmp_path / "data").start()
+    volume.download(volume.dump)
+    next_tick()
+    ending(volume.write("SET", "key", "new"))
+    next_tick()
+    if change == "chmod -R":
+        change_modes(volume.path)
+    elif change != "none":
+        NO_RESTORES[change](volume.dump, volume.path)
+    assert value(volume) == b"new"
 
 
 def test_a_download_that_is_moved_into_place_is_restored(tmp_path):
-    volume = Volume(tmp_path).start().write("SET", "key", "old")
-    command = ["redis-cli", "-p", str(volume.resp[1]), "--rdb", tmp_path / "backup"]
-    subprocess.run(command, check=True, timeout=WAIT_SECONDS_MAX)
+    volume = Volume(tmp_path).start().write("SET", "key", "old").download(tmp_path / "backup")
     volume.write("FLUSHALL").kill()
+    next_tick()
     (tmp_path / "backup").rename(volume.dump)
+    change_modes(tmp_path)
     assert value(volume) == b"old"
 
 
@@ -141,9 +242,11 @@ def test_a_kill_at_any_step_of_a_restore_leaves_a_directory_that_restores(tmp_pa
 @pytest.mark.parametrize("is_from_redis", [True, False])
 def test_a_kill_while_a_dump_is_put_in_place_is_no_restore(tmp_path, name, is_from_redis):
     volume = Volume(tmp_path, *APPENDONLY)
-    if is_from_redis:
-        volume.start(installed()).write("SET", "key", "redis").stop()
+    volume.start(installed() if is_from_redis else DHT).write("SET", "key", "first").stop()
     volume.start(DHT, [*killed_at_rename(1), "-P", tmp_path / name]).write("SET", "key", "dht")
+    if not is_from_redis and name.endswith(".manifest"):
+        # Only a dump that finds no manifest of dht writes one.
+        volume.remove("appendonlydir")
     with pytest.raises(ConnectionError):
         volume.save()
     assert value(volume.kill()) == b"dht" and "replaces the data" not in volume.log()

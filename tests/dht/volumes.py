@@ -3,6 +3,7 @@
 import contextlib
 import shutil
 import socket
+import subprocess
 import time
 
 from support.ports import claim
@@ -53,6 +54,11 @@ class Volume:
         stop(self.process)
         return self
 
+    def failed_stop(self):
+        self.process.terminate()
+        assert self.process.wait(WAIT_SECONDS_MAX) == 6, self.log()
+        return self.log()
+
     def kill(self):
         self.process.kill_tree()
         return self
@@ -84,6 +90,26 @@ class Volume:
 
     def save(self):
         assert self.ask("SAVE") == b"OK"
+        return self
+
+    def settle(self):
+        """Waits until the append-only files are not being rewritten."""
+        until(lambda: self.info("aof_rewrite_in_progress") == "0", "the end of the rewrite")
+        return self
+
+    def download(self, to):
+        command = ["redis-cli", "-p", str(self.resp[1]), "--rdb", to]
+        subprocess.run(command, check=True, capture_output=True, timeout=WAIT_SECONDS_MAX)
+        return self
+
+    def redis_files(self):
+        """Returns the contents of Redis's files by their relative paths."""
+        paths = [*self.path.glob("*.rdb"), *self.path.glob("*.aof"), *self.path.glob("appendonlydir/*")]
+        return {str(path.relative_to(self.path)): path.read_bytes() for path in paths}
+
+    def remove(self, *patterns):
+        for path in [path for pattern in patterns for path in self.path.glob(pattern)]:
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
         return self
 
     def info(self, name):
@@ -118,6 +144,25 @@ class Volume:
 def copy_unless_vanished(source, to):
     with contextlib.suppress(FileNotFoundError):
         shutil.copy2(source, to)
+
+
+def replace_with_copy(source, to):
+    to.unlink(missing_ok=True)
+    shutil.copy(source, to)
+
+
+def move_copy(source, to):
+    shutil.copy2(source, to.with_name("arriving")).replace(to)
+
+
+# The ways in which an operator puts a file in the place of another one.
+PLACEMENTS = {"cp": shutil.copyfile, "cp -p": shutil.copy2, "rm and cp": replace_with_copy, "mv": move_copy}
+
+
+def next_tick():
+    """The times of files advance with the kernel's tick, which lasts at most 10 ms."""
+    began = time.time()
+    until(lambda: time.time() > began + 0.03, "the next tick")
 
 
 def next_second():

@@ -40,7 +40,7 @@ pub struct Options {
     #[arg(long, default_value = "127.0.0.1", value_name = "HOST")]
     host: String,
     /// The server's port for framed text
-    #[arg(long, default_value_t = crate::FRAME_PORT)]
+    #[arg(long, default_value_t = crate::nodes_file::FRAME_PORT)]
     port: u16,
     /// Use the nodes in this file instead of one server: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}
     #[arg(long, value_name = "FILE.json", conflicts_with_all = ["host", "port"])]

@@ -43,15 +43,14 @@ use cli::options;
 use cli::process::logs::{self, Level};
 use cli::security::auth;
 use dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits, Spread};
-use exchange::import::redis_files::FileSettings;
+use exchange::import::redis_files::yes_or_no;
 use limits::{LimitOptions, Refinements};
-pub(crate) use listeners::FRAME_PORT;
 use listeners::PortOptions;
 use loading::Loading;
 use picked_ports::PickedPorts;
 use reactor::log::Keeping;
 use reactor::{ExitError, RecoveryScope};
-use redis_options::{RedisOptions, yes_or_no};
+use redis_options::RedisOptions;
 use replica_of::ReplicaOfOptions;
 use replication::ReplicationOptions;
 use static_nodes::This;
@@ -360,11 +359,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     plan.cores = cores;
     // Load Redis's data files only after binding the ports. If a Redis server with the same redis.conf is still running, binding
     // fails, so files that are still in use are not loaded.
-    let files = FileSettings {
-        redis: args.redis.redis_files.as_deref(),
-        toml: args.redis.toml_redis_files.as_deref(),
-    };
-    let volume = Volume::open(files, common.data.as_deref(), plan.node, &mut plan.config)?;
+    let volume = Volume::open(args.redis.files(), common.data.as_deref(), plan.node, &mut plan.config)?;
     plan.data = volume.log_directory().map(Path::to_owned);
     plan.recovery = RecoveryScope::All;
     plan.log_version = dht::LOG_VERSION;

@@ -1,5 +1,6 @@
 //! The ports and the Unix socket of `dht serve`.
 
+use super::nodes_file::FRAME_PORT;
 use super::picked_ports::PickedPorts;
 use super::redis_options::RedisOptions;
 use super::static_nodes::This;
@@ -16,8 +17,6 @@ use tls::TlsConfig;
 
 /// The default port for RESP.
 const PORT: u16 = 6379;
-/// The default port for framed text.
-pub(crate) const FRAME_PORT: u16 = 5050;
 /// Each core can have its own port for Redis cluster clients, and this is the default port of the first core. A replicated node has a
 /// single port for cluster clients instead, with the same default.
 const CORE_PORT: u16 = 7000;

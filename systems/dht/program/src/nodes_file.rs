@@ -17,6 +17,9 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+/// The default port for framed text.
+pub(crate) const FRAME_PORT: u16 = 5050;
+
 /// The values of `--placement`.
 pub const PLACEMENTS: &[(&str, &str, Rule)] = &[
     (

@@ -68,7 +68,7 @@ pub(super) struct RedisOptions {
     pub(super) redis_files: Option<String>,
     /// The same settings from a TOML file
     #[arg(long, hide = true, value_name = "LINES")]
-    pub(super) toml_redis_files: Option<String>,
+    toml_redis_files: Option<String>,
     /// The `rename-command` lines of a redis.conf, each as an array of two names
     #[arg(long, hide = true, value_name = "JSON")]
     renamed_commands: Option<String>,
@@ -92,6 +92,10 @@ impl RedisOptions {
         Ok(renamed)
     }
 
+    pub(super) fn files(&self) -> FileSettings<'_> {
+        FileSettings { redis: self.redis_files.as_deref(), toml: self.toml_redis_files.as_deref() }
+    }
+
     /// Returns `limits` with the values of these options.
     pub(super) fn limits(&self, limits: Limits) -> Limits {
         Limits {
@@ -113,9 +117,7 @@ impl RedisOptions {
         settings.tracked_keys_max = self.tracking_table_max_keys;
         settings.message_window =
             MessageWindow { duration_s: self.stream_idmp_duration, size_max: self.stream_idmp_maxsize };
-        let files =
-            FileSettings { redis: self.redis_files.as_deref(), toml: self.toml_redis_files.as_deref() };
-        settings.compresses_dumps = files.flag("rdbcompression") != Some(false);
+        settings.compresses_dumps = self.files().flag("rdbcompression") != Some(false);
         let harmless: Option<Vec<[String; 2]>> =
             self.harmless_settings.as_deref().and_then(|json| serde_json::from_str(json).ok());
         harmless.iter().flatten().for_each(|[name, value]| settings.harmless.configure(name, value));
@@ -128,15 +130,6 @@ impl RedisOptions {
         settings.harmless.configure("loglevel", level);
         settings.harmless.configure("tcp-keepalive", &common.tcp_keepalive.as_secs().to_string());
         settings
-    }
-}
-
-/// Reads `yes` or `no`, or a boolean from the configuration file.
-pub(super) fn yes_or_no(text: &str) -> Result<bool, String> {
-    match text.to_ascii_lowercase().as_str() {
-        "yes" | "true" => Ok(true),
-        "no" | "false" => Ok(false),
-        _ => Err("it must be yes or no".into()),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The options of `dht serve` for following a Redis or Valkey server.
 
-use super::redis_options::yes_or_no;
+use super::exchange::import::redis_files::yes_or_no;
 use clap::{ArgAction, Args};
 use dht::ReplicaOf;
 use reactor::ExitError;

@@ -4,8 +4,7 @@
 //! Other nodes rely on the listed address and, with `ring` placement, on the listed number of cores. A command line
 //! that contradicts the list is therefore refused.
 
-use crate::listeners::FRAME_PORT;
-use crate::nodes_file::{self, PLACEMENTS};
+use crate::nodes_file::{self, FRAME_PORT, PLACEMENTS};
 use clap::Args;
 use cli::options::values::one_of;
 use dht::TlsAddress;

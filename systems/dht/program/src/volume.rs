@@ -1,7 +1,15 @@
 //! The data directory as an operator uses it: Redis may have run in it, backups are copied from it, and dumps are restored into it.
 //!
-//! The log is the source of durability. A start replaces it only by a [restored](restore) file of Redis, or if it is the short log of a
-//! [copy](copies). Whatever is replaced is [set aside](aside), and never deleted.
+//! The log is the source of durability. Redis's files follow five rules, whose reasons are in `runtime/decisions/dumps.md`.
+//!
+//! 1. **Files belong to one server.** dht neither starts from nor replaces files that another process is writing, and it does not open the
+//!    log of a server with other file names ([`ownership`]).
+//! 2. **A file that was put in place is a restore**, if it is the file that Redis would load ([`verdict`]). Apart from that, only the short
+//!    log of a [copy](copies) is ever replaced.
+//! 3. **Whatever is replaced is [set aside](aside) and reported**, except for the server's own earlier dumps.
+//! 4. **If the server cannot tell which data are wanted, it refuses to start**, and names the remedies.
+//! 5. **`dump.rdb` is written when Redis would write it, and the append-only files are never silently old** ([`dump_files`], and
+//!    `service::dumps` in the crate `dht`).
 
 mod append_only;
 mod aside;
@@ -13,9 +21,12 @@ mod first_start;
 mod header;
 mod origin;
 mod own_log;
+mod ownership;
 mod record;
 mod replacement;
 mod restore;
+mod stamp;
+mod verdict;
 
 use crate::exchange::import::redis_files::FileSettings;
 use dht::FullConfig;
@@ -46,7 +57,8 @@ impl<'a> Volume<'a> {
     /// Decides which data the server starts with, and completes `config`.
     ///
     /// # Errors
-    /// Status 5 if those data cannot be read, or if the operator must choose between the data of Redis and of dht.
+    /// Status 5 if those data cannot be read or belong to another server, or if the operator must choose between the data of Redis and
+    /// of dht.
     pub(crate) fn open(
         settings: FileSettings<'a>,
         data: Option<&'a Path>,
@@ -66,7 +78,11 @@ impl<'a> Volume<'a> {
         if let Some(data) = data {
             let first = if converted.is_some() { LogMark::FIRST_SNAPSHOT } else { LogMark::default() };
             let mark = (!OwnLog(data).is_used()).then_some(first);
-            record.get_or_insert_with(|| Record::of(data, settings, mark));
+            record.get_or_insert_with(|| {
+                let mut record = Record::of(data, settings, mark);
+                record.was_append_only = converted.is_some() && settings.is_append_only();
+                record
+            });
         }
         let dumps =
             settings.directory().map(|dir| DumpFiles::open(data.unwrap_or(dir), settings, record, config));
@@ -94,16 +110,20 @@ impl<'a> Volume<'a> {
     }
 
     /// Records how the server has ended. A node that has found its cluster starts again instead.
+    ///
+    /// # Errors
+    /// The error of `outcome`, or status 6 if the stop needed a dump that could not be written.
     pub(crate) fn close(
         self,
         outcome: Result<(), ExitError>,
         cause: Option<dht::ExitCause>,
     ) -> Result<(), ExitError> {
-        if let Some(data) = self.files.data.filter(|_| self.has_recovered.load(Ordering::Relaxed)) {
-            self.dumps.iter().for_each(|dumps| dumps.record_exit());
-            Marker::write(OwnLog(data), true);
+        let mut dumped = Ok(());
+        if self.has_recovered.load(Ordering::Relaxed) {
+            dumped = self.dumps.iter().try_for_each(|dumps| dumps.record_exit());
+            self.files.data.iter().for_each(|data| Marker::write(OwnLog(data), true));
         }
-        outcome.map_err(|error| self.files.join_instead(error, cause))
+        outcome.map_err(|error| self.files.join_instead(error, cause)).and(dumped)
     }
 }
 
@@ -112,10 +132,13 @@ fn review(replacement: Replacement<'_>) -> Result<Option<Record>, ExitError> {
     let Replacement { log, settings, config, .. } = replacement;
     let _lock = reactor::lock_directory(log.0)?;
     replacement.finish()?;
-    if !log.is_used() {
+    let is_used = log.is_used();
+    let mut record = settings.directory().filter(|_| is_used).and_then(|_| Record::read(log.0));
+    ownership::check_unused(log.0, settings, config, record.is_none())?;
+    if !is_used {
         return Ok(None);
     }
-    let mut record = settings.directory().and_then(|_| Record::read(log.0));
+    record.iter().try_for_each(|record| ownership::check_names(record, log.0, settings))?;
     let is_member =
         config.is_cluster_member() || record.as_ref().is_some_and(|record| record.was_cluster_member);
     let copy = Marker::of_copy(log).filter(|_| !is_member);

@@ -134,8 +134,10 @@ pub(crate) enum DumpRequest {
     Rewrite,
     /// A client has sent `CONFIG SET appendonly yes`.
     AppendOnly,
-    /// A client has sent SHUTDOWN NOSAVE.
-    NoSave,
+    /// A client has sent SHUTDOWN, with or without NOSAVE.
+    Shutdown {
+        is_nosave: bool,
+    },
     /// The sender has made this many changes since the last dump began.
     Unsaved(u64),
     SetIntervals(SaveIntervals),
@@ -145,7 +147,7 @@ pub(crate) enum DumpRequest {
 #[derive(Clone, Debug)]
 pub(crate) enum DumpEvent {
     Began {
-        is_append_only: bool,
+        writes_rdb_file: bool,
     },
     Ended {
         has_failed: bool,

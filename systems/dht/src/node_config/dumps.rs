@@ -18,14 +18,22 @@ pub struct DumpSettings {
     pub is_append_only: bool,
     /// If the log may have writes that the existing dump lacks, the time of that dump.
     pub outdated_since: Option<WallTime>,
+    /// The same for the append-only files. Missing files have the time zero.
+    pub append_only_outdated_since: Option<WallTime>,
     /// The paths that CONFIG GET reports.
     pub parameters: Vec<(&'static str, String)>,
 }
 
-/// The place where dumps are stored. The service calls this trait and [`DumpFile`] on a pool thread, for one dump at a time.
+/// The place where dumps are stored.
 pub trait DumpDirectory: Debug + Send + Sync + RefUnwindSafe {
-    /// Begins a dump under a temporary name.
+    /// Begins a dump under a temporary name. The service calls this method and [`DumpFile`] on a pool thread, for one dump at a time.
     fn create(self: Arc<Self>, plan: DumpPlan) -> io::Result<Box<dyn DumpFile>>;
+
+    /// Returns the choice of `shutdown-on-sigterm` or `shutdown-on-sigint` for the signal that has stopped the server, if it makes one.
+    fn saves_at_signal(&self) -> Option<bool>;
+
+    /// Notes that the stop needs a dump, so that the program fails unless one is committed.
+    fn expect_last_dump(&self);
 }
 
 /// An unfinished dump. Dropping it keeps the previous dump.
@@ -52,7 +60,7 @@ pub struct DumpPlan {
     pub is_last: bool,
     /// The dump replaces the append-only files.
     pub is_append_only: bool,
-    /// Only the append-only files are replaced, as after SHUTDOWN NOSAVE.
+    /// Only the append-only files are replaced, because Redis would not write the RDB file now.
     pub keeps_rdb_file: bool,
     /// The node follows a Redis server, which may be running in the same directory.
     pub follows_primary: bool,

@@ -8,6 +8,7 @@ use crate::message::{DhtContext, Message, QueryResult};
 use crate::stats::core_stats::CoreStats;
 use crate::stats::info::ServerInfo;
 use dht_data::commands::server_command::{LatencyQuery, Query};
+use dht_data::config::parameters::ConfigChange;
 use dht_data::protocol::errors::Result;
 use machine::CoreId;
 
@@ -165,6 +166,14 @@ impl DhtCore {
                 self.engine.data.stores.iter_mut().for_each(|store| store.bytes_peak = 0);
             }
             Query::Configure(changes) => {
+                // This happens before the client gets its reply, so that its next INFO shows the rewrite.
+                if let Some(scheduler) = self
+                    .dump_scheduler
+                    .as_mut()
+                    .filter(|_| changes.iter().any(ConfigChange::announces_backup))
+                {
+                    scheduler.prepare_backup(&mut self.engine, cx);
+                }
                 self.node_settings.change(changes);
                 self.node_settings.apply(&mut self.clients, &mut self.engine, &mut self.node, cx);
             }
@@ -177,6 +186,10 @@ impl DhtCore {
         let mut stats = self.engine.report();
         self.clients.report(&mut stats);
         stats.unsaved = self.dumps.as_ref().map_or(stats.unsaved, |dumps| dumps.unsaved(&self.engine));
+        if let Some(scheduler) = &self.dump_scheduler {
+            stats.is_rewriting = scheduler.rewrites.is_in_progress();
+            stats.has_rewrite_failed = scheduler.rewrites.has_last_failed();
+        }
         stats.arrangement = self.spreading.stats(&self.engine);
         stats.forwarded = self.nodes.forwarded;
         stats.forward_failures = self.nodes.failed;

@@ -1,6 +1,7 @@
 //! Keeps the [dump](crate::node_config::dumps) of a server in Redis's place current. This file has the part of every core: it passes
 //! requests to the [`Scheduler`] on core 0, counts unsaved changes, and slows its clients down if they outrun the dump.
 
+mod rewrites;
 mod scheduler;
 mod writer;
 
@@ -12,7 +13,7 @@ use crate::execution::outbox::{DumpEvent, DumpRequest};
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
 use crate::node_config::dumps::{DumpSettings, SaveIntervals};
-use crate::stats::info::DumpInfo;
+use crate::stats::info::SnapshotInfo;
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::commands::server_command::SnapshotRequest;
@@ -28,7 +29,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Dumps {
     settings: DumpSettings,
+    /// The status of `dump.rdb`. A dump that replaces only the append-only files does not change it.
     status: SaveStatus,
+    is_dumping: bool,
     /// The core's change counter when the latest dump began, and when the last successful dump began.
     changes_at_start: u64,
     changes_saved: u64,
@@ -47,6 +50,7 @@ impl Dumps {
             is_outdated: core == SEQUENCER && settings.outdated_since.is_some(),
             settings,
             status: SaveStatus::default(),
+            is_dumping: false,
             changes_at_start: 0,
             changes_saved: 0,
             reported: None,
@@ -60,8 +64,8 @@ impl Dumps {
         self.report(engine);
     }
 
-    pub(super) fn info(&self, now: Instant) -> DumpInfo {
-        DumpInfo { saves: self.status.info(now), is_append_only: self.settings.is_append_only }
+    pub(super) fn info(&self, now: Instant) -> SnapshotInfo {
+        self.status.info(now)
     }
 
     pub(super) fn unsaved(&self, engine: &Engine) -> u64 {
@@ -102,12 +106,16 @@ impl Dumps {
         cx: &mut impl DhtContext,
     ) {
         match event {
-            DumpEvent::Began { is_append_only } => {
-                self.settings.is_append_only = is_append_only;
-                self.status.on_began(cx.now());
-                self.changes_at_start = engine.data.changes();
+            DumpEvent::Began { writes_rdb_file } => {
+                self.is_dumping = true;
+                if writes_rdb_file {
+                    self.status.on_began(cx.now());
+                    self.changes_at_start = engine.data.changes();
+                }
             }
+            DumpEvent::Ended { .. } if !self.status.is_running() => self.is_dumping = false,
             DumpEvent::Ended { has_failed, took_ms } => {
+                self.is_dumping = false;
                 self.status.on_ended(has_failed, took_ms, cx.wall_time());
                 if !has_failed {
                     self.changes_saved = self.changes_at_start;
@@ -140,7 +148,7 @@ impl Dumps {
         if self.reported.take_if(|reported| *reported != engine.data.changes()).is_some() {
             cx.set_timer(Timer::UnsavedChanges.id(), REPORT_INTERVAL);
         }
-        if self.status.is_running() || self.is_congested {
+        if self.is_dumping || self.is_congested {
             // Stores that are lent do not count. A long script may have them, and clients must be able to kill it.
             let mut exports = engine.data.stores.iter().flat_map(|store| &store.exports);
             let is_congested = exports.any(|export| export.output.is_congested());

@@ -52,11 +52,10 @@ impl DhtCore {
     fn shut_down(&mut self, session: &mut Session, saves: Option<bool>, cx: &mut impl DhtContext) -> Result {
         let terminate = self.node.config.terminate.ok_or("ERR SHUTDOWN is disabled on this server")?;
         session.awaits_exit = self.dumps.is_some();
-        match saves {
-            Some(true) => return self.save(session, SnapshotRequest::Shutdown, cx),
-            Some(false) => self.engine.outbox.request_dump(DumpRequest::NoSave),
-            None => {}
+        if saves == Some(true) {
+            return self.save(session, SnapshotRequest::Shutdown, cx);
         }
+        self.engine.outbox.request_dump(DumpRequest::Shutdown { is_nosave: saves.is_some() });
         self.shutdown.on_requested(session, saves.is_none(), &mut self.clients);
         terminate();
         Ok(())
@@ -188,7 +187,7 @@ impl DhtCore {
                 return self.query_every_core(session, query, cx);
             }
             ServerCommand::LastSave => {
-                let dumps = self.dumps.as_ref().map(|dumps| dumps.info(cx.now()).saves);
+                let dumps = self.dumps.as_ref().map(|dumps| dumps.info(cx.now()));
                 let second = dumps.unwrap_or(self.snapshots.status.info(cx.now())).last_second as i64;
                 return clients.reply_resp(session, |writer| writer.integer(second));
             }

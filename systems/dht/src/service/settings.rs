@@ -31,7 +31,8 @@ use wire::redis_settings;
 const STORE_SETTINGS: usize = id_of("store-settings");
 
 const MIXED_SCOPES: Error = Error::new(
-    "ERR masterauth, masteruser and tls-replication apply only to this node, so they must be set by a CONFIG SET of their own",
+    "ERR masterauth, masteruser and tls-replication apply only to this node, so they must be set by a CONFIG SET of their own, as must \
+     auto-aof-rewrite-percentage",
 );
 
 /// The values that belong to this node.

@@ -99,6 +99,9 @@ pub struct CoreStats {
     pub log_bytes: u64,
     /// The number of changes since the last snapshot.
     pub unsaved: u64,
+    /// Whether a rewrite of Redis's append-only files is in progress, and whether the last one has failed.
+    pub is_rewriting: bool,
+    pub has_rewrite_failed: bool,
     /// Snapshots finished since the start, and the bytes of the last one.
     pub snapshots: u64,
     pub snapshot_bytes: u64,

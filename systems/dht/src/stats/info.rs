@@ -39,7 +39,7 @@ pub(crate) struct ServerInfo {
     pub(crate) durability: Durability,
     pub(crate) writes_before_reply: bool,
     pub(crate) snapshots: SnapshotInfo,
-    pub(crate) dumps: Option<DumpInfo>,
+    pub(crate) dumps: Option<SnapshotInfo>,
     /// The store at whose port the client is connected, if any.
     pub(crate) port_store: Option<StoreId>,
     /// The client is treated as a cluster client.
@@ -50,14 +50,6 @@ pub(crate) struct ServerInfo {
     pub(crate) is_tls: bool,
     /// The runtime's counters, if the requested sections need them.
     pub(crate) runtime: Option<RuntimeStats>,
-}
-
-/// The values about dumps that INFO shows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DumpInfo {
-    pub(crate) saves: SnapshotInfo,
-    /// Whether a dump also replaces the append-only files.
-    pub(crate) is_append_only: bool,
 }
 
 /// The snapshot values that INFO shows.
@@ -222,7 +214,7 @@ fn program_lines(text: &mut String, cores: &[CoreStats]) {
 
 fn persistence(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     let snapshots = info.snapshots;
-    let saves = info.dumps.map_or(snapshots, |dumps| dumps.saves);
+    let saves = info.dumps.unwrap_or(snapshots);
     let is_loading =
         cores.iter().flat_map(|stats| &stats.replicaof).any(|status| status.upstream.is_loading());
     line(text, "loading", u8::from(is_loading));
@@ -239,15 +231,10 @@ fn persistence(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "rdb_last_cow_size", sum(cores, |stats| stats.snapshot_memory));
     line(text, "aof_enabled", u8::from(info.durability != Durability::Memory));
     // BGREWRITEAOF starts a snapshot, and with `appendonly yes` also a dump.
-    let rewrites =
-        [snapshots, if info.dumps.is_some_and(|dumps| dumps.is_append_only) { saves } else { snapshots }];
-    line(
-        text,
-        "aof_rewrite_in_progress",
-        u8::from(rewrites.iter().any(|each| each.running_seconds.is_some())),
-    );
+    let is_rewriting = snapshots.running_seconds.is_some() || cores.iter().any(|stats| stats.is_rewriting);
+    line(text, "aof_rewrite_in_progress", u8::from(is_rewriting));
     line(text, "aof_rewrite_scheduled", 0);
-    let has_rewrite_failed = rewrites.iter().any(|each| each.has_last_failed);
+    let has_rewrite_failed = snapshots.has_last_failed || cores.iter().any(|stats| stats.has_rewrite_failed);
     line(text, "aof_last_bgrewrite_status", if has_rewrite_failed { "err" } else { "ok" });
     line(text, "aof_current_size", sum(cores, |stats| stats.log_bytes));
     let is_refused = cores.iter().any(|stats| stats.is_log_refused);

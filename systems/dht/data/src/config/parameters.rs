@@ -20,6 +20,9 @@ use rkyv::{Archive, Deserialize, Serialize};
 use wire::parse_bytes;
 use wire::redis_settings::{self, HARMLESS, find_harmless};
 
+/// The value of this harmless setting is ignored, but a change can [announce a backup](ConfigChange::announces_backup) of one node.
+pub(super) const REWRITE_PERCENTAGE: &str = "auto-aof-rewrite-percentage";
+
 /// A limit that CONFIG SET changes on every core.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
@@ -55,6 +58,17 @@ impl ConfigChange {
     /// Whether the change applies to only one node even in a replicated shard.
     pub fn stays_with_node(&self) -> bool {
         matches!(self, Self::PrimaryUser(_) | Self::PrimaryPassword(_) | Self::PrimaryTls(_))
+            || self.rewrite_percentage().is_some()
+    }
+
+    /// Whether the change turns automatic rewrites off, which Redis's manual tells a backup job to do before it copies the append-only files.
+    pub fn announces_backup(&self) -> bool {
+        self.rewrite_percentage() == Some("0")
+    }
+
+    fn rewrite_percentage(&self) -> Option<&str> {
+        let Self::Harmless { index, value } = self else { return None };
+        (HARMLESS[usize::from(*index)].0 == REWRITE_PERCENTAGE).then_some(value)
     }
 
     pub fn has_same_parameter(&self, other: &Self) -> bool {
@@ -221,7 +235,9 @@ pub fn parse_changes(words: &[&[u8]], config: &Config, tls: &TlsSetup) -> Result
 /// Returns the names, in lower case, of the parameters without an effect among the arguments of CONFIG SET.
 pub fn without_effect(words: &[&[u8]]) -> impl Iterator<Item = String> {
     let names = words.iter().step_by(2).map(|name| String::from_utf8_lossy(name).to_ascii_lowercase());
-    names.filter(|name| find_harmless(name).is_some() || encoding_parameters::has_no_effect(name))
+    names
+        .filter(|name| name != REWRITE_PERCENTAGE)
+        .filter(|name| find_harmless(name).is_some() || encoding_parameters::has_no_effect(name))
 }
 
 /// The maximum length of a core's SLOWLOG. An entry usually takes a few hundred bytes, and at most a few thousand.

@@ -43,7 +43,10 @@ pub fn stored_name(word: &[u8]) -> Option<&'static str> {
     let word = if word.eq_ignore_ascii_case(b"lua-time-limit") { b"busy-reply-threshold" } else { word };
     let known = STORED.iter().copied().find(|name| word.eq_ignore_ascii_case(name.as_bytes()));
     let harmless = || Some(HARMLESS[find_harmless(str::from_utf8(word).ok()?)?].0);
-    known.or_else(|| encoding_parameters::main_name(word)).or_else(harmless)
+    known
+        .or_else(|| encoding_parameters::main_name(word))
+        .or_else(harmless)
+        .filter(|name| *name != parameters::REWRITE_PERCENTAGE)
 }
 
 /// The values of all parameters that CONFIG SET can change.

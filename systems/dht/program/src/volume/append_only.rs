@@ -43,17 +43,17 @@ impl AppendOnlyFiles {
         self.own_base().is_none() && (self.manifest().path().exists() || self.single.exists())
     }
 
-    /// Makes the durable file `dump` the base, in one atomic step. Once the files are dht's, their names stay the same, so that a
-    /// concurrent copy of the directory is always complete.
-    pub(super) fn publish(&self, dump: &Path, aside: &Aside) -> io::Result<()> {
-        match self.own_base() {
-            Some(base) => fs::rename(dump, base)?,
+    /// Makes the durable file `dump` the base in one atomic step, and returns its new path. Unless `is_own`, the previous files are set
+    /// aside. Once the files are dht's, their names stay the same, so that a concurrent copy of the directory is always complete.
+    pub(super) fn publish(&self, dump: &Path, is_own: bool, aside: &Aside) -> io::Result<PathBuf> {
+        let base = match self.own_base().filter(|_| is_own) {
+            Some(base) => fs::rename(dump, &base).map(|()| base)?,
             None => self.take_over(dump, aside)?,
-        }
-        durable::sync(&self.directory)
+        };
+        durable::sync(&self.directory).map(|()| base)
     }
 
-    fn take_over(&self, dump: &Path, aside: &Aside) -> io::Result<()> {
+    fn take_over(&self, dump: &Path, aside: &Aside) -> io::Result<PathBuf> {
         let manifest = self.manifest();
         let old_parts = manifest.parts().unwrap_or_default();
         let sequence = self.last_sequence()? + 1;
@@ -75,7 +75,7 @@ impl AppendOnlyFiles {
             .chain([&self.single])
             .filter(|path| path.exists())
             .for_each(|path| drop(aside.take(path)));
-        Ok(())
+        Ok(self.directory.join(base))
     }
 
     /// Returns the highest number in the name of any part. Redis would append to a leftover file whose number it reaches.

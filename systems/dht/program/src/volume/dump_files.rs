@@ -1,47 +1,55 @@
-//! Stores the dumps that the service encodes, as `dump.rdb` and as the base of the append-only files.
-//!
-//! A dump's fingerprint is recorded durably before the dump is put in place, so a crash never makes it look like a restored file.
+//! Keeps Redis's files current while the server runs: the service encodes the dumps, and [`Dump`] stores them.
 
+mod dump;
 mod room;
 mod temporary;
 
 use super::append_only::AppendOnlyFiles;
 use super::aside::Aside;
 use super::durable;
-use super::fingerprints::fingerprint;
 use super::header::{Header, Origin};
 use super::own_log::OwnLog;
-use super::record::Record;
+use super::record::{Kind, Record};
+use super::verdict::{Reason, Situation, Verdict};
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use cli::process::logs::{self, Level};
 use dht::FullConfig;
 use dht::dumps::{DumpDirectory, DumpFile, DumpPlan, DumpSettings, SaveIntervals};
+use dump::Dump;
 use machine::WallTime;
-use room::Room;
-use std::os::unix::fs::FileExt as _;
+use reactor::ExitError;
+use reactor::fatal::STATUS_UNFINISHED;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::time::SystemTime;
 use std::{fs, io};
 use temporary::Temporary;
 
 /// The intervals of Redis 7.
 const DEFAULT_INTERVALS: &str = "3600 1 300 100 60 10000";
-/// The last dump may outlast `--drain-timeout` for as long as each of its writes ends within `STEP_MAX`. The shutdown then has `EXIT_MAX`.
-const STEP_MAX: Duration = Duration::from_secs(10);
-const EXIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct DumpFiles {
     directory: PathBuf,
-    /// `dbfilename ""` leaves only the append-only files.
-    rdb_name: String,
+    /// The lines of the [`FileSettings`].
+    settings: String,
+    /// The reason for which the server never restores, if there is one.
+    role: Option<Reason>,
     append_only: AppendOnlyFiles,
     aside: Aside,
     /// A server without a log has no record, because it loads the dump at every start.
     record: Option<Mutex<Record>>,
-    has_last_dump: AtomicBool,
+    last_dump: Mutex<LastDump>,
+    replica_warning: Once,
+}
+
+/// The state of the dump that a graceful stop writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LastDump {
+    /// The settings call for none, or it has left the files that Redis would load to somebody else.
+    NotNeeded,
+    Missing,
+    Written,
 }
 
 impl DumpFiles {
@@ -57,24 +65,24 @@ impl DumpFiles {
             drop(durable::create_if_missing(directory));
         }
         let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
-        let log = OwnLog(&directory);
-        let is_outdated =
-            record.as_ref().is_some_and(|record| record.is_rdb_outdated || record.may_lack_writes(log));
         let intervals = settings.get("save").unwrap_or(if record.is_some() { DEFAULT_INTERVALS } else { "" });
         let is_append_only = settings.is_append_only();
         let files = Arc::new(Self {
-            rdb_name: settings.snapshot_name().to_owned(),
+            settings: settings.redis.into_iter().chain(settings.toml).collect::<Vec<_>>().join("\n"),
+            role: Reason::of_role(config, false),
             append_only: AppendOnlyFiles::new(&directory, settings),
             aside: Aside::next(&directory),
             record: record.map(Mutex::new),
-            has_last_dump: AtomicBool::new(false),
+            last_dump: Mutex::new(LastDump::NotNeeded),
+            replica_warning: Once::new(),
             directory,
         });
-        files.record_start(is_append_only, config);
-        if is_outdated && files.rdb_path().exists() && !config.is_cluster_member() {
+        let loaded = Kind::loaded(is_append_only);
+        if files.is_outdated(loaded) && files.find(loaded).is_some() && !config.is_cluster_member() {
             let notice = "starting from the log, which may be newer than the dump: to start from the dump instead, move era-* away";
             logs::say(Level::Warn, notice);
         }
+        let started_at = config.host.started_at;
         let saved_at = Header::read(&files.rdb_path())
             .second
             .map(|second| WallTime::from_millis(second.min(u32::MAX.into()) * 1000));
@@ -82,41 +90,115 @@ impl DumpFiles {
             directory: files.clone(),
             intervals: SaveIntervals::parse(intervals).unwrap_or_default(),
             is_append_only,
-            outdated_since: is_outdated
-                .then(|| saved_at.unwrap_or(config.host.started_at).min(config.host.started_at)),
+            outdated_since: files
+                .is_outdated(Kind::Rdb)
+                .then(|| saved_at.unwrap_or(started_at).min(started_at)),
+            append_only_outdated_since: files.append_only_outdated_since(),
             parameters: vec![
                 ("dir", files.directory.display().to_string()),
-                ("dbfilename", files.rdb_name.clone()),
+                ("dbfilename", settings.snapshot_name().to_owned()),
                 ("appenddirname", settings.log_directory_name().to_owned()),
                 ("appendfilename", settings.log_name().to_owned()),
             ],
         });
+        files.record_start(config);
         files
     }
 
+    fn is_outdated(&self, kind: Kind) -> bool {
+        self.record()
+            .is_some_and(|record| record.is_outdated(kind) || record.may_lack_writes(OwnLog(&self.directory)))
+    }
+
+    /// Files that are missing, or that the last run did not keep current, count as infinitely old.
+    fn append_only_outdated_since(&self) -> Option<WallTime> {
+        let was_kept =
+            self.record().is_some_and(|record| record.was_append_only && !record.is_append_only_outdated);
+        let parts = self.find(Kind::AppendOnly).filter(|_| was_kept).and_then(|file| file.parts().ok());
+        let times: Option<Vec<_>> =
+            parts.and_then(|parts| parts.iter().map(|path| path.metadata().ok()?.modified().ok()).collect());
+        let Some(time) = times.into_iter().flatten().max() else { return Some(WallTime::from_millis(0)) };
+        let millis = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();
+        self.is_outdated(Kind::AppendOnly).then(|| WallTime::from_millis(millis as u64))
+    }
+
     /// Errors are ignored, because a full disk must not prevent a start. The next dump writes the record or fails.
-    fn record_start(&self, is_append_only: bool, config: &FullConfig) {
+    fn record_start(&self, config: &FullConfig) {
+        let settings = self.settings();
         if self.record.is_some() {
             self.temporary_paths().into_iter().for_each(|path| drop(fs::remove_file(path)));
         }
+        if settings.is_append_only() {
+            drop(fs::create_dir(&self.append_only.directory));
+        }
         drop(self.change_record(|record| {
+            record.begin_run(settings);
+            let restorable =
+                self.find(Kind::loaded(settings.is_append_only())).filter(|_| self.role.is_none());
+            restorable.iter().for_each(|file| record.strengthen_stamps(file));
             record.saved_log = None;
-            record.was_append_only = is_append_only;
+            record.was_append_only = settings.is_append_only();
             record.was_cluster_member = config.is_cluster_member();
         }));
     }
 
     /// If this record is lost, the next start compares the log with the mark of the last dump instead.
-    pub(super) fn record_exit(&self) {
-        if self.has_last_dump.load(Ordering::Acquire) {
-            drop(self.change_record(|record| record.saved_log = Some(OwnLog(&self.directory).digest())));
-        } else {
-            let directory = self.directory.display();
-            logs::say(
-                Level::Warn,
-                &format!("no last dump was written, so Redis may find OUTDATED data in {directory}"),
-            );
+    ///
+    /// # Errors
+    /// Status 6 if the stop needed a dump, and none was written.
+    pub(super) fn record_exit(&self) -> Result<(), ExitError> {
+        let last_dump = *self.last_dump();
+        drop(self.change_record(|record| {
+            self.note_ignored_rdb(record, record.was_append_only);
+            record.saved_log = (last_dump == LastDump::Written).then(|| OwnLog(&self.directory).digest());
+        }));
+        let problem = format!(
+            "no last dump was written, so Redis may find OUTDATED data in {}",
+            self.directory.display()
+        );
+        match last_dump {
+            LastDump::Missing => {
+                let remedy = "before you go back to Redis, remove the cause, and start and stop dht again";
+                return Err(ExitError {
+                    status: STATUS_UNFINISHED,
+                    sentence: format!("{problem}: {remedy}"),
+                });
+            }
+            LastDump::NotNeeded if self.record.is_some() => logs::say(Level::Warn, &problem),
+            LastDump::NotNeeded | LastDump::Written => {}
         }
+        Ok(())
+    }
+
+    /// Records an RDB file that has appeared during this run, and that the next start must not take for a restore.
+    fn note_ignored_rdb(&self, record: &mut Record, is_append_only: bool) {
+        if let Some(file) = self.find(Kind::Rdb)
+            && let Verdict::Ignore(reason) = self.situation(record, is_append_only).judge(&file, || true)
+        {
+            reason.record(&file, record);
+        }
+    }
+
+    fn situation<'a>(&'a self, record: &'a Record, is_append_only: bool) -> Situation<'a> {
+        Situation {
+            record,
+            log: OwnLog(&self.directory),
+            role: self.role,
+            is_append_only,
+            lacks_append_only_files: false,
+        }
+    }
+
+    fn settings(&self) -> FileSettings<'_> {
+        FileSettings { redis: Some(&self.settings), toml: None }
+    }
+
+    fn find(&self, kind: Kind) -> Option<RedisFile> {
+        RedisFile::find(&self.directory, self.settings()).into_iter().find(|file| Kind::of(file) == kind)
+    }
+
+    fn last_dump(&self) -> MutexGuard<'_, LastDump> {
+        self.last_dump.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn record(&self) -> Option<MutexGuard<'_, Record>> {
@@ -129,169 +211,44 @@ impl DumpFiles {
         record.write(&self.directory)
     }
 
-    /// Whether the file is an earlier dump of the server's data, which need not be set aside.
-    fn is_own_dump(&self, path: &Path) -> bool {
-        Header::read(path).origin == Origin::Dump
-            && self.record().is_none_or(|record| record.knows(&RedisFile::Snapshot(path.to_owned())))
+    /// Whether the files of this kind are an earlier dump of the server's data, which need not be set aside.
+    fn has_own_dump(&self, kind: Kind) -> bool {
+        self.find(kind).is_some_and(|file| {
+            Header::of(&file).origin == Origin::Dump
+                && self.record().is_none_or(|record| record.knows(&file) && !record.has_ignored(&file))
+        })
     }
 
     fn rdb_path(&self) -> PathBuf {
-        self.directory.join(&self.rdb_name)
+        self.directory.join(self.settings().snapshot_name())
     }
 
     /// Returns the temporary paths of the RDB file and of the base.
     fn temporary_paths(&self) -> [PathBuf; 2] {
         let AppendOnlyFiles { directory, name, .. } = &self.append_only;
-        [Temporary::path_for(&self.directory, &self.rdb_name), Temporary::path_for(directory, name)]
-    }
-
-    fn explain(&self, error: &io::Error) -> io::Error {
-        io::Error::other(format!("cannot write to {}: {error}", self.directory.display()))
+        [
+            Temporary::path_for(&self.directory, self.settings().snapshot_name()),
+            Temporary::path_for(directory, name),
+        ]
     }
 }
 
 impl DumpDirectory for DumpFiles {
     fn create(self: Arc<Self>, plan: DumpPlan) -> io::Result<Box<dyn DumpFile>> {
-        let mut dump = Box::new(Dump { files: self, plan, rdb: None, base: None, bytes: 0, room: None });
-        dump.step(Dump::create)?;
-        Ok(dump)
+        Ok(Box::new(Dump::begin(self, plan)?))
     }
-}
 
-/// A dump that is being written.
-#[derive(Debug)]
-struct Dump {
-    files: Arc<DumpFiles>,
-    plan: DumpPlan,
-    rdb: Option<Temporary>,
-    base: Option<Temporary>,
-    bytes: u64,
-    /// A server without a log may fill its disk.
-    room: Option<Room>,
-}
-
-impl DumpFile for Dump {
-    fn write(&mut self, bytes: &[u8], data_bytes: usize) -> io::Result<()> {
-        self.bytes += bytes.len() as u64;
-        self.step(|dump| {
-            if let Some(room) = &mut dump.room {
-                room.take(bytes.len() as u64, data_bytes as u64, OwnLog(&dump.files.directory))?;
-            }
-            dump.copies().try_for_each(|file| file.write(bytes))
+    fn saves_at_signal(&self) -> Option<bool> {
+        let name = if reactor::was_interrupted() { "shutdown-on-sigint" } else { "shutdown-on-sigterm" };
+        let flags = self.settings().get(name)?.to_ascii_lowercase();
+        flags.split([' ', ',']).find_map(|flag| match flag {
+            "save" => Some(true),
+            "nosave" => Some(false),
+            _ => None,
         })
     }
 
-    fn overwrite(&mut self, distance: u64, bytes: &[u8]) -> io::Result<()> {
-        let offset = self.bytes - distance;
-        let overwrite = |file: &mut Temporary| {
-            fs::File::options().write(true).open(&file.path)?.write_all_at(bytes, offset)
-        };
-        self.step(|dump| dump.copies().try_for_each(overwrite))
-    }
-
-    fn has_ample_room(&self) -> bool {
-        self.room.as_ref().is_none_or(Room::is_ample)
-    }
-
-    fn commit(mut self: Box<Self>) -> io::Result<()> {
-        self.step(|dump| dump.copies().try_for_each(Temporary::sync))?;
-        self.step(Self::publish)
-    }
-}
-
-impl Dump {
-    fn step(&mut self, step: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
-        reactor::postpone_exit(STEP_MAX);
-        step(self).map_err(|error| self.files.explain(&error))
-    }
-
-    fn copies(&mut self) -> impl Iterator<Item = &mut Temporary> {
-        self.rdb.iter_mut().chain(&mut self.base)
-    }
-
-    fn create(&mut self) -> io::Result<()> {
-        let [rdb, base] = self.files.temporary_paths();
-        let create = |path| Temporary::create(path, &self.files.rdb_path());
-        if !self.plan.keeps_rdb_file && !self.files.rdb_name.is_empty() {
-            self.rdb = Some(create(rdb)?);
-        }
-        let append_only = &self.files.append_only;
-        // A primary may have the same redis.conf, and still be appending to these files.
-        if self.plan.is_append_only && !(self.plan.follows_primary && append_only.are_from_redis()) {
-            fs::create_dir_all(&append_only.directory)?;
-            self.base = Some(create(base)?);
-        }
-        let old_rdb =
-            self.rdb.as_ref().map(|_| self.files.rdb_path()).filter(|path| self.files.is_own_dump(path));
-        let old_base = self.base.as_ref().and_then(|_| append_only.own_base());
-        let replaced_bytes =
-            old_rdb.into_iter().chain(old_base).flat_map(fs::metadata).map(|file| file.len()).sum();
-        let copies = self.copies().count() as u64;
-        self.room = self
-            .files
-            .record
-            .as_ref()
-            .and_then(|_| Room::measure(copies, replaced_bytes, OwnLog(&self.files.directory)));
-        Ok(())
-    }
-
-    fn publish(&mut self) -> io::Result<()> {
-        let Self { files, plan, rdb, base, .. } = self;
-        let written = rdb
-            .as_ref()
-            .or(base.as_ref())
-            .ok_or_else(|| io::Error::other("the settings leave no file to replace"))?;
-        let fingerprint =
-            fingerprint(&written.path).ok_or_else(|| io::Error::other("the new file is unreadable"))?;
-        let record_fingerprint = |record: &mut Record, is_in_place: bool| {
-            for (known, file) in [(&mut record.rdb, &*rdb), (&mut record.append_only, &*base)] {
-                known.retain(|_| !is_in_place || file.is_none());
-                known.extend(file.as_ref().map(|_| fingerprint.clone()));
-            }
-        };
-        files.change_record(|record| {
-            // The fingerprints of failed attempts must not accumulate.
-            record.confirm(&RedisFile::Snapshot(files.rdb_path()));
-            record.confirm(&files.append_only.manifest());
-            record_fingerprint(record, false);
-        })?;
-        let had_aside = files.aside.path.exists();
-        if let Some(base) = base.as_ref() {
-            files.append_only.publish(&base.path, &files.aside)?;
-        }
-        if let Some(rdb) = rdb.as_ref() {
-            let path = files.rdb_path();
-            if path.is_file() && !files.is_own_dump(&path) {
-                files.aside.keep(&path)?;
-            }
-            fs::rename(&rdb.path, path)?;
-        }
-        durable::sync(&files.directory)?;
-        if !had_aside && files.aside.path.exists() {
-            let shown = files.aside.path.display();
-            logs::say(
-                Level::Info,
-                &format!(
-                    "the previous files of Redis are set aside in {shown}: delete them when you no longer need them"
-                ),
-            );
-        }
-        files.has_last_dump.store(plan.is_last && base.is_some() == plan.is_append_only, Ordering::Release);
-        // From now on, the previous dump counts as a restore. If this record is lost, the next start corrects it.
-        drop(files.change_record(|record| {
-            record_fingerprint(record, true);
-            record.is_rdb_outdated = rdb.is_none() && !record.rdb.is_empty();
-            record.is_append_only_outdated = base.is_none() && !record.append_only.is_empty();
-            record.set_mark(plan.mark);
-        }));
-        Ok(())
-    }
-}
-
-impl Drop for Dump {
-    fn drop(&mut self) {
-        // Removing a large file is a step too.
-        (self.rdb, self.base) = (None, None);
-        reactor::postpone_exit(EXIT_MAX);
+    fn expect_last_dump(&self) {
+        *self.last_dump() = LastDump::Missing;
     }
 }

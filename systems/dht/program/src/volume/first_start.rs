@@ -7,6 +7,7 @@ use super::fingerprints::{Comparison, Fingerprints};
 use super::header::{Header, Origin};
 use super::own_log::OwnLog;
 use super::record::Record;
+use super::verdict::Reason;
 use crate::exchange::import::conversion::convert;
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use cli::process::logs::{self, Level};
@@ -14,6 +15,7 @@ use dht::{ExitCause, FullConfig, Replication};
 use machine::{Address, NodeId};
 use reactor::{ExitError, FirstSnapshot};
 use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -139,14 +141,17 @@ impl<'a> RedisFiles<'a> {
     /// must choose.
     fn check_unchanged(&self, data: &Path, config: &FullConfig) -> Result<(), ExitError> {
         let fingerprints = self.fingerprints(data);
-        // Local files cannot replace the data of a cluster or of a primary.
-        let depends_on_other_nodes =
-            config.is_cluster_member() || config.settings.replica_of.primary.is_some();
+        let never_restores = Reason::of_role(config, false).is_some();
+        // This is the case with a file for `dht import`. Unlike the modification time, the change time of a restored backup is recent.
+        let has_run_since = |path: &Path| {
+            path.metadata()
+                .is_ok_and(|file| OwnLog(data).was_written_after((file.ctime(), file.ctime_nsec())))
+        };
         match fingerprints.compare(data) {
             Comparison::Unchanged => {}
             // A full disk must not prevent a restart. The next start tries again.
             Comparison::NoRecord => drop(fingerprints.record(data)),
-            Comparison::Changed(path) if depends_on_other_nodes || OwnLog(data).was_written_after(path) => {
+            Comparison::Changed(path) if never_restores || has_run_since(path) => {
                 logs::say(Level::Warn, &format!("{} was written after dht's first start", path.display()));
             }
             Comparison::Changed(path) => {

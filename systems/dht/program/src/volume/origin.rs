@@ -1,24 +1,23 @@
 //! A marker file that reveals whether a data directory is a copy, and which files of the log belong to that copy.
 //!
-//! The marker holds its own inode number and birth time, which no copy preserves.
+//! The marker holds its own [`Identity`], which no copy preserves.
 
 use super::durable;
 use super::own_log::OwnLog;
+use super::stamp::Identity;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File};
 use std::io::Write as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 /// The JSON of this file is a stored format.
 const NAME: &str = "log-origin";
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Marker {
-    inode: u64,
-    birth_ns: Option<u64>,
+    #[serde(flatten)]
+    identity: Identity,
     /// The names of the log's directories. Only a start adds one.
     eras: Vec<PathBuf>,
     /// After an exit, the files in those directories, with the text of each watermark.
@@ -32,13 +31,8 @@ impl Marker {
         let files = has_exited
             .then(|| log.files().map(|path| (relative(log, &path), OwnLog::watermark(&path))).collect());
         let write = |file: &mut File| {
-            let own = file.metadata()?;
-            file.write_all(&serde_json::to_vec(&Self {
-                inode: own.ino(),
-                birth_ns: birth_ns(&own),
-                eras,
-                files,
-            })?)
+            let identity = Identity::of(&file.metadata()?);
+            file.write_all(&serde_json::to_vec(&Self { identity, eras, files })?)
         };
         if durable::replace(log.0, NAME, write).is_err() {
             drop(fs::remove_file(log.0.join(NAME)));
@@ -49,10 +43,7 @@ impl Marker {
     pub(super) fn of_copy(log: OwnLog<'_>) -> Option<Self> {
         let path = log.0.join(NAME);
         let marker: Self = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
-        let found = path.metadata().ok()?;
-        // Some network file systems assign new inode numbers at each mount.
-        let births = marker.birth_ns.zip(birth_ns(&found));
-        births.map_or(marker.inode != found.ino(), |(stored, found)| stored != found).then_some(marker)
+        (!marker.identity.matches(&path.metadata().ok()?)).then_some(marker)
     }
 
     pub(super) fn has_exited(&self) -> bool {
@@ -79,8 +70,4 @@ impl Marker {
 
 fn relative(log: OwnLog<'_>, path: &Path) -> PathBuf {
     path.strip_prefix(log.0).unwrap_or(path).to_owned()
-}
-
-fn birth_ns(file: &Metadata) -> Option<u64> {
-    Some(file.created().ok()?.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_nanos() as u64)
 }

@@ -31,12 +31,10 @@ impl OwnLog<'_> {
         reactor::FirstSnapshot::is_used(self.0).unwrap_or(true)
     }
 
-    /// Whether dht was still writing after `file` appeared, as with a file for `dht import`. Unlike the modification time, the change time
-    /// of `file` is also recent if it is a restored backup. Watermarks do not count, because every exit writes them.
-    pub(super) fn was_written_after(self, file: &Path) -> bool {
-        let Ok(file) = file.metadata() else { return false };
+    /// Whether dht was still writing after `time`, in seconds and nanoseconds. Watermarks do not count, because every exit writes them.
+    pub(super) fn was_written_after(self, time: (i64, i64)) -> bool {
         let mut own = self.files().filter(|path| !is_watermark(path)).flat_map(fs::metadata);
-        own.any(|own| (own.mtime(), own.mtime_nsec()) > (file.ctime(), file.ctime_nsec()))
+        own.any(|own| (own.mtime(), own.mtime_nsec()) > time)
     }
 
     /// Returns a checksum of the watermarks. It changes when any release that has watermarks writes to the log.

@@ -1,25 +1,32 @@
-//! The record of Redis's files whose data the log already has. Any other contents have been restored, or written by Redis.
+//! The record of Redis's files whose data the log already has. Any other file has been restored, or written by Redis.
 
 use super::durable;
 use super::fingerprints::fingerprint;
 use super::own_log::OwnLog;
+use super::stamp::Stamp;
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use dht::dumps::LogMark;
 use serde::{Deserialize, Serialize};
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{fs, io};
 
 /// The JSON of this file is a stored format.
 pub(super) const NAME: &str = "redis-files.json";
 
+/// Separates the fingerprints of the parts of append-only files.
+const SEPARATOR: &str = ", ";
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Record {
     /// The fingerprints of the RDB file. While a dump is put in place, both the old and the new one are listed.
-    pub(super) rdb: Vec<String>,
+    rdb: Vec<String>,
     /// The same for the append-only files.
-    pub(super) append_only: Vec<String>,
+    append_only: Vec<String>,
+    rdb_sightings: Sightings,
+    append_only_sightings: Sightings,
     /// Whether the last dump has left out an existing RDB file, or existing append-only files.
     pub(super) is_rdb_outdated: bool,
     pub(super) is_append_only_outdated: bool,
@@ -27,11 +34,51 @@ pub(super) struct Record {
     mark: Option<[u64; 2]>,
     /// The [digest](OwnLog::digest) of a log that has only the data of the files, as after a last dump or a restore.
     pub(super) saved_log: Option<u64>,
-    /// The Unix time at which the record was written. A Redis that has run afterwards writes later files.
+    /// The Unix time of the last start or dump. A Redis that has run afterwards writes later files.
     pub(super) second: u64,
-    /// The settings of the last run.
+    /// The settings of the last run. Releases up to 0.1.5 recorded no [names](FileSettings::names).
+    pub(super) names: Option<String>,
     pub(super) was_append_only: bool,
     pub(super) was_cluster_member: bool,
+    /// The stamp of the record's own file.
+    stamp: Option<Stamp>,
+    #[serde(skip)]
+    pub(super) provenance: Provenance,
+}
+
+/// Whether the record's file, and so presumably the whole volume, has been copied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Provenance {
+    #[default]
+    Original,
+    CopyWithTimes,
+    CopyWithoutTimes,
+}
+
+/// The stamps of one kind of Redis's files. Without stamps, as in a copy of the volume, the contents alone identify a file.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Sightings {
+    known: Vec<Stamp>,
+    /// The fingerprint and the stamps of a file that was seen in that place, but not loaded.
+    ignored: Option<(String, Vec<Stamp>)>,
+}
+
+/// The two kinds of Redis's files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Rdb,
+    AppendOnly,
+}
+
+impl Kind {
+    pub(super) fn of(file: &RedisFile) -> Self {
+        if file.is_snapshot() { Self::Rdb } else { Self::AppendOnly }
+    }
+
+    /// Returns the kind that Redis loads.
+    pub(super) fn loaded(is_append_only: bool) -> Self {
+        if is_append_only { Self::AppendOnly } else { Self::Rdb }
+    }
 }
 
 impl Record {
@@ -39,32 +86,124 @@ impl Record {
     pub(super) fn of(directory: &Path, settings: FileSettings<'_>, mark: Option<LogMark>) -> Self {
         let mut record = Self::default();
         record.set_mark(mark);
+        record.begin_run(settings);
         RedisFile::find(directory, settings).iter().for_each(|file| record.adopt(file));
         record
     }
 
     pub(super) fn read(directory: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(directory.join(NAME)).ok()?).ok()
+        let path = directory.join(NAME);
+        let mut record: Self = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
+        if let Some(stamp) = record.stamp.filter(|stamp| !stamp.matches(&path)) {
+            let has_times = path.metadata().is_ok_and(|file| stamp.has_time_of(&file));
+            record.provenance =
+                if has_times { Provenance::CopyWithTimes } else { Provenance::CopyWithoutTimes };
+            for sightings in [&mut record.rdb_sightings, &mut record.append_only_sightings] {
+                sightings.known.clear();
+                sightings.ignored.iter_mut().for_each(|(_, stamps)| stamps.clear());
+            }
+        }
+        Some(record)
     }
 
     pub(super) fn write(&mut self, directory: &Path) -> io::Result<()> {
+        self.provenance = Provenance::Original;
+        durable::replace(directory, NAME, |file| {
+            Stamp::write_into(file, |file, stamp| {
+                self.stamp = Some(stamp);
+                file.write_all(&serde_json::to_vec(self)?)
+            })
+        })
+    }
+
+    pub(super) fn begin_run(&mut self, settings: FileSettings<'_>) {
+        self.names = Some(settings.names());
+        self.set_time();
+    }
+
+    pub(super) fn set_time(&mut self) {
         self.second = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        durable::replace(directory, NAME, |file| file.write_all(&serde_json::to_vec(self)?))
     }
 
+    pub(super) fn has(&self, kind: Kind) -> bool {
+        !self.entry(kind).0.is_empty()
+    }
+
+    pub(super) fn is_outdated(&self, kind: Kind) -> bool {
+        match kind {
+            Kind::Rdb => self.is_rdb_outdated,
+            Kind::AppendOnly => self.is_append_only_outdated,
+        }
+    }
+
+    /// Whether the contents of `file` are known.
     pub(super) fn knows(&self, file: &RedisFile) -> bool {
-        if file.is_snapshot() { &self.rdb } else { &self.append_only }.contains(&fingerprint_of(file))
+        self.entry(Kind::of(file)).0.contains(&fingerprint_of(file))
     }
 
-    /// Returns whether `file` is known. If so, forgets the other files of its kind.
-    pub(super) fn confirm(&mut self, file: &RedisFile) -> bool {
-        self.knows(file).then(|| self.adopt(file)).is_some()
+    /// Whether the file at `path` is a part of the known append-only files.
+    pub(super) fn knows_part(&self, path: &Path) -> bool {
+        let mut known = self.append_only.iter().flat_map(|parts| parts.split(SEPARATOR));
+        fingerprint(path).is_some_and(|found| known.any(|part| part == found))
     }
 
-    /// Makes `file` the only known file of its kind.
+    /// Whether `file` is known, and has not been put in place again.
+    pub(super) fn is_unchanged(&self, file: &RedisFile) -> bool {
+        self.knows(file) && have_stamps(file, &self.entry(Kind::of(file)).1.known)
+    }
+
+    pub(super) fn has_ignored(&self, file: &RedisFile) -> bool {
+        let ignored = self.entry(Kind::of(file)).1.ignored.as_ref();
+        ignored.is_some_and(|(known, stamps)| *known == fingerprint_of(file) && have_stamps(file, stamps))
+    }
+
+    /// Makes `file` the only known file of its kind. If it is unchanged, its stamps remain, because they may include spare space.
     pub(super) fn adopt(&mut self, file: &RedisFile) {
-        let known = if file.is_snapshot() { &mut self.rdb } else { &mut self.append_only };
+        let is_unchanged = self.is_unchanged(file);
+        let (known, sightings) = self.entry_mut(Kind::of(file));
         *known = vec![fingerprint_of(file)];
+        if !is_unchanged || sightings.known.is_empty() {
+            sightings.known = stamps_of(file);
+        }
+    }
+
+    /// Gives the stamps of an unchanged file spare space, so that they also reveal `cp -p`.
+    pub(super) fn strengthen_stamps(&mut self, file: &RedisFile) {
+        if self.is_unchanged(file) {
+            let known = &mut self.entry_mut(Kind::of(file)).1.known;
+            for (stamp, path) in
+                known.iter_mut().zip(filled_parts(file)).filter(|(stamp, _)| !stamp.has_spare())
+            {
+                *stamp = Stamp::with_spare(&path).unwrap_or(*stamp);
+            }
+        }
+    }
+
+    pub(super) fn ignore(&mut self, file: &RedisFile) {
+        self.entry_mut(Kind::of(file)).1.ignored = Some((fingerprint_of(file), stamps_of(file)));
+    }
+
+    /// Any file of this kind that appears later counts as put in place.
+    pub(super) fn forget(&mut self, kind: Kind) {
+        let (known, sightings) = self.entry_mut(kind);
+        (*known, *sightings) = Default::default();
+    }
+
+    /// Adds a dump that is about to replace the file `old`, so that either may be found after a crash.
+    pub(super) fn expect_dump(&mut self, kind: Kind, fingerprint: &str, old: Option<&RedisFile>) {
+        let old = old.map(fingerprint_of);
+        let (known, sightings) = self.entry_mut(kind);
+        // The fingerprints of failed attempts must not accumulate.
+        known.retain(|known| Some(known) == old.as_ref());
+        known.push(fingerprint.to_owned());
+        sightings.known.clear();
+    }
+
+    /// Makes a dump that is in place the only known file of its kind. From now on, the previous dump counts as a restore.
+    pub(super) fn confirm_dump(&mut self, kind: Kind, fingerprint: &str, stamp: Option<Stamp>) {
+        let (known, sightings) = self.entry_mut(kind);
+        *known = vec![fingerprint.to_owned()];
+        *sightings = Sightings { known: stamp.into_iter().collect(), ignored: None };
     }
 
     /// Returns false if the last dump is known to have all writes of the log.
@@ -79,14 +218,41 @@ impl Record {
     pub(super) fn set_mark(&mut self, mark: Option<LogMark>) {
         self.mark = mark.map(|LogMark { snapshot, bytes }| [snapshot, bytes]);
     }
+
+    fn entry(&self, kind: Kind) -> (&Vec<String>, &Sightings) {
+        match kind {
+            Kind::Rdb => (&self.rdb, &self.rdb_sightings),
+            Kind::AppendOnly => (&self.append_only, &self.append_only_sightings),
+        }
+    }
+
+    fn entry_mut(&mut self, kind: Kind) -> (&mut Vec<String>, &mut Sightings) {
+        match kind {
+            Kind::Rdb => (&mut self.rdb, &mut self.rdb_sightings),
+            Kind::AppendOnly => (&mut self.append_only, &mut self.append_only_sightings),
+        }
+    }
 }
 
-/// Empty parts are left out, so a base without increments has the fingerprint of the same dump.
+/// Empty parts are left out, so a base without increments has the fingerprint and the stamp of the same dump.
+pub(super) fn filled_parts(file: &RedisFile) -> Vec<PathBuf> {
+    let mut parts = file.parts().unwrap_or_default();
+    parts.retain(|path| !path.metadata().is_ok_and(|file| file.len() == 0));
+    parts
+}
+
 fn fingerprint_of(file: &RedisFile) -> String {
-    let parts = file.parts().unwrap_or_default();
-    let filled = parts.iter().filter(|path| !path.metadata().is_ok_and(|file| file.len() == 0));
-    filled
-        .map(|path| fingerprint(path).unwrap_or_else(|| "unreadable".to_owned()))
+    let parts = filled_parts(file).into_iter();
+    parts
+        .map(|path| fingerprint(&path).unwrap_or_else(|| "unreadable".to_owned()))
         .collect::<Vec<_>>()
-        .join(", ")
+        .join(SEPARATOR)
+}
+
+fn stamps_of(file: &RedisFile) -> Vec<Stamp> {
+    filled_parts(file).iter().flat_map(fs::metadata).map(|part| Stamp::of(&part, false)).collect()
+}
+
+fn have_stamps(file: &RedisFile, stamps: &[Stamp]) -> bool {
+    stamps.iter().zip(filled_parts(file)).all(|(stamp, path)| stamp.matches(&path))
 }

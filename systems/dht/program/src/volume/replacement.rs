@@ -38,6 +38,7 @@ impl Replacement<'_> {
     pub(super) fn load(self, file: &RedisFile) -> Result<Record, ExitError> {
         // The fingerprints are taken first, so that the next start notices a file that was still being written.
         let mut record = Record::of(self.log.0, self.settings, Some(LogMark::FIRST_SNAPSHOT));
+        record.was_append_only = !file.is_snapshot();
         let fingerprints = Fingerprints::of(&self.redis_files());
         let count = self.replace(Some(&mut record), |snapshot| {
             convert(file, self.settings, snapshot, || self.begin(), self.config)

@@ -1,10 +1,11 @@
 //! Decides when core 0 writes a dump, and answers the clients that wait for it. Only one dump is written at a time.
 
-use super::writer::{Outcome, Writer};
+use super::rewrites::{Rewrites, Urgency};
+use super::writer::{Outcome, Writer, incompleteness};
 use crate::execution::engine::Engine;
 use crate::execution::outbox::{DumpEvent, DumpRequest, Shipment};
 use crate::message::DhtContext;
-use crate::node_config::dumps::{DumpPlan, DumpSettings, SaveIntervals};
+use crate::node_config::dumps::{DumpPlan, DumpSettings};
 use crate::timer::Timer;
 use core::time::Duration;
 use dht_data::commands::server_command::SnapshotRequest;
@@ -13,20 +14,19 @@ use dht_data::keyspace::export::ExportId;
 use dht_data::protocol::errors::{Result, StorageError};
 use dht_data::protocol::reply::ReplyTo;
 use dht_data::rdb::write::file::newer_version_note;
-use machine::{CoreId, Instant};
+use machine::{CoreId, Instant, WallTime};
 
 /// After a failure, no dump starts automatically for this long, plus `RETRY_FACTOR` times the duration of the attempt.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const RETRY_FACTOR: u32 = 4;
+/// While the node has only a part of its data, a rewrite that is due checks again at this interval.
+const INCOMPLETE_PAUSE: Duration = Duration::from_secs(1);
 /// The longest time for which the timer is set. An interval of `save` may be too long for the clock.
 const TIMER_MAX: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Debug)]
 pub(in crate::service) struct Scheduler {
     settings: DumpSettings,
-    /// The intervals in effect. `settings` has those of the configuration.
-    intervals: SaveIntervals,
-    has_data: bool,
     warn: Option<fn(&str)>,
     last_warning: Option<String>,
     /// The unsaved changes of each core.
@@ -36,11 +36,20 @@ pub(in crate::service) struct Scheduler {
     not_before: Instant,
     last_number: u64,
     current: Option<Current>,
-    /// If another dump must follow the current one, the clients that wait for it.
+    /// If a dump with an RDB file must follow the current one, the clients that wait for it.
     next: Option<Vec<Waiter>>,
-    /// The choice of SHUTDOWN SAVE or SHUTDOWN NOSAVE.
-    saves_at_stop: Option<bool>,
+    pub(in crate::service) rewrites: Rewrites,
+    stop_cause: StopCause,
     is_stopping: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum StopCause {
+    Signal,
+    /// The command SHUTDOWN, with the choice of SAVE or NOSAVE.
+    Command {
+        saves: Option<bool>,
+    },
 }
 
 #[derive(Debug)]
@@ -49,6 +58,7 @@ struct Current {
     began_at: Instant,
     waiters: Vec<Waiter>,
     is_requested: bool,
+    writes_rdb_file: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -71,9 +81,7 @@ impl Waiter {
 impl Scheduler {
     pub(in crate::service) fn new(settings: DumpSettings, config: &Config, cores: u16) -> Self {
         Self {
-            intervals: settings.intervals.clone(),
             settings,
-            has_data: config.has_data,
             warn: config.warn,
             last_warning: None,
             unsaved: vec![0; cores.into()],
@@ -82,15 +90,20 @@ impl Scheduler {
             last_number: 0,
             current: None,
             next: None,
-            saves_at_stop: None,
+            rewrites: Rewrites::default(),
+            stop_cause: StopCause::Signal,
             is_stopping: false,
         }
     }
 
     pub(in crate::service) fn on_ready(&mut self, cx: &impl DhtContext) {
         let now = cx.wall_time();
-        let age_ms = now.millis().saturating_sub(self.settings.outdated_since.unwrap_or(now).millis());
-        self.age = (Duration::from_millis(age_ms), cx.now());
+        let age_of = |time: WallTime| Duration::from_millis(now.millis().saturating_sub(time.millis()));
+        self.age = (age_of(self.settings.outdated_since.unwrap_or(now)), cx.now());
+        if let Some(time) = self.settings.append_only_outdated_since.filter(|_| self.settings.is_append_only)
+        {
+            self.rewrites.on_change(age_of(time), cx.now());
+        }
     }
 
     /// Returns the writer of the dump in progress.
@@ -109,26 +122,45 @@ impl Scheduler {
             DumpRequest::Command(reply_to, request) => {
                 self.on_command(Waiter { core, reply_to, request }, engine)
             }
-            DumpRequest::Rewrite if self.settings.is_append_only => _ = self.next.get_or_insert_default(),
-            DumpRequest::AppendOnly if !self.settings.is_append_only => {
-                self.settings.is_append_only = true;
-                self.next.get_or_insert_default();
+            DumpRequest::Rewrite => self.request_rewrite(Urgency::Requested, cx),
+            DumpRequest::AppendOnly => {
+                if !core::mem::replace(&mut self.settings.is_append_only, true) {
+                    self.request_rewrite(Urgency::Backup, cx);
+                }
             }
-            DumpRequest::Rewrite | DumpRequest::AppendOnly => {}
-            DumpRequest::NoSave => self.saves_at_stop = Some(false),
-            DumpRequest::Unsaved(changes) => self.unsaved[core.index()] = changes,
+            DumpRequest::Shutdown { is_nosave } => {
+                self.stop_cause = StopCause::Command { saves: is_nosave.then_some(false) }
+            }
+            DumpRequest::Unsaved(changes) => {
+                let before = core::mem::replace(&mut self.unsaved[core.index()], changes);
+                if changes > before && self.settings.is_append_only {
+                    self.rewrites.on_change(Duration::ZERO, cx.now());
+                }
+            }
             DumpRequest::SetIntervals(intervals) => {
                 engine.outbox.announce_dump(&DumpEvent::Intervals(intervals.clone()));
-                self.intervals = intervals;
+                self.settings.intervals = intervals;
             }
         }
         self.begin_if_due(engine, cx);
     }
 
+    /// Makes the append-only files current, because a backup job is about to copy them.
+    pub(in crate::service) fn prepare_backup(&mut self, engine: &mut Engine, cx: &mut impl DhtContext) {
+        self.request_rewrite(Urgency::Backup, cx);
+        self.begin_if_due(engine, cx);
+    }
+
+    fn request_rewrite(&mut self, urgency: Urgency, cx: &impl DhtContext) {
+        if self.settings.is_append_only {
+            self.rewrites.request(urgency, cx.now());
+        }
+    }
+
     fn on_command(&mut self, waiter: Waiter, engine: &mut Engine) {
         match (&self.current, waiter.request) {
-            // Unlike in Redis, a backup job does not fail because one of the `save` intervals has just ended.
-            (None, _)
+            // Unlike in Redis, a backup job does not fail because a rewrite is running, or one of the `save` intervals has just ended.
+            (None | Some(Current { writes_rdb_file: false, .. }), _)
             | (_, SnapshotRequest::Shutdown)
             | (Some(Current { is_requested: false, .. }), SnapshotRequest::Save) => {
                 self.next.get_or_insert_default().push(waiter)
@@ -146,15 +178,22 @@ impl Scheduler {
         if self.current.is_some() || self.is_stopping {
             return;
         }
-        match self.next.as_ref().map(|_| Duration::ZERO).or_else(|| self.time_until_due(cx.now())) {
-            Some(Duration::ZERO) => self.begin(DumpPlan::default(), engine, cx),
+        let save = self.next.as_ref().map(|_| Duration::ZERO).or_else(|| self.time_until_due(cx.now()));
+        let pause = if incompleteness(engine).is_some() { INCOMPLETE_PAUSE } else { Duration::ZERO };
+        let rewrite = self.rewrites.time_until_due(cx.now()).map(|wait| wait.max(pause));
+        match save.into_iter().chain(rewrite).min() {
+            Some(Duration::ZERO) => self.begin(
+                DumpPlan { keeps_rdb_file: save != Some(Duration::ZERO), ..DumpPlan::default() },
+                engine,
+                cx,
+            ),
             Some(wait) => cx.set_timer(Timer::DumpDue.id(), wait.min(TIMER_MAX)),
             None => {}
         }
     }
 
     fn time_until_due(&self, now: Instant) -> Option<Duration> {
-        let interval = Duration::from_secs(self.intervals.seconds_for(self.unsaved.iter().sum())?);
+        let interval = Duration::from_secs(self.settings.intervals.seconds_for(self.unsaved.iter().sum())?);
         let (age, at) = self.age;
         Some(interval.saturating_sub(age + now.since(at)).max(self.not_before.max(now).since(now)))
     }
@@ -163,32 +202,50 @@ impl Scheduler {
         self.last_number += 1;
         let is_append_only = self.settings.is_append_only;
         let plan = DumpPlan { is_append_only, ..plan };
-        engine.outbox.announce_dump(&DumpEvent::Began { is_append_only });
+        let writes_rdb_file = !plan.keeps_rdb_file;
+        engine.outbox.announce_dump(&DumpEvent::Began { writes_rdb_file });
+        if is_append_only {
+            self.rewrites.on_began();
+        }
         let id = ExportId::of_dump(cx.core(), self.last_number);
         let writer = Writer::begin(id, self.settings.directory.clone(), plan, engine, cx);
-        let waiters = self.next.take().unwrap_or_default();
-        self.current =
-            Some(Current { writer, began_at: cx.now(), is_requested: !waiters.is_empty(), waiters });
+        let waiters = self.next.take_if(|_| writes_rdb_file).unwrap_or_default();
+        let is_requested = !waiters.is_empty();
+        self.current = Some(Current { writer, began_at: cx.now(), waiters, is_requested, writes_rdb_file });
     }
 
     /// Must be called once all cores have drained. A dump in progress lacks the latest writes, so the last dump replaces it.
     pub(in crate::service) fn stop(&mut self, engine: &mut Engine, cx: &mut impl DhtContext) {
-        if !core::mem::replace(&mut self.is_stopping, true) {
-            match self.writer() {
-                Some(writer) => writer.fail("the server is shutting down"),
-                None => self.begin_last(engine, cx),
-            }
+        if core::mem::replace(&mut self.is_stopping, true) {
+            return;
+        }
+        if self.last_plan(engine).is_some() {
+            self.settings.directory.expect_last_dump();
+        }
+        match self.writer() {
+            Some(writer) => writer.fail("the server is shutting down"),
+            None => self.begin_last(engine, cx),
         }
     }
 
     fn begin_last(&mut self, engine: &mut Engine, cx: &mut impl DhtContext) {
-        // Operators of Redis run `CONFIG SET save ""` so that the stop keeps a file which they have restored.
-        let is_persistent =
-            !self.intervals.is_empty() || (self.has_data && self.settings.intervals.is_empty());
-        let saves = self.saves_at_stop.unwrap_or(is_persistent);
-        if saves || self.settings.is_append_only {
-            self.begin(DumpPlan { is_last: true, keeps_rdb_file: !saves, ..DumpPlan::default() }, engine, cx);
+        if let Some(plan) = self.last_plan(engine) {
+            self.begin(plan, engine, cx);
         }
+    }
+
+    /// Returns `None` if the stop needs no dump. Like Redis, a node that is still loading its data writes none.
+    fn last_plan(&self, engine: &Engine) -> Option<DumpPlan> {
+        let choice = match self.stop_cause {
+            StopCause::Signal => self.settings.directory.saves_at_signal(),
+            StopCause::Command { saves } => saves,
+        };
+        let saves = choice.unwrap_or(!self.settings.intervals.is_empty());
+        ((saves || self.settings.is_append_only) && incompleteness(engine).is_none()).then_some(DumpPlan {
+            is_last: true,
+            keeps_rdb_file: !saves,
+            ..DumpPlan::default()
+        })
     }
 
     /// Continues the dump in progress after the events of a turn.
@@ -207,14 +264,16 @@ impl Scheduler {
     }
 
     fn end(&mut self, outcome: &Outcome, engine: &mut Engine, cx: &mut impl DhtContext) {
-        let Some(Current { writer, began_at, waiters, .. }) = self.current.take() else { return };
+        let Some(Current { writer, began_at, waiters, writes_rdb_file, .. }) = self.current.take() else {
+            return;
+        };
         let took = cx.now().since(began_at);
         let ended = DumpEvent::Ended { has_failed: outcome.is_err(), took_ms: took.as_millis() as u64 };
         engine.outbox.announce_dump(&ended);
         for waiter in waiters {
             // Other clients have gone on writing, so a last dump must follow.
             if waiter.request == SnapshotRequest::Shutdown && outcome.is_ok() {
-                self.saves_at_stop = Some(true);
+                self.stop_cause = StopCause::Command { saves: Some(true) };
             }
             let error = |cause| format!("ERR the dump failed, and the previous one is kept: {cause}").into();
             waiter.answer(outcome.as_ref().map(|_| "OK").map_err(error), engine);
@@ -222,11 +281,15 @@ impl Scheduler {
         if self.is_stopping && !writer.is_last() {
             return self.begin_last(engine, cx);
         }
-        if outcome.is_ok() {
-            self.unsaved.fill(0);
-            self.age = (Duration::ZERO, cx.now());
-        } else {
-            self.not_before = cx.now() + RETRY_PAUSE + took * RETRY_FACTOR;
+        let retry_at = outcome.is_err().then(|| cx.now() + RETRY_PAUSE + took * RETRY_FACTOR);
+        self.rewrites.on_ended(retry_at);
+        match retry_at {
+            Some(at) => self.not_before = at,
+            None if writes_rdb_file => {
+                self.unsaved.fill(0);
+                self.age = (Duration::ZERO, cx.now());
+            }
+            None => {}
         }
         self.log(outcome);
         self.begin_if_due(engine, cx);

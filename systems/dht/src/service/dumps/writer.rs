@@ -253,7 +253,7 @@ impl Writer {
 }
 
 /// Returns the reason if the node has only a part of its data, which must not replace a whole dump.
-fn incompleteness(engine: &Engine) -> Option<&'static str> {
+pub(super) fn incompleteness(engine: &Engine) -> Option<&'static str> {
     let is_loading = engine.common.upstream.is_loading()
         || engine.role.replica().is_some_and(|replica| !replica.has_data());
     is_loading.then_some("this node has not received all its data yet")

@@ -1,7 +1,6 @@
 //! Finds the data files of Redis, and chooses between the snapshot and the append-only file.
 
 use super::input;
-use crate::redis_options::yes_or_no;
 use cli::process::logs::{self, Level};
 use reactor::ExitError;
 use std::io::ErrorKind;
@@ -49,9 +48,24 @@ impl<'a> FileSettings<'a> {
         self.get("appendfilename").unwrap_or("appendonly.aof")
     }
 
+    /// Returns the lines of the settings that name the files.
+    pub(crate) fn names(self) -> String {
+        let (rdb, directory, log) = (self.snapshot_name(), self.log_directory_name(), self.log_name());
+        format!("dbfilename {rdb}\nappenddirname {directory}\nappendfilename {log}")
+    }
+
     /// Returns the directory in which Redis would keep its files.
     pub(crate) fn directory(self) -> Option<&'a Path> {
         self.redis.map(|_| Path::new(self.get("dir").unwrap_or(".")))
+    }
+}
+
+/// Reads `yes` or `no`, or a boolean from the configuration file.
+pub(crate) fn yes_or_no(text: &str) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "yes" | "true" => Ok(true),
+        "no" | "false" => Ok(false),
+        _ => Err("it must be yes or no".into()),
     }
 }
 

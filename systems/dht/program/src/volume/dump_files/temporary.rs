@@ -1,5 +1,6 @@
 //! A dump under its temporary name.
 
+use crate::volume::stamp::{self, Stamp};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -14,6 +15,7 @@ pub(super) struct Temporary {
     pub(super) path: PathBuf,
     file: File,
     unsynced: usize,
+    has_spare: bool,
 }
 
 impl Temporary {
@@ -36,7 +38,7 @@ impl Temporary {
         if model.is_file() {
             drop(model.metadata().and_then(|model| file.set_permissions(model.permissions())));
         }
-        Ok(Self { path, file, unsynced: 0 })
+        Ok(Self { path, file, unsynced: 0, has_spare: false })
     }
 
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -45,7 +47,21 @@ impl Temporary {
         if self.unsynced >= SYNC_BYTES { self.sync() } else { Ok(()) }
     }
 
-    pub(super) fn sync(&mut self) -> io::Result<()> {
+    /// Makes the complete file durable.
+    pub(super) fn finish(&mut self) -> io::Result<()> {
+        self.has_spare = stamp::reserve_spare(&self.file);
+        self.sync()
+    }
+
+    /// Returns the stamp of the file, which has been renamed to `path`.
+    pub(super) fn into_stamp(self, path: &Path) -> Option<Stamp> {
+        let has_spare = self.has_spare;
+        // Some network file systems set the modification time when the file is closed.
+        drop(self);
+        path.metadata().ok().map(|file| Stamp::of(&file, has_spare))
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
         self.unsynced = 0;
         self.file.sync_all()
     }

@@ -1,0 +1,147 @@
+//! Decides what one of Redis's files means for the log beside it. This module changes nothing.
+
+use super::header::{Header, Origin};
+use super::own_log::OwnLog;
+use super::record::{Kind, Provenance, Record, filled_parts};
+use crate::exchange::import::redis_files::RedisFile;
+use dht::FullConfig;
+use std::fmt::{self, Display};
+use std::os::unix::fs::MetadataExt as _;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The log has the file's data.
+    Unchanged,
+    /// The file has changed, but the log stays.
+    Ignore(Reason),
+    /// The file replaces the log.
+    Restore,
+    /// Redis and dht each have writes that the other lacks, so the operator must choose.
+    Conflict,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reason {
+    ClusterMember,
+    Replica,
+    Download,
+    /// Redis would load the files of the other kind.
+    AppendOnlyIsOff,
+    AppendOnlyIsOn,
+}
+
+impl Reason {
+    /// Returns the reason if the server's data depend on other nodes, so that it never restores.
+    pub(super) fn of_role(config: &FullConfig, was_cluster_member: bool) -> Option<Self> {
+        if was_cluster_member || config.is_cluster_member() {
+            return Some(Self::ClusterMember);
+        }
+        config.settings.replica_of.primary.as_ref().map(|_| Self::Replica)
+    }
+
+    /// Records that `file` is not loaded. If only `appendonly` is the reason, a later start with the other setting restores the file.
+    pub(super) fn record(self, file: &RedisFile, record: &mut Record) {
+        record.ignore(file);
+        match self {
+            Self::ClusterMember | Self::Replica | Self::Download => record.adopt(file),
+            Self::AppendOnlyIsOff | Self::AppendOnlyIsOn => {}
+        }
+    }
+}
+
+impl Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::ClusterMember => "a member of a cluster never restores; use `dht import`",
+            Self::Replica => "a replica gets its data from its primary",
+            Self::Download => "it is a backup that was written here while dht was running: to load it, move era-* away",
+            Self::AppendOnlyIsOff => "`appendonly` is off",
+            Self::AppendOnlyIsOn => {
+                "`appendonly yes` makes Redis ignore it too: to load it, move era-* and any append-only files away"
+            }
+        })
+    }
+}
+
+/// The circumstances under which files are judged.
+#[derive(Clone, Copy)]
+pub(super) struct Situation<'a> {
+    pub(super) record: &'a Record,
+    pub(super) log: OwnLog<'a>,
+    pub(super) role: Option<Reason>,
+    pub(super) is_append_only: bool,
+    /// Whether the operator has removed the append-only files, so that `dump.rdb` is the only file that could be loaded.
+    pub(super) lacks_append_only_files: bool,
+}
+
+impl Situation<'_> {
+    /// `has_unsaved_writes` returns whether the log has writes that the last dump lacks. It may have to read the whole log.
+    pub(super) fn judge(self, file: &RedisFile, has_unsaved_writes: impl FnOnce() -> bool) -> Verdict {
+        if self.record.is_unchanged(file) {
+            Verdict::Unchanged
+        } else if let Some(reason) = self.reason_to_ignore(file) {
+            Verdict::Ignore(reason)
+        } else if self.may_have_new_writes(file)
+            && (self.record.is_outdated(Kind::of(file)) || has_unsaved_writes())
+        {
+            Verdict::Conflict
+        } else {
+            Verdict::Restore
+        }
+    }
+
+    fn reason_to_ignore(self, file: &RedisFile) -> Option<Reason> {
+        let because_of_setting = match (Kind::of(file), self.is_append_only) {
+            (Kind::Rdb, false) | (Kind::AppendOnly, true) => None,
+            (Kind::AppendOnly, false) => Some(Reason::AppendOnlyIsOff),
+            // Deleting the append-only files does not revive a dump that was already there while dht ran.
+            (Kind::Rdb, true) if self.lacks_append_only_files && !self.record.has_ignored(file) => None,
+            (Kind::Rdb, true) => Some(Reason::AppendOnlyIsOn),
+        };
+        self.role.or(self.is_download_of_last_run(file).then_some(Reason::Download)).or(because_of_setting)
+    }
+
+    /// A backup job may run `redis-cli --rdb dump.rdb` in the data directory.
+    fn is_download_of_last_run(self, file: &RedisFile) -> bool {
+        let header = Header::of(file);
+        header.origin == Origin::Download
+            && header.second >= Some(self.record.second)
+            && self.arrival(file).is_some_and(|time| self.log.was_written_after(time))
+    }
+
+    /// Returns when `file` was put in its place, in seconds and nanoseconds.
+    fn arrival(self, file: &RedisFile) -> Option<(i64, i64)> {
+        let [file, volume] = [file.path(), self.log.0].map(|path| {
+            path.metadata()
+                .map(|found| [(found.mtime(), found.mtime_nsec()), (found.ctime(), found.ctime_nsec())])
+        });
+        let ([modified, changed], [volume_modified, volume_changed]) = (file.ok()?, volume.ok()?);
+        Some(match self.record.provenance {
+            Provenance::CopyWithoutTimes => (0, 0),
+            Provenance::CopyWithTimes => modified,
+            // `chown -R` has updated all change times. A file that was moved here has also modified the directory.
+            Provenance::Original if volume_changed > volume_modified => {
+                modified.max(changed.min(volume_modified))
+            }
+            Provenance::Original => changed,
+        })
+    }
+
+    /// Whether a Redis that ran after dht may have written the file. Otherwise it is an earlier backup, which the operator wants back.
+    fn may_have_new_writes(self, file: &RedisFile) -> bool {
+        let Header { origin, second } = Header::of(file);
+        let is_recent = |second: u64| second >= self.record.second;
+        if self.record.knows(file) || origin != Origin::Other {
+            return false;
+        }
+        if second.is_some() || file.is_snapshot() {
+            return second.is_some_and(is_recent);
+        }
+        // The increments have no time. But Redis would have continued the current base, or written a recent one.
+        let is_earlier_backup = filled_parts(file).first().is_some_and(|base| {
+            !self.record.knows_part(base)
+                && Header::read(base).second.is_some_and(|second| !is_recent(second))
+        });
+        !is_earlier_backup || matches!(file, RedisFile::SingleLog(_)) || self.record.is_append_only_outdated
+    }
+}
