@@ -78,12 +78,12 @@ const fn times_x(sum: u64) -> u64 {
 }
 
 /// `CRC_TABLES[n][byte]` is the checksum of `byte` followed by `n` zero bytes.
-static CRC_TABLES: [[u64; 256]; 8] = {
-    let mut tables = [[0; 256]; 8];
+static CRC_TABLES: [[u64; 256]; 16] = {
+    let mut tables = [[0; 256]; 16];
     let mut index = 0;
     while index < 256 {
         let (mut sum, mut bit) = (index as u64, 0);
-        while bit < 64 {
+        while bit < 128 {
             sum = times_x(sum);
             tables[bit / 8][index] = sum;
             bit += 1;
@@ -95,12 +95,27 @@ static CRC_TABLES: [[u64; 256]; 8] = {
 
 /// Extends the checksum `before` with `bytes`. This is CRC-64 with the Jones polynomial, reflected, starting at 0.
 pub fn crc64(before: u64, bytes: &[u8]) -> u64 {
-    let (words, rest) = bytes.as_chunks::<8>();
-    let sum = words.iter().fold(before, |sum, word| {
-        let mixed = (sum ^ u64::from_le_bytes(*word)).to_be_bytes();
-        mixed.iter().zip(&CRC_TABLES).fold(0, |sum, (byte, table)| sum ^ table[usize::from(*byte)])
-    });
+    let (blocks, rest) = bytes.as_chunks::<16>();
+    let mut sum = before;
+    for block in blocks {
+        let block = u128::from_le_bytes(*block);
+        // The second half does not depend on the checksum so far, so the CPU looks it up ahead of time.
+        sum = crc_of_word::<0>((block >> 64) as u64) ^ crc_of_word::<8>(block as u64 ^ sum);
+    }
     rest.iter().fold(sum, |sum, byte| CRC_TABLES[0][usize::from(sum as u8 ^ byte)] ^ (sum >> 8))
+}
+
+/// Returns the checksum of the little-endian `word` followed by `ZEROS` zero bytes. A loop would be several times slower in a debug build.
+#[inline(always)]
+fn crc_of_word<const ZEROS: usize>(word: u64) -> u64 {
+    CRC_TABLES[ZEROS + 7][word as u8 as usize]
+        ^ CRC_TABLES[ZEROS + 6][(word >> 8) as u8 as usize]
+        ^ CRC_TABLES[ZEROS + 5][(word >> 16) as u8 as usize]
+        ^ CRC_TABLES[ZEROS + 4][(word >> 24) as u8 as usize]
+        ^ CRC_TABLES[ZEROS + 3][(word >> 32) as u8 as usize]
+        ^ CRC_TABLES[ZEROS + 2][(word >> 40) as u8 as usize]
+        ^ CRC_TABLES[ZEROS + 1][(word >> 48) as u8 as usize]
+        ^ CRC_TABLES[ZEROS][(word >> 56) as usize]
 }
 
 /// Extends a checksum with `count` zero bytes, in logarithmic time. Each of them multiplies the checksum by x to the power of 8.
@@ -128,5 +143,7 @@ mod tests {
             let (first, second) = b"123456789".split_at(split);
             assert_eq!(crc64(crc64(0, first), second), 0xe9c6_d914_c4b8_d9ca);
         }
+        let long = Vec::from_iter(0..=250);
+        assert_eq!(crc64(0, &long), long.chunks(1).fold(0, crc64));
     }
 }

@@ -24,8 +24,9 @@ use std::sync::Arc;
 
 pub(in crate::service) const DUMP_WORK: Ticket = Ticket(3);
 
-/// Keys are pulled until this many bytes are queued, and are then written together.
-const WRITE_BYTES: usize = 512 * 1024;
+/// Keys are pulled until this many bytes are queued, and are then written together. That takes about a millisecond, for which the pool
+/// thread may keep a core from its CPU.
+const WRITE_BYTES: usize = 256 * 1024;
 /// The dump is abandoned if one write takes this long while clients wait for the dump.
 const STALL_MAX: Duration = Duration::from_secs(5);
 

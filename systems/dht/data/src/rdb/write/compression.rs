@@ -75,8 +75,11 @@ impl Compressor {
     pub fn add(&mut self, keys: &[u8], is_hurried: bool) -> Compressed {
         self.output.begin(keys.len(), is_hurried);
         let mut rest = core::mem::take(&mut self.rest);
-        rest.extend_from_slice(keys);
-        let mut input = Input::new(&rest);
+        let is_joined = !rest.is_empty();
+        if is_joined {
+            rest.extend_from_slice(keys);
+        }
+        let mut input = Input::new(if is_joined { &rest } else { keys });
         let unread = loop {
             let unread = input.bytes.len();
             match self.step(&mut input) {
@@ -85,7 +88,11 @@ impl Compressor {
                 Err(ReadError::Invalid(reason)) => unreachable!("an export is valid: {reason}"),
             }
         };
-        rest.drain(..rest.len() - unread);
+        if is_joined {
+            rest.drain(..rest.len() - unread);
+        } else {
+            rest.extend_from_slice(&keys[keys.len() - unread..]);
+        }
         self.rest = rest;
         self.output.take()
     }
