@@ -76,6 +76,7 @@ pub struct Closing {
     reader: Reader,
     dropped: u64,
     dropped_before: u64,
+    closed_at: Instant,
     active_at: Instant,
     is_brief: bool,
 }
@@ -102,7 +103,14 @@ impl Closing {
     /// Creates the state for a connection that was closed at `now`.
     #[must_use]
     pub fn new(now: Instant) -> Self {
-        Self { active_at: now, ..Self::default() }
+        Self { closed_at: now, active_at: now, ..Self::default() }
+    }
+
+    /// Returns when the connection was closed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn closed_at(&self) -> Instant {
+        self.closed_at
     }
 
     /// Like [`new`](Self::new), but input does not prolong the close. It ends at the first poll after the output has been delivered, so a

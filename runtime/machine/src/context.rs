@@ -152,6 +152,12 @@ pub trait Context {
         Progress::NONE
     }
 
+    /// Whether a connection that the service had closed by this time still has undelivered output. This visits every connection.
+    #[doc(hidden)]
+    fn is_delivering(&self, closed_by: Instant) -> bool {
+        false
+    }
+
     /// Returns which user runs the peer process. Use it to restrict operations to the user who runs this program. It
     /// may make several system calls, so call it only for a connection's first request.
     fn user(&self, conn: ConnId) -> User {

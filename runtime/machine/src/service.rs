@@ -305,6 +305,19 @@ pub trait Service: Sized + 'static {
     /// Called when reloading the configuration has failed. The previous configuration stays in effect.
     fn on_reload_failed(&mut self, why: &str, cx: &mut impl Context<Message = Self::Message>) {}
 
+    /// Whether SIGTERM and SIGINT leave the listeners open, and only call [`on_termination_signal`](Self::on_termination_signal).
+    #[doc(hidden)]
+    fn delays_shutdown(config: &Self::Config) -> bool {
+        false
+    }
+
+    /// Called on every core of a service that delays its shutdown. The service must call `begin_shutdown` within a bounded time, and the
+    /// shutdown timeout starts only then. If a hot upgrade has already begun the shutdown, the service must shorten it by itself.
+    #[doc(hidden)]
+    fn on_termination_signal(&mut self, cx: &mut impl Context<Message = Self::Message>) {
+        cx.begin_shutdown();
+    }
+
     /// Called when a shutdown begins. Listeners have already stopped accepting. `by` is the deadline for finishing
     /// pending work. The program exits right after that deadline, even if work remains.
     ///

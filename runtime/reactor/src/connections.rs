@@ -193,10 +193,11 @@ impl Connections {
         self.table.iter().any(|(_, conn)| conn.can_send() && conn.has_sendable_output())
     }
 
-    /// Whether the service has closed any connection whose peer has not yet acknowledged all output.
-    pub(crate) fn has_undelivered(&self) -> bool {
+    /// Whether the service had closed a connection by this time whose peer has not yet acknowledged all output.
+    pub(crate) fn has_undelivered(&self, closed_by: Instant) -> bool {
         self.table.iter().any(|(_, conn)| {
-            matches!(conn.state, State::Flushing(_) | State::Lingering(_)) && !conn.progress().is_delivered
+            matches!(&conn.state, State::Flushing(closing) | State::Lingering(closing) if closing.closed_at() <= closed_by)
+                && !conn.progress().is_delivered
         })
     }
 

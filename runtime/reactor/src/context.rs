@@ -209,6 +209,10 @@ impl<M: Message> Context for CoreContext<M> {
         self.connections.progress(conn)
     }
 
+    fn is_delivering(&self, closed_by: Instant) -> bool {
+        self.connections.has_undelivered(closed_by)
+    }
+
     fn user(&self, conn: ConnId) -> User {
         self.connections.peer_user(conn)
     }

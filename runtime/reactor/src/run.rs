@@ -294,6 +294,7 @@ where
     let early_connections =
         during_recovery(&recovery, &|| signals.termination().is_some() || !reported.is_empty());
     let main_thread = MainThread {
+        is_shutdown_delayed: S::delays_shutdown(&config.config),
         config: &mut config,
         cores: &cores,
         restarter: &restarter,

@@ -82,6 +82,7 @@ pub(crate) enum CoreReport {
     Socket(SocketEvent),
     /// A task has taken this connection from its listener's backlog.
     Accepted(ConnId),
+    TerminationSignal,
     Drain(Instant),
     /// `is_requested` is true if the reload answers a call of `reload_config` on this core.
     Reload {

@@ -16,6 +16,8 @@ pub(crate) enum CoreCommand {
     CollectMetrics(MetricsRecipient),
     /// A core's reply to `CollectMetrics`. The number identifies the request.
     CollectedMetrics(u64, CoreId, Metrics),
+    /// Pass a termination signal to a service that delays its shutdown.
+    TerminationSignal,
     /// Stop accepting, and report when no accept request is in flight. New TLS clients get at most the given time to
     /// send their first request.
     StopAccepting(Duration),

@@ -85,6 +85,9 @@ impl<S: Service> Core<S> {
             CoreCommand::CollectedMetrics(number, core, metrics) => {
                 cx.add_collected(number, core, metrics);
             }
+            CoreCommand::TerminationSignal => {
+                deliver(service, cx, Event::Order, |service, cx| service.on_termination_signal(cx));
+            }
             CoreCommand::StopAccepting(wait) => {
                 cx.stop_listening();
                 cx.runtime_timers.set(RuntimeTimer::Delivery, cx.now.at + wait);

@@ -3,7 +3,8 @@
 //!
 //! The first termination signal starts a shutdown, and the second signal makes the process exit immediately. After a
 //! hot upgrade, the old process shuts down without a signal, and may be configured to take longer. If a termination
-//! signal arrives during that shutdown, the remaining time is limited to the normal shutdown timeout.
+//! signal arrives during that shutdown, the remaining time is limited to the normal shutdown timeout. A service that
+//! delays its shutdown receives the first signal as an event instead.
 
 use super::commands::{CoreCommand, CoreReport};
 use super::fatal::{self, ExitError};
@@ -70,6 +71,8 @@ pub(crate) struct MainThread<'a, C> {
     /// While the cores recover their logs, a `StandIn` can answer clients on the main thread. These are its connections, which are passed
     /// to the cores once all cores have started.
     pub(crate) early_connections: Vec<EarlyConnection>,
+    /// The result of `Service::delays_shutdown`.
+    pub(crate) is_shutdown_delayed: bool,
 }
 
 #[derive(Default)]
@@ -222,7 +225,7 @@ impl<C: Clone> MainThread<'_, C> {
     fn handle_signal(&mut self, signal: i32, state: &mut State) -> ControlFlow<()> {
         match signal {
             libc::SIGHUP => self.reload(None),
-            libc::SIGUSR2 if state.ends_at.is_some() => {
+            libc::SIGUSR2 if state.ends_at.is_some() || state.terminations > 0 => {
                 (self.config.warn)("a hot upgrade is not possible during shutdown");
             }
             libc::SIGUSR2 if state.started < self.cores.len() => state.is_upgrade_deferred = true,
@@ -234,8 +237,12 @@ impl<C: Clone> MainThread<'_, C> {
 
     /// Handles SIGTERM or SIGINT. The first signal requests a graceful shutdown, and the second ends the process immediately.
     fn handle_termination_signal(&self, state: &mut State) -> ControlFlow<()> {
+        if self.is_shutdown_delayed && state.terminations > 0 {
+            (self.config.warn)("a second signal has ended the shutdown, so all open work is interrupted");
+        }
         state.count_termination(self.signals);
         match state.ends_at {
+            _ if self.is_shutdown_delayed => self.command_all(|| CoreCommand::TerminationSignal),
             Some(at) => state.ends_at = Some(self.end_sooner(at)),
             // During recovery there is no work to finish, and recovery may take a long time, so abort it.
             None if self.give_up_start("the process received a termination signal") => {

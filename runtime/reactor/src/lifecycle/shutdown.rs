@@ -33,7 +33,7 @@ impl<M> CoreContext<M> {
         if self.now.at < shutdown.check_at {
             return false;
         }
-        if !self.connections.has_undelivered() {
+        if !self.connections.has_undelivered(self.now.at) {
             return true;
         }
         let pause = self.now.at.since(shutdown.began_at) / CHECK_DIVISOR;

@@ -67,6 +67,11 @@ impl<S: Service> Simulation<S> {
                     self.serve(node, core, conn);
                 }
             }
+            CoreReport::TerminationSignal => {
+                self.call(node, core, "on_order signal", (0, 0), |shard, out| {
+                    shard.on_termination_signal(out)
+                });
+            }
             CoreReport::Drain(by) => {
                 let backlogs = self.core_mut(node, core).context.backlogs.values_mut();
                 let waiting: Vec<_> = backlogs.flat_map(|backlog| backlog.conns.drain(..)).collect();

@@ -313,6 +313,15 @@ impl<S: Service> Simulation<S> {
         }
     }
 
+    /// Sends SIGTERM to a node whose service delays its shutdown.
+    #[doc(hidden)]
+    pub fn signal_termination(&mut self, node: NodeId) {
+        for core in self.core_ids(node) {
+            self.core_mut(node, core).context.reports.push_back(CoreReport::TerminationSignal);
+            self.wake_soon(node, core);
+        }
+    }
+
     /// Starts a graceful shutdown of every core of a node, with a deadline of ten seconds.
     pub fn drain(&mut self, node: NodeId) {
         self.drain_within(node, Duration::from_secs(10));
