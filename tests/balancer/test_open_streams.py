@@ -11,14 +11,12 @@ import subprocess
 
 import pytest
 from support.ports import claim
-from support.processes import Process
-from support.programs import BALANCER
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 from support.web_servers import start_server
 
-from balancer.manual_replica import proxied, read_until
-from balancer.routed import configured, fetch
+from balancer.manual_replica import proxied
+from balancer.routed import fetch
 from balancer.server import Balancer
 
 REPLICA = r"""
@@ -134,23 +132,6 @@ def test_unanswered_requests_count_towards_the_default_limit():
     ):
         until(lambda: b"timed out because of --replica-max" in fetch(balancer.admin, "/problems").body, "the problem")
         until(lambda: fetch(("127.0.0.1", port), "/").body == b"256", "the replica to be at its limit")
-
-
-@pytest.mark.parametrize("setting", ['stop-first = true\ndrain-timeout = "5m"', ""], ids=["stop-first", "default"])
-def test_an_idle_event_stream_does_not_prolong_a_deploy(setting):
-    config = '[app.chat]\nreplicas = 1\nreplica-command = "node chat.js {port}"\nresponse-timeout = 0\n'
-    with configured(config + setting) as site:
-        site.write("chat.js", REPLICA)
-        with Balancer("--config", "balancer.toml", folder=site.folder) as site.balancer, site.connect() as stream:
-            stream.sendall(b"GET /events HTTP/1.1\r\nHost: a\r\n\r\n")
-            read_until(stream, b":\n\n\r\n")
-            # This request keeps the old version running, so only the rule for streams can end the stream.
-            with sending(site.balancer.http, "POST /polls HTTP/1.1\r\nHost: a\r\n\r\n", 1):
-                until(lambda: site.get("/").body == b"2", "the request to arrive")
-                deploy = Process([BALANCER, "deploy", "chat", "--config", "balancer.toml"], cwd=site.folder)
-                assert stream.recv(1) == b""
-                assert site.balancer.metric("balancer_in_flight") == 1
-            assert deploy.wait(WAIT_SECONDS_MAX) == 0
 
 
 LIMITS = {

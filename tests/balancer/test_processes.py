@@ -120,8 +120,7 @@ def test_stop_first_never_runs_two_versions_and_fails_no_request():
         visits = pool.submit(visit)
         try:
             site.release("two", "slow")
-            with site.websocket():
-                site.run("deploy", "shop")
+            site.run("deploy", "shop")
             site.release("three", "crash")
             assert "no database for three" in site.run("deploy", "shop", status=1)
             assert site.get()["name"] == "two"

@@ -116,20 +116,6 @@ def test_a_variable_that_replicas_will_not_get_is_reported():
         assert "HOST in the replica-env-file of shop is replaced" in warnings and "COLOUR" not in warnings
 
 
-@pytest.mark.extended
-def test_requests_wait_for_a_long_task_during_a_stop_first_deploy():
-    with working("{0}", 33, "stop-first = true\n") as (site, events):
-        site.configure(SHOP + "stop-first = true")
-        replica = site.get()["pid"]
-        deploy = site.start("deploy", "shop")
-        until(lambda: not alive([replica]), "the replica to stop")
-        with socket.create_connection(site.balancer.http, 33 + WAIT_SECONDS_MAX) as visitor:
-            visitor.sendall(b"GET / HTTP/1.1\r\nHost: shop.example\r\n\r\n")
-            assert visitor.recv(4096).startswith(b"HTTP/1.1 200")
-        assert events()[-1][1] == "status=0,signals=1"
-        assert deploy.wait(WAIT_SECONDS_MAX) == 0
-
-
 def test_check_warns_that_sigint_interrupts_tasks():
     for signal in ["INT", "TERM"]:
         with new_site(SHOP + STUBBORN + f'stop-signal = "{signal}"') as site:

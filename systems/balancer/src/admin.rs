@@ -287,6 +287,9 @@ fn health_problem(
     app: Option<&str>,
     caller: &Caller,
 ) -> Result<Option<String>, Refusal> {
+    if controller.is_shutting_down() {
+        return Ok(Some("the balancer is shutting down".to_owned()));
+    }
     let lacks_replicas = match app {
         _ if controller.settings.applications.is_none() => {
             controller.settings.lacks_replicas(&routing::Route::default())

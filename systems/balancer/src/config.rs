@@ -14,7 +14,7 @@ pub use host::{Host, Output, OutputLine, OutputQuery, Run};
 pub use inspector::Inspector;
 pub(crate) use lifecycle::Role;
 #[doc(hidden)]
-pub use lifecycle::{Lifecycle, Words};
+pub use lifecycle::{LAST_DRAIN, Lifecycle, Words};
 pub use versions::{Application, History};
 pub(crate) use versions::{Canary, PendingRelease, Scale, Version, WHOLE_SHARE};
 
@@ -368,11 +368,12 @@ pub struct Settings {
     /// [`Timeouts::drain`]. Ordinary requests to that version may run for this timeout or the drain timeout, whichever is
     /// longer.
     pub websocket_drain: Option<Duration>,
-    /// How long WebSockets and idle streams may delay the stop of a replica or of the balancer, unless `websocket_drain` applies. By
-    /// default, they count as requests. It also limits the requests of a replica that is restarted for being unhealthy. A service that
-    /// wraps the balancer must forward `on_parcel` if this is set.
+    /// Replaces [`Timeouts::drain`] when a replica is restarted for being unhealthy.
     #[doc(hidden)]
-    pub stream_drain: Option<Duration>,
+    pub unhealthy_drain: Option<Duration>,
+    /// How long requests may continue in the old process after a hot upgrade. By default, they may run until that process exits.
+    #[doc(hidden)]
+    pub upgrade_drain: Option<Duration>,
     /// Replaces [`Timeouts::stop`] for workers.
     #[doc(hidden)]
     pub worker_stop: Option<Duration>,
@@ -461,7 +462,8 @@ impl From<Config> for Settings {
             socket_directory: None,
             has_bash: false,
             websocket_drain: None,
-            stream_drain: None,
+            unhealthy_drain: None,
+            upgrade_drain: None,
             worker_stop: None,
             applications: None,
             host: None,

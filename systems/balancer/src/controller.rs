@@ -20,17 +20,18 @@ mod pool;
 mod problem_list;
 mod processes;
 mod reloads;
+mod wind_down;
 
 pub(crate) use applications::{App, Refusal};
 pub(crate) use inspections::Waiter;
 pub(crate) use operation::Order;
 pub(crate) use pool::Pool;
 
-use crate::config::Settings;
+use crate::config::{Role, Settings};
 use crate::control::after_upgrade::Forwarding;
 use crate::control::{ControlRequest, Requester, error_body};
 use crate::docker::{ContainerEvent, Engine, StopMode};
-use crate::message::{ArchivedMessage, Context};
+use crate::message::{ArchivedMessage, Context, SurveyResult};
 use crate::problems::{Kind, Problem};
 use crate::replica_id::{PoolId, ReplicaInstance, RunIds};
 use crate::replicas::{Replica, ReplicaRegistry};
@@ -39,9 +40,11 @@ use host_calls::HostCalls;
 use inspections::Inspections;
 use limit_counters::LimitCounters;
 use machine::{ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, Ticket};
+use operation::Stage;
 use problem_list::ProblemList;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use wind_down::WindDown;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -104,6 +107,8 @@ pub(crate) struct Controller {
     /// The state that the previous process exported in a hot upgrade. It is kept here until [`Controller::begin`] uses it.
     imported: Vec<u8>,
     phase: Phase,
+    /// The first part of a shutdown, in which the ports are still open.
+    wind_down: Option<WindDown>,
     /// The number of cores that have no clients left during shutdown.
     cores_done: u16,
     is_stopping: bool,
@@ -137,6 +142,7 @@ impl Controller {
             forwarding: Forwarding::new(settings.admin_requires_tls),
             imported: Vec::new(),
             phase: Phase::Running,
+            wind_down: None,
             cores_done: 0,
             is_stopping: false,
         }
@@ -149,9 +155,52 @@ impl Controller {
         self.inspect_if_due(cx);
     }
 
-    /// Begins the shutdown. If the shutdown follows a hot upgrade, this process leaves two jobs to the new process from here
+    pub(crate) fn on_termination_signal(&mut self, now: Instant) {
+        let drain = self.settings.shutdown_drain.unwrap_or_default();
+        self.wind_down.get_or_insert_with(|| WindDown::new(None, drain, self.settings.config.inform, now));
+    }
+
+    /// Stops the workers after a termination signal, and closes the ports once the wind-down is over. An exported state belongs to the
+    /// new process unless that process fails, so the outcome of the upgrade is awaited first.
+    fn continue_shutdown(&mut self, cx: &mut impl Context) {
+        if self.wind_down.is_none() || self.phase == Phase::Exported {
+            return;
+        }
+        if self.phase != Phase::ShuttingDown {
+            self.abort_upgrade(cx);
+            self.phase = Phase::ShuttingDown;
+            self.changed.extend(self.pools.keys());
+            let workers = self.pools.iter().filter(|(_, pool)| matches!(pool.settings.role, Role::Worker(_)));
+            let workers: Vec<PoolId> = workers.map(|(id, _)| *id).collect();
+            workers.into_iter().for_each(|id| self.retire(id, cx.now()));
+        }
+        let pools = self.pools.values().map(|pool| &**pool);
+        if self.wind_down.take_if(|wind_down| wind_down.advance(pools, cx)).is_some() {
+            cx.begin_shutdown();
+        }
+    }
+
+    pub(crate) fn on_survey_result(&mut self, result: &SurveyResult) {
+        let Some(name) = &result.survey.app else {
+            return self.wind_down.iter_mut().for_each(|wind_down| wind_down.on_result(result));
+        };
+        if let Some(app) = self.apps.get_mut(name)
+            && let Some(operation) = &mut app.operation
+            && let Stage::WindingDown { wind_down, .. } = &mut operation.stage
+        {
+            wind_down.on_result(result);
+            self.changed.insert(app.active);
+        }
+    }
+
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.phase == Phase::ShuttingDown
+    }
+
+    /// Handles the closing of the ports. If the shutdown follows a hot upgrade, this process leaves two jobs to the new process from here
     /// on: answering control requests and logging the output of containers.
     pub(crate) fn shut_down(&mut self, cx: &mut impl Context) {
+        self.wind_down = None;
         self.phase = if self.phase == Phase::Exported { Phase::Replaced } else { Phase::ShuttingDown };
         self.changed.extend(self.pools.keys());
         if let Some(engine) = self.engine.as_mut().filter(|_| self.phase == Phase::Replaced) {
@@ -164,9 +213,12 @@ impl Controller {
         self.registries_mut().for_each(|registry| registry.stop_all(now));
     }
 
-    /// Whether the program is shutting down and all replicas have stopped.
-    pub(crate) fn has_stopped(&self) -> bool {
-        self.is_stopping && self.host_calls.is_idle() && self.pools.values().all(|pool| pool.has_stopped)
+    /// Whether the program is shutting down and all replicas have stopped. All `cores` must have finished too, because each reports its
+    /// interrupted requests to this core.
+    pub(crate) fn has_stopped(&self, cores: u16) -> bool {
+        self.cores_done == cores
+            && self.host_calls.is_idle()
+            && self.pools.values().all(|pool| pool.has_stopped)
     }
 
     /// Returns a pool and marks it as changed.
@@ -348,11 +400,13 @@ impl Controller {
             .into_iter()
             .chain(engine)
             .chain(self.inspections.next_tick())
+            .chain(self.wind_down.as_ref().filter(|_| self.is_shutting_down()).and_then(WindDown::next_tick))
             .min()
     }
 
     /// Executes the actions of all changed pools, including any further actions that result from them.
     pub(crate) fn execute_actions(&mut self, cx: &mut impl Context) {
+        self.continue_shutdown(cx);
         while let Some(id) = self.changed.pop_first() {
             self.settle(id, cx);
         }

@@ -70,13 +70,38 @@ pub(crate) fn broadcast<T: Clone + Send + 'static>(value: &T, cx: &mut impl Cont
     }
 }
 
-/// Follows a [`ReplicaChange::Drain`] if the replica will be stopped, and is not merely unhealthy. It is a parcel, because that enum is
-/// released.
+/// Announces a step in the stop of a replica to all cores. It is a parcel, because [`ReplicaChange`] is released.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leaving {
     pub(crate) pool: PoolId,
     pub(crate) index: ReplicaIndex,
+    pub(crate) step: LeavingStep,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeavingStep {
+    /// Follows a [`ReplicaChange::Drain`] if the replica will be stopped, and is not merely unhealthy.
+    DrainingSince(Instant),
+    /// Precedes a [`ReplicaChange::Leave`] if the balancer stops the replica, and so interrupts its remaining requests.
+    Stopping,
+}
+
+/// A parcel that asks every core whether it has requests that a stop must wait for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Survey {
+    /// The application whose replicas are to stop, or `None` for a shutdown.
+    pub(crate) app: Option<Box<str>>,
+    /// When the stop began.
     pub(crate) since: Instant,
+    /// Later requests do not count.
+    pub(crate) begun_by: Instant,
+}
+
+/// A parcel to core 0 that answers a [`Survey`].
+#[derive(Debug)]
+pub(crate) struct SurveyResult {
+    pub(crate) survey: Survey,
+    pub(crate) has_requests: bool,
 }
 
 /// A change to a pool, which holds the replicas of one version of one application.

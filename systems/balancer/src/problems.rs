@@ -18,7 +18,7 @@ pub(crate) type FileName = (Vec<u8>, Vec<u8>);
 pub enum Kind {
     /// A certificate is missing, has expired or cannot be renewed.
     Certificate,
-    /// An operation, such as a deploy or a reload, has failed, or a process had to be killed.
+    /// An operation, such as a deploy or a reload, has failed, or a stop has ended unfinished work.
     Operation,
     /// A replica or a worker is down.
     Replica,

@@ -28,7 +28,6 @@ mod downloads;
 mod error_responses;
 mod failure_log;
 mod fastcgi;
-mod feeds;
 mod forward_auth;
 mod forwarded;
 mod framing;
@@ -36,6 +35,7 @@ mod guarding;
 mod hang_up;
 mod headers;
 mod https;
+mod interruptions;
 mod log_entries;
 mod logins;
 mod place;
@@ -56,11 +56,12 @@ mod uploads;
 mod upstream;
 
 use crate::access_log::AccessLog;
+use crate::balancing::ReplicaView;
 use crate::compression::LongResponses;
 use crate::config::{Config, Settings};
 use crate::connection_table::ConnectionTable;
 use crate::https::Https;
-use crate::message::{ArchivedPoolChange, Context, Leaving};
+use crate::message::{ArchivedPoolChange, Context, Leaving, LeavingStep, Survey};
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::timer::Timers;
@@ -74,18 +75,17 @@ pub(crate) use caller::Caller;
 pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
 use client::{Client, Phase};
 use error_responses::DateCache;
-use feeds::Feed;
 use forward_auth::Approvals;
+use interruptions::Timeout;
 use logins::PasswordChecks;
-use machine::{ConnId, Metrics, Rng, Seed, ShardInfo};
+use machine::{ConnId, Instant, Metrics, Rng, Seed, ShardInfo};
 pub(crate) use place::Place;
 pub(crate) use plan::PROXY_WORK;
 use plan::{Jobs, SpoolDisk};
 use rate_limiter::RateLimiter;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
-use streams::Shutdown;
 use upstream::Upstream;
 
 /// How long an idle client connection stays open for one more request after a new process has taken over in a hot
@@ -153,7 +153,8 @@ pub(crate) struct Proxy {
     pub(crate) idle: Vec<(PoolId, ReplicaInstance)>,
     /// Replicas to which requests failed too often.
     pub(crate) failing: Vec<(PoolId, ReplicaInstance)>,
-    shutdown: Option<Shutdown>,
+    /// When the ports were closed.
+    shutdown: Option<Instant>,
 }
 
 impl Proxy {
@@ -262,14 +263,12 @@ impl Proxy {
     /// were closed immediately, a request that the client is just sending could be lost. Closing after a response is
     /// safe, because the response announces the close to the client.
     pub(crate) fn shut_down(&mut self, has_successor: bool, cx: &mut impl Context) {
-        self.shutdown = Some(Shutdown { since: cx.now(), has_successor });
+        self.shutdown = Some(cx.now());
         for ticket in self.rate_limiter.isolate() {
             self.on_token_response(ticket, 0, cx);
         }
-        let is_idle = |client: &Client| client.phase == Phase::Idle && !client.reader.has_begun();
-        let idle: Vec<ConnId> =
-            self.clients.iter().filter(|(_, client)| is_idle(client)).map(|(conn, _)| conn).collect();
-        for conn in idle {
+        for conn in self.clients_where(|_, client| client.phase == Phase::Idle && !client.reader.has_begun())
+        {
             if has_successor {
                 self.set_deadline(conn, cx.now() + LINGER, cx);
             } else {
@@ -281,67 +280,120 @@ impl Proxy {
     /// Ends all client connections. It is called when the drain timeout of a shutdown expires. A request whose response has not
     /// begun gets status 503.
     pub(crate) fn disconnect_clients(&mut self, cx: &mut impl Context) {
-        let clients: Vec<(ConnId, Phase)> =
-            self.clients.iter().map(|(conn, client)| (conn, client.phase)).collect();
-        for (conn, phase) in clients {
-            self.report_interruption(conn, cx);
-            match phase {
-                Phase::Preparing | Phase::Buffering | Phase::Gathering | Phase::Queued | Phase::Sent => {
-                    self.reject(conn, 503, "The balancer is shutting down", cx)
-                }
-                _ => self.abort_client(conn, cx),
+        if cx.is_delivering(cx.now()) {
+            Timeout::Drain.report("", 1, self.settings().shares_counts, cx);
+        }
+        let open = self.clients_where(|conn, client| client.has_open_request(conn, cx));
+        self.report_interruptions(&open, Timeout::Drain, cx);
+        for conn in self.clients_where(|_, _| true) {
+            match self.clients.get(conn).map(|client| client.phase) {
+                Some(
+                    Phase::Preparing | Phase::Buffering | Phase::Gathering | Phase::Queued | Phase::Sent,
+                ) => self.reject(conn, 503, "The balancer is shutting down", cx),
+                // An orderly close would wait for a client that does not read.
+                _ if !cx.progress(conn).is_delivered => self.abort_client(conn, cx),
+                Some(Phase::Responding) => self.cut_response(conn, cx),
+                _ => self.close_client(conn, cx),
             }
         }
     }
 
-    pub(crate) fn on_leaving(&mut self, Leaving { pool, index, since }: Leaving) {
-        if let Some(replica) = self.pools[pool].view.replica_mut(index) {
-            replica.leaving_since = Some(since);
+    /// Returns whether this core has requests that a stop must wait for.
+    pub(crate) fn on_survey(&mut self, survey: &Survey, cx: &mut impl Context) -> bool {
+        let app = survey.app.as_deref().map(|name| self.apps.find(name));
+        // The other requests of an application can wait for its next version.
+        let is_affected =
+            |client: &Client| app.is_none_or(|app| app == Some(client.app) && client.upstream.is_some());
+        self.close_overdue_tunnels(|_, client| is_affected(client).then_some(survey.since), cx);
+        let is_awaited = |client: &Client| is_affected(client) && client.received_at <= survey.begun_by;
+        self.clients.iter().any(|(conn, client)| is_awaited(client) && client.has_open_request(conn, cx))
+            || (app.is_none() && cx.is_delivering(survey.begun_by))
+    }
+
+    pub(crate) fn on_leaving(&mut self, Leaving { pool, index, step }: Leaving, cx: &mut impl Context) {
+        let Some(replica) = self.pools[pool].view.replica_mut(index) else { return };
+        match step {
+            LeavingStep::DrainingSince(since) => replica.leaving_since = Some(since),
+            LeavingStep::Stopping if replica.sent == 0 => {}
+            LeavingStep::Stopping => {
+                let open = self.clients_where(|_, client| self.replica_of(client) == Some((pool, index)));
+                self.report_interruptions(&open, Timeout::Drain, cx);
+            }
         }
     }
 
-    fn end_overdue_streams(&mut self, cx: &mut impl Context) {
-        let is_any_leaving = self
-            .pools
-            .iter()
-            .flat_map(|pool| pool.view.replicas())
-            .any(|replica| replica.leaving_since.is_some());
-        if is_any_leaving || self.shutdown.is_some() {
-            for conn in streams::overdue(
-                &self.upstreams,
-                &self.clients,
-                &self.pools,
-                &self.apps,
-                self.shutdown,
-                cx.now(),
-            ) {
-                self.cut_response(conn, cx);
-            }
+    /// Applies `websocket-drain-timeout` to draining replicas, and to the end of a shutdown.
+    fn close_leaving_tunnels(&mut self, cx: &mut impl Context) {
+        let shutdown = self.shutdown.filter(|_| self.settings().shares_counts);
+        let is_leaving = |replica: &ReplicaView| replica.leaving_since.is_some();
+        if shutdown.is_some() || self.pools.iter().any(|pool| pool.view.replicas().any(is_leaving)) {
+            let since = |proxy: &Self, client: &Client| {
+                let (pool, index) = proxy.replica_of(client)?;
+                proxy.pools[pool].view.replica(index)?.leaving_since.into_iter().chain(shutdown).min()
+            };
+            self.close_overdue_tunnels(since, cx);
         }
+    }
+
+    /// Closes the tunnels whose `websocket-drain-timeout` has expired. `since` returns when the stop of a tunnel began, if it has.
+    fn close_overdue_tunnels(
+        &mut self,
+        since: impl Fn(&Self, &Client) -> Option<Instant>,
+        cx: &mut impl Context,
+    ) {
+        let deadline =
+            |client: &Client| Some(since(self, client)? + self.apps[client.app].settings.websocket_drain?);
+        let overdue = self.clients_where(|_, client| {
+            client.phase == Phase::Tunnel && deadline(client).is_some_and(|at| at <= cx.now())
+        });
+        self.close_tunnels(overdue, cx);
+    }
+
+    fn close_tunnels(&mut self, conns: Vec<ConnId>, cx: &mut impl Context) {
+        self.report_interruptions(&conns, Timeout::WebSocketDrain, cx);
+        conns.into_iter().for_each(|conn| self.cut_response(conn, cx));
+    }
+
+    fn report_interruptions(&mut self, conns: &[ConnId], timeout: Timeout, cx: &mut impl Context) {
+        let mut counts: BTreeMap<AppIndex, usize> = BTreeMap::new();
+        for conn in conns {
+            let Some(client) = self.clients.get_mut(*conn).filter(|client| client.is_traffic) else {
+                continue;
+            };
+            client.log.iter_mut().for_each(|entry| entry.error = Some(timeout.effect().into()));
+            *counts.entry(client.app).or_default() += 1;
+        }
+        for (app, count) in counts {
+            timeout.report(&self.apps[app].name, count, self.settings().shares_counts, cx);
+        }
+    }
+
+    fn clients_where(&self, holds: impl Fn(ConnId, &Client) -> bool) -> Vec<ConnId> {
+        self.clients.iter().filter(|(conn, client)| holds(*conn, client)).map(|(conn, _)| conn).collect()
+    }
+
+    fn replica_of(&self, client: &Client) -> Option<(PoolId, ReplicaIndex)> {
+        self.upstreams.get(client.upstream?).map(|upstream| (upstream.pool, upstream.replica.index))
+    }
+
+    /// Returns the top-level settings.
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.apps[AppIndex::DEFAULT].settings
     }
 
     /// Returns the settings of the application or the route to which a client's current request belongs.
     fn settings_of(&self, conn: ConnId) -> &Settings {
         match self.clients.get(conn) {
             Some(client) => self.apps[client.app].settings_for(client.plan.as_deref()),
-            None => &self.apps[AppIndex::DEFAULT].settings,
+            None => self.settings(),
         }
     }
 
     pub(crate) fn change_pool(&mut self, id: PoolId, change: &ArchivedPoolChange, cx: &mut impl Context) {
         self.pools.change(id, change, &mut self.apps);
         if matches!(change, ArchivedPoolChange::CloseTunnels) {
-            // Such an application is down until its old version has stopped.
-            let is_urgent = self.apps[self.pools[id].app].settings.lifecycle.stops_first;
-            let must_end = |client: &Client| {
-                client.phase == Phase::Tunnel
-                    || (is_urgent
-                        && client.phase == Phase::Responding
-                        && client.subscription == Some(Feed::Events))
-            };
-            let streams = self.clients.iter().filter(|(_, client)| client.pool == id && must_end(client));
-            let conns: Vec<ConnId> = streams.map(|(conn, _)| conn).collect();
-            conns.into_iter().for_each(|conn| self.cut_response(conn, cx));
+            let tunnels = self.clients_where(|_, client| client.pool == id && client.phase == Phase::Tunnel);
+            self.close_tunnels(tunnels, cx);
         }
         self.place_unplaced(cx);
     }

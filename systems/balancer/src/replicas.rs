@@ -29,7 +29,7 @@ use crate::balancing::{Algorithm, hash_ring};
 use crate::config::{Config, Driver, Role, Settings};
 use crate::control::{self, ControlError, ControlRequest, Requester, replica_names};
 use crate::docker::StopMode;
-use crate::message::{ControlAction, ReplicaChange};
+use crate::message::{ControlAction, LeavingStep, ReplicaChange};
 use crate::replica_id::{ReplicaIndex, ReplicaInstance, RunIds};
 use health_reports::Reported;
 use hot_upgrade::UpgradePhase;
@@ -59,8 +59,7 @@ pub(crate) enum Action {
     /// Resolve a host name, and pass the result to [`ReplicaRegistry::on_resolved`].
     LookUp(Ticket, Box<str>),
     SendChange(ReplicaInstance, ReplicaChange),
-    /// Notify every core that the replica has been draining since this time, and will be stopped.
-    SendLeaving(ReplicaInstance, Instant),
+    SendLeaving(ReplicaInstance, LeavingStep),
     /// Report that the replica with this name has outlasted its stop timeout.
     ReportKill(Box<str>),
     /// Notify every core whether any replica is serving or expected to serve soon.
@@ -80,7 +79,8 @@ pub struct ReplicaRegistry {
     role: Role,
     /// This is false for workers, and for an application that only redirects or serves files.
     serves_requests: bool,
-    is_held: bool,
+    /// Whether the application has no processes for now, so that its requests wait.
+    pub(crate) is_held: bool,
     health_timeout: Duration,
     restart_after: Option<Duration>,
     /// Replaces the drain timeout when a replica is restarted for being unhealthy. If it hangs, its requests are retried only after this time.
@@ -136,7 +136,7 @@ impl ReplicaRegistry {
             is_held: settings.is_held,
             health_timeout: settings.health_timeout,
             restart_after: settings.restart_after,
-            unhealthy_drain: settings.stream_drain,
+            unhealthy_drain: settings.unhealthy_drain,
             has_tls: settings.replica_tls,
             has_http2: settings.replica_http2,
             rollout: Rollout::new(config),
@@ -219,7 +219,7 @@ impl ReplicaRegistry {
         let config = &settings.config;
         self.health_timeout = settings.health_timeout;
         self.restart_after = settings.restart_after;
-        self.unhealthy_drain = settings.stream_drain;
+        self.unhealthy_drain = settings.unhealthy_drain;
         self.is_held = settings.is_held;
         // If the reload shortened an interval, apply the new interval now, without waiting for the old one to elapse.
         for replica in &mut self.replicas {
@@ -345,7 +345,7 @@ impl ReplicaRegistry {
             let check = replica.state.is_checked().then_some(replica.checks.next_tick);
             let deadline = match replica.state {
                 ReplicaState::Waiting { at } => can_start.then_some(at),
-                ReplicaState::Draining { until } => can_stop.then_some(until),
+                ReplicaState::Draining { until } => until.filter(|_| can_stop),
                 ReplicaState::Unhealthy { .. } => self.restart_due(replica),
                 ReplicaState::Ready if replica.joins_in_order => Some(addition::order_deadline(replica)),
                 state => state.deadline(),

@@ -1,16 +1,19 @@
 //! The balancer service on each core. It routes each event to the component that handles it.
 //!
-//! Every core has a [`Proxy`] for its clients, and core 0 also has the [`Controller`], which manages the replicas. A shutdown first lets
-//! the clients on all cores finish, then stops the replicas, and then ends the program.
+//! Every core has a [`Proxy`] for its clients, and core 0 also has the [`Controller`], which manages the replicas. A shutdown first keeps
+//! serving while the open work finishes (`controller::wind_down`). It then closes the ports, lets the remaining clients on all cores finish,
+//! stops the replicas, and ends the program.
 
 use crate::admin::AdminPort;
 use crate::balancing::{CoreView, Rotation, SharedPool, Waiter};
-use crate::config::{Config, Settings};
+use crate::config::{Config, LAST_DRAIN, Settings};
 use crate::control::JSON;
 use crate::controller::Controller;
 use crate::message::{
-    ArchivedMessage, ArchivedReplicaChange, Context, Leaving, Message, parse_join_address, share,
+    ArchivedMessage, ArchivedReplicaChange, Context, Leaving, Message, Survey, SurveyResult,
+    parse_join_address, share,
 };
+use crate::problems::Problem;
 use crate::proxy::{
     BUFFER_WORK, ClientPort, OwnRequest, PROXY_WORK, Place, Proxy, ReceivedRequest, SharedLogins,
 };
@@ -57,11 +60,12 @@ pub struct Balancer<C = Config> {
     slow_pools: BTreeSet<PoolId>,
     /// This core's state has been exported to a new process.
     has_exported: bool,
-    is_shutting_down: bool,
+    has_termination_signal: bool,
+    /// When [`Timer::DrainOver`] is due. This is `None` until the ports have been closed.
+    drain_ends_at: Option<Instant>,
     /// This core has sent `ClientsGone` to core 0.
     has_reported: bool,
     is_complete: bool,
-    shutdown_drain: Option<Duration>,
     config_type: PhantomData<fn(C)>,
 }
 
@@ -81,10 +85,10 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             is_controller_changed: false,
             slow_pools: BTreeSet::new(),
             has_exported: false,
-            is_shutting_down: false,
+            has_termination_signal: false,
+            drain_ends_at: None,
             has_reported: false,
             is_complete: false,
-            shutdown_drain: settings.shutdown_drain,
             config_type: PhantomData,
         }
     }
@@ -231,18 +235,22 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         self.after_event(cx);
     }
 
-    fn on_parcel(&mut self, _: CoreId, parcel: Parcel, _: &mut impl Context) {
-        let parcel = match parcel.open::<Leaving>() {
-            Ok(leaving) => return self.proxy.on_leaving(leaving),
-            Err(other) => other,
-        };
-        match parcel.open::<(PoolId, Arc<SharedPool>)>() {
-            Ok((pool, shared)) => self.proxy.pools[pool].view.shared = shared,
-            Err(other) => {
-                self.proxy.admin_access.logins =
-                    other.open::<SharedLogins>().expect("core 0 shares nothing else");
-            }
+    fn on_parcel(&mut self, _: CoreId, parcel: Parcel, cx: &mut impl Context) {
+        let unknown = Err::<(), _>(parcel)
+            .or_else(|parcel| parcel.open::<Leaving>().map(|leaving| self.proxy.on_leaving(leaving, cx)))
+            .or_else(|parcel| parcel.open::<Survey>().map(|survey| self.on_survey(survey, cx)))
+            .or_else(|parcel| parcel.open::<SurveyResult>().map(|result| self.on_survey_result(&result)))
+            .or_else(|parcel| parcel.open::<Problem>().map(|problem| self.on_lost_work(problem, cx.now())))
+            .or_else(|parcel| {
+                parcel
+                    .open::<(PoolId, Arc<SharedPool>)>()
+                    .map(|(pool, shared)| self.proxy.pools[pool].view.shared = shared)
+            });
+        if let Err(parcel) = unknown {
+            self.proxy.admin_access.logins =
+                parcel.open::<SharedLogins>().expect("core 0 shares nothing else");
         }
+        self.after_event(cx);
     }
 
     fn on_transfer(&mut self, conn: Option<ConnId>, state: Parcel, cx: &mut impl Context) {
@@ -319,7 +327,6 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
 
     fn on_reload(&mut self, config: &C, cx: &mut impl Context) {
         let settings: Settings = config.clone().into();
-        self.shutdown_drain = settings.shutdown_drain;
         self.proxy.reload(&settings, cx.shard());
         self.proxy.place_unplaced(cx);
         if let Some(controller) = self.controller_mut() {
@@ -335,8 +342,22 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         self.after_event(cx);
     }
 
+    fn delays_shutdown(config: &C) -> bool {
+        let settings: Settings = config.clone().into();
+        settings.shutdown_drain.is_some() && settings.shares_counts
+    }
+
+    fn on_termination_signal(&mut self, cx: &mut impl Context) {
+        self.has_termination_signal = true;
+        if let Some(latest) = self.drain_ends_at {
+            self.schedule_drain_end(latest, cx);
+        } else if let Some(controller) = self.controller_mut() {
+            controller.on_termination_signal(cx.now());
+        }
+        self.after_event(cx);
+    }
+
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context) {
-        self.is_shutting_down = true;
         if let Some(certificates) = &self.proxy.https.source {
             certificates.stop();
         }
@@ -345,8 +366,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             controller.shut_down(cx);
         }
         let span = by.since(cx.now());
-        let latest = span.saturating_sub(STOP_TIME.min(span / 2));
-        cx.set_timer(Timer::DrainOver.id(), self.drain_timeout().map_or(latest, |drain| drain.min(latest)));
+        self.schedule_drain_end(cx.now() + span.saturating_sub(STOP_TIME.min(span / 2)), cx);
         self.after_event(cx);
     }
 
@@ -414,7 +434,7 @@ impl<C> Balancer<C> {
         for (PoolId(pool), ReplicaInstance { index, id }) in core::mem::take(&mut self.proxy.failing) {
             cx.send_to_core(CONTROL_CORE, Message::ReplicaFailing { pool, index: index.0, id });
         }
-        if self.is_shutting_down && !self.has_reported && !self.proxy.has_clients() {
+        if self.drain_ends_at.is_some() && !self.has_reported && !self.proxy.has_clients() {
             self.has_reported = true;
             cx.send_to_core(CONTROL_CORE, Message::ClientsGone);
         }
@@ -435,7 +455,7 @@ impl<C> Balancer<C> {
         }
         if self.has_reported
             && !self.is_complete
-            && self.controller.as_ref().is_none_or(Controller::has_stopped)
+            && self.controller.as_ref().is_none_or(|controller| controller.has_stopped(cx.shard().cores))
         {
             self.is_complete = true;
             self.proxy.approvals.close_idle(cx);
@@ -496,10 +516,35 @@ impl<C> Balancer<C> {
         self.proxy.place_unplaced(cx);
     }
 
-    /// Returns how long clients may take to finish during this shutdown. Returns `None` if no such limit is set, or after a
-    /// hot upgrade. Clients then keep their connections until the process exits.
+    fn on_survey(&mut self, survey: Survey, cx: &mut impl Context) {
+        let result = SurveyResult { has_requests: self.proxy.on_survey(&survey, cx), survey };
+        cx.send_parcel(CONTROL_CORE, Parcel::new(result, size_of::<SurveyResult>()));
+    }
+
+    fn on_survey_result(&mut self, result: &SurveyResult) {
+        self.controller_mut().expect("core 0 gets the results").on_survey_result(result);
+    }
+
+    fn on_lost_work(&mut self, problem: Problem, now: Instant) {
+        self.controller_mut().expect("core 0 gets the problems").report_lost_work(problem, now);
+    }
+
+    /// Returns how long clients may take to finish once the ports are closed. Without a limit, they keep their connections until the
+    /// process exits.
     fn drain_timeout(&self) -> Option<Duration> {
-        self.shutdown_drain.filter(|_| !self.has_exported)
+        let settings = self.proxy.settings();
+        let drain = settings.shutdown_drain?;
+        match (self.has_exported, self.has_termination_signal) {
+            (false, false) => Some(drain),
+            (false, true) => Some(drain.min(LAST_DRAIN)),
+            (true, false) => settings.upgrade_drain,
+            (true, true) => Some(drain.min(settings.upgrade_drain?)),
+        }
+    }
+
+    fn schedule_drain_end(&mut self, latest: Instant, cx: &mut impl Context) {
+        self.drain_ends_at = Some(self.drain_timeout().map_or(latest, |drain| latest.min(cx.now() + drain)));
+        cx.set_timer_at(Timer::DrainOver.id(), self.drain_ends_at);
     }
 
     fn continue_slow_starts(&mut self, cx: &mut impl Context) {

@@ -158,7 +158,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     // The proxy sends a body on straight from the receive buffer, so each buffer costs one system call.
     (plan.limits.buffers, plan.limits.buffer_bytes) = (128, 128 << 10);
     plan.handover = handover;
-    plan.upgrade_timeout = args.of_each_application().map(Serve::websocket_drain).max();
+    plan.upgrade_timeout = args.upgrade_timeout();
     plan.hot_upgrade = true;
     plan.reload = Some(Box::new(move || reloader.reload()));
     plan.supervisor = Some(supervisor);

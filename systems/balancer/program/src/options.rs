@@ -346,8 +346,8 @@ pub(super) struct TimeoutOptions {
     #[arg(long, env = "RINGWISE_SLOW_START", default_value = "1s", value_parser = delay)]
     pub(super) slow_start: Duration,
     /// How long WebSockets and other client connections may stay open after a hot upgrade (SIGUSR2). After a deploy, the
-    /// same limit applies to the WebSockets and idle streams of the old version. 0 closes them immediately [default: same
-    /// as --drain-timeout]
+    /// same limit applies to the WebSockets of the old version. 0 closes them immediately [default: same as
+    /// --drain-timeout]
     #[arg(long, env = "RINGWISE_WEBSOCKET_DRAIN_TIMEOUT", value_parser = delay)]
     pub(super) websocket_drain_timeout: Option<Duration>,
 }

@@ -236,7 +236,7 @@ impl Serve {
         let limit = first.shutdown_timeout();
         let shutdown = (drivers[0] == drivers[1] && self.shutdown_timeout() > limit).then(|| {
             format!(
-                "drain-timeout and stop-timeout now have their new values for each replica, but the balancer's own shutdown \
+                "drain-timeout and stop-timeout now have their new values for each replica, but the end of the balancer's own shutdown \
                  stays limited to {limit:?} until a restart or SIGUSR2"
             )
             .into()

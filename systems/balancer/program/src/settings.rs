@@ -268,14 +268,22 @@ impl Serve {
         self.timeouts.websocket_drain_timeout.unwrap_or(self.stop_times().requests)
     }
 
-    /// The longest time from SIGTERM to the exit: requests finish first, and then the processes are stopped. It allows for
-    /// workers even if there are none, because a reload may add some.
+    fn upgrade_drain(&self) -> Option<Duration> {
+        self.of_each_application().map(Self::websocket_drain).max()
+    }
+
+    /// The longest time from a hot upgrade to the exit of the old process, which must report the requests that it interrupts.
+    pub(super) fn upgrade_timeout(&self) -> Option<Duration> {
+        self.upgrade_drain().map(|drain| drain + KILL_TIME)
+    }
+
+    /// The longest time from the closing of the ports to the exit: the last requests finish, and then the replicas are stopped.
     pub(super) fn shutdown_timeout(&self) -> Duration {
-        let drain = self.stop_times().requests;
-        let stop = self.of_each_application().map(|args| args.stop_times().workers);
+        let drain = self.stop_times().requests.min(balancer::config::LAST_DRAIN);
+        let stop = self.of_each_application().map(|args| args.stop_times().replicas);
         match self.driver_name() {
             Ok(DriverName::Static) if self.sections.is_none() => drain + KILL_TIME,
-            _ => drain + stop.fold(self.stop_times().workers, Duration::max) + KILL_TIME,
+            _ => drain + stop.fold(self.stop_times().replicas, Duration::max) + KILL_TIME,
         }
     }
 
@@ -353,7 +361,8 @@ impl Serve {
             if self.replica_max.is_some() { 0 } else { default_for_cores(STALLED_MAX, cores) };
         settings.websocket_drain = self.timeouts.websocket_drain_timeout;
         settings.shutdown_drain = Some(self.stop_times().requests);
-        settings.stream_drain = Some(self.stop_times().streams);
+        settings.unhealthy_drain = Some(self.stop_times().unhealthy);
+        settings.upgrade_drain = self.upgrade_drain();
         settings.worker_stop = Some(self.stop_times().workers);
         settings.health_timeout = self.health.health_timeout.unwrap_or(settings.health_timeout);
         settings.restart_after =

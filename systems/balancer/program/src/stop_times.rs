@@ -1,4 +1,4 @@
-//! How long requests, streams and processes may take to end.
+//! How long requests and processes may take to end.
 
 use super::option_values::NEVER;
 use clap::Arg;
@@ -7,7 +7,8 @@ use std::time::Duration;
 
 /// The default for requests equals that of `--response-timeout`.
 const REQUESTS: Duration = Duration::from_secs(60);
-const STREAMS: Duration = Duration::from_secs(10);
+/// The requests of a hung replica are retried elsewhere only after this time.
+const UNHEALTHY: Duration = Duration::from_secs(10);
 /// A replica gets its signal after its requests have ended, so it has little left to do.
 const REPLICAS: Duration = Duration::from_secs(5);
 /// The default for workers equals that of systemd.
@@ -26,15 +27,15 @@ pub(super) fn with_drain_default(arg: Arg) -> Arg {
     }
     let parse = |text: &str| if text == "default" { Ok(UNSET) } else { values::span(text) };
     arg.default_value("default").hide_default_value(true).value_parser(parse).help(
-        "How long requests in flight may take to finish before their replica is stopped, or after SIGTERM \
-         [default: 60s, but 10s for WebSockets, idle streams and after --restart-after]",
+        "How long open requests, streams and WebSockets may take to finish before their replica is stopped, or after SIGTERM \
+         [default: 60s, but 10s after --restart-after]",
     )
 }
 
 /// The values of `--drain-timeout` and `--stop-timeout` for each thing that they limit.
 pub(super) struct StopTimes {
     pub(super) requests: Duration,
-    pub(super) streams: Duration,
+    pub(super) unhealthy: Duration,
     pub(super) replicas: Duration,
     pub(super) workers: Duration,
 }
@@ -44,7 +45,7 @@ impl StopTimes {
         let drain = (drain != UNSET).then(|| drain.min(NEVER));
         Self {
             requests: drain.unwrap_or(REQUESTS),
-            streams: drain.unwrap_or(STREAMS),
+            unhealthy: drain.unwrap_or(UNHEALTHY),
             replicas: stop.unwrap_or(REPLICAS),
             workers: stop.unwrap_or(WORKERS),
         }

@@ -254,6 +254,7 @@ impl Controller {
         if let Some(&id) = app.pools.iter().find(|id| is_usable(&self.pools[id]))
             && let Some(pool) = self.pool_mut(id)
         {
+            pool.registry.is_held = settings.is_held;
             if pool.registry.wanted() != settings.config.replicas {
                 pool.registry.scale(settings.config.replicas, cx.now());
             }

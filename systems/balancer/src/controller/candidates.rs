@@ -4,10 +4,12 @@
 use super::applications::Hold;
 use super::operation::{Order, Stage};
 use super::pool::example_host;
+use super::wind_down::WindDown;
 use super::{Controller, Phase};
 use crate::config::{HealthCheck, History, Role, Version};
-use crate::message::{Context, Message, PoolChange};
+use crate::message::Context;
 use crate::routing::Route;
+use machine::Instant;
 use std::time::Duration;
 
 pub(super) const UNAVAILABLE: &str = "The balancer is being upgraded or stopped: repeat the command";
@@ -15,16 +17,32 @@ pub(super) const UNAVAILABLE: &str = "The balancer is being upgraded or stopped:
 impl Controller {
     /// Takes the first step of the application's operation, which leads to the history `next`.
     pub(super) fn begin_replacing(&mut self, name: &str, next: History, cx: &mut impl Context) {
+        let inform = self.settings.config.inform;
         let app = self.app_mut(name);
-        app.operation_mut().stage = Stage::Stopping { next };
         let active = app.active;
         if app.configured.settings.lifecycle.stops_first {
-            app.hold = Some(Hold::Operation);
-            // Requests wait from now on, so WebSockets and event streams must not delay the stop.
-            cx.send_to_all_cores(Message::PoolChanged { pool: active.0, change: PoolChange::CloseTunnels });
+            let drain = app.configured.settings.config.timeouts.drain;
+            let wind_down = WindDown::new(Some(name), drain, inform, cx.now());
+            app.operation_mut().stage = Stage::WindingDown { next, wind_down };
             self.apply_history(name, cx);
+        } else {
+            app.operation_mut().stage = Stage::Stopping { next };
         }
         self.changed.insert(active);
+    }
+
+    /// Stops the old replicas once their wind-down is over. Returns the time at which this method must be called again.
+    pub(super) fn continue_wind_down(&mut self, name: &str, cx: &mut impl Context) -> Option<Instant> {
+        let app = self.apps.get_mut(name)?;
+        let stage = &mut app.operation.as_mut()?.stage;
+        let Stage::WindingDown { next, wind_down } = stage else { return None };
+        if !wind_down.advance(app.pools.iter().map(|id| &*self.pools[id]), cx) {
+            return wind_down.next_tick();
+        }
+        *stage = Stage::Stopping { next: next.clone() };
+        app.hold = Some(Hold::Operation);
+        self.apply_history(name, cx);
+        None
     }
 
     /// Whether the processes have ended that must not run beside new ones: a release command always, and all processes during a hold.

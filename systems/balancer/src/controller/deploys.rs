@@ -79,7 +79,10 @@ impl Controller {
             let running = operation.name();
             let can_abort = matches!(
                 operation.stage,
-                Stage::Stopping { .. } | Stage::Releasing { .. } | Stage::Starting { .. }
+                Stage::WindingDown { .. }
+                    | Stage::Stopping { .. }
+                    | Stage::Releasing { .. }
+                    | Stage::Starting { .. }
             );
             if order != Order::Abort || !can_abort {
                 return Err((409, format!("Another {running} of {name} is in progress")));
@@ -276,11 +279,16 @@ impl Controller {
             // A hot upgrade waits for a release command, which may be in the middle of a migration.
             (Stage::Releasing { .. }, _) if self.phase == Phase::Upgrading => {}
             (
-                Stage::Stopping { .. } | Stage::Releasing { .. } | Stage::Starting { .. } | Stage::Growing,
+                Stage::WindingDown { .. }
+                | Stage::Stopping { .. }
+                | Stage::Releasing { .. }
+                | Stage::Starting { .. }
+                | Stage::Growing,
                 _,
             ) if self.phase != Phase::Running => {
                 self.end_operation(name, Err((503, UNAVAILABLE.to_owned())), cx);
             }
+            (Stage::WindingDown { .. }, _) => return self.continue_wind_down(name, cx),
             (Stage::Stopping { next }, _) if has_stopped => {
                 let next = next.clone();
                 self.release(name, next, cx);

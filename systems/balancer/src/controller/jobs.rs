@@ -83,7 +83,11 @@ impl Controller {
     /// stopped, because a scheduler such as Celery beat must not run twice.
     pub(super) fn provide_workers(&mut self, app: &mut App, cx: &mut impl Context) -> Vec<PoolId> {
         let version = app.history.active.clone();
-        if app.hold.is_some() || version.is_incomplete || app.configured.runs_nothing() {
+        let is_winding_down = app
+            .operation
+            .as_ref()
+            .is_some_and(|operation| matches!(operation.stage, Stage::WindingDown { .. }));
+        if app.hold.is_some() || is_winding_down || version.is_incomplete || app.configured.runs_nothing() {
             return Vec::new();
         }
         let workers =

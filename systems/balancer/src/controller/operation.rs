@@ -1,5 +1,6 @@
 //! The state of a deploy or another operation in progress. The `deploys` module advances it.
 
+use super::wind_down::WindDown;
 use crate::config::{History, OutputQuery};
 use crate::control::Requester;
 use crate::replica_id::PoolId;
@@ -37,6 +38,8 @@ pub(super) enum Stage {
     /// first matters if the application's first deploy fails: without a saved history, a restarted balancer would run the broken version,
     /// which is still in the configuration.
     Reserving { next: History },
+    /// The old version must stop first. Its workers are stopping, and its replicas still serve.
+    WindingDown { next: History, wind_down: WindDown },
     /// The old processes are stopping, because the new ones must not run beside them.
     Stopping { next: History },
     /// The release command is running.

@@ -276,9 +276,9 @@ impl Controller {
                 });
                 pool.changes += 1;
             }
-            Action::SendLeaving(replica, since) => {
-                if pool.settings.stream_drain.is_some() {
-                    broadcast(&Leaving { pool: id, index: replica.index, since }, cx);
+            Action::SendLeaving(replica, step) => {
+                if self.settings.shares_counts {
+                    broadcast(&Leaving { pool: id, index: replica.index, step }, cx);
                 }
             }
             Action::ReportKill(name) => self.report_kill(pool, &name, cx.now()),
@@ -310,9 +310,15 @@ impl Controller {
             version.unwrap_or_default(),
             pool.settings.config.timeouts.stop.as_secs_f64()
         );
+        self.report_lost_work(Problem::new(&pool.app, Kind::Operation, &text, &text), now);
+    }
+
+    pub(crate) fn report_lost_work(&mut self, mut problem: Problem, now: Instant) {
         // The list drops the problems of a removed application.
-        let app = if self.apps.contains_key(&pool.app) { &*pool.app } else { "" };
-        self.problems.add_failure(Problem::new(app, Kind::Operation, &text, &text), None, now);
+        if !self.apps.contains_key(&problem.app) {
+            problem.app = Box::default();
+        }
+        self.problems.add_failure(problem, None, now);
     }
 
     fn start_container(

@@ -17,7 +17,7 @@ const FAILURES_MAX: usize = 32;
 const FAILURE_LIFETIME: Duration = Duration::from_secs(300);
 /// A file that stays unusable is listed for this long after its last request. It may be closed on purpose, and any visitor can request it.
 const FILE_FAILURE_LIFETIME: Duration = Duration::from_secs(3600);
-/// A killed process is listed for this long. No repair brings its work back.
+/// A killed process or an interrupted request is listed for this long. No repair brings its work back.
 const KILL_LIFETIME: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]

@@ -244,6 +244,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn snapshot_bytes_free(&self) -> usize;
         fn pending_work(&self) -> usize;
         fn is_reload_pending(&self) -> bool;
+        fn is_delivering(&self, closed_by: Instant) -> bool;
         fn buffer_pressure(&self) -> BufferPressure;
         fn busy_time(&self) -> Duration;
         fn idle_cpu_time(&self) -> Option<Duration>;

@@ -159,8 +159,19 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
         self.service.on_reload(settings, &mut self.multiplexer.wrap(cx));
     }
 
+    fn delays_shutdown(settings: &Settings) -> bool {
+        S::delays_shutdown(settings)
+    }
+
+    /// Clients keep an HTTP/2 connection for a long time, so they are asked at once to choose their server again.
+    fn on_termination_signal(&mut self, cx: &mut impl Context) {
+        self.multiplexer.drain_clients(cx.now());
+        self.service.on_termination_signal(&mut self.multiplexer.wrap(cx));
+    }
+
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context) {
-        self.multiplexer.shut_down(cx.now());
+        self.multiplexer.is_shutting_down = true;
+        self.multiplexer.drain_clients(cx.now());
         self.service.on_shutdown(by, &mut self.multiplexer.wrap(cx));
     }
 

@@ -293,8 +293,7 @@ impl Multiplexer {
         stream.state == State::Open
     }
 
-    pub(super) fn shut_down(&mut self, now: Instant) {
-        self.is_shutting_down = true;
+    pub(super) fn drain_clients(&mut self, now: Instant) {
         self.sessions
             .values_mut()
             .filter(|session| session.is_client())

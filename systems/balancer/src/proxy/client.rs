@@ -4,7 +4,6 @@ use super::AppIndex;
 use super::buffering::Output;
 use super::caller::Caller;
 use super::change_log::Change;
-use super::feeds::Feed;
 use super::forwarded::ClientAddress;
 use super::plan::Plan;
 use crate::access_log::Entry;
@@ -115,8 +114,6 @@ pub(super) struct Client {
     pub(super) fin_hides_truncation: bool,
     pub(super) is_idempotent: bool,
     pub(super) is_grpc: bool,
-    /// The format of the response, if it is a feed that the client can request again.
-    pub(super) subscription: Option<Feed>,
     pub(super) body: Body,
     pub(super) is_chunked: bool,
     /// The trailers received so far after a chunked body.
@@ -143,8 +140,6 @@ pub(super) struct Client {
     pub(super) received_at: Instant,
     /// When the request was last sent to a replica.
     pub(super) sent_at: Instant,
-    /// When the request or its response last advanced, apart from heartbeats.
-    pub(super) active_at: Instant,
     /// The access log entry of the request, if it is logged.
     pub(super) log: Option<Box<Entry>>,
     /// When to probe whether the client has disconnected.
@@ -185,7 +180,6 @@ impl Client {
             fin_hides_truncation: false,
             is_idempotent: false,
             is_grpc: false,
-            subscription: None,
             body: Body::new(Framing::None, limits),
             is_chunked: false,
             trailers: Vec::new(),
@@ -202,7 +196,6 @@ impl Client {
             ticket: 0,
             received_at: now,
             sent_at: now,
-            active_at: now,
             log: None,
             probe_at: None,
             deadline: now,
@@ -220,7 +213,6 @@ impl Client {
         self.is_chunked = head.framing == Framing::Chunked;
         self.is_grpc = self.is_chunked && head.fields.get("content-type").is_some_and(is_grpc);
         self.is_body_sent = false;
-        self.subscription = None;
         self.trailers.clear();
         (self.attempts, self.attempts_forgiven) = (0, 0);
         self.buffer.clear();
@@ -244,9 +236,9 @@ impl Client {
             && (self.phase == Phase::Responding || self.phase == Phase::Sent && !self.body.is_done())
     }
 
-    /// Whether the request may stay open for as long as its client wants.
-    pub(super) fn is_stream(&self) -> bool {
-        self.phase == Phase::Tunnel || self.subscription.is_some() || self.is_streaming_call()
+    /// Whether a request has begun, and its response has not completely reached the client. This may make a system call.
+    pub(super) fn has_open_request(&self, conn: ConnId, cx: &impl Context) -> bool {
+        self.phase != Phase::Idle || self.reader.has_begun() || !cx.progress(conn).is_delivered
     }
 
     pub(super) fn is_waiting(&self, ticket: u64) -> bool {

@@ -112,13 +112,6 @@ impl Proxy {
         app.failure_log.report(&app.name, None, Failure { effect, cause: "", file: None }, cx);
     }
 
-    /// Reports a request that has outlasted the drain timeout, unless it is a stream.
-    pub(super) fn report_interruption(&mut self, conn: ConnId, cx: &mut impl Context) {
-        if self.clients.get(conn).is_some_and(|client| client.phase != Phase::Idle && !client.is_stream()) {
-            self.report_limit(conn, "was interrupted", "--drain-timeout", cx);
-        }
-    }
-
     /// Sends an error that is the normal answer to a request, such as 404 for a missing file.
     pub(super) fn send_refusal(&mut self, conn: ConnId, status: u16, message: &str, cx: &mut impl Context) {
         if let Some(entry) = self.clients.get_mut(conn).and_then(|client| client.log.as_mut()) {

@@ -156,7 +156,7 @@ impl Proxy {
         if self.pools.iter().any(|pool| pool.view.has_requests()) {
             self.timers.schedule(Timer::RequestCheck, stalls::CHECK_INTERVAL, cx);
         }
-        self.end_overdue_streams(cx);
+        self.close_leaving_tunnels(cx);
         self.report_delays(cx);
         self.check_stalls(cx);
     }

@@ -253,7 +253,6 @@ impl Proxy {
         client.queued_for = None;
         client.phase = Phase::Sent;
         client.sent_at = cx.now();
-        client.active_at = client.sent_at;
         if client.attempts < ATTEMPTS_MAX {
             client.tried[client.attempts] = index;
         }
@@ -324,7 +323,6 @@ impl Proxy {
             }
         };
         client.is_body_sent = true;
-        client.active_at = cx.now();
         client.uploaded += piece.used as u64;
         client.trailers.extend_from_slice(&bytes[piece.trailers]);
         let is_complete = client.body.is_done();

@@ -1,8 +1,8 @@
 //! Reads responses from replicas and forwards them to clients.
 
 use super::client::{Client, Phase};
-use super::feeds::{Feed, is_heartbeat};
 use super::site_rules;
+use super::streams::is_event_stream;
 use super::timeouts::TUNNEL_IDLE;
 use super::{AppIndex, Proxy, compressing, forwarded, headers};
 use crate::compression::Compressor;
@@ -193,10 +193,7 @@ impl Proxy {
         let pool = upstream.pool;
         let (index, is_error) = (upstream.replica.index, head.status >= 500);
         let is_complete = upstream.is_complete();
-        let feed = Feed::of(&head);
-        client.subscription = feed.filter(|_| client.is_idempotent);
-        if (feed == Some(Feed::Events) || framing == Framing::Tunnel) && upstream.park(&self.pools[pool].view)
-        {
+        if (is_event_stream(&head) || framing == Framing::Tunnel) && upstream.park(&self.pools[pool].view) {
             self.freed.push((pool, index));
         }
         if upstream.fastcgi.is_some() {
@@ -286,9 +283,6 @@ impl Proxy {
         upstream.trailers.extend_from_slice(&bytes[piece.trailers]);
         let trailers = is_complete.then_some(&upstream.trailers[..]);
         let payload = &bytes[piece.payload];
-        if !(client.subscription.is_some() && is_heartbeat(payload)) {
-            client.active_at = cx.now();
-        }
         client.output.prepare_for(to, payload, &mut self.response_buffers, &self.spool_disk, cx);
         client.write_response_body(to, payload, upstream.is_chunked, trailers, cx);
         input.consume(piece.used);

@@ -334,14 +334,7 @@ impl Proxy {
             .iter()
             .filter(|(_, upstream)| upstream.pool == pool && upstream.replica.index == index);
         let conns: Vec<ConnId> = to_replica.map(|(conn, _)| conn).collect();
-        let drain = self.apps[self.pools[pool].app].settings.config.timeouts.drain;
-        let leaving_since = self.pools[pool].view.replica(index).and_then(|replica| replica.leaving_since);
-        let is_overdue = leaving_since.is_some_and(|since| cx.now().since(since) >= drain);
         for conn in conns {
-            if is_overdue && let Some(client) = self.upstreams.get(conn).and_then(|upstream| upstream.client)
-            {
-                self.report_interruption(client, cx);
-            }
             self.fail_upstream(conn, "The replica died", cx);
         }
         self.pools[pool].view.remove(index);

@@ -216,7 +216,7 @@ impl ReplicaRegistry {
             let message =
                 format!("restarting {name}, which has been unhealthy for {seconds} s (--restart-after)");
             self.actions.push(Action::Warn(message));
-            self.drain_and_stop(index, self.unhealthy_drain.unwrap_or(self.config.timeouts.drain), now);
+            self.drain_and_stop(index, self.unhealthy_drain.or(Some(self.config.timeouts.drain)), now);
         } else if self.is_static()
             && replica.state == (ReplicaState::Unhealthy { is_busy: false })
             && self.is_idle(index)

@@ -183,7 +183,7 @@ impl ReplicaRegistry {
                 let replica = self.insert("a replica of the previous driver", None, Instant::ZERO);
                 replica.child = Some(ChildId(child));
                 replica.is_leaving = true;
-                replica.state = ReplicaState::Draining { until: Instant::ZERO };
+                replica.state = ReplicaState::Draining { until: Some(Instant::ZERO) };
             }
         }
         self.has_imported = true;
@@ -237,7 +237,7 @@ impl ReplicaRegistry {
             match &mut replica.state {
                 ReplicaState::Waiting { at } => *at = now,
                 ReplicaState::Starting { until } => *until = now + start,
-                ReplicaState::Draining { until } => *until = drained_at,
+                ReplicaState::Draining { until } => *until = Some(drained_at),
                 _ => self.send_join(index, true),
             }
         }

@@ -2,9 +2,10 @@
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
+use crate::config::LAST_DRAIN;
 use crate::control::{self, ControlError, ReplicaSelection, Requester};
 use crate::docker::StopMode;
-use crate::message::ReplicaChange;
+use crate::message::{LeavingStep, ReplicaChange};
 use crate::replica_id::ReplicaInstance;
 use machine::{Address, CoreId, Instant, Signal};
 use std::time::Duration;
@@ -60,21 +61,25 @@ impl ReplicaRegistry {
         self.replicas.iter().position(|replica| replica.is_listed() && &*replica.name == name)
     }
 
-    /// Removes a replica once its requests have finished or the drain timeout has expired.
+    /// Removes a replica once its requests have finished or the drain timeout has expired. If new requests wait in the meantime, the
+    /// open ones have already had most of that time.
     pub(super) fn drain(&mut self, index: usize, now: Instant) {
+        let timeout = self.config.timeouts.drain;
         self.replicas[index].is_leaving = true;
-        self.drain_and_stop(index, self.config.timeouts.drain, now);
+        self.drain_and_stop(index, Some(if self.is_held { timeout.min(LAST_DRAIN) } else { timeout }), now);
     }
 
     /// Stops a replica after its requests have finished, or after `timeout`. The replica is then started again,
     /// unless it is being removed.
-    pub(super) fn drain_and_stop(&mut self, index: usize, timeout: Duration, now: Instant) {
-        let until = now + timeout;
+    pub(super) fn drain_and_stop(&mut self, index: usize, timeout: Option<Duration>, now: Instant) {
+        let until = timeout.map(|timeout| now + timeout);
         let replica = &mut self.replicas[index];
         if replica.state.has_joined() {
             self.actions.push(Action::CancelProbes(replica.instance));
             self.actions.push(Action::SendChange(replica.instance, ReplicaChange::Drain));
-            self.actions.push(Action::SendLeaving(replica.instance, now));
+            self.actions.extend(
+                until.map(|_| Action::SendLeaving(replica.instance, LeavingStep::DrainingSince(now))),
+            );
             replica.enter(ReplicaState::Draining { until }, now);
         } else {
             self.stop(index, now);
@@ -96,14 +101,16 @@ impl ReplicaRegistry {
         self.replicas[index].idle_cores.len() == usize::from(self.cores)
     }
 
+    /// Whether the process from before a hot upgrade may have requests in flight, which this process's cores know nothing about.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.serves_requests && self.rollout.begins_at.is_some()
+    }
+
     /// Stops the replicas that have finished draining, at most `start_batch` at a time.
     pub(super) fn stop_drained(&mut self, now: Instant) {
-        // Just after a hot upgrade, the previous process may have requests in flight that this process's cores know nothing
-        // about. During that time, replicas therefore keep running even if they seem idle.
-        let is_shared = self.serves_requests && self.rollout.begins_at.is_some();
         for index in 0..self.replicas.len() {
             if let ReplicaState::Draining { until } = self.replicas[index].state
-                && (until <= now || (self.is_idle(index) && !is_shared))
+                && (until.is_some_and(|until| until <= now) || (self.is_idle(index) && !self.is_shared()))
                 && self.room_to_stop() > 0
             {
                 self.stop(index, now);

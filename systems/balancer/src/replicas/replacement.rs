@@ -4,7 +4,7 @@ use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
 use crate::config::Role;
 use crate::docker::StopMode;
-use crate::message::ReplicaChange;
+use crate::message::{LeavingStep, ReplicaChange};
 use crate::replica_id::ReplicaInstance;
 use machine::{ChildEvent, ChildId, Instant, Signal};
 use std::time::Duration;
@@ -129,6 +129,10 @@ impl ReplicaRegistry {
 
     /// Sends a replica its stop signal, and SIGKILL after the stop timeout. [`Self::schedule_restart`] runs once the replica has stopped.
     pub(super) fn stop(&mut self, index: usize, now: Instant) {
+        let replica = &self.replicas[index];
+        if replica.state.has_joined() {
+            self.actions.push(Action::SendLeaving(replica.instance, LeavingStep::Stopping));
+        }
         self.end_run(index, StopMode::Graceful, now);
     }
 

@@ -30,7 +30,8 @@ pub(crate) enum ReplicaState {
     /// `is_busy` is true if the replica's last check timed out while it had requests in flight.
     Unhealthy { is_busy: bool },
     /// The replica is being removed or restarted. It is stopped when no core has requests in flight to it, or at the deadline.
-    Draining { until: Instant },
+    /// An address that its host name has lost has no deadline.
+    Draining { until: Option<Instant> },
     /// The replica has received its stop signal and is killed at `until`.
     Stopping { until: Instant },
     /// The replica was killed, but its exit has not been reported yet.
@@ -68,10 +69,8 @@ impl ReplicaState {
     /// Returns the deadline of this state, if it has one.
     pub(crate) const fn deadline(&self) -> Option<Instant> {
         match self {
-            Self::Starting { until }
-            | Self::Ejected { until }
-            | Self::Draining { until }
-            | Self::Stopping { until } => Some(*until),
+            Self::Starting { until } | Self::Ejected { until } | Self::Stopping { until } => Some(*until),
+            Self::Draining { until } => *until,
             _ => None,
         }
     }

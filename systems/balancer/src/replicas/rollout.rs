@@ -80,7 +80,7 @@ impl ReplicaRegistry {
         };
         if self.rollout.begins_at.is_none() && !self.listed().any(must_wait) {
             self.actions.push(Action::Inform(format!("restarting {} with the new settings", next.name)));
-            self.drain_and_stop(index, self.config.timeouts.drain, now);
+            self.drain_and_stop(index, Some(self.config.timeouts.drain), now);
         }
     }
 

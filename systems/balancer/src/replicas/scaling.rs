@@ -55,7 +55,8 @@ impl ReplicaRegistry {
             if let Some(addition) = self.replicas[index].addition {
                 self.cancel_addition(addition, index, "belongs to a version that was replaced", now);
             }
-            if !self.replicas[index].is_leaving {
+            let replica = &self.replicas[index];
+            if !replica.is_leaving || replica.state == (ReplicaState::Draining { until: None }) {
                 self.drain(index, now);
             }
         }

@@ -160,13 +160,14 @@ impl ReplicaRegistry {
         new
     }
 
-    /// Removes a replica. Its requests may finish, because their connections were made to the right server.
+    /// Removes a replica. Its open connections have no deadline, because they were made to the right server, and no process must stop.
     fn drop_address(&mut self, index: usize, written: &Address, why: &str, now: Instant) {
         let Replica { name, addition, is_obsolete, .. } = self.replicas[index].clone();
         if let Some(number) = addition {
             return self.cancel_addition(number, index, "lost its address", now);
         }
-        self.drain(index, now);
+        self.replicas[index].is_leaving = true;
+        self.drain_and_stop(index, None, now);
         if !is_obsolete && !self.replicas.iter().any(|replica| replica.is_at(written)) {
             let successor = self.replicas.len();
             self.insert(&name, None, now).written = Some(written.clone());

@@ -20,6 +20,7 @@ mod slow_downloads;
 mod smuggling_oracle;
 mod stalled_transfers;
 mod static_replicas;
+mod stops;
 mod transcripts;
 mod unhealthy_replicas;
 

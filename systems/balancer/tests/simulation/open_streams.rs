@@ -1,4 +1,4 @@
-//! Tests that streams neither use up a replica nor delay its stop, while running work still finishes.
+//! Tests that streams do not use up a replica.
 
 use super::{TRAFFIC, fetch, take_head};
 use balancer::config::Driver;
@@ -15,7 +15,6 @@ const SECOND: Duration = Duration::from_secs(1);
 const WEBSOCKET: &str =
     "GET /socket HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
 const EVENTS: &str = "GET /events HTTP/1.1\r\nHost: a\r\n\r\n";
-const POSTED_EVENTS: &str = "POST /events HTTP/1.1\r\nHost: a\r\n\r\n";
 const RECORDS: &str = "GET /records HTTP/1.1\r\nHost: a\r\n\r\n";
 const ENDLESS: &str = "GET /endless HTTP/1.1\r\nHost: a\r\n\r\n";
 const UNANSWERED: &str = "GET /unanswered HTTP/1.1\r\nHost: a\r\n\r\n";
@@ -33,7 +32,6 @@ impl Site {
         let mut settings = super::sharing(super::config(Driver::Static(vec![place.clone()]), 1));
         settings.config.replica_max = REPLICA_MAX as u32;
         settings.stalled_max = 1;
-        settings.stream_drain = Some(10 * SECOND);
         configure(&mut settings);
         let cores = if seed.is_multiple_of(2) { 1 } else { 3 };
         let mut sim = Simulation::new(seed, Setup::new(settings).cores(cores).faults(Faults::none()));
@@ -103,7 +101,7 @@ fn streams_count_only_towards_a_strict_limit() {
 #[test]
 fn a_short_websocket_timeout_does_not_end_other_streams() {
     let mut site = Site::new(0, |settings| {
-        settings.stream_drain = Some(15 * SECOND);
+        settings.config.timeouts.drain = 15 * SECOND;
         settings.websocket_drain = Some(SECOND);
     });
     let clients = [WEBSOCKET, EVENTS].map(|request| site.open(request));
@@ -112,30 +110,4 @@ fn a_short_websocket_timeout_does_not_end_other_streams() {
         site.sim.run_for(seconds * SECOND);
         assert_eq!(clients.map(|client| site.sim.is_closed(client)), closed);
     }
-}
-
-#[test]
-fn a_stop_ends_idle_streams_and_waits_for_running_work() {
-    for_seeds(2, |seed| {
-        for (is_shutdown, websocket_drain) in [(false, None), (false, Some(25 * SECOND)), (true, None)] {
-            let mut site = Site::new(seed, |settings| settings.websocket_drain = websocket_drain);
-            let clients = [WEBSOCKET, EVENTS, EVENTS, POSTED_EVENTS, UNANSWERED, RECORDS, RECORDS, ENDLESS]
-                .map(|request| site.open(request));
-            if is_shutdown {
-                site.sim.drain_within(NodeId(0), 60 * SECOND);
-            } else {
-                assert_eq!(fetch(&mut site.sim, TRAFFIC, "DELETE", "/rm", r#"{"n":1}"#).0, 200);
-            }
-            for has_ended in [false, websocket_drain.is_none()] {
-                site.reply(1, ": heartbeat\n\nevent: ping\n\n");
-                site.reply(6, "1\n");
-                site.reply(2, ": comment\ndata: progress\n\n");
-                site.sim.run_for(8 * SECOND);
-                assert_eq!(
-                    clients.map(|client| site.sim.is_closed(client)),
-                    [has_ended, has_ended, false, false, false, has_ended, false, false]
-                );
-            }
-        }
-    });
 }

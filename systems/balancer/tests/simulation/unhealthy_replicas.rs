@@ -132,9 +132,9 @@ fn a_restart_waits_for_requests_and_sends_the_stop_signal_before_sigkill() {
 
 #[test]
 fn a_hung_replica_does_not_hold_its_requests_for_the_whole_drain_timeout() {
-    let mut settings = Settings::from(with_health_path(process_config()));
+    let mut settings = super::sharing(with_health_path(process_config()));
     settings.config.timeouts.drain = seconds(60);
-    settings.stream_drain = Some(seconds(10));
+    settings.unhealthy_drain = Some(seconds(10));
     settings.restart_after = Some(seconds(1));
     let (mut sim, app) = start(1, settings);
     send_request(&mut sim, TRAFFIC, "GET", "/slow", "");
@@ -144,6 +144,12 @@ fn a_hung_replica_does_not_hold_its_requests_for_the_whole_drain_timeout() {
     assert!(app.signals.borrow().is_empty());
     sim.run_for(seconds(2));
     assert_eq!(app.signals.borrow()[..], [Signal::Interrupt]);
+    app.health.set(OK);
+    sim.unserve(&at(PORT));
+    sim.run_for(seconds(30));
+    assert!(
+        fetch(&mut sim, ADMIN, "GET", "/problems", "").1.contains("interrupted because of --drain-timeout")
+    );
 }
 
 #[test]

@@ -1,0 +1,214 @@
+"""Tests that a stop waits for open work without keeping visitors out, and reports the work that it interrupts."""
+
+import contextlib
+import os
+import signal
+import socket
+
+import pytest
+from support.ports import claim
+from support.process_tree import alive
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+from support.web_servers import start_server
+
+from balancer.manual_replica import read_until
+from balancer.routed import configured, fetch
+from balancer.server import Balancer
+
+# The job is silent for longer than any of the short timeouts of a stop.
+APPLICATION = r"""
+const polls = [];
+require("http").createServer((request, response) => {
+  if (request.url === "/poll") return polls.push(response);
+  if (request.url === "/polls") return response.end(String(polls.length));
+  if (request.url === "/answer") polls.splice(0).forEach((poll) => poll.end("answer"));
+  if (request.url === "/file") return response.end(Buffer.alloc(60000));
+  if (!["/job", "/dashboard"].includes(request.url)) return response.end(String(process.pid));
+  response.writeHead(200, { "Content-Type": "text/event-stream" }).write("data: started\n\n");
+  if (request.url === "/job") setTimeout(() => response.end("data: result\n\n"), 12000);
+  else setInterval(() => response.write("data: 1\n\n"), 100);
+}).on("upgrade", (_, socket) => {
+  socket.on("error", () => {}).on("end", () => socket.destroy()).resume();
+  socket.write("HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nstarted");
+}).listen(process.argv.at(-1), "127.0.0.1");
+"""
+NGINX = """
+daemon off; pid nginx.pid; error_log nginx.log;
+events {}
+http {
+    access_log off;
+    server { listen 127.0.0.1:PORT; location / { proxy_pass http://127.0.0.1:REPLICA; proxy_buffering off; } }
+}
+"""
+SITE = '[app.site]\nreplicas = 1\nreplica-command = "node app.js {port}"\n'
+PATIENT = 'drain-timeout = "5m"\n'
+WORKER = """stop-signal = "TERM"
+worker-command = "sh -c 'trap \\"touch signalled\\" TERM; echo $$ > worker; until [ -e finish ]; do sleep 0.05; done'"
+"""
+UPGRADE = "Connection: upgrade\r\nUpgrade: websocket\r\n"
+
+
+@contextlib.contextmanager
+def serving(config):
+    with configured(config) as site:
+        site.write("app.js", APPLICATION)
+        with Balancer("--config", "balancer.toml", folder=site.folder, log_level="info") as site.balancer:
+            site.balancer.settled(1)
+            yield site, site.balancer
+
+
+def start_nginx(folder):
+    """Starts nginx in front of the application, and returns its process and address."""
+    replica, port = claim(), claim()
+    start_server(["node", "-e", APPLICATION, str(replica)], replica)
+    (folder / "nginx.conf").write_text(NGINX.replace("REPLICA", str(replica)).replace("PORT", str(port)))
+    return start_server(["nginx", "-p", folder, "-c", "nginx.conf"], port), ("127.0.0.1", port)
+
+
+def send(address, path, headers=""):
+    connection = socket.create_connection(address, WAIT_SECONDS_MAX)
+    connection.sendall(f"GET {path} HTTP/1.1\r\nHost: a\r\n{headers}\r\n".encode())
+    return connection
+
+
+def receive(connection, text):
+    received = b""
+    while text not in received:
+        part = connection.recv(65536)
+        assert part, f"the response has ended without {text}: {received}"
+        received += part
+
+
+def open_stream(address, path="/dashboard", headers=""):
+    stream = send(address, path, headers)
+    receive(stream, b"started")
+    return stream
+
+
+def await_end(connection):
+    with contextlib.suppress(ConnectionResetError):
+        while connection.recv(65536):
+            pass
+
+
+def await_wind_down(balancer):
+    until(lambda: "still serving" in balancer.process.logged(), "the wait for the open work")
+
+
+def await_worker(site):
+    return int(until((site.folder / "worker").read_text, "the task to begin"))
+
+
+def order(balancer, action):
+    """Sends an operation, and returns the connection on which its result arrives."""
+    connection = socket.create_connection(balancer.admin, WAIT_SECONDS_MAX)
+    connection.sendall(f"POST /apps/site/{action} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+    return connection
+
+
+def test_a_deploy_waits_for_a_quiet_event_stream_like_a_reload_of_nginx(tmp_path):
+    nginx, address = start_nginx(tmp_path)
+    with (
+        serving(SITE) as (_, balancer),
+        open_stream(balancer.http, "/job") as ours,
+        open_stream(address, "/job") as theirs,
+    ):
+        nginx.send_signal(signal.SIGHUP)
+        with order(balancer, "deploy") as deploy:
+            receive(deploy, b"successful")
+        for stream in theirs, ours:
+            receive(stream, b"result")
+        assert "interrupted" not in balancer.process.logged()
+
+
+def test_an_open_dashboard_keeps_no_visitor_out_during_a_restart(tmp_path):
+    # nginx gets back quickly by ending the stream, and every other open request with it.
+    nginx, address = start_nginx(tmp_path)
+    with open_stream(address) as dashboard:
+        nginx.terminate()
+        await_end(dashboard)
+    with serving(PATIENT + SITE) as (site, balancer):
+        with open_stream(balancer.http):
+            balancer.process.terminate()
+            await_wind_down(balancer)
+            assert fetch(balancer.admin, "/healthz").status == 503
+            assert site.get("/").status == 200
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+
+
+def test_a_stopping_balancer_replaces_a_replica_and_finishes_a_later_request():
+    with serving(PATIENT + SITE + WORKER) as (site, balancer):
+        worker = await_worker(site)
+        first = int(site.get("/").body)
+        balancer.process.terminate()
+        until((site.folder / "signalled").exists, "the worker's signal")
+        os.kill(first, signal.SIGKILL)
+        until(lambda: not alive([first]), "the replica to die")
+        assert int(site.get("/").body) != first
+        with send(balancer.http, "/poll") as poll:
+            until(lambda: site.get("/polls").body == b"1", "the poll to arrive")
+            site.write("finish", "")
+            until(lambda: not alive([worker]), "the worker to exit")
+            site.get("/answer")
+            receive(poll, b"answer")
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+
+
+def test_a_stopping_balancer_serves_until_a_closed_connection_has_been_read():
+    with serving(PATIENT + SITE) as (site, balancer), socket.socket() as download:
+        download.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        download.connect(balancer.http)
+        download.sendall(b"GET /file HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+        read_until(download, b"\r\n\r\n")
+        balancer.process.terminate()
+        await_wind_down(balancer)
+        assert site.get("/").status == 200
+        assert len(download.makefile("rb").read()) == 60000
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+
+
+def test_a_stop_first_deploy_serves_until_the_open_work_has_finished():
+    with serving(PATIENT + SITE + WORKER + "stop-first = true") as (site, balancer):
+        worker = await_worker(site)
+        first = site.get("/").body
+        with open_stream(balancer.http, "/", UPGRADE) as tunnel, order(balancer, "deploy") as deploy:
+            until((site.folder / "signalled").exists, "the worker's signal")
+            assert site.get("/").body == first
+            site.write("finish", "")
+            until(lambda: not alive([worker]), "the worker to exit")
+            assert site.get("/").body == first
+            tunnel.close()
+            receive(deploy, b"successful")
+        assert site.get("/").body != first
+
+
+@pytest.mark.parametrize("stop", ["deploy", "stop-first", "SIGTERM", "SIGUSR2"])
+def test_interrupted_streams_are_reported(stop):
+    config = 'cores = 1\ndrain-timeout = "200ms"\n' + SITE + "stop-first = true" * (stop == "stop-first")
+    with (
+        serving(config) as (_, balancer),
+        open_stream(balancer.http) as events,
+        open_stream(balancer.http, "/", UPGRADE) as tunnel,
+    ):
+        report = "a request was interrupted because of --drain-timeout (2 in all)"
+        if stop.startswith("SIG"):
+            balancer.process.send_signal(signal.Signals[stop])
+            if stop == "SIGUSR2":
+                balancer.await_successor()
+            assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+        else:
+            with order(balancer, "deploy"):
+                until(lambda: report.encode() in fetch(balancer.admin, "/problems").body, "the problem")
+        await_end(events)
+        await_end(tunnel)
+        until(lambda: report in balancer.process.logged(), "the warning")
+
+
+def test_a_second_signal_ends_the_wait_and_is_reported():
+    with serving(PATIENT + SITE) as (_, balancer), open_stream(balancer.http):
+        balancer.process.terminate()
+        await_wind_down(balancer)
+        balancer.process.terminate()
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+        assert "all open work is interrupted" in balancer.process.logged()
