@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use toml::de::DeTable;
 
 /// Decodes a file in one of the encodings that common editors use: UTF-8 with or without a byte order mark, UTF-16 with a byte
-/// order mark, or Latin-1. Lines may end in LF, CRLF or CR.
+/// order mark, or Latin-1. Lines may end in LF, CRLF or CR. A file that several editors have changed may mix UTF-8 and Latin-1.
 ///
 /// # Errors
 /// Returns a description of the problem if the bytes are in none of these encodings.
@@ -13,11 +13,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
-        _ => {
-            let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-            let latin1 = |_| bytes.iter().copied().map(char::from).collect();
-            Some(str::from_utf8(bytes).map_or_else(latin1, str::to_owned))
-        }
+        _ => Some(decode_mixed(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes))),
     };
     match text {
         Some(text) if !text.contains('\0') => Ok(text.replace("\r\n", "\n").replace('\r', "\n")),
@@ -26,6 +22,19 @@ pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
         ),
         None => Err("the file starts as UTF-16, but is not valid UTF-16; save it as UTF-8"),
     }
+}
+
+/// Chooses between UTF-8 and Latin-1 separately for each line, and for each comment of TOML or HTML. A choice for each character would
+/// garble Latin-1 text such as `»Fuß«`, whose last two bytes are valid UTF-8.
+fn decode_mixed(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for part in bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r' | b'#' | b'<' | b'>')) {
+        match str::from_utf8(part) {
+            Ok(part) => text.push_str(part),
+            Err(_) => text.extend(part.iter().copied().map(char::from)),
+        }
+    }
+    text
 }
 
 fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
@@ -38,6 +47,12 @@ pub fn line_at(text: &str, offset: usize) -> usize {
     1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
+/// Returns a function that works like [`line_at`], without reading the text again for each offset.
+pub(super) fn line_finder(text: &str) -> impl Fn(usize) -> usize {
+    let line_ends: Vec<usize> = text.match_indices('\n').map(|(offset, _)| offset).collect();
+    move |offset| 1 + line_ends.partition_point(|end| *end < offset)
+}
+
 /// Maps the name of each setting, as normalized by [`plain_name`], to the line on which the setting starts. If a name is
 /// repeated, the last line wins.
 pub(super) struct Lines(BTreeMap<String, usize>);
@@ -47,8 +62,9 @@ impl Lines {
     pub(super) fn new(text: &str) -> Self {
         let mut found: Vec<(usize, String)> = match DeTable::parse(text) {
             Ok(table) => {
+                let line_at = line_finder(text);
                 let keys = table.get_ref().keys();
-                keys.map(|key| (line_at(text, key.span().start), plain_name(key.get_ref()))).collect()
+                keys.map(|key| (line_at(key.span().start), plain_name(key.get_ref()))).collect()
             }
             Err(_) => {
                 let names = text.lines().map(|line| line.split_whitespace().next().unwrap_or_default());
@@ -80,6 +96,18 @@ mod tests {
         let utf32: Vec<u8> = windows.chars().flat_map(|letter| u32::from(letter).to_le_bytes()).collect();
         for bytes in [&little[2..], &little[..7], &utf32] {
             assert!(decode(bytes).unwrap_err().ends_with("save it as UTF-8"), "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn latin_1_in_a_comment_does_not_change_the_rest() {
+        for (bytes, text) in [
+            (&b"# f\xfcr\na = '\xc3\xbc'\n"[..], "# für\na = 'ü'\n"),
+            (b"a = '\xe2\x82\xac' # f\xfcr\rb = '\xc3\xbc'", "a = '€' # für\nb = 'ü'"),
+            (b"<!-- f\xfcr -->Gr\xc3\xbc\xc3\x9fe", "<!-- für -->Grüße"),
+            (b"a = '\xbbzu Fu\xdf\xab'", "a = '»zu Fuß«'"),
+        ] {
+            assert_eq!(decode(bytes).as_deref(), Ok(text));
         }
     }
 

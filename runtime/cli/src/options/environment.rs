@@ -6,8 +6,10 @@
 
 use super::redis_conf::plain_name;
 use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::ops::Bound::{Included, Unbounded};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 
 /// A shorter value occurs in messages by chance, so it is concealed only where it is quoted.
 const DISTINCTIVE_LENGTH: usize = 4;
@@ -15,6 +17,13 @@ const DISTINCTIVE_LENGTH: usize = 4;
 /// Maps each form in which a message may quote an inserted value to the text that is shown instead.
 static INSERTED: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
 static IS_CLIENT: AtomicBool = AtomicBool::new(false);
+
+/// Returns a variable of this process. Unlike [`std::env::var_os`], it does not search the whole environment for each name.
+#[must_use]
+pub fn variable(name: &str) -> Option<&'static OsStr> {
+    static ALL: LazyLock<BTreeMap<OsString, OsString>> = LazyLock::new(|| std::env::vars_os().collect());
+    ALL.get(OsStr::new(name)).map(OsString::as_os_str)
+}
 
 /// `${NAME}`, `${NAME:-default}`, `${NAME:?message}`, or one of these without the colon.
 struct Reference<'a> {
@@ -35,12 +44,12 @@ impl<'a> Reference<'a> {
     }
 
     /// An empty variable counts as unset, because Compose passes an unset variable on as an empty one.
-    fn variable(&self) -> Option<String> {
-        std::env::var(self.name).ok().filter(|value| !value.is_empty() || self.modifier.starts_with('-'))
+    fn variable(&self) -> Option<&'a str> {
+        variable(self.name)?.to_str().filter(|value| !value.is_empty() || self.modifier.starts_with('-'))
     }
 
-    fn value(&self) -> Option<String> {
-        self.variable().or_else(|| self.modifier.trim_start_matches(':').strip_prefix('-').map(Into::into))
+    fn value(&self) -> Option<&'a str> {
+        self.variable().or_else(|| self.modifier.trim_start_matches(':').strip_prefix('-'))
     }
 }
 
@@ -69,13 +78,15 @@ pub(super) fn expand_table(table: &mut toml::Table) {
 fn expand(key: &str, text: &str) -> String {
     let mut parts = text.split("${");
     let mut expanded = parts.next().unwrap_or_default().to_owned();
+    let mut before = Before::default();
     for part in parts {
         if let Some((reference, rest)) = Reference::parse(part)
             && let Some(value) = reference.value()
         {
-            let escaped = escape(key, &expanded, &value);
+            before.advance(&expanded);
+            let escaped = escape(key, &before, value);
             if reference.variable().is_some() {
-                remember(reference.name, &value);
+                remember(reference.name, value);
                 remember(reference.name, &escaped);
             }
             expanded.extend([&escaped, rest]);
@@ -86,8 +97,32 @@ fn expand(key: &str, text: &str) -> String {
     expanded
 }
 
-/// Makes a setting take `value` literally after the text `before`.
-fn escape(key: &str, before: &str, value: &str) -> String {
+/// The marks in the text before a reference, which determine how the setting reads the inserted value.
+#[derive(Default)]
+struct Before {
+    /// The number of bytes that have been examined.
+    length: usize,
+    starts_with_tilde: bool,
+    has_arrow: bool,
+    has_colon: bool,
+    has_question_mark: bool,
+}
+
+impl Before {
+    /// Examines the bytes that `text` has gained since the previous call.
+    fn advance(&mut self, text: &str) {
+        const ARROW: &[u8] = b" ->";
+        let added = &text.as_bytes()[self.length.saturating_sub(ARROW.len())..];
+        self.length = text.len();
+        self.starts_with_tilde = text.starts_with('~');
+        self.has_arrow |= added.windows(ARROW.len()).any(|bytes| bytes == ARROW);
+        self.has_colon |= added.contains(&b':');
+        self.has_question_mark |= added.contains(&b'?');
+    }
+}
+
+/// Makes a setting take `value` literally.
+fn escape(key: &str, before: &Before, value: &str) -> String {
     let in_hex = |prefix: &str| {
         let encode = |byte: u8| match byte {
             b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' | b'_' => char::from(byte).to_string(),
@@ -96,12 +131,12 @@ fn escape(key: &str, before: &str, value: &str) -> String {
         value.bytes().map(encode).collect()
     };
     let is_rule = matches!(key, "request-header" | "response-header" | "file-header");
-    let has_expression = key == "header" || (is_rule && before.starts_with('~') && !before.contains(" ->"));
+    let has_expression = key == "header" || (is_rule && before.starts_with_tilde && !before.has_arrow);
     match key {
         "pattern" | "query" => in_hex(r"\x"),
-        _ if has_expression && before.contains(':') => in_hex(r"\x"),
+        _ if has_expression && before.has_colon => in_hex(r"\x"),
         _ if is_rule => value.replace('{', "{brace}").replace('$', "{dollar}"),
-        "rewrite" | "location" if before.contains('?') => in_hex("%"),
+        "rewrite" | "location" if before.has_question_mark => in_hex("%"),
         "rewrite" | "location" | "fallback" => value.replace('{', "%7B").replace('$', "%24"),
         _ => value.into(),
     }
@@ -125,13 +160,24 @@ pub fn conceal(mut message: &str) -> String {
     let mut concealed = String::new();
     while let Some(first) = message.chars().next() {
         let first = &message[..first.len_utf8()];
-        let longest = inserted.iter().rfind(|(value, _)| message.starts_with(value.as_str()));
-        let (found, shown) =
-            longest.map_or((first, first), |(value, shown)| (value.as_str(), shown.as_str()));
+        let (found, shown) = longest_prefix(&inserted, message).unwrap_or((first, first));
         concealed.push_str(shown);
         message = &message[found.len()..];
     }
     concealed
+}
+
+/// Returns the entry with the longest key that `text` begins with.
+fn longest_prefix<'a>(map: &'a BTreeMap<String, String>, mut text: &str) -> Option<(&'a str, &'a str)> {
+    loop {
+        let (key, value) = map.range::<str, _>((Unbounded, Included(text))).next_back()?;
+        if text.starts_with(key) {
+            return Some((key, value));
+        }
+        // A matching key sorts before this key, so it is a prefix of the part that this key shares with the text.
+        let shared = text.chars().zip(key.chars()).take_while(|(own, other)| own == other);
+        text = &text[..shared.map(|(own, _)| own.len_utf8()).sum()];
+    }
 }
 
 fn unset(text: &str) -> Option<String> {
@@ -168,4 +214,17 @@ pub fn read_as_client() {
 /// Whether an invalid setting can be ignored.
 pub(super) fn is_dispensable(key: &str, values: &[String]) -> bool {
     IS_CLIENT.load(Relaxed) && !key.starts_with("admin-") && values.iter().any(|value| unset(value).is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn longest_prefix_skips_keys_that_only_begin_alike() {
+        let map = ["ab", "abcd", "abcx", "aä", "b"].map(|key| (key.to_owned(), String::new())).into();
+        let found =
+            ["abcde", "abcz", "abd", "aö", "aäb", "a", "c"].map(|text| Some(longest_prefix(&map, text)?.0));
+        assert_eq!(found, [Some("abcd"), Some("ab"), Some("ab"), None, Some("aä"), None, None]);
+    }
 }

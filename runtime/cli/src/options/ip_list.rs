@@ -1,5 +1,6 @@
 //! The IP addresses of an option such as `--listen`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
@@ -11,15 +12,11 @@ impl IpList {
     /// Drops duplicates and the addresses that a wildcard covers, and moves loopback addresses to the end. The default is 127.0.0.1.
     pub fn new(given: impl IntoIterator<Item = IpAddr>) -> Self {
         let given: Vec<IpAddr> = given.into_iter().map(|ip| ip.to_canonical()).collect();
-        let mut all = Vec::new();
-        for ip in &given {
-            let wildcard =
-                given.iter().find(|other| other.is_unspecified() && other.is_ipv4() == ip.is_ipv4());
-            let ip = *wildcard.unwrap_or(ip);
-            if !all.contains(&ip) {
-                all.push(ip);
-            }
-        }
+        let wildcards = [false, true]
+            .map(|is_ipv4| given.iter().find(|ip| ip.is_unspecified() && ip.is_ipv4() == is_ipv4));
+        let mut seen = BTreeSet::new();
+        let widened = given.iter().map(|ip| *wildcards[usize::from(ip.is_ipv4())].unwrap_or(ip));
+        let mut all: Vec<IpAddr> = widened.filter(|ip| seen.insert(*ip)).collect();
         all.extend(given.is_empty().then_some(IpAddr::V4(Ipv4Addr::LOCALHOST)));
         all.sort_by_key(IpAddr::is_loopback);
         Self(all)

@@ -34,7 +34,7 @@ impl Place {
     pub fn top_level(file: &Path) -> Option<Self> {
         let text = file.is_file().then(|| read_text(file))?.ok()?;
         let table = DeValue::Table(DeTable::parse(&text).ok()?.into_inner());
-        Some(Self::new(file, 1, &table, |offset| config_text::line_at(&text, offset)))
+        Some(Self::new(file, 1, &table, config_text::line_finder(&text)))
     }
 
     fn new(file: &Path, line: usize, table: &DeValue<'_>, line_at: impl Fn(usize) -> usize) -> Self {
@@ -187,8 +187,7 @@ fn without_defaults(arg: Arg) -> Arg {
 /// Returns the place of each section, and those of its routes.
 fn places(file: &Path, text: &str) -> Vec<(Place, Vec<Place>)> {
     let Ok(table) = DeTable::parse(text) else { return Vec::new() };
-    let line_ends: Vec<usize> = text.match_indices('\n').map(|(offset, _)| offset).collect();
-    let line_at = |offset: usize| 1 + line_ends.partition_point(|end| *end < offset);
+    let line_at = &config_text::line_finder(text);
     let sections = table.get_ref().get(SECTIONS).and_then(|value| value.get_ref().as_table());
     let places = sections.into_iter().flatten().map(|(name, section)| {
         let place = |route: Option<usize>, start: usize, value: &DeValue<'_>| Place {

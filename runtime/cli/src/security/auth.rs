@@ -4,6 +4,13 @@ use reactor::{ExitError, auth};
 use std::fmt;
 use std::path::Path;
 
+/// Stands for bytes that are not UTF-8. No file that can be decoded contains this character.
+#[doc(hidden)]
+pub const UNDECODED: char = '\0';
+/// The error for such bytes.
+#[doc(hidden)]
+pub const NOT_UTF8: &str = "it is not UTF-8; save it as UTF-8";
+
 /// The credentials with which a client authenticates. They come from the first entry of a token file.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
@@ -69,7 +76,7 @@ fn parse_file<T>(
 ) -> Result<T, ExitError> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string());
     let parsed = bytes.and_then(|bytes| {
-        let text = decode(&bytes)?;
+        let text = decode_with_comments(&bytes)?;
         // Refuse an ACL file. If it were read as a token file, each of its lines would become a valid token, including guessable
         // lines such as `user default off`.
         if text.lines().any(is_acl_rule) {
@@ -87,6 +94,24 @@ fn is_acl_rule(line: &str) -> bool {
 /// Decodes text that is either UTF-8, or UTF-16 with a byte order mark. Windows PowerShell writes such UTF-16 files. No other
 /// encoding is guessed, because a wrong guess would change the passwords.
 pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
+    let text = decode_with_marks(bytes)?;
+    if text.contains(UNDECODED) { Err(NOT_UTF8) } else { Ok(text) }
+}
+
+/// Like [`decode`], but a line that begins with `#` may be in another encoding.
+#[doc(hidden)]
+pub fn decode_with_comments(bytes: &[u8]) -> Result<String, &'static str> {
+    let text = decode_with_marks(bytes)?;
+    let is_comment = |line: &str| line.trim_start_matches('\u{feff}').trim_start().starts_with('#');
+    if text.lines().any(|line| line.contains(UNDECODED) && !is_comment(line)) {
+        return Err(NOT_UTF8);
+    }
+    Ok(text.replace(UNDECODED, "\u{fffd}"))
+}
+
+/// Like [`decode`], but puts [`UNDECODED`] in place of bytes that are not UTF-8. The caller must refuse it outside comments.
+#[doc(hidden)]
+pub fn decode_with_marks(bytes: &[u8]) -> Result<String, &'static str> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks();
         let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
@@ -95,12 +120,21 @@ pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
             .filter(|_| rest.is_empty())
             .ok_or("it is invalid UTF-16; save it as UTF-8")
     };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes.to_vec()).map_err(|_| "it is not UTF-8; save it as UTF-8")?,
+    let mut text = String::new();
+    let has_nul = match bytes {
+        [first @ 0xff, 0xfe, rest @ ..] | [first @ 0xfe, 0xff, rest @ ..] => {
+            text = utf16(rest, if *first == 0xff { u16::from_le_bytes } else { u16::from_be_bytes })?;
+            text.contains('\0')
+        }
+        _ => {
+            for chunk in bytes.utf8_chunks() {
+                text.push_str(chunk.valid());
+                text.extend(chunk.invalid().first().map(|_| UNDECODED));
+            }
+            bytes.contains(&0)
+        }
     };
-    if text.contains('\0') {
+    if has_nul {
         return Err("it has NUL bytes, as UTF-16 without a byte order mark and UTF-32 do; save it as UTF-8");
     }
     // A file that was made by concatenating other files can have a byte order mark at the start of each part.
@@ -131,6 +165,14 @@ mod tests {
         ] {
             assert!(decode(bytes).is_err_and(|why| why.contains(cause)), "{bytes:?}");
         }
+    }
+
+    #[test]
+    fn only_comments_may_have_another_encoding() {
+        let text = decode_with_comments(b"# f\xfcr Ann\ns\xc3\xa9same\n");
+        assert_eq!(text.as_deref(), Ok("# f\u{fffd}r Ann\nsésame\n"));
+        assert_eq!(decode_with_comments(b"sesame # f\xfcr Ann\n"), Err(NOT_UTF8));
+        assert_eq!(decode(b"#s\xe9same"), Err(NOT_UTF8));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use crate::security::auth;
 use clap::Args;
 use reactor::ExitError;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use web::Tokens;
 
@@ -50,7 +51,8 @@ pub fn page_tokens(
     failed_logins_max: u32,
 ) -> Result<Tokens, ExitError> {
     let readers = auth::read_only_tokens(read_token_file)?;
-    if readers.iter().any(|token| full.contains(token)) {
+    let writers = BTreeSet::from_iter(full);
+    if readers.iter().any(|token| writers.contains(token)) {
         return Err(ExitError::misuse(
             "--read-token-file has a token that is also in --auth-file: remove it from one of them",
         ));
