@@ -1,23 +1,28 @@
 //! Reads `--replica-env-file`, in the syntax that the dotenv libraries and Docker Compose have in common.
 //!
-//! Only `${NAME}` is expanded. A `$` without braces stays as it is, because passwords often contain a `$`. Error messages never
+//! Only `${…}` is expanded. A `$` without braces stays as it is, because passwords often contain a `$`. Error messages never
 //! quote the file, because it holds secrets.
 
-use cli::security::auth;
+mod references;
+
+use cli::security::auth::{self, NOT_UTF8, UNDECODED};
+use references::{ESCAPED, Expansion, look_up};
 use std::collections::BTreeMap;
 use std::path::Path;
 use web::files::links::{self, Purpose};
 
 /// The maximum size of all variables in bytes. They must fit into one message to the process supervisor.
 const SIZE_MAX: usize = 96 * 1024;
+const TOO_LARGE: &str = "the variables are larger than 96 KiB";
 /// The size limit of the file, including its comments.
 const FILE_KIB_MAX: u64 = 4096;
 
 type Variables = Vec<(Box<str>, Box<str>)>;
+type Values<'a> = BTreeMap<&'a str, String>;
 
 pub(super) fn read(path: &Path) -> Result<Variables, String> {
     let bytes = links::read(path, Purpose::Configure, FILE_KIB_MAX).map_err(|error| error.to_string())?;
-    parse(&auth::decode(&bytes)?)
+    parse(&auth::decode_with_marks(&bytes)?)
 }
 
 fn parse(text: &str) -> Result<Variables, String> {
@@ -32,7 +37,7 @@ fn parse(text: &str) -> Result<Variables, String> {
 
 struct Parser<'a> {
     rest: &'a str,
-    variables: BTreeMap<&'a str, String>,
+    variables: Values<'a>,
     size: usize,
 }
 
@@ -43,7 +48,7 @@ impl<'a> Parser<'a> {
         line
     }
 
-    fn entry(&mut self) -> Result<(), &'static str> {
+    fn entry(&mut self) -> Result<(), String> {
         let start = self.rest;
         let line = self.take_line();
         if is_comment(line) {
@@ -56,75 +61,85 @@ impl<'a> Parser<'a> {
             {
                 name
             }
-            _ => return Err("expected NAME=VALUE"),
+            _ if left.contains(UNDECODED) => return Err(NOT_UTF8.into()),
+            _ => return Err("expected NAME=VALUE".into()),
         };
         let value = match right.trim_start().chars().next() {
             // A line with a name but no `=` passes on the value that the variable has in the balancer's environment.
-            None if left == line => self.look_up(name),
+            None if left == line => look_up(&self.variables, name)?.map(Into::into),
             Some(quote @ ('"' | '\'')) => {
                 self.rest = &start[left.len() + 1..].trim_start()[1..];
                 Some(self.quoted(quote)?)
             }
-            _ => {
-                let comment = [" #", "\t#"].into_iter().filter_map(|mark| right.find(mark)).min();
-                let mut text = right[..comment.unwrap_or(right.len())].trim();
-                let mut value = String::new();
-                while !text.is_empty() {
-                    text = self.expand_next(text, &mut value);
-                }
-                Some(value)
-            }
+            _ => Some(self.unquoted(right)?),
         };
+        if value.as_ref().is_some_and(|value| value.contains(UNDECODED)) {
+            return Err(NOT_UTF8.into());
+        }
         self.size += name.len() + value.as_ref().map_or(0, String::len);
         self.variables.extend(value.map(|value| (name, value)));
-        if self.size > SIZE_MAX { Err("the variables are larger than 96 KiB") } else { Ok(()) }
+        if self.size > SIZE_MAX { Err(TOO_LARGE.into()) } else { Ok(()) }
+    }
+
+    /// Reads a value up to its comment, without the spaces around it.
+    fn unquoted(&self, text: &str) -> Result<String, String> {
+        let mut expansion = Expansion { values: &self.variables, is_quoted: false, value: String::new() };
+        let mut rest = text.trim_start();
+        let mut length = 0;
+        while let Some(first) = rest.chars().next() {
+            let before = &text[..text.len() - rest.len()];
+            if first == '#' && before.ends_with([' ', '\t']) {
+                break;
+            }
+            if let Some(inner) = rest.strip_prefix("${") {
+                let backslashes = before.len() - before.trim_end_matches('\\').len();
+                if backslashes % 2 == 1 || before.ends_with('$') {
+                    return Err(ESCAPED.into());
+                }
+                rest = expansion.push_reference(inner)?;
+            } else {
+                expansion.value.push(first);
+                rest = &rest[first.len_utf8()..];
+            }
+            if !first.is_whitespace() {
+                length = expansion.value.len();
+            }
+        }
+        expansion.value.truncate(length);
+        Ok(expansion.value)
     }
 
     /// Reads a value after its opening quote. The value may span several lines.
-    fn quoted(&mut self, quote: char) -> Result<String, &'static str> {
-        let mut value = String::new();
+    fn quoted(&mut self, quote: char) -> Result<String, String> {
+        let mut expansion = Expansion { values: &self.variables, is_quoted: true, value: String::new() };
         while !self.rest.starts_with(quote) {
             let mut chars = self.rest.chars();
-            match (chars.next().ok_or("the quote is not closed")?, chars.clone().next()) {
-                (first, _) if quote == '\'' => {
-                    value.push(first);
-                    self.rest = chars.as_str();
+            let first = chars.next().ok_or("the quote is not closed")?;
+            let after = chars.as_str();
+            let character = match (first, chars.next().filter(|_| quote == '"')) {
+                ('$', Some('{')) => {
+                    self.rest = expansion.push_reference(chars.as_str())?;
+                    continue;
                 }
-                ('\\', Some(escaped @ ('n' | 'r' | 't' | '"' | '\\' | '$'))) => {
-                    value.push(match escaped {
-                        'n' => '\n',
-                        'r' => '\r',
-                        't' => '\t',
-                        other => other,
-                    });
-                    self.rest = &self.rest[2..];
+                ('$', Some('$')) if after.starts_with("${") => return Err(ESCAPED.into()),
+                ('\\', Some('n')) => '\n',
+                ('\\', Some('r')) => '\r',
+                ('\\', Some('t')) => '\t',
+                ('\\', Some(escaped @ ('"' | '\\' | '$'))) => escaped,
+                _ => {
+                    chars = after.chars();
+                    first
                 }
-                _ => self.rest = self.expand_next(self.rest, &mut value),
-            }
+            };
+            expansion.value.push(character);
+            self.rest = chars.as_str();
         }
+        let value = expansion.value;
         if is_comment(&self.take_line()[1..]) {
             Ok(value)
         } else {
-            Err("there is text after the closing quote")
+            Err("there is text after the closing quote".into())
         }
-    }
-
-    /// Appends the next character of `text`, or the value of `${NAME}` or `${NAME:-DEFAULT}`. Returns the rest.
-    fn expand_next(&self, text: &'a str, into: &mut String) -> &'a str {
-        if let Some((inner, rest)) = text.strip_prefix("${").and_then(|text| text.split_once('}'))
-            && !inner.contains(['\n', '"'])
-        {
-            let (name, default) = inner.split_once(":-").unwrap_or((inner, ""));
-            into.push_str(self.look_up(name).filter(|value| !value.is_empty()).as_deref().unwrap_or(default));
-            return rest;
-        }
-        let mut chars = text.chars();
-        into.extend(chars.next());
-        chars.as_str()
-    }
-
-    fn look_up(&self, name: &str) -> Option<String> {
-        self.variables.get(name).cloned().or_else(|| std::env::var(name).ok())
     }
 }
 

@@ -1,0 +1,142 @@
+//! Expands `${…}` in an env file. A reference gets the result that a POSIX shell gives it, or it is refused.
+//!
+//! The configuration file has other rules, under which a reference without a value stays text.
+
+use super::{SIZE_MAX, TOO_LARGE, Values};
+use cli::options::environment;
+use cli::security::auth::NOT_UTF8;
+
+/// The deepest nesting of references. It bounds the recursion.
+const DEPTH_MAX: usize = 32;
+
+const UNSUPPORTED: &str = "only ${NAME}, ${NAME:-default}, ${NAME:+other} and ${NAME:?message} are supported, with or without the colon; \
+                           to keep the text as it is, put the value in single quotes";
+const UNCLOSED: &str = "a `${` is not closed; to keep the text as it is, put the value in single quotes";
+const SPECIAL: &str = "a shell would interpret a $, ~, quote or backslash inside ${…}; put that text into a variable of its own";
+pub(super) const ESCAPED: &str =
+    "a $ or a backslash before `${` is ambiguous; to keep the text as it is, put the value in single quotes";
+
+/// Returns a variable of the file, or else one of the balancer's environment.
+pub(super) fn look_up<'a>(values: &'a Values<'_>, name: &str) -> Result<Option<&'a str>, String> {
+    match (values.get(name), environment::variable(name)) {
+        (Some(value), _) => Ok(Some(value)),
+        (None, Some(value)) => value
+            .to_str()
+            .map(Some)
+            .ok_or_else(|| format!("{} comes from the environment, and {NOT_UTF8}", shown(name))),
+        (None, None) => Ok(None),
+    }
+}
+
+/// A name with small letters may be a part of a password that only looks like a reference.
+fn shown(name: &str) -> &str {
+    if name.contains(char::is_lowercase) { "a variable" } else { name }
+}
+
+/// Builds one value.
+pub(super) struct Expansion<'a> {
+    pub(super) values: &'a Values<'a>,
+    /// Whether the value is in double quotes.
+    pub(super) is_quoted: bool,
+    pub(super) value: String,
+}
+
+impl Expansion<'_> {
+    /// Appends the result of the reference whose `${` precedes `text`. Returns the text after its closing brace.
+    pub(super) fn push_reference<'t>(&mut self, text: &'t str) -> Result<&'t str, String> {
+        self.reference(text, true, 1)
+    }
+
+    /// A reference in a default that is not used is only parsed, so it cannot fail for lack of a value.
+    fn reference<'t>(&mut self, text: &'t str, is_used: bool, depth: usize) -> Result<&'t str, String> {
+        if depth > DEPTH_MAX {
+            return Err(format!("references are nested more than {DEPTH_MAX} deep"));
+        }
+        let (name, rest) = self.split_name(text)?;
+        let found = if is_used { look_up(self.values, name)? } else { None };
+        let operation = rest.strip_prefix(':');
+        let found = found.filter(|value| operation.is_none() || !value.is_empty());
+        let rest = match operation.unwrap_or(rest).split_at_checked(1) {
+            Some(("}", rest)) if operation.is_none() => rest,
+            Some(("-", word)) => self.word(word, is_used && found.is_none(), depth)?,
+            Some(("+", word)) => return self.word(word, found.is_some(), depth),
+            // The file's own message is not shown, because it may refer to a secret.
+            Some(("?", _)) if is_used && found.is_none() => {
+                return Err(format!("{} is required, but it is unset or empty", shown(name)));
+            }
+            Some(("?", word)) => self.word(word, false, depth)?,
+            _ if rest.is_empty() => return Err(UNCLOSED.into()),
+            _ => return Err(UNSUPPORTED.into()),
+        };
+        self.value.push_str(found.unwrap_or_default());
+        if self.value.len() > SIZE_MAX { Err(TOO_LARGE.into()) } else { Ok(rest) }
+    }
+
+    /// A name such as `server.port` means nothing to a shell, so it can refer to a variable that exists. A shell reads `a-b` as a default.
+    fn split_name<'t>(&self, text: &'t str) -> Result<(&'t str, &'t str), String> {
+        let split = |marks: &str| {
+            text.split_at(
+                text.find(|each: char| !each.is_ascii_alphanumeric() && !marks.contains(each))
+                    .unwrap_or(text.len()),
+            )
+        };
+        let (name, rest) = split("_");
+        let (long_name, long_rest) = split("_.-");
+        let exists = || self.values.contains_key(long_name) || environment::variable(long_name).is_some();
+        if long_name != name && long_rest.starts_with(['}', ':']) && exists() {
+            return match rest.starts_with('.') {
+                true => Ok((long_name, long_rest)),
+                false => Err(
+                    "a shell reads the hyphen in ${A-B} as a default; give the variable a name without one"
+                        .into(),
+                ),
+            };
+        }
+        let is_name = name.starts_with(|first: char| !first.is_ascii_digit());
+        is_name.then_some((name, rest)).ok_or_else(|| UNSUPPORTED.into())
+    }
+
+    /// Reads the text after an operator, and appends it if it is used. Returns the text after the closing brace.
+    fn word<'t>(&mut self, word: &'t str, is_used: bool, depth: usize) -> Result<&'t str, String> {
+        let mut rest = word;
+        loop {
+            let first = rest.chars().next().ok_or(UNCLOSED)?;
+            let before = &word[..word.len() - rest.len()];
+            let (mut literal, mut after) = rest.split_at(first.len_utf8());
+            let is_special = match first {
+                '}' => return Ok(after),
+                '$' if after.starts_with('{') => {
+                    rest = self.reference(&after[1..], is_used, depth + 1)?;
+                    continue;
+                }
+                '"' | '\'' => {
+                    let end = after.find(['"', '\'', '$', '`', '\\', '{', '}', '\n']);
+                    let end = end.filter(|end| after[*end..].starts_with(first)).ok_or(SPECIAL)?;
+                    literal = if self.is_quoted && first == '\'' { &rest[..end + 2] } else { &after[..end] };
+                    after = &after[end + 1..];
+                    false
+                }
+                // Even in an unused word, some characters change where a shell finds the closing brace.
+                '$' if after.starts_with(['(', '[', '"', '\'', '\\']) || after.starts_with("${") => true,
+                '$' => {
+                    is_used
+                        && after.starts_with(|next: char| {
+                            next.is_ascii_alphanumeric() || "_$!?#@*-".contains(next)
+                        })
+                }
+                '\\' => {
+                    after.starts_with(['"', '\'', '$', '`', '\\', '}', '\n']) || (is_used && !self.is_quoted)
+                }
+                '`' => true,
+                '(' => before.ends_with(['<', '>']),
+                '~' => is_used && !self.is_quoted && (before.is_empty() || before.ends_with(':')),
+                _ => false,
+            };
+            if is_special {
+                return Err(SPECIAL.into());
+            }
+            self.value.extend(is_used.then_some(literal));
+            rest = after;
+        }
+    }
+}
