@@ -72,8 +72,8 @@ def test_the_procedure_waits_until_a_failing_rewrite_has_succeeded(tmp_path):
 
 def test_files_that_lack_a_write_are_rewritten_in_time_even_across_a_kill(tmp_path):
     killed = Volume(tmp_path / "killed", *SETTINGS).start().settle().write("SET", "key", "late").kill()
-    # In a copy of the volume, new times are no restore.
-    volume = Volume(shutil.copytree(killed.path, tmp_path / "data"), *SETTINGS)
+    # In a copy of the volume that has lost its times, new times are no restore.
+    volume = Volume(shutil.copytree(killed.path, tmp_path / "data", copy_function=shutil.copy), *SETTINGS)
     written_at = time.time() - REWRITE_DELAY_SECONDS + 2
     for part in volume.path.glob("appendonlydir/*"):
         os.utime(part, (written_at, written_at))
@@ -100,3 +100,30 @@ def test_a_follower_makes_its_own_files_current(tmp_path):
     follower.settle()
     leader.ask("SET", "key", "second")
     until(lambda: in_backup(follower, tmp_path / str(time.time_ns())) == b"second", "the write in a backup")
+
+
+def test_a_failing_rdb_file_does_not_hold_up_the_rewrite(tmp_path):
+    volume = Volume(tmp_path / "data", "--appendonly", "yes", "--save", "1 1").start().settle()
+    (volume.path / "temp-dht-dump.rdb").mkdir()
+    volume.write("SET", "key", "current")
+    until(lambda: volume.info("rdb_last_bgsave_status") == "err", "the failure")
+    assert in_backup(volume, tmp_path / "copy") == b"current"
+
+
+@pytest.mark.parametrize("shares_directory", [False, True])
+def test_the_backup_of_a_replica_is_current_or_stays_in_progress(tmp_path, shares_directory):
+    primary = Volume(tmp_path / "primary", *SETTINGS, "--repl-diskless-sync-delay", 0).start(installed())
+    replica = Volume(
+        primary.path if shares_directory else tmp_path / "replica", *SETTINGS, "--replicaof", *primary.resp
+    )
+    if not shares_directory:
+        Volume(replica.path, *SETTINGS).start(installed()).stop()
+    primary.write("SET", "key", "current")
+    replica.start(DHT)
+    until(lambda: replica.ask("GET", "key") == b"current", "the copy")
+    if shares_directory:
+        replica.ask(*STOP_REWRITES)
+        until(lambda: replica.info("aof_last_bgrewrite_status") == "err", "the failure")
+        assert replica.save().info("aof_rewrite_in_progress") == "1" and "its primary seems to use" in replica.log()
+    else:
+        assert in_backup(replica, tmp_path / "copy") == b"current"

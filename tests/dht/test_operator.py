@@ -19,7 +19,7 @@ from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.disks import memory_disk
-from dht.volumes import PLACEMENTS, Volume, next_second, next_tick
+from dht.volumes import PLACEMENTS, Volume, next_second
 
 RELEASED = ROOT / "tests/released/caf0486a/dht-redis-volume.tar.xz"
 REDIS_FILES = ["dump.rdb", "appendonlydir"]
@@ -184,8 +184,7 @@ class Operator:
         self.restart_ours(lambda: self.ours.remove(*patterns))
 
     def download(self):
-        self.ours.download(self.ours.dump)
-        next_tick()
+        self.ours.download_into_place()
         self.write()
         self.random.choice([self.restart_ours, self.change_owner, self.stop_without_intervals, self.write])()
 

@@ -180,41 +180,41 @@ def test_deleting_the_append_only_files_revives_no_dump_that_was_ignored(tmp_pat
 
 
 @pytest.mark.parametrize("program", [installed(), DHT], ids=["redis", "dht"])
-def test_append_only_files_that_are_restored_before_the_stop_are_loaded(tmp_path, program):
+@pytest.mark.parametrize("words", [[], ["SAVE"]])
+def test_append_only_files_that_are_restored_before_the_stop_are_loaded(tmp_path, program, words):
     volume = Volume(tmp_path / "data", *APPENDONLY).start(program).write("SET", "key", "old")
     backup = shutil.copytree(volume.stop().path / "appendonlydir", tmp_path / "backup")
     volume.start().write("SET", "key", "new").remove("appendonlydir")
     shutil.copytree(backup, volume.path / "appendonlydir")
-    assert volume.stop().start().ask("GET", "key") == b"old"
-
-
-def change_modes(folder):
-    for path in [*folder.rglob("*"), folder]:
-        path.chmod(path.stat().st_mode | 0o040)
+    assert volume.shut_down(*words).start().ask("GET", "key") == b"old"
 
 
 @pytest.mark.parametrize("ending", [Volume.kill, lambda volume: volume.shut_down("NOSAVE")], ids=["kill", "nosave"])
-@pytest.mark.parametrize("change", ["none", "chmod -R", "cp -a", "cp -r"])
+@pytest.mark.parametrize("change", ["renamed volume", "mode", "removed hard link", "cp -a", "cp -r"])
 def test_a_download_into_the_directory_is_no_restore(tmp_path, ending, change):
     volume = Volume(tmp_path / "data").start()
-    volume.download(volume.dump)
+    ending(volume.download_into_place().write("SET", "key", "new"))
     next_tick()
-    ending(volume.write("SET", "key", "new"))
-    next_tick()
-    if change == "chmod -R":
-        change_modes(volume.path)
-    elif change != "none":
-        NO_RESTORES[change](volume.dump, volume.path)
+    NO_RESTORES[change](volume.dump, volume.path)
     assert value(volume) == b"new"
 
 
-def test_a_download_that_is_moved_into_place_is_restored(tmp_path):
-    volume = Volume(tmp_path).start().write("SET", "key", "old").download(tmp_path / "backup")
+@pytest.mark.parametrize("place", [os.rename, shutil.copy2], ids=["mv", "cp -p"])
+def test_a_download_that_is_put_in_place_is_restored(tmp_path, place):
+    volume = Volume(tmp_path / "data").start().write("SET", "key", "old").save().download(tmp_path / "backup")
     volume.write("FLUSHALL").kill()
     next_tick()
-    (tmp_path / "backup").rename(volume.dump)
-    change_modes(tmp_path)
+    place(tmp_path / "backup", volume.dump)
+    for path in [*volume.path.rglob("*"), volume.path]:
+        path.chmod(path.stat().st_mode | 0o040)
     assert value(volume) == b"old"
+
+
+def test_the_latest_dump_is_restored_into_a_copy_of_the_volume(tmp_path):
+    volume, _ = with_backup(tmp_path / "data")
+    copy = Volume(shutil.copytree(volume.kill().path, tmp_path / "copy"))
+    shutil.copyfile(volume.dump, copy.dump)
+    assert value(copy) == b"saved"
 
 
 def test_the_operator_chooses_if_redis_has_continued_outdated_append_only_files(tmp_path):

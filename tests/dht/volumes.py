@@ -102,6 +102,15 @@ class Volume:
         subprocess.run(command, check=True, capture_output=True, timeout=WAIT_SECONDS_MAX)
         return self
 
+    def download_into_place(self):
+        """Runs `redis-cli --rdb dump.rdb` in the directory of dht, and returns once dht has noticed that."""
+        record = self.path / "redis-files.json"
+        before = record.read_bytes()
+        self.download(self.dump)
+        until(lambda: record.read_bytes() != before, "the record of the download")
+        next_tick()
+        return self
+
     def redis_files(self):
         """Returns the contents of Redis's files by their relative paths."""
         paths = [*self.path.glob("*.rdb"), *self.path.glob("*.aof"), *self.path.glob("appendonlydir/*")]

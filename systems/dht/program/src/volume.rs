@@ -21,10 +21,12 @@ mod first_start;
 mod header;
 mod origin;
 mod own_log;
+mod owner;
 mod ownership;
 mod record;
 mod replacement;
 mod restore;
+mod sighting;
 mod stamp;
 mod verdict;
 
@@ -103,9 +105,11 @@ impl<'a> Volume<'a> {
     pub(crate) fn on_recovered(&self) -> impl FnOnce() + use<> {
         let data = self.files.data.map(Path::to_owned);
         let has_recovered = self.has_recovered.clone();
+        let dumps = self.dumps.clone();
         move || {
             has_recovered.store(true, Ordering::Relaxed);
             data.iter().for_each(|data| Marker::write(OwnLog(data), false));
+            dumps.into_iter().for_each(DumpFiles::watch_downloads);
         }
     }
 

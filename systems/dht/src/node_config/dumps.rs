@@ -58,6 +58,8 @@ pub struct DumpPlan {
     pub mark: Option<LogMark>,
     /// The process exits after this dump.
     pub is_last: bool,
+    /// This is the dump of SHUTDOWN SAVE, which the last dump follows if it succeeds.
+    pub precedes_stop: bool,
     /// The dump replaces the append-only files.
     pub is_append_only: bool,
     /// Only the append-only files are replaced, because Redis would not write the RDB file now.

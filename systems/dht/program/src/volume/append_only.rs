@@ -5,6 +5,7 @@
 use super::aside::Aside;
 use super::durable;
 use super::header::{Header, Origin};
+use super::owner::Owner;
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -45,15 +46,21 @@ impl AppendOnlyFiles {
 
     /// Makes the durable file `dump` the base in one atomic step, and returns its new path. Unless `is_own`, the previous files are set
     /// aside. Once the files are dht's, their names stay the same, so that a concurrent copy of the directory is always complete.
-    pub(super) fn publish(&self, dump: &Path, is_own: bool, aside: &Aside) -> io::Result<PathBuf> {
+    pub(super) fn publish(
+        &self,
+        dump: &Path,
+        is_own: bool,
+        owner: Owner,
+        aside: &Aside,
+    ) -> io::Result<PathBuf> {
         let base = match self.own_base().filter(|_| is_own) {
             Some(base) => fs::rename(dump, &base).map(|()| base)?,
-            None => self.take_over(dump, aside)?,
+            None => self.take_over(dump, owner, aside)?,
         };
         durable::sync(&self.directory).map(|()| base)
     }
 
-    fn take_over(&self, dump: &Path, aside: &Aside) -> io::Result<PathBuf> {
+    fn take_over(&self, dump: &Path, owner: Owner, aside: &Aside) -> io::Result<PathBuf> {
         let manifest = self.manifest();
         let old_parts = manifest.parts().unwrap_or_default();
         let sequence = self.last_sequence()? + 1;
@@ -69,6 +76,8 @@ impl AppendOnlyFiles {
             writeln!(file, "file {} seq {sequence} type b", quoted(&base))?;
             writeln!(file, "file {} seq {sequence} type i", quoted(&increment))
         })?;
+        owner.give(manifest.path());
+        owner.give(&self.directory.join(&increment));
         // Nothing refers to these files now. Any that cannot be moved, such as those on another mount, may as well stay.
         old_parts
             .iter()

@@ -1,5 +1,6 @@
 //! Keeps Redis's files current while the server runs: the service encodes the dumps, and [`Dump`] stores them.
 
+mod downloads;
 mod dump;
 mod room;
 mod temporary;
@@ -9,6 +10,7 @@ use super::aside::Aside;
 use super::durable;
 use super::header::{Header, Origin};
 use super::own_log::OwnLog;
+use super::owner::Owner;
 use super::record::{Kind, Record};
 use super::verdict::{Reason, Situation, Verdict};
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
@@ -46,9 +48,10 @@ pub(super) struct DumpFiles {
 /// The state of the dump that a graceful stop writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LastDump {
-    /// The settings call for none, or it has left the files that Redis would load to somebody else.
     NotNeeded,
     Missing,
+    /// The dump has left out the files that Redis would load, and has logged why.
+    Partial,
     Written,
 }
 
@@ -129,7 +132,7 @@ impl DumpFiles {
             self.temporary_paths().into_iter().for_each(|path| drop(fs::remove_file(path)));
         }
         if settings.is_append_only() {
-            drop(fs::create_dir(&self.append_only.directory));
+            drop(self.create_append_only_directory());
         }
         drop(self.change_record(|record| {
             record.begin_run(settings);
@@ -140,6 +143,13 @@ impl DumpFiles {
             record.was_append_only = settings.is_append_only();
             record.was_cluster_member = config.is_cluster_member();
         }));
+    }
+
+    /// Without inotify, the next start relies on the change time of a download.
+    pub(super) fn watch_downloads(self: Arc<Self>) {
+        if self.record.is_some() && self.role.is_none() {
+            drop(downloads::watch(self));
+        }
     }
 
     /// If this record is lost, the next start compares the log with the mark of the last dump instead.
@@ -165,7 +175,7 @@ impl DumpFiles {
                 });
             }
             LastDump::NotNeeded if self.record.is_some() => logs::say(Level::Warn, &problem),
-            LastDump::NotNeeded | LastDump::Written => {}
+            LastDump::NotNeeded | LastDump::Partial | LastDump::Written => {}
         }
         Ok(())
     }
@@ -215,8 +225,22 @@ impl DumpFiles {
     fn has_own_dump(&self, kind: Kind) -> bool {
         self.find(kind).is_some_and(|file| {
             Header::of(&file).origin == Origin::Dump
-                && self.record().is_none_or(|record| record.knows(&file) && !record.has_ignored(&file))
+                && self.record().is_none_or(|record| record.is_unchanged(&file) && !record.has_ignored(&file))
         })
+    }
+
+    fn create_append_only_directory(&self) -> io::Result<()> {
+        let directory = &self.append_only.directory;
+        if !directory.is_dir() {
+            let owner = self.owner();
+            fs::create_dir_all(directory)?;
+            owner.give(directory);
+        }
+        Ok(())
+    }
+
+    fn owner(&self) -> Owner {
+        Owner::of_first([&self.rdb_path(), &self.append_only.directory, &self.directory])
     }
 
     fn rdb_path(&self) -> PathBuf {

@@ -14,8 +14,10 @@ const PAUSES_MAX: u32 = 20;
 /// # Errors
 /// Status 5 if the log in `data` belongs to a server with other file names.
 pub(super) fn check_names(record: &Record, data: &Path, settings: FileSettings<'_>) -> Result<(), ExitError> {
-    let Some(names) = &record.names else { return Ok(()) };
-    let previous = FileSettings { redis: Some(names), toml: None };
+    let Some(names) = record.names.clone().or_else(|| infer_names(record, data, settings)) else {
+        return Ok(());
+    };
+    let previous = FileSettings { redis: Some(&names), toml: None };
     let find =
         |settings, kind| RedisFile::find(data, settings).into_iter().find(|file| Kind::of(file) == kind);
     let was_renamed =
@@ -33,6 +35,28 @@ pub(super) fn check_names(record: &Record, data: &Path, settings: FileSettings<'
         }
     }
     Ok(())
+}
+
+/// Returns the names of the last run of an earlier release, if the files that it has recorded are not under this server's names.
+fn infer_names(record: &Record, data: &Path, settings: FileSettings<'_>) -> Option<String> {
+    let is_known = |names: &String| {
+        let files = RedisFile::find(data, FileSettings { redis: Some(names), toml: None });
+        files.iter().any(|file| Kind::of(file) == Kind::loaded(record.was_append_only) && record.knows(file))
+    };
+    let entries = |directory: &Path| {
+        directory.read_dir().into_iter().flatten().flatten().flat_map(|entry| entry.file_name().into_string())
+    };
+    let mut candidates = Vec::new();
+    for name in entries(data) {
+        candidates.extend(name.ends_with(".rdb").then(|| format!("dbfilename {name}")));
+        for inner in entries(&data.join(&name)) {
+            let log = inner.strip_suffix(".manifest");
+            candidates.extend(log.map(|log| format!("appenddirname {name}\nappendfilename {log}")));
+        }
+    }
+    // The first line with a setting counts, so this server's names fill the gaps.
+    let own = settings.names();
+    [own.clone()].into_iter().chain(candidates.iter().map(|lines| format!("{lines}\n{own}"))).find(is_known)
 }
 
 /// Returns the path within the volume by which users know the files.

@@ -3,20 +3,18 @@
 use super::durable;
 use super::fingerprints::fingerprint;
 use super::own_log::OwnLog;
+use super::sighting::{SEPARATOR, Sighting, filled_parts, fingerprint_of, have_stamps, stamps_of};
 use super::stamp::Stamp;
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use dht::dumps::LogMark;
 use serde::{Deserialize, Serialize};
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::SystemTime;
 use std::{fs, io};
 
 /// The JSON of this file is a stored format.
 pub(super) const NAME: &str = "redis-files.json";
-
-/// Separates the fingerprints of the parts of append-only files.
-const SEPARATOR: &str = ", ";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -27,6 +25,8 @@ pub(super) struct Record {
     append_only: Vec<String>,
     rdb_sightings: Sightings,
     append_only_sightings: Sightings,
+    /// The latest download that has arrived in the place of the RDB file while the server was running.
+    pub(super) download: Option<Sighting>,
     /// Whether the last dump has left out an existing RDB file, or existing append-only files.
     pub(super) is_rdb_outdated: bool,
     pub(super) is_append_only_outdated: bool,
@@ -40,27 +40,16 @@ pub(super) struct Record {
     pub(super) names: Option<String>,
     pub(super) was_append_only: bool,
     pub(super) was_cluster_member: bool,
-    /// The stamp of the record's own file.
+    /// The stamp of the record's own file. If it does not match, the whole volume has been copied.
     stamp: Option<Stamp>,
-    #[serde(skip)]
-    pub(super) provenance: Provenance,
 }
 
-/// Whether the record's file, and so presumably the whole volume, has been copied.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Provenance {
-    #[default]
-    Original,
-    CopyWithTimes,
-    CopyWithoutTimes,
-}
-
-/// The stamps of one kind of Redis's files. Without stamps, as in a copy of the volume, the contents alone identify a file.
+/// The stamps of one kind of Redis's files. Without stamps, the contents alone identify a file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Sightings {
     known: Vec<Stamp>,
-    /// The fingerprint and the stamps of a file that was seen in that place, but not loaded.
-    ignored: Option<(String, Vec<Stamp>)>,
+    /// A file that was seen in that place, but not loaded.
+    ignored: Option<Sighting>,
 }
 
 /// The two kinds of Redis's files.
@@ -96,18 +85,19 @@ impl Record {
         let mut record: Self = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
         if let Some(stamp) = record.stamp.filter(|stamp| !stamp.matches(&path)) {
             let has_times = path.metadata().is_ok_and(|file| stamp.has_time_of(&file));
-            record.provenance =
-                if has_times { Provenance::CopyWithTimes } else { Provenance::CopyWithoutTimes };
-            for sightings in [&mut record.rdb_sightings, &mut record.append_only_sightings] {
-                sightings.known.clear();
-                sightings.ignored.iter_mut().for_each(|(_, stamps)| stamps.clear());
+            let Self { rdb_sightings: rdb, append_only_sightings: append_only, download, .. } = &mut record;
+            let others = [&mut rdb.ignored, &mut append_only.ignored, download].into_iter().flatten();
+            for stamps in
+                others.map(|other| &mut other.stamps).chain([&mut rdb.known, &mut append_only.known])
+            {
+                stamps.retain(|_| has_times);
+                stamps.iter_mut().for_each(Stamp::keep_only_time);
             }
         }
         Some(record)
     }
 
     pub(super) fn write(&mut self, directory: &Path) -> io::Result<()> {
-        self.provenance = Provenance::Original;
         durable::replace(directory, NAME, |file| {
             Stamp::write_into(file, |file, stamp| {
                 self.stamp = Some(stamp);
@@ -153,16 +143,15 @@ impl Record {
     }
 
     pub(super) fn has_ignored(&self, file: &RedisFile) -> bool {
-        let ignored = self.entry(Kind::of(file)).1.ignored.as_ref();
-        ignored.is_some_and(|(known, stamps)| *known == fingerprint_of(file) && have_stamps(file, stamps))
+        self.entry(Kind::of(file)).1.ignored.as_ref().is_some_and(|ignored| ignored.describes(file))
     }
 
-    /// Makes `file` the only known file of its kind. If it is unchanged, its stamps remain, because they may include spare space.
+    /// Makes `file` the only known file of its kind. If it is unchanged, stamps with spare space remain.
     pub(super) fn adopt(&mut self, file: &RedisFile) {
         let is_unchanged = self.is_unchanged(file);
         let (known, sightings) = self.entry_mut(Kind::of(file));
         *known = vec![fingerprint_of(file)];
-        if !is_unchanged || sightings.known.is_empty() {
+        if !is_unchanged || !sightings.known.iter().any(|stamp| stamp.has_spare()) {
             sightings.known = stamps_of(file);
         }
     }
@@ -180,7 +169,7 @@ impl Record {
     }
 
     pub(super) fn ignore(&mut self, file: &RedisFile) {
-        self.entry_mut(Kind::of(file)).1.ignored = Some((fingerprint_of(file), stamps_of(file)));
+        self.entry_mut(Kind::of(file)).1.ignored = Some(Sighting::of(file));
     }
 
     /// Any file of this kind that appears later counts as put in place.
@@ -201,6 +190,7 @@ impl Record {
 
     /// Makes a dump that is in place the only known file of its kind. From now on, the previous dump counts as a restore.
     pub(super) fn confirm_dump(&mut self, kind: Kind, fingerprint: &str, stamp: Option<Stamp>) {
+        self.download.take_if(|_| kind == Kind::Rdb);
         let (known, sightings) = self.entry_mut(kind);
         *known = vec![fingerprint.to_owned()];
         *sightings = Sightings { known: stamp.into_iter().collect(), ignored: None };
@@ -232,27 +222,4 @@ impl Record {
             Kind::AppendOnly => (&mut self.append_only, &mut self.append_only_sightings),
         }
     }
-}
-
-/// Empty parts are left out, so a base without increments has the fingerprint and the stamp of the same dump.
-pub(super) fn filled_parts(file: &RedisFile) -> Vec<PathBuf> {
-    let mut parts = file.parts().unwrap_or_default();
-    parts.retain(|path| !path.metadata().is_ok_and(|file| file.len() == 0));
-    parts
-}
-
-fn fingerprint_of(file: &RedisFile) -> String {
-    let parts = filled_parts(file).into_iter();
-    parts
-        .map(|path| fingerprint(&path).unwrap_or_else(|| "unreadable".to_owned()))
-        .collect::<Vec<_>>()
-        .join(SEPARATOR)
-}
-
-fn stamps_of(file: &RedisFile) -> Vec<Stamp> {
-    filled_parts(file).iter().flat_map(fs::metadata).map(|part| Stamp::of(&part, false)).collect()
-}
-
-fn have_stamps(file: &RedisFile, stamps: &[Stamp]) -> bool {
-    stamps.iter().zip(filled_parts(file)).all(|(stamp, path)| stamp.matches(&path))
 }

@@ -1,8 +1,9 @@
 //! Carries out the [verdicts](super::verdict) on Redis's files when the server starts in a used directory.
 
 use super::ownership;
-use super::record::{Kind, Record, filled_parts};
+use super::record::{Kind, Record};
 use super::replacement::Replacement;
+use super::sighting::filled_parts;
 use super::verdict::{Reason, Situation, Verdict};
 use crate::exchange::import::redis_files::RedisFile;
 use cli::process::logs::{self, Level};

@@ -35,7 +35,7 @@ impl Identity {
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Stamp {
-    identity: Identity,
+    identity: Option<Identity>,
     modified_ns: Option<u64>,
     has_spare: bool,
 }
@@ -44,7 +44,7 @@ impl Stamp {
     /// `is_reserved` is the result of [`reserve_spare`]. Any other spare space is ignored, because a file system may free it by itself.
     pub(super) fn of(file: &Metadata, is_reserved: bool) -> Self {
         Self {
-            identity: Identity::of(file),
+            identity: Some(Identity::of(file)),
             modified_ns: modified_ns(file),
             has_spare: is_reserved && has_spare(file),
         }
@@ -56,6 +56,11 @@ impl Stamp {
         let file = File::options().write(true).open(path).ok().filter(reserve_spare);
         let is_reserved = file.map(|file| drop(file.set_modified(modified))).is_some();
         Ok(Self::of(&path.metadata()?, is_reserved))
+    }
+
+    /// Leaves only what `cp -a` preserves.
+    pub(super) fn keep_only_time(&mut self) {
+        (self.identity, self.has_spare) = (None, false);
     }
 
     pub(super) fn has_spare(self) -> bool {
@@ -77,7 +82,9 @@ impl Stamp {
 
     pub(super) fn matches(self, path: &Path) -> bool {
         path.metadata().is_ok_and(|file| {
-            self.identity.matches(&file) && self.has_time_of(&file) && (!self.has_spare || has_spare(&file))
+            self.identity.is_none_or(|identity| identity.matches(&file))
+                && self.has_time_of(&file)
+                && (!self.has_spare || has_spare(&file))
         })
     }
 

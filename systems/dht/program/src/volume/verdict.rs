@@ -2,11 +2,11 @@
 
 use super::header::{Header, Origin};
 use super::own_log::OwnLog;
-use super::record::{Kind, Provenance, Record, filled_parts};
+use super::record::{Kind, Record};
+use super::sighting::{Sighting, filled_parts};
 use crate::exchange::import::redis_files::RedisFile;
 use dht::FullConfig;
 use std::fmt::{self, Display};
-use std::os::unix::fs::MetadataExt as _;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -104,27 +104,13 @@ impl Situation<'_> {
     /// A backup job may run `redis-cli --rdb dump.rdb` in the data directory.
     fn is_download_of_last_run(self, file: &RedisFile) -> bool {
         let header = Header::of(file);
+        let arrival = || match self.record.download.as_ref().filter(|download| download.describes(file)) {
+            Some(download) => download.changed,
+            None => Sighting::of(file).changed,
+        };
         header.origin == Origin::Download
             && header.second >= Some(self.record.second)
-            && self.arrival(file).is_some_and(|time| self.log.was_written_after(time))
-    }
-
-    /// Returns when `file` was put in its place, in seconds and nanoseconds.
-    fn arrival(self, file: &RedisFile) -> Option<(i64, i64)> {
-        let [file, volume] = [file.path(), self.log.0].map(|path| {
-            path.metadata()
-                .map(|found| [(found.mtime(), found.mtime_nsec()), (found.ctime(), found.ctime_nsec())])
-        });
-        let ([modified, changed], [volume_modified, volume_changed]) = (file.ok()?, volume.ok()?);
-        Some(match self.record.provenance {
-            Provenance::CopyWithoutTimes => (0, 0),
-            Provenance::CopyWithTimes => modified,
-            // `chown -R` has updated all change times. A file that was moved here has also modified the directory.
-            Provenance::Original if volume_changed > volume_modified => {
-                modified.max(changed.min(volume_modified))
-            }
-            Provenance::Original => changed,
-        })
+            && self.log.was_written_after(arrival())
     }
 
     /// Whether a Redis that ran after dht may have written the file. Otherwise it is an earlier backup, which the operator wants back.

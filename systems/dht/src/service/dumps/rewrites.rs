@@ -25,8 +25,9 @@ struct Rewrite {
 #[derive(Debug, Default)]
 pub(in crate::service) struct Rewrites {
     next: Option<Rewrite>,
-    /// If a rewrite is running, the need that it meets. The rewrite of a SAVE may meet none.
-    current: Option<Option<Rewrite>>,
+    is_running: bool,
+    /// The rewrite that was `next` when the running one began. It is scheduled again after a failure.
+    covered: Option<Rewrite>,
     has_last_failed: bool,
 }
 
@@ -51,21 +52,23 @@ impl Rewrites {
     }
 
     pub(super) fn on_began(&mut self) {
-        self.current = Some(self.next.take());
+        self.is_running = true;
+        self.covered = self.next.take();
     }
 
     /// `retry_at` is given if the dump has failed.
     pub(super) fn on_ended(&mut self, retry_at: Option<Instant>) {
-        let Some(need) = self.current.take() else { return };
+        self.is_running = false;
+        let Some(Rewrite { due, urgency }) = self.covered.take() else { return };
         self.has_last_failed = retry_at.is_some();
-        if let Some((Rewrite { due, urgency }, retry_at)) = need.zip(retry_at) {
+        if let Some(retry_at) = retry_at {
             let urgency = if urgency == Urgency::Backup { urgency } else { Urgency::Routine };
             self.schedule(Rewrite { due: due.max(retry_at), urgency });
         }
     }
 
     pub(in crate::service) fn is_in_progress(&self) -> bool {
-        self.current.is_some() || self.next.is_some_and(|next| next.urgency > Urgency::Routine)
+        self.is_running || self.next.is_some_and(|next| next.urgency > Urgency::Routine)
     }
 
     pub(in crate::service) fn has_last_failed(&self) -> bool {

@@ -182,11 +182,13 @@ impl Scheduler {
         let pause = if incompleteness(engine).is_some() { INCOMPLETE_PAUSE } else { Duration::ZERO };
         let rewrite = self.rewrites.time_until_due(cx.now()).map(|wait| wait.max(pause));
         match save.into_iter().chain(rewrite).min() {
-            Some(Duration::ZERO) => self.begin(
-                DumpPlan { keeps_rdb_file: save != Some(Duration::ZERO), ..DumpPlan::default() },
-                engine,
-                cx,
-            ),
+            Some(Duration::ZERO) => {
+                // If a dump of both kinds has failed, the rewrite is repeated alone, because the RDB file may have been the cause.
+                let retries_rewrite =
+                    rewrite == Some(Duration::ZERO) && self.rewrites.has_last_failed() && self.next.is_none();
+                let keeps_rdb_file = save != Some(Duration::ZERO) || retries_rewrite;
+                self.begin(DumpPlan { keeps_rdb_file, ..DumpPlan::default() }, engine, cx);
+            }
             Some(wait) => cx.set_timer(Timer::DumpDue.id(), wait.min(TIMER_MAX)),
             None => {}
         }
@@ -201,15 +203,17 @@ impl Scheduler {
     fn begin(&mut self, plan: DumpPlan, engine: &mut Engine, cx: &mut impl DhtContext) {
         self.last_number += 1;
         let is_append_only = self.settings.is_append_only;
-        let plan = DumpPlan { is_append_only, ..plan };
         let writes_rdb_file = !plan.keeps_rdb_file;
+        let waiters = self.next.take_if(|_| writes_rdb_file).unwrap_or_default();
+        let precedes_stop = waiters.iter().any(|waiter| waiter.request == SnapshotRequest::Shutdown);
+        let plan = DumpPlan { is_append_only, precedes_stop, ..plan };
         engine.outbox.announce_dump(&DumpEvent::Began { writes_rdb_file });
-        if is_append_only {
+        // The SAVE of a replica succeeds even if it leaves the append-only files to the primary, so it does not count as a rewrite.
+        if is_append_only && !(writes_rdb_file && engine.following.follows_primary()) {
             self.rewrites.on_began();
         }
         let id = ExportId::of_dump(cx.core(), self.last_number);
         let writer = Writer::begin(id, self.settings.directory.clone(), plan, engine, cx);
-        let waiters = self.next.take_if(|_| writes_rdb_file).unwrap_or_default();
         let is_requested = !waiters.is_empty();
         self.current = Some(Current { writer, began_at: cx.now(), waiters, is_requested, writes_rdb_file });
     }
@@ -284,12 +288,12 @@ impl Scheduler {
         let retry_at = outcome.is_err().then(|| cx.now() + RETRY_PAUSE + took * RETRY_FACTOR);
         self.rewrites.on_ended(retry_at);
         match retry_at {
+            _ if !writes_rdb_file => {}
             Some(at) => self.not_before = at,
-            None if writes_rdb_file => {
+            None => {
                 self.unsaved.fill(0);
                 self.age = (Duration::ZERO, cx.now());
             }
-            None => {}
         }
         self.log(outcome);
         self.begin_if_due(engine, cx);

@@ -5,17 +5,15 @@
 use super::room::Room;
 use super::temporary::Temporary;
 use super::{DumpFiles, LastDump};
-use crate::exchange::import::redis_files::RedisFile;
 use crate::volume::fingerprints::fingerprint;
 use crate::volume::own_log::OwnLog;
-use crate::volume::record::{Kind, Record};
+use crate::volume::record::Kind;
 use crate::volume::verdict::Verdict;
 use crate::volume::{durable, ownership};
 use cli::process::logs::{self, Level};
 use dht::dumps::{DumpFile, DumpPlan};
 use reactor::FileUse;
-use std::os::unix::fs::FileExt as _;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -23,8 +21,8 @@ use std::{fs, io};
 const STEP_MAX: Duration = Duration::from_secs(10);
 const EXIT_MAX: Duration = Duration::from_secs(1);
 
-const LEFT_TO_PRIMARY: &str = "a replica does not update the append-only files of Redis, because its primary may be using them: \
-                               if it is not, move them away";
+const LEFT_TO_PRIMARY: &str = "this replica does not update the append-only files, because its primary seems to use them: if it does \
+                               not, move them away";
 
 /// A dump that is being written.
 #[derive(Debug)]
@@ -51,10 +49,7 @@ impl DumpFile for Dump {
 
     fn overwrite(&mut self, distance: u64, bytes: &[u8]) -> io::Result<()> {
         let offset = self.bytes - distance;
-        let overwrite = |file: &mut Temporary| {
-            fs::File::options().write(true).open(&file.path)?.write_all_at(bytes, offset)
-        };
-        self.step(|dump| dump.copies().try_for_each(overwrite))
+        self.step(|dump| dump.copies().try_for_each(|file| file.overwrite(offset, bytes)))
     }
 
     fn has_ample_room(&self) -> bool {
@@ -93,7 +88,7 @@ impl Dump {
         }
         let append_only = &self.files.append_only;
         if self.plan.is_append_only && self.replaces_append_only_files()? {
-            fs::create_dir_all(&append_only.directory)?;
+            self.files.create_append_only_directory()?;
             self.base = Some(create(base)?);
         }
         self.check_unused()?;
@@ -113,11 +108,19 @@ impl Dump {
         Ok(())
     }
 
+    /// Returns false if the append-only files are left to the primary or to the next start.
+    ///
     /// # Errors
-    /// Fails if replacing them is the only purpose of the dump, and they may belong to the primary.
+    /// Fails instead if a client or the timer has asked only for a rewrite, which must not seem to succeed.
     fn replaces_append_only_files(&self) -> io::Result<bool> {
         let Self { files, plan, .. } = self;
-        if plan.follows_primary && files.append_only.are_from_redis() {
+        let Some((file, record)) = files.find(Kind::AppendOnly).zip(files.record()) else { return Ok(true) };
+        let has_other_writer = || {
+            ownership::describe_use(&file, FileUse::Writing).is_some()
+                || (files.append_only.are_from_redis()
+                    && (!record.is_unchanged(&file) || record.has_ignored(&file)))
+        };
+        if plan.follows_primary && has_other_writer() {
             if plan.keeps_rdb_file && !plan.is_last {
                 return Err(io::Error::other(LEFT_TO_PRIMARY));
             }
@@ -125,12 +128,20 @@ impl Dump {
             return Ok(false);
         }
         // A stop of Redis does not touch these files, so an operator may restore them before the stop.
-        let is_restored = |(file, record): (RedisFile, MutexGuard<'_, Record>)| {
-            files.situation(&record, true).judge(&file, || plan.mark.is_none() || plan.mark != record.mark())
-                == Verdict::Restore
-                && file.parts().is_ok_and(|parts| parts.iter().all(|path| path.exists()))
-        };
-        Ok(!(plan.is_last && files.find(Kind::AppendOnly).zip(files.record()).is_some_and(is_restored)))
+        let has_unsaved_writes = || plan.mark.is_none() || plan.mark != record.mark();
+        let is_restored = (plan.is_last || plan.precedes_stop)
+            && files.situation(&record, true).judge(&file, has_unsaved_writes) == Verdict::Restore
+            && file.parts().is_ok_and(|parts| parts.iter().all(|path| path.exists()));
+        if is_restored && plan.is_last {
+            let shown = file.path().display();
+            logs::say(
+                Level::Warn,
+                &format!(
+                    "{shown} was restored or written by Redis, so it is left for the next start to load"
+                ),
+            );
+        }
+        Ok(!is_restored)
     }
 
     /// Fails if another process uses a file that the dump would replace. A rename does not disturb a reader, such as a backup job, but
@@ -167,7 +178,7 @@ impl Dump {
             None => return Err(io::Error::other("the settings leave no file to replace")),
         }
         if plan.is_last {
-            *files.last_dump() = if is_complete { LastDump::Written } else { LastDump::NotNeeded };
+            *files.last_dump() = if is_complete { LastDump::Written } else { LastDump::Partial };
         }
         Ok(())
     }
@@ -180,11 +191,13 @@ impl Dump {
             files.note_ignored_rdb(record, plan.is_append_only);
             self.kinds().for_each(|kind| record.expect_dump(kind, fingerprint, files.find(kind).as_ref()));
         })?;
+        let owner = files.owner();
+        self.copies().for_each(|file| owner.give(&file.path));
         let had_aside = files.aside.path.exists();
         let (has_rdb, has_base) = (self.rdb.is_some(), self.base.is_some());
         let mut stamps = Vec::new();
         if let Some(base) = self.base.take() {
-            let path = files.append_only.publish(&base.path, has_own_base, &files.aside)?;
+            let path = files.append_only.publish(&base.path, has_own_base, owner, &files.aside)?;
             stamps.push((Kind::AppendOnly, base.into_stamp(&path)));
         }
         if let Some(rdb) = self.rdb.take() {

@@ -3,7 +3,7 @@
 use crate::volume::stamp::{self, Stamp};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 /// The file is synced after this many bytes. That bounds its dirty pages, and the time for which it delays a sync of the log.
@@ -45,6 +45,10 @@ impl Temporary {
         self.file.write_all(bytes)?;
         self.unsynced += bytes.len();
         if self.unsynced >= SYNC_BYTES { self.sync() } else { Ok(()) }
+    }
+
+    pub(super) fn overwrite(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all_at(bytes, offset)
     }
 
     /// Makes the complete file durable.
