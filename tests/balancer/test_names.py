@@ -2,6 +2,7 @@
 
 import contextlib
 import http.server
+import resource
 import socket
 import socketserver
 import struct
@@ -58,10 +59,19 @@ def running(server):
             server.shutdown()
 
 
+# The resolver reports the failure of the last source. With Red Hat's `dns myhostname`, that hides an outage of DNS, as `files` does here.
+WITH_ANY_SOURCES = pytest.mark.parametrize("sources", ["dns", "dns files"])
+
+
 @pytest.fixture
-def dns(own_network, tmp_path):
+def sources():
+    return "dns"
+
+
+@pytest.fixture
+def dns(own_network, sources, tmp_path):
     files = {
-        "nsswitch.conf": "passwd: files\ngroup: files\nhosts: dns\n",
+        "nsswitch.conf": f"passwd: files\ngroup: files\nhosts: {sources}\n",
         "resolv.conf": "nameserver 127.0.0.1\noptions timeout:1 attempts:1\n",
     }
     for name, text in files.items():
@@ -96,6 +106,7 @@ def await_misses(dns, count):
     until(lambda: dns.misses >= target, "further lookups")
 
 
+@WITH_ANY_SOURCES
 @pytest.mark.parametrize("denial", [NO_SUCH_NAME, NO_DATA])
 def test_an_address_is_used_only_while_its_name_exists_as_in_nginx(dns, denial):
     dns.otherwise = denial
@@ -113,6 +124,7 @@ def test_an_address_is_used_only_while_its_name_exists_as_in_nginx(dns, denial):
         until(lambda: site.get("/").body == b"second", "the new address")
 
 
+@WITH_ANY_SOURCES
 @pytest.mark.parametrize("failure", [SERVER_FAILURE, SILENCE])
 def test_a_site_and_its_restart_outlast_a_failing_resolver(dns, failure):
     dns.names, dns.otherwise = {"web.test": FIRST}, failure
@@ -125,6 +137,35 @@ def test_a_site_and_its_restart_outlast_a_failing_resolver(dns, failure):
         site.balancer.settled(0)
         with service(FIRST, b"restarted"):
             until(lambda: site.get("/").body == b"restarted", "the restarted server")
+
+
+@pytest.mark.parametrize("sources", ["files dns files"])
+def test_a_site_outlasts_an_outage_with_the_sources_of_red_hat_as_in_nginx(dns):
+    dns.names, dns.otherwise = {"web.test": FIRST}, SERVER_FAILURE
+    with service(FIRST, b"public"), serving(QUICK + application("web.test")) as site:
+        site.write("nginx.conf", NGINX.replace("$name:", "web.test:").replace(":8080", ":8081"))
+        start_server(["nginx", "-p", site.folder, "-c", "nginx.conf"], 8081)
+        until(lambda: site.get("/").status == 200, "the site")
+        dns.names = {}
+        await_misses(dns, 9)
+        assert site.get("/").body == fetch(("127.0.0.1", 8081), "/").body == b"public"
+        assert "its previous addresses stay in use" in site.balancer.process.logged()
+
+
+@WITH_ANY_SOURCES
+def test_a_lookup_without_descriptors_drops_no_address(dns):
+    dns.names = {"web": FIRST}
+    config = 'resolve-interval = "10ms"\nqueue-timeout = "500ms"\nconnect-timeout = "500ms"\n' + application("web")
+    with service(FIRST, b"public"), serving(config) as site, site.connect() as client:
+        client.sendall(b"GET / HTTP/1.1\r\n")
+        until(lambda: site.get("/").status == 200, "the site")
+        limits = resource.prlimit(site.balancer.pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(site.balancer.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+        client.sendall(b"Host: site\r\n\r\n")
+        assert b"The balancer has run out" in client.recv(4096)
+        resource.prlimit(site.balancer.pid, resource.RLIMIT_NOFILE, limits)
+        assert site.get("/").body == b"public"
+        assert "looked up" not in site.balancer.process.logged()
 
 
 @pytest.mark.parametrize("answer", [NO_SUCH_NAME, SERVER_FAILURE, SILENCE])

@@ -124,6 +124,10 @@ pub trait Context {
     #[doc(hidden)]
     fn set_buffer_budget(&mut self, bytes: usize) {}
 
+    /// Controls the reserve of file descriptors.
+    #[doc(hidden)]
+    fn descriptor_reserve(&mut self, request: crate::shortage::ReserveRequest) {}
+
     /// Returns how much of the budget from [`set_buffer_budget`](Self::set_buffer_budget) is in use.
     #[doc(hidden)]
     fn buffer_pressure(&self) -> BufferPressure {
@@ -221,8 +225,7 @@ pub trait Context {
         None
     }
 
-    /// Returns the total number of bytes that this core has sent on all connections, or 0 if the context does not count
-    /// them.
+    /// Returns the total number of bytes that this core has sent on all connections, or 0 if the context does not count them.
     fn sent_bytes(&self) -> u64 {
         0
     }
@@ -327,9 +330,8 @@ pub trait Context {
 
     /// Sends a message to a core of this node or of another node.
     ///
-    /// Within a node, messages arrive in order and are never lost. This includes messages that a core sends to itself.
-    /// Messages to another node arrive in order while the link is up. They may be lost when the link fails, and are
-    /// dropped while it is down.
+    /// Within a node, messages arrive in order and are never lost. This includes messages that a core sends to itself. Messages to another
+    /// node arrive in order while the link is up. They may be lost when the link fails, and are dropped while it is down.
     fn send(&mut self, to: Peer, message: impl Borrow<Self::Message>) {
         self.send_parts(to, message.borrow(), None);
     }
@@ -408,10 +410,9 @@ pub trait Context {
         None
     }
 
-    /// Returns how many more bytes can be sent to `core` before back-pressure applies. Back-pressure only stops the
-    /// reading of sockets, so it does not slow down messages that are sent for other reasons, for example from a timer.
-    /// A service that sends many such messages should check this value first. When the value reaches 0, the service
-    /// should set a timer and send the remaining messages later.
+    /// Returns how many more bytes can be sent to `core` before back-pressure applies. Back-pressure only stops the reading of sockets, so
+    /// it does not slow down messages that are sent for other reasons, for example from a timer. A service that sends many such messages
+    /// should check this value first. When the value reaches 0, the service should set a timer and send the remaining messages later.
     fn core_queue_free(&self, core: CoreId) -> usize;
 
     /// Schedules `on_timer` after at least the given delay. Replaces any pending timer with the same id.
@@ -419,8 +420,7 @@ pub trait Context {
         self.set_timer_at(timer, self.now() + after);
     }
 
-    /// Schedules `on_timer` at the given time or soon afterwards. Replaces any pending timer with the same id. `None`
-    /// cancels the timer.
+    /// Schedules `on_timer` at the given time or soon afterwards. Replaces any pending timer with the same id. `None` cancels the timer.
     fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>);
 
     /// Cancels a timer.
@@ -545,8 +545,7 @@ pub trait Context {
     /// pipes stay with the previous process.
     fn adopt(&mut self, child: ChildId);
 
-    /// Exports this core's state to the new process in a hot upgrade. Call it once for each
-    /// [`on_upgrade`](crate::Service::on_upgrade).
+    /// Exports this core's state to the new process in a hot upgrade. Call it once for each [`on_upgrade`](crate::Service::on_upgrade).
     fn export_state(&mut self, state: &[u8]);
 
     /// Reloads the configuration, as SIGHUP does. Every core then receives `on_reload` or `on_reload_failed`.
@@ -588,9 +587,8 @@ pub trait Context {
     /// Terminates the program with an error message. Use it when the service cannot continue.
     fn fail(&mut self, why: &str);
 
-    /// Discards this node's memory and starts it again from its stored data, as after `kill -9` and a restart. `why` is
-    /// logged as a warning. The process keeps its id, arguments and environment. If the process is shutting down, it
-    /// exits instead of restarting.
+    /// Discards this node's memory and starts it again from its stored data, as after `kill -9` and a restart. `why` is logged as a
+    /// warning. The process keeps its id, arguments and environment. If the process is shutting down, it exits instead of restarting.
     ///
     /// All connections are lost. Unsent output and records that are not yet durable may be lost too. The call returns, and the
     /// cores may receive a few more events before the restart takes effect.

@@ -50,6 +50,8 @@ pub mod id;
 pub mod input;
 #[doc(hidden)]
 pub mod log_reader;
+#[doc(hidden)]
+pub mod lookup;
 pub mod message;
 pub mod metrics;
 pub mod names;
@@ -61,6 +63,8 @@ pub mod replies;
 pub mod reply_queue;
 pub mod rng;
 pub mod service;
+#[doc(hidden)]
+pub mod shortage;
 pub mod slab;
 #[doc(hidden)]
 pub mod task_sockets;

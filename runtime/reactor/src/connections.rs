@@ -20,6 +20,7 @@ mod peer_user;
 mod polled_input;
 mod receive;
 mod resets;
+mod resolver;
 mod rx_timestamps;
 mod send;
 mod send_calls;

@@ -21,6 +21,7 @@ use crate::wal::storage::Storage;
 use machine::buffer_budget::{Budget, Buffers as _};
 use machine::file_io::{FileReply, FileRequest};
 use machine::forward::ForwardedCall;
+use machine::shortage::ReserveRequest;
 use machine::task_sockets::{SocketEvent, TaskSockets};
 use machine::udp::{UdpEvent, UdpId, UdpRequest};
 use machine::{
@@ -195,6 +196,10 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn set_buffer_budget(&mut self, bytes: usize) {
         self.set_budget(bytes);
+    }
+
+    fn descriptor_reserve(&mut self, request: ReserveRequest) {
+        self.listeners.on_reserve_request(request, self.channels.handles(), self.now.at);
     }
 
     fn buffer_pressure(&self) -> BufferPressure {

@@ -13,6 +13,7 @@ mod closing;
 pub(crate) mod descriptor_reserve;
 pub(crate) mod in_use;
 pub(crate) mod policy;
+mod shortage;
 mod socket;
 mod unix_socket;
 
@@ -22,6 +23,7 @@ use addresses::SharedBy;
 use descriptor_reserve::DescriptorReserve;
 use machine::{Address, CoreId, ListenerId};
 pub use policy::{AddressLimit, PortPolicy, TlsMode};
+use shortage::Shortage;
 use socket2::Socket;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -35,6 +37,7 @@ pub(crate) struct Listeners {
     all: Vec<Listener>,
     next_id: u32,
     pub(crate) reserve: DescriptorReserve,
+    shortage: Shortage,
     /// The listeners whose connections may use part of the reserve.
     for_nodes: Vec<ListenerId>,
     /// Listeners that stopped accepting because descriptors or memory ran out.
@@ -108,6 +111,7 @@ impl Listeners {
             all: Vec::new(),
             next_id: 0,
             reserve,
+            shortage: Shortage::default(),
             for_nodes: Vec::new(),
             stalled: Vec::new(),
             closing: BTreeMap::new(),

@@ -35,6 +35,7 @@ use crate::message::{ArchivedMessage, Context, SurveyResult};
 use crate::problems::{Kind, Problem};
 use crate::replica_id::{PoolId, ReplicaInstance, RunIds};
 use crate::replicas::{Replica, ReplicaRegistry};
+use crate::shortage::with_priority;
 use confirmations::Confirmations;
 use host_calls::HostCalls;
 use inspections::Inspections;
@@ -91,6 +92,8 @@ pub(crate) struct Controller {
     /// lookup and the ticket that the pool's registry uses for it.
     lookups: BTreeMap<u64, (PoolId, Ticket)>,
     last_lookup: u64,
+    /// When a health check that lacked a descriptor, a port or memory was last reported.
+    starved_check_at: Option<Instant>,
     run_ids: RunIds,
     children: BTreeMap<ChildId, Process>,
     /// The ports of all processes, including those that do not listen yet.
@@ -131,6 +134,7 @@ impl Controller {
             probe_owners: BTreeMap::new(),
             lookups: BTreeMap::new(),
             last_lookup: 0,
+            starved_check_at: None,
             run_ids: RunIds::default(),
             children: BTreeMap::new(),
             ports: BTreeSet::new(),
@@ -243,10 +247,12 @@ impl Controller {
         if self.forwarding.has(conn) {
             self.forwarding.on_bytes(conn, input, cx);
         } else if let Some(engine) = self.engine.as_mut().filter(|engine| engine.has(conn)) {
-            engine.on_bytes(conn, input, cx);
+            with_priority(cx, |cx| engine.on_bytes(conn, input, cx));
             self.on_container_events(cx);
         } else {
-            self.on_probe_event(conn, cx.now(), |probes| probes.on_bytes(conn, input, cx));
+            with_priority(cx, |cx| {
+                self.on_probe_event(conn, cx.now(), |probes| probes.on_bytes(conn, input, cx))
+            });
         }
     }
 
@@ -255,8 +261,13 @@ impl Controller {
         if self.forwarding.has(conn) {
             self.forwarding.on_close(conn, cx);
         } else if let Some(engine) = self.engine.as_mut().filter(|engine| engine.has(conn)) {
-            engine.on_close(conn, cx);
+            match reason {
+                DisconnectReason::Exhausted => engine.on_exhausted(conn, cx),
+                _ => with_priority(cx, |cx| engine.on_close(conn, cx)),
+            }
             self.on_container_events(cx);
+        } else if reason == DisconnectReason::Exhausted {
+            self.on_probe_exhausted(conn, cx);
         } else if reason == DisconnectReason::Untrusted {
             self.on_probe_event(conn, cx.now(), |probes| probes.on_tls_failed(conn));
         } else {
@@ -378,7 +389,7 @@ impl Controller {
     pub(crate) fn tick(&mut self, cx: &mut impl Context) {
         self.inspect_if_due(cx);
         if let Some(engine) = &mut self.engine {
-            engine.tick(cx);
+            with_priority(cx, |cx| engine.tick(cx));
             self.on_container_events(cx);
         }
         while let Some(&(at, id)) = self.deadlines.first()
@@ -408,7 +419,7 @@ impl Controller {
     pub(crate) fn execute_actions(&mut self, cx: &mut impl Context) {
         self.continue_shutdown(cx);
         while let Some(id) = self.changed.pop_first() {
-            self.settle(id, cx);
+            with_priority(cx, |cx| self.settle(id, cx));
         }
     }
 }

@@ -329,6 +329,11 @@ impl Engine {
         }
     }
 
+    /// Fails a call for which the balancer has lacked a descriptor or memory.
+    pub(crate) fn on_exhausted(&mut self, conn: ConnId, cx: &mut impl Context) {
+        self.on_failure(conn, "the balancer has run out of file descriptors or memory", cx);
+    }
+
     /// Fails calls that have timed out, and reopens the event stream when that is due.
     pub fn tick(&mut self, cx: &mut impl Context) {
         let now = cx.now();

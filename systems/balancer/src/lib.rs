@@ -75,6 +75,7 @@ mod routing;
 pub mod rules;
 mod selection;
 pub mod service;
+mod shortage;
 mod timer;
 
 pub use config::{Config, Settings};

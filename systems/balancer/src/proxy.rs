@@ -64,6 +64,7 @@ use crate::https::Https;
 use crate::message::{ArchivedPoolChange, Context, Leaving, LeavingStep, Survey};
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
+use crate::shortage::Starved;
 use crate::timer::Timers;
 use access::AdminAccess;
 pub(crate) use access::SharedLogins;
@@ -129,6 +130,7 @@ pub(crate) struct Proxy {
     unplaced: VecDeque<(ConnId, u64)>,
     /// Replicas that may have both a free place and a queued request, so their queues must be checked.
     freed: Vec<(PoolId, ReplicaIndex)>,
+    starved: Starved,
     next_ticket: u64,
     /// The tickets that were issued between the last two periodic checks.
     checked_tickets: Range<u64>,
@@ -174,6 +176,7 @@ impl Proxy {
             upstreams: ConnectionTable::default(),
             unplaced: VecDeque::new(),
             freed: Vec::new(),
+            starved: Starved::default(),
             next_ticket: 0,
             checked_tickets: 0..0,
             timers: Timers::default(),

@@ -21,6 +21,7 @@ use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::replicas::ReplicaRegistry;
 use crate::rules::Bucket;
 use crate::timer::Timer;
+use machine::shortage::ReserveRequest;
 use machine::{
     ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
     Opened, Parcel, Peer, Service, Ticket, TimerId,
@@ -94,6 +95,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     }
 
     fn on_ready(&mut self, cx: &mut impl Context) {
+        cx.descriptor_reserve(ReserveRequest::Keep(Timer::Shortage.id()));
         self.traffic = Some(cx.listen(self.proxy.config.traffic.clone()));
         cx.set_timer(Timer::Cleanup.id(), CLEANUP_INTERVAL);
         if self.controller.is_some() && self.proxy.admin_access.is_shared {
@@ -101,7 +103,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         }
         let admin = self.proxy.config.admin.clone();
         if let Some(controller) = self.controller_mut() {
-            cx.listen(admin);
+            // An operator must get in while visitors wait for descriptors.
+            cx.listen_for_nodes(admin);
             controller.begin(cx);
         }
         self.after_event(cx);
@@ -267,7 +270,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                 }
             }
             Some(Timer::Cleanup) => {
-                self.proxy.close_idle_upstreams(cx);
+                self.proxy.close_idle_upstreams(self.proxy.config.timeouts.idle, cx);
                 self.proxy.metrics.latencies.rotate();
                 self.proxy.apps.rotate_metrics();
                 self.proxy.cached_files.sweep(cx.now());
@@ -277,6 +280,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             Some(Timer::RequestCheck) => self.proxy.check_requests(cx),
             Some(Timer::Compression) => self.proxy.run_compression_steps(cx),
             Some(Timer::Unplaced) => self.proxy.place_unplaced(cx),
+            Some(Timer::Shortage) => self.proxy.reclaim_descriptors(cx),
+            Some(Timer::Starved) => self.proxy.retry_starved(cx),
             Some(Timer::AccessLog) => self.proxy.access_log.flush(),
             Some(Timer::DrainOver) => {
                 if self.drain_timeout().is_some() {

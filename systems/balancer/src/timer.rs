@@ -23,10 +23,14 @@ pub(crate) enum Timer {
     RequestCheck,
     /// Runs the queued compression steps.
     Compression,
+    /// Closes idle connections. The runtime sets this timer while file descriptors are short.
+    Shortage,
+    /// Retries the requests that have lacked a descriptor, a port or memory.
+    Starved,
 }
 
 impl Timer {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 10] = [
         Self::Controller,
         Self::Cleanup,
         Self::SlowStart,
@@ -35,6 +39,8 @@ impl Timer {
         Self::AccessLog,
         Self::RequestCheck,
         Self::Compression,
+        Self::Shortage,
+        Self::Starved,
     ];
 
     pub(crate) const fn id(self) -> TimerId {

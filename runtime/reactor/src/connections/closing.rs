@@ -163,6 +163,26 @@ impl<M> CoreContext<M> {
         }
     }
 
+    /// Frees descriptors in a shortage. Ends the closed connections whose output is delivered, and the clients of a TLS port that have
+    /// been silent in their handshake. The service then closes its idle connections.
+    pub(crate) fn reclaim_descriptors(&mut self) {
+        let Some(timer) = self.listeners.begin_reclaim(self.now.at) else { return };
+        self.service_timers.set(timer, Some(self.now.at));
+        let lingering = self.connections.table.iter().filter(|(_, conn)| {
+            matches!(conn.state, State::Lingering(_))
+                && conn.progress().is_delivered
+                && !has_input(conn.raw())
+        });
+        let stalled = self.connections.table.iter().filter(|(_, conn)| {
+            let handshake = conn.tls.as_ref().and_then(|tls| tls.handshake.as_ref());
+            conn.owner == Owner::Listener
+                && handshake.is_some_and(|handshake| handshake.is_stalled(self.now.at))
+                && !has_input(conn.raw())
+        });
+        let unused: Vec<ConnId> = lingering.chain(stalled).map(|(key, _)| ConnId(key)).collect();
+        unused.into_iter().for_each(|id| self.end(id, Ending::Delivered));
+    }
+
     pub(crate) fn kill(&mut self, id: ConnId) {
         self.end(id, Ending::GivenUp);
     }

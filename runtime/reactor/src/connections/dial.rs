@@ -6,7 +6,7 @@
 
 use super::connection::{Attempt, Connection, Delivery, Kind, Owner, State};
 use super::known_hosts;
-use super::socket::{disconnect_reason, new_client_socket};
+use super::socket::{disconnect_reason, lacks_source_address, new_client_socket};
 use super::socket_file;
 use super::tls_layer::Handshake;
 use crate::context::{CoreContext, PendingEvent};
@@ -18,6 +18,7 @@ use crate::timers::{RuntimeTimer, clock};
 use crate::tls::Purpose;
 use machine::address_race::AddressRace;
 use machine::id::Key;
+use machine::shortage::is_shortage;
 use machine::{Address, ConnId, Dial, DisconnectReason, Instant, Opened, Ticket, distinct_addresses};
 use socket2::SockAddr;
 use std::fs::File;
@@ -45,8 +46,10 @@ impl<M> CoreContext<M> {
         permit: Option<AddressPermit>,
     ) {
         let owner = if tls == TlsMode::Off { Owner::Service } else { Owner::Listener };
+        let number = fd.as_raw_fd();
         let conn = Connection::new(Some(fd.into()), Kind::Socket, owner, State::Open);
         let id = self.insert(Connection { _permit: permit.map(Box::new), is_accepted: true, ..conn });
+        self.listeners.note_client(id, number, &self.connections);
         match tls {
             TlsMode::Off => self.pending.push_back(PendingEvent::Opened(id, opened)),
             TlsMode::Optional | TlsMode::Required => self.accept_tls(id, opened, tls == TlsMode::Optional),
@@ -87,7 +90,7 @@ impl<M> CoreContext<M> {
         self.runtime_timers.set(RuntimeTimer::Connection(id), dial.by);
         match dial.to {
             Address::Ip(to) => self.connect(id, &SockAddr::from(to), dial.from, None),
-            Address::Unix(path) => match socket_file::find(&path) {
+            Address::Unix(path) => match socket_file::find(&path, self.listeners.reserve.warn) {
                 Ok((to, file)) => self.connect(id, &to, None, file),
                 Err(error) if error.raw_os_error().is_some() => self.attempt_failed(id, &error),
                 Err(_) => self.disconnect(id, DisconnectReason::Unreachable),
@@ -165,12 +168,19 @@ impl<M> CoreContext<M> {
     }
 
     pub(crate) fn resolved(&mut self, requester: Requester, found: io::Result<Vec<SocketAddr>>) {
+        let is_short = found.as_ref().is_err_and(is_shortage);
+        if is_short {
+            self.listeners.report_shortage(self.channels.handles(), self.now.at);
+        }
         match requester {
             Requester::Dial(id, from, deadline) => {
                 let Some(conn) = self.connections.usable(id) else { return };
                 if !matches!(conn.state, State::Connecting) || !conn.attempts().is_empty() {
                     // The dial has gone ahead with the name's last addresses.
                     return;
+                }
+                if is_short && conn.race().is_none() {
+                    return self.disconnect(id, DisconnectReason::Exhausted);
                 }
                 if found.is_ok() || conn.race().is_none() {
                     conn.set_race(AddressRace::new(&found.unwrap_or_default(), from, deadline));
@@ -200,16 +210,16 @@ impl<M> CoreContext<M> {
 
     /// Starts a connect attempt to one address.
     fn connect(&mut self, id: ConnId, to: &SockAddr, from: Option<SocketAddr>, file: Option<File>) {
-        let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let socket = match new_client_socket(to, from) {
             Ok(socket) => OwnedFd::from(socket),
             Err(error) => return self.attempt_failed(id, &error),
         };
         let fd = socket.as_raw_fd();
-        if !self.listeners.reserve.admit_dial(fd, self.now.at) {
+        if !self.listeners.admit_dial(fd, self.channels.handles(), self.now.at) {
             drop(socket);
             return self.attempt_failed(id, &io::Error::from_raw_os_error(libc::EMFILE));
         }
+        let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let timestamps = self.connections.rx_timestamps.as_ref();
         let has_rx_timestamps = timestamps.is_some_and(|timestamps| timestamps.enable(fd).is_ok());
         let attempt =
@@ -229,7 +239,12 @@ impl<M> CoreContext<M> {
         conn.end_attempt(key, result >= 0);
         match conn.state {
             State::Connecting if result < 0 => {
-                self.attempt_failed(id, &io::Error::from_raw_os_error(-result))
+                // A proxy waits for exhausted ports, so it must not take an unreachable address for them.
+                let is_unreachable = result == -libc::EADDRNOTAVAIL
+                    && self.listeners.is_proxy()
+                    && lacks_source_address(&attempt.to);
+                let number = if is_unreachable { libc::ENETUNREACH } else { -result };
+                self.attempt_failed(id, &io::Error::from_raw_os_error(number));
             }
             State::Connecting => self.open_dialled(attempt),
             State::Dead => self.release(id),
@@ -239,6 +254,9 @@ impl<M> CoreContext<M> {
 
     fn attempt_failed(&mut self, id: ConnId, error: &io::Error) {
         self.connections.record_error(id, error);
+        if is_shortage(error) {
+            self.listeners.report_shortage(self.channels.handles(), self.now.at);
+        }
         let reason = disconnect_reason(error);
         match self.connections.usable(id).and_then(Connection::race) {
             Some(race) => {

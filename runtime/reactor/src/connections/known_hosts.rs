@@ -4,11 +4,13 @@
 //! that of a webhook, is unreachable as soon as it no longer resolves. All cores share the table, because a core may dial a name for the
 //! first time during the outage.
 
+use super::resolver;
 use crate::timers::clock;
 use machine::Instant;
+use machine::lookup::LookupFailure;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,8 +19,6 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_millis(200);
 /// A name that the resolver has denied for this long loses its addresses, because another server may take them over.
 const ABSENCE_MAX: Duration = Duration::from_secs(60);
-/// The text of glibc for `EAI_NONAME`. The standard library exposes no code for it.
-const NO_SUCH_NAME: &str = "Name or service not known";
 /// Beyond this number, each new name replaces another one.
 const HOSTS_MAX: usize = 4096;
 
@@ -44,7 +44,9 @@ impl Host {
         if let Ok(addresses) = found {
             self.addresses.clone_from(addresses);
             self.absent_since = None;
-        } else if found.as_ref().is_err_and(|error| error.to_string().ends_with(NO_SUCH_NAME))
+        } else if found
+            .as_ref()
+            .is_err_and(|error| LookupFailure::of(&error.to_string()) == LookupFailure::Denial)
             && now.since(*self.absent_since.get_or_insert(now)) >= ABSENCE_MAX
         {
             self.addresses.clear();
@@ -82,7 +84,7 @@ pub(super) fn look_up(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Some(host) = hosts().get_mut(name) {
         host.unanswered_since.get_or_insert_with(clock::instant);
     }
-    let found = (name, port).to_socket_addrs().map(Vec::from_iter);
+    let found = resolver::resolve(name, port);
     if let Some(host) = hosts().get_mut(name) {
         host.on_answer(&found, clock::instant());
     }
@@ -95,7 +97,9 @@ mod tests {
 
     #[test]
     fn addresses_outlast_a_failing_resolver_but_not_their_name() {
-        for (error, expected) in [("Temporary failure in name resolution", [1, 1]), (NO_SUCH_NAME, [1, 0])] {
+        for (error, expected) in
+            [("Temporary failure in name resolution", [1, 1]), ("Name or service not known", [1, 0])]
+        {
             let mut host = Host::default();
             host.on_answer(&Ok(vec![([127, 0, 0, 1], 1).into()]), Instant::ZERO);
             let counts = [1, 2].map(|periods| {

@@ -1,6 +1,7 @@
 //! Socket helpers: options, `TCP_INFO`, and the mapping of errors to disconnect reasons.
 
 use machine::DisconnectReason;
+use machine::shortage::is_shortage;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use std::io;
 use std::net::SocketAddr;
@@ -65,6 +66,13 @@ pub(super) fn new_client_socket(to: &SockAddr, from: Option<SocketAddr>) -> io::
     Ok(socket)
 }
 
+/// Whether this machine has no address from which it can reach `to`, for example because IPv6 is disabled. `connect` reports that with
+/// the same error as exhausted ports. A UDP socket needs no TCP port, and connecting it sends nothing.
+pub(super) fn lacks_source_address(to: &SockAddr) -> bool {
+    let connected = Socket::new(to.domain(), Type::DGRAM, None).and_then(|socket| socket.connect(to));
+    connected.is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+}
+
 pub(super) fn enable_option(fd: RawFd, level: libc::c_int, name: libc::c_int) -> io::Result<()> {
     let on: libc::c_int = 1;
     let size = size_of::<libc::c_int>() as libc::socklen_t;
@@ -104,9 +112,8 @@ pub(crate) fn disconnect_reason(error: &io::Error) -> DisconnectReason {
         Some(libc::ECONNRESET | libc::EPIPE | libc::ECONNABORTED) => DisconnectReason::Reset,
         Some(libc::ENETUNREACH | libc::EHOSTUNREACH | libc::ENETDOWN) => DisconnectReason::Unreachable,
         Some(libc::ETIMEDOUT) => DisconnectReason::TimedOut,
-        Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM | libc::EADDRNOTAVAIL) => {
-            DisconnectReason::Exhausted
-        }
+        Some(libc::EADDRNOTAVAIL) => DisconnectReason::Exhausted,
+        _ if is_shortage(error) => DisconnectReason::Exhausted,
         _ => DisconnectReason::Broken,
     }
 }

@@ -12,20 +12,28 @@ use std::os::fd::{AsRawFd as _, FromRawFd as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Once};
 
 const DESCRIPTORS: &str = "/proc/self/fd";
 /// The kernel's limit on the links in one path.
 const LINKS_MAX: usize = 40;
 
 /// Returns the address to connect to, and a file that must stay open until the attempt has completed. Without `/proc`, links are not checked.
-pub(super) fn find(path: &str) -> io::Result<(SockAddr, Option<File>)> {
+pub(super) fn find(path: &str, warn: fn(&str)) -> io::Result<(SockAddr, Option<File>)> {
     static HAS_PROC: LazyLock<bool> = LazyLock::new(|| Path::new(DESCRIPTORS).exists());
     let address = SockAddr::unix(path)?;
     if address.as_pathname().is_none() || !*HAS_PROC {
         return Ok((address, None));
     }
-    let file = open_without_links(path).or_else(|_| follow_links(Path::new(path)))?;
+    let file = open_without_links(path).or_else(|error| {
+        static WARNING: Once = Once::new();
+        if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) {
+            let text = "connecting to a Unix socket is slower, because openat2 is unavailable: it needs Linux 5.6, and a seccomp filter \
+                        or systemd's RestrictSUIDSGID can forbid it";
+            WARNING.call_once(|| warn(text));
+        }
+        follow_links(Path::new(path))
+    })?;
     Ok((SockAddr::unix(path_of(&file))?, Some(file)))
 }
 

@@ -39,7 +39,8 @@ impl<M> CoreContext<M> {
 
     /// Begins the handshake of an accepted connection.
     pub(super) fn accept_tls(&mut self, id: ConnId, opened: Opened, may_be_plain: bool) {
-        let handshake = Handshake { opened: Some(opened), may_be_plain, ..Handshake::default() };
+        let handshake =
+            Handshake { opened: Some(opened), may_be_plain, active_at: self.now.at, ..Handshake::default() };
         if self.begin_handshake(id, Purpose::Accept, handshake) {
             self.runtime_timers.set(RuntimeTimer::Connection(id), self.now.at + TIMEOUT);
             self.update_receive(id);
@@ -133,6 +134,7 @@ impl<M> CoreContext<M> {
             return;
         };
         handshake.is_queued = false;
+        handshake.active_at = self.now.at;
         let mut input = std::mem::take(&mut handshake.input);
         let mut plaintext = Vec::new();
         match conn.output.append_with(|records| stream.decrypt(&mut input, &mut plaintext, records)) {

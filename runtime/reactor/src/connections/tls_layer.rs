@@ -6,6 +6,7 @@
 
 use super::output_buffer::OutputBuffer;
 use crate::tls::Stream;
+use machine::shortage::IDLE_MIN;
 use machine::{Instant, Opened};
 
 /// Encryption pauses while this many encrypted bytes are unsent.
@@ -40,9 +41,16 @@ pub(super) struct Handshake {
     /// Whether this is the accepting end of a link between nodes.
     pub(super) accepts_link: bool,
     pub(super) is_queued: bool,
+    /// When the client was accepted, or its input was last processed.
+    pub(super) active_at: Instant,
 }
 
 impl Handshake {
+    /// Whether the handshake has waited for its client for so long that a shortage of descriptors may end it.
+    pub(super) fn is_stalled(&self, now: Instant) -> bool {
+        !self.is_queued && now.since(self.active_at) >= IDLE_MIN
+    }
+
     pub(super) fn wants_input(&self) -> bool {
         self.input.len() < HANDSHAKE_INPUT_MAX
     }

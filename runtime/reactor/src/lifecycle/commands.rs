@@ -49,6 +49,8 @@ pub(crate) enum CoreCommand {
     File(Ticket, io::Result<FileOutcome>),
     /// Make this timer of the service expire now.
     FireTimer(TimerId),
+    /// Descriptors are short, so close idle connections.
+    ReclaimDescriptors,
     /// A connection that another core accepted on a shared address and passed to this core.
     Accepted(Address, OwnedFd),
 }

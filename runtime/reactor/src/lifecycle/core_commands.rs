@@ -131,6 +131,7 @@ impl<S: Service> Core<S> {
             }
             CoreCommand::WorkDone(ticket, result) => cx.work_done(ticket, result),
             CoreCommand::File(ticket, outcome) => cx.file_call_returned(ticket, outcome),
+            CoreCommand::ReclaimDescriptors => cx.reclaim_descriptors(),
             CoreCommand::Accepted(at, fd) => cx.accepted_elsewhere(&at, fd),
         }
     }

@@ -2,6 +2,7 @@
 
 use super::addresses::{Joined, PortGuard};
 use super::bind_error::BindError;
+use super::shortage::{RECLAIM_INTERVAL, has_backlog};
 use super::socket::{BACKLOG, claim};
 use super::{Acceptor, Accepts, Listener, Listeners, TlsMode};
 use crate::connections::disconnect_reason;
@@ -10,6 +11,7 @@ use crate::driver::Ring;
 use crate::io_uring::{Op, Tag};
 use crate::lifecycle::commands::CoreCommand;
 use crate::timers::RuntimeTimer;
+use machine::shortage::is_shortage;
 use machine::task_sockets::{Binding, SocketEvent};
 use machine::{Address, CoreId, DisconnectReason, Instant, ListenerId, Listening, Opened};
 use socket2::{SockAddr, SockRef, Socket};
@@ -36,8 +38,11 @@ impl Listeners {
     }
 
     fn admit(&mut self, listener: u32, fd: RawFd, now: Instant) -> bool {
-        let is_node = self.for_nodes.contains(&self.all[listener as usize].id);
-        self.reserve.admit_accepted(fd, is_node, now)
+        self.reserve.admit_accepted(fd, self.is_for_nodes(listener), now)
+    }
+
+    pub(super) fn is_for_nodes(&self, listener: u32) -> bool {
+        self.for_nodes.contains(&self.all[listener as usize].id)
     }
 }
 
@@ -260,7 +265,8 @@ impl<M> CoreContext<M> {
 
     fn stall(&mut self, index: u32) {
         self.listeners.stalled.push(index);
-        self.runtime_timers.set(RuntimeTimer::Accept, self.now.at + RETRY_AFTER);
+        let pause = if self.listeners.is_proxy() { RECLAIM_INTERVAL } else { RETRY_AFTER };
+        self.runtime_timers.set(RuntimeTimer::Accept, self.now.at + pause);
     }
 
     /// Gives a new connection to this core, or to a less busy one.
@@ -297,9 +303,10 @@ impl<M> CoreContext<M> {
         }
         let Some(listening) = listening else { return };
         if !more {
-            let is_out_of_resources =
-                matches!(-result, libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM);
-            if is_out_of_resources {
+            if is_shortage(&io::Error::from_raw_os_error(-result))
+                || self.listeners.must_wait(index, &self.connections, self.channels.handles(), self.now.at)
+            {
+                self.listeners.report_shortage(self.channels.handles(), self.now.at);
                 self.stall(index);
             } else {
                 self.listeners.accept(&mut self.ring, index, listening);
@@ -334,7 +341,14 @@ impl<M> CoreContext<M> {
             if listener.accepts != Accepts::Always {
                 self.end_accept_request(index, Ok(()));
             } else if let Some(fd) = listener.fd.as_ref().map(AsRawFd::as_raw_fd) {
-                self.listeners.accept(&mut self.ring, index, fd);
+                if !self.listeners.must_wait(index, &self.connections, self.channels.handles(), self.now.at) {
+                    self.listeners.accept(&mut self.ring, index, fd);
+                    continue;
+                }
+                if has_backlog(fd) {
+                    self.listeners.report_shortage(self.channels.handles(), self.now.at);
+                }
+                self.stall(index);
             }
         }
     }

@@ -1,19 +1,22 @@
 //! Keeps file descriptors free for logs, snapshots and other files, however many clients connect.
 //!
-//! The kernel always assigns the lowest free descriptor, so a high number shows that all lower ones are in use. A connection that gets one
-//! of the highest numbers is closed at once. The cores therefore need no shared count.
+//! The kernel always assigns the lowest free descriptor, so a high number shows that all lower ones are in use. The cores therefore need no
+//! shared count.
 //!
-//! Outgoing connections may use the first quarter of the reserve, and connections from other nodes its first half. A service without a log
-//! keeps no reserve, so its clients wait in the backlog until a descriptor is free.
+//! A service with a log closes a client at once if it gets one of the highest numbers. Outgoing connections may use the first quarter of
+//! the reserve, and connections from other nodes its first half. A proxy lets its clients wait instead: see [`super::shortage`]. Any other
+//! service keeps no reserve, so its clients wait in the backlog until a descriptor is free.
 
 use super::socket::BACKLOG;
 use crate::syscall::limit_of;
-use machine::Instant;
+use machine::{Instant, TimerId};
 use std::os::fd::RawFd;
 use std::time::Duration;
 
 /// The reserve has this many descriptors, plus `RESERVE_PER_CORE` for each core, but at most a quarter of the limit.
 const RESERVE_BASE: RawFd = 32;
+/// This replaces `RESERVE_BASE` in a proxy, each of whose requests needs a further descriptor.
+const PROXY_RESERVE_BASE: RawFd = 1024;
 const RESERVE_PER_CORE: RawFd = 16;
 /// The limit is read again after this time, because an operator can change it with prlimit(1).
 const LIMIT_LIFETIME: Duration = Duration::from_millis(50);
@@ -21,8 +24,17 @@ const LIMIT_LIFETIME: Duration = Duration::from_millis(50);
 const HIGHEST_LIFETIME: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
+/// What happens to a new client when only the reserve is free.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Policy {
+    Admit,
+    Refuse,
+    /// The client waits in the backlog, and this timer asks the service to close idle connections.
+    Wait(TimerId),
+}
+
 pub(crate) struct DescriptorReserve {
-    is_enabled: bool,
+    pub(super) policy: Policy,
     cores: u16,
     limit: RawFd,
     limit_read_at: Instant,
@@ -31,13 +43,13 @@ pub(crate) struct DescriptorReserve {
     highest_at: Instant,
     pub(crate) refused_clients: u64,
     next_warning_at: Instant,
-    warn: fn(&str),
+    pub(crate) warn: fn(&str),
 }
 
 impl DescriptorReserve {
     pub(crate) fn new(is_enabled: bool, cores: u16, warn: fn(&str)) -> Self {
         Self {
-            is_enabled,
+            policy: if is_enabled { Policy::Refuse } else { Policy::Admit },
             cores,
             limit: descriptor_limit(),
             limit_read_at: Instant::ZERO,
@@ -51,7 +63,7 @@ impl DescriptorReserve {
 
     /// Returns whether a connection that has just been accepted may keep its descriptor. A refusal is counted and logged.
     pub(super) fn admit_accepted(&mut self, fd: RawFd, is_node: bool, now: Instant) -> bool {
-        if !self.is_enabled {
+        if self.policy == Policy::Admit {
             return true;
         }
         self.refresh_limit(now);
@@ -59,8 +71,7 @@ impl DescriptorReserve {
             self.highest = fd;
             self.highest_at = now;
         }
-        let kept_free = if is_node { self.size() / 2 } else { self.size() };
-        if fd < self.limit - kept_free {
+        if self.policy != Policy::Refuse || fd < self.accept_ceiling(is_node) {
             return true;
         }
         self.refused_clients += 1;
@@ -74,25 +85,44 @@ impl DescriptorReserve {
         false
     }
 
-    /// Returns whether an outgoing connection may keep its descriptor. Clients can cause dials, so these leave room for incoming links.
-    pub(crate) fn admit_dial(&mut self, fd: RawFd, now: Instant) -> bool {
-        if !self.is_enabled {
-            return true;
-        }
+    /// Returns the lowest descriptor that an accepted connection should not get.
+    pub(super) fn accept_ceiling(&self, is_node: bool) -> RawFd {
+        let kept_free = match self.policy {
+            _ if !is_node => self.size(),
+            Policy::Admit | Policy::Refuse => self.size() / 2,
+            Policy::Wait(_) => self.size() / 8,
+        };
+        self.limit - kept_free
+    }
+
+    /// Returns the lowest descriptor that an outgoing connection should not get. Clients can cause dials, so these leave room for incoming
+    /// links, or for a proxy's health checks.
+    pub(super) fn dial_ceiling(&mut self, now: Instant) -> RawFd {
+        let quarters_free = match self.policy {
+            Policy::Admit => return RawFd::MAX,
+            Policy::Refuse => 3,
+            Policy::Wait(_) => 1,
+        };
         self.refresh_limit(now);
-        fd < self.limit - self.size() * 3 / 4
+        self.limit - self.size() * quarters_free / 4
+    }
+
+    /// Whether a recent client has got a descriptor that is less than the reserve's size away from the reserve.
+    pub(super) fn is_imminent(&self) -> bool {
+        self.highest >= self.limit - 2 * self.size()
     }
 
     /// Whether a full backlog could reach the reserve. A multishot accept would then take all descriptors before any is closed.
     pub(super) fn is_near(&self) -> bool {
-        self.is_enabled && self.highest >= self.limit - self.size() - BACKLOG
+        self.policy != Policy::Admit && self.highest >= self.limit - self.size() - BACKLOG
     }
 
-    fn size(&self) -> RawFd {
-        (RESERVE_BASE + RESERVE_PER_CORE * RawFd::from(self.cores)).min(self.limit / 4)
+    pub(super) fn size(&self) -> RawFd {
+        let base = if matches!(self.policy, Policy::Wait(_)) { PROXY_RESERVE_BASE } else { RESERVE_BASE };
+        (base + RESERVE_PER_CORE * RawFd::from(self.cores)).min(self.limit / 4)
     }
 
-    fn refresh_limit(&mut self, now: Instant) {
+    pub(super) fn refresh_limit(&mut self, now: Instant) {
         if now >= self.limit_read_at + LIMIT_LIFETIME {
             self.limit = descriptor_limit();
             self.limit_read_at = now;

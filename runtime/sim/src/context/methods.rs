@@ -82,6 +82,9 @@ impl<M: Message> Context for SimContext<M> {
         self.set_budget(bytes);
     }
 
+    /// A simulated node has unlimited descriptors.
+    fn descriptor_reserve(&mut self, _: machine::shortage::ReserveRequest) {}
+
     fn buffer_pressure(&self) -> BufferPressure {
         self.budget.pressure
     }

@@ -3,10 +3,11 @@
 use super::charset::Charset;
 use super::fallback::Fallback;
 use super::links::Walk;
-use super::media_types;
 use super::opening::{CheckedRoot, Entry, Root, Stamp};
 use super::shortcuts::Shortcuts;
+use super::{local, media_types};
 use crate::encoding::{Encoding, Encodings};
+use machine::shortage::is_shortage;
 use std::borrow::Cow;
 use std::fs::File;
 use std::io;
@@ -126,6 +127,13 @@ impl Directory {
         self.find_in(&Root::open_cached(&self.root, &self.checked_root)?, path, encodings, &[]).ok()
     }
 
+    /// Returns why every lookup in this directory needs a thread, if that is so. This call may block.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn slow_lookup_cause(&self) -> Option<&'static str> {
+        local::slow_lookup_cause(Walk::to_directory(&self.root).ok()?.directory)
+    }
+
     /// Opens the precompressed copy of a link to a file. The copy may be a link too.
     fn cached_entry(&self, path: &[u8]) -> io::Result<Entry> {
         match self.shortcuts.find(path) {
@@ -160,9 +168,10 @@ impl Directory {
     ) -> io::Result<(Found, Option<String>)> {
         let walk = match Walk::to_directory(&self.root) {
             Ok(walk) => walk,
+            Err(error) if is_shortage(&error) => return Err(error),
             Err(error) => {
                 return Ok((
-                    Found::File(self.find_in_releases(path, encodings, releases).ok_or(error)?),
+                    Found::File(self.find_in_releases(path, encodings, releases)?.ok_or(error)?),
                     None,
                 ));
             }
@@ -202,7 +211,7 @@ impl Directory {
             }
             Root::Cached { .. } | Root::Linked { .. } | Root::Blocking { .. } => {}
         }
-        if let Some(file) = self.find_in_releases(path, encodings, releases) {
+        if let Some(file) = self.find_in_releases(path, encodings, releases)? {
             return Ok(Found::File(file));
         }
         for fallback in self.fallbacks.iter().filter_map(|fallback| fallback.path_for(path)) {
@@ -215,18 +224,26 @@ impl Directory {
     }
 
     /// Only the very file that the path names counts. A release that has been deleted or cannot be read is skipped.
-    fn find_in_releases(&self, path: &[u8], encodings: Encodings, releases: &[PathBuf]) -> Option<OpenFile> {
-        let current = self.release.as_ref().filter(|_| !self.hides(path) && !path.ends_with(b"/"))?;
-        let inner = self.root.strip_prefix(current).ok()?;
-        releases.iter().find_map(|release| {
-            let root = Root::blocking(
-                Walk::to_former_target(&release.join(inner), current).ok()?,
-                &self.link_targets,
-                None,
-            );
-            let Ok(Found::File(file)) = self.resolve(&root, path) else { return None };
-            representation(&root, file, encodings).ok()
-        })
+    fn find_in_releases(
+        &self,
+        path: &[u8],
+        encodings: Encodings,
+        releases: &[PathBuf],
+    ) -> io::Result<Option<OpenFile>> {
+        let current = self.release.as_ref().filter(|_| !self.hides(path) && !path.ends_with(b"/"));
+        let Some((current, Ok(inner))) = current.map(|current| (current, self.root.strip_prefix(current)))
+        else {
+            return Ok(None);
+        };
+        let find = |release: &PathBuf| {
+            let walk = Walk::to_former_target(&release.join(inner), current)?;
+            let root = Root::blocking(walk, &self.link_targets, None);
+            let Found::File(file) = self.resolve(&root, path)? else { return Ok(None) };
+            representation(&root, file, encodings).map(Some)
+        };
+        let is_final =
+            |found: &io::Result<Option<OpenFile>>| found.as_ref().map_or_else(is_shortage, Option::is_some);
+        releases.iter().map(find).find(is_final).unwrap_or(Ok(None))
     }
 
     fn resolve(&self, root: &Root<'_>, path: &[u8]) -> io::Result<Found> {

@@ -41,6 +41,16 @@ pub(super) fn is_local(file: impl AsFd) -> bool {
     fstatfs(file).is_ok_and(|system| LOCAL_FILE_SYSTEMS.contains(&(system.f_type as u32)))
 }
 
+/// Returns why no file below a directory can be opened from the cache, if that is so. This call may block.
+pub(super) fn slow_lookup_cause(directory: impl AsFd) -> Option<&'static str> {
+    match openat2(&directory, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::CACHED) {
+        Err(Errno::NOSYS | Errno::PERM | Errno::INVAL) => Some(
+            "openat2 is unavailable: it needs Linux 5.12, and a seccomp filter or systemd's RestrictSUIDSGID can forbid it",
+        ),
+        Ok(_) | Err(_) => (!is_local(directory)).then_some("its file system may block, as NFS and FUSE do"),
+    }
+}
+
 pub(super) fn is_tmpfs(file: impl AsFd) -> bool {
     fstatfs(file).is_ok_and(|system| system.f_type as u32 == TMPFS)
 }

@@ -7,6 +7,7 @@ use super::links::{LinkTarget, SEARCH, Walk};
 use super::local::{DIRECT, is_local, is_tmpfs, open_directly, open_from_cache};
 use super::shortcuts::{Shortcut, Shortcuts, ValidShortcut};
 use machine::Seed;
+use machine::shortage::is_shortage;
 use rustix::fs::{CWD, Mode, ResolveFlags, openat2};
 use rustix::io::Errno;
 use std::cell::OnceCell;
@@ -232,12 +233,19 @@ fn open_within(
     }
     let mut bounds = Vec::new();
     if !resolved.starts_with(&root.real_path) {
-        let named = allowed.iter().find_map(|directory| {
-            // A shortcut would not notice that a missing directory has appeared.
-            bounds.push(Walk::to_directory(directory).inspect_err(|_| shortcuts = None).ok()?);
-            Some(directory.join(resolved.strip_prefix(&bounds.last()?.real_path).ok()?))
+        let named = allowed.iter().find_map(|directory| match Walk::to_directory(directory) {
+            Ok(bound) => {
+                let inner = resolved.strip_prefix(&bound.real_path).ok();
+                bounds.push(bound);
+                Some(Ok(directory.join(inner?)))
+            }
+            Err(error) => {
+                // A shortcut would not notice that a missing directory has appeared.
+                shortcuts = None;
+                is_shortage(&error).then_some(Err(error))
+            }
         });
-        let named = named.ok_or_else(|| {
+        let named = named.transpose()?.ok_or_else(|| {
             io::Error::other(format!(
                 "a link leads outside the directory, to {resolved:?}; give that target a route of its own, or name its directory in the balancer's `link-targets`"
             ))

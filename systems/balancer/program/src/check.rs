@@ -153,7 +153,8 @@ pub(super) fn files_problem(handling: &Handling) -> Option<String> {
         return Some(format!("--files {} is not a directory", root.display()));
     }
     if let Err(error) = directory.find(b"/", Encodings::default()) {
-        return Some(format!("--files {}: {error}", root.display()));
+        return (!machine::shortage::is_shortage(&error))
+            .then(|| format!("--files {}: {error}", root.display()));
     }
     let fallback = root.join(OsStr::from_bytes(&directory.fallbacks.last()?.fixed()?[1..]));
     (!fallback.is_file()).then(|| format!("--fallback: there is no file {}", fallback.display()))

@@ -1,5 +1,6 @@
 //! Finds the program's entries for the [list of problems](balancer::problems).
 
+use super::access_log::lock;
 use super::check::{files_problem, handlings, passwords_problem};
 use super::guard_warnings;
 use super::log_losses::recent_losses;
@@ -12,7 +13,7 @@ use cli::process::logs::{self, Level};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::os::unix::process::parent_id;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// The ID of the process that has started this one. In a hot upgrade, that is the predecessor.
 static FIRST_PARENT: OnceLock<u32> = OnceLock::new();
@@ -63,6 +64,7 @@ impl Inspector for MachineInspector {
         for &(name, app) in &apps {
             add(name, "the directory for sockets is unusable", self.state.socket_problem(app));
             for handling in handlings(app) {
+                warn_of_slow_files(handling);
                 add(name, "a directory or its fallback cannot be served", files_problem(handling));
                 let file = password_files.entry(handling.access.passwords.value());
                 add(
@@ -78,7 +80,7 @@ impl Inspector for MachineInspector {
         if settings.buffer_disk > 0 && apps.iter().flat_map(|(_, app)| handlings(app)).any(buffers) {
             add("", "the directory for buffers is unusable", self.buffer_problem());
         }
-        found.into_iter().chain(descriptor_problem()).collect()
+        found.into_iter().collect()
     }
 
     fn repair(&self, app: &Application) -> Option<Application> {
@@ -90,12 +92,19 @@ impl Inspector for MachineInspector {
     }
 }
 
-fn descriptor_problem() -> Option<Problem> {
-    const EMFILE: i32 = 24;
-    let text =
-        "new connections wait, because all file descriptors are in use; raise LimitNOFILE or `ulimit -Hn`";
-    let error = std::fs::File::open("/").err()?;
-    (error.raw_os_error() == Some(EMFILE)).then(|| Problem::new("", Kind::Request, text, text))
+/// Logs once for each cause that static files cannot take the fast path. That is no problem for the list, because the files are served.
+fn warn_of_slow_files(handling: &Handling) {
+    static LOGGED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    if let Some(files) = &handling.files
+        && let Some(cause) = files.directory.slow_lookup_cause()
+        && lock(&LOGGED).insert(cause)
+    {
+        let root = files.directory.root().display();
+        logs::say(
+            Level::Warn,
+            &format!("the files in {root} take several times more CPU time, because {cause}"),
+        );
+    }
 }
 
 impl MachineInspector {

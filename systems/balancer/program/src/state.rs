@@ -31,6 +31,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once, OnceLock};
 use tempfile::NamedTempFile;
 
+/// If descriptors or memory are short, the files of a replica are prepared again this many times before it starts without them.
+const PREPARE_RETRIES_MAX: u32 = 30;
+const PREPARE_RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
+
 /// The version of the format of `apps/NAME.json`.
 const FORMAT: u32 = 1;
 
@@ -286,7 +290,16 @@ impl Host for State {
     }
 
     fn open_run(&self, run: &Run) -> Option<Box<str>> {
-        self.prepare(run).unwrap_or_else(|error| {
+        let mut prepared = self.prepare(run);
+        // Meanwhile the replica's health checks notice the shortage, and the cores close idle connections.
+        for _ in 0..PREPARE_RETRIES_MAX {
+            if !prepared.as_ref().is_err_and(machine::shortage::is_shortage) {
+                break;
+            }
+            std::thread::sleep(PREPARE_RETRY_INTERVAL);
+            prepared = self.prepare(run);
+        }
+        prepared.unwrap_or_else(|error| {
             let message =
                 format!("`balancer logs` and {{socket}} are unavailable: {error}; see --state-directory");
             self.capture_warning.call_once(|| logs::say(Level::Warn, &message));

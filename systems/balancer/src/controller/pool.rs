@@ -16,6 +16,9 @@ use crate::routing::Route;
 use machine::{ConnId, Dial, Instant, Ticket};
 use std::sync::Arc;
 
+/// Health checks that lack a resource are reported at most this often.
+const STARVED_REPORT_INTERVAL: core::time::Duration = core::time::Duration::from_secs(10);
+
 #[derive(Debug)]
 pub(crate) struct Pool {
     /// The application's name, which is empty for the default pool.
@@ -165,6 +168,20 @@ impl Controller {
             }
             Some(ProbeResult::Health(replica, outcome)) => pool.registry.on_checked(replica, outcome, now),
             None => {}
+        }
+    }
+
+    pub(super) fn on_probe_exhausted(&mut self, conn: ConnId, cx: &mut impl Context) {
+        if let Some(&id) = self.probe_owners.get(&conn)
+            && let Some(pool) = self.pool_mut(id)
+            && let Some(replica) = pool.probes.on_exhausted(conn, cx)
+        {
+            pool.registry.postpone_check(replica, cx.now());
+            let text = format!("a health check was delayed because of {}", crate::shortage::SETTINGS);
+            if self.starved_check_at.is_none_or(|at| cx.now().since(at) >= STARVED_REPORT_INTERVAL) {
+                self.starved_check_at = Some(cx.now());
+                self.problems.add_failure(Problem::new("", Kind::Request, &text, &text), None, cx.now());
+            }
         }
     }
 

@@ -327,6 +327,13 @@ impl Probes {
         Some(ProbeResult::Health(self.by_conn.remove(&conn)?.replica, Err(CheckFailure::Did(why.into()))))
     }
 
+    /// Ends the probes of a replica because the balancer has lacked a descriptor, a port or memory for one of them. Returns the replica.
+    pub(crate) fn on_exhausted(&mut self, conn: ConnId, cx: &mut impl Context) -> Option<ReplicaInstance> {
+        let replica = self.by_conn.get(&conn)?.replica;
+        self.cancel(replica, cx);
+        Some(replica)
+    }
+
     /// Handles a connection that was closed or could not be established.
     pub fn on_close(&mut self, conn: ConnId, cx: &mut impl Context) -> Option<ProbeResult> {
         let Probe { replica, kind } = self.by_conn.remove(&conn)?;

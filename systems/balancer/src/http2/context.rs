@@ -8,6 +8,7 @@ use super::stream::{State, is_stream};
 use crate::message::Message;
 use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
+use machine::shortage::ReserveRequest;
 use machine::task_sockets::TaskSockets;
 use machine::udp::{UdpId, UdpRequest};
 use machine::{
@@ -281,6 +282,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn collect_metrics(&mut self, ticket: Ticket);
         fn collect_first_core_metrics(&mut self, ticket: Ticket);
         fn set_buffer_budget(&mut self, bytes: usize);
+        fn descriptor_reserve(&mut self, request: ReserveRequest);
         fn end_event_part(&mut self, name: &dyn Display);
         fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId;
         fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId;

@@ -8,7 +8,10 @@ use super::task::ReadyQueue;
 use super::transport::{BLOCK_BYTES, Transport};
 use crate::config::{Settings, Timeouts};
 use crate::connection_table::ConnectionTable;
+use crate::shortage;
+use crate::timer::Timer;
 use h2::Reason;
+use machine::shortage::IDLE_MIN;
 use machine::{
     Address, Blob, BufferPressure, ConnId, Context, DisconnectReason, Input, Instant, Metrics, Opened,
     ShardInfo, TimerId,
@@ -215,6 +218,10 @@ impl Multiplexer {
 
     /// Handles the timer of a session or of a closed stream. Returns false if the timer belongs to the service.
     pub(super) fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context) -> bool {
+        if timer == Timer::Shortage.id() {
+            self.close_idle_sessions(cx);
+            return false;
+        }
         let conn = ConnId::from_bits(timer.0);
         if self.streams.get(conn).is_some_and(|stream| stream.state == State::Discarding) {
             self.remove_stream(conn, cx);
@@ -235,12 +242,29 @@ impl Multiplexer {
         } else if matches!(session.peer, Peer::Client(..)) && !session.is_draining {
             session.drain(cx.now());
         } else {
-            self.transport.begin(&[], usize::MAX);
-            session.go_away(Reason::NO_ERROR);
-            self.transport.finish(conn, &mut self.through_budget, cx);
-            self.end_session(conn, DisconnectReason::TimedOut, cx);
+            self.time_out_session(conn, cx);
         }
         true
+    }
+
+    fn time_out_session(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let Some(session) = self.sessions.get_mut(conn) else { return };
+        self.transport.begin(&[], usize::MAX);
+        session.go_away(Reason::NO_ERROR);
+        self.transport.finish(conn, &mut self.through_budget, cx);
+        self.end_session(conn, DisconnectReason::TimedOut, cx);
+    }
+
+    /// Closes the oldest sessions without a request, because descriptors are short. A session with unsent output is not idle.
+    fn close_idle_sessions(&mut self, cx: &mut impl Context) {
+        let idle = self.sessions.iter().filter(|(conn, session)| {
+            session.streams.len() == session.idle.len()
+                && cx.now().since(session.used_at) >= IDLE_MIN
+                && cx.writable_bytes(*conn) > 0
+        });
+        for conn in shortage::oldest(idle.map(|(conn, session)| (session.used_at, conn))) {
+            self.time_out_session(conn, cx);
+        }
     }
 
     /// Closes a session. This method merely wakes the session's streams, and each stream ends at its next poll. A complete

@@ -7,10 +7,12 @@ use super::plan::{Login, LoginCheck, Product, RequestKey};
 use super::{Proxy, ReceivedRequest, forward_auth};
 use crate::message::Context;
 use crate::routes::ForwardAuth;
-use machine::{ConnId, Input};
+use crate::shortage::{OUT_OF_RESOURCES, Step};
+use machine::shortage::is_shortage;
+use machine::{ConnId, DisconnectReason, Input};
 use std::io;
 use std::sync::Arc;
-use web::client::ClientRequest;
+use web::client::{ClientErrorKind, ClientRequest};
 use wire::http::RequestHead;
 
 impl Proxy {
@@ -53,6 +55,9 @@ impl Proxy {
             LoginOutcome::Overloaded => {
                 self.send_retry_later(conn, 429, "Too many logins are being checked", TRUST_PERIOD, cx)
             }
+            LoginOutcome::Failed(error) if is_shortage(&error) => {
+                self.send_error_response(conn, 503, OUT_OF_RESOURCES, cx);
+            }
             LoginOutcome::Failed(error) => self.send_private_error(conn, 500, &error.to_string(), cx),
         }
     }
@@ -78,6 +83,9 @@ impl Proxy {
                     self.proceed(key.conn, cx);
                 }
                 Ok(response) => self.send_own(key.conn, forward_auth::refusal(&response), cx),
+                Err(error) if *error.kind() == ClientErrorKind::Connect(DisconnectReason::Exhausted) => {
+                    self.starve(key.conn, Step::Plan, cx);
+                }
                 Err(error) => self.send_private_error(key.conn, 502, &format!("forward-auth: {error}"), cx),
             }
         }

@@ -144,6 +144,10 @@ pub(super) struct Client {
     pub(super) log: Option<Box<Entry>>,
     /// When to probe whether the client has disconnected.
     pub(super) probe_at: Option<Instant>,
+    /// When the connection opened, or its last request ended.
+    pub(super) idle_since: Instant,
+    /// If the request has lacked a descriptor, a port or memory, the time until which it may wait for one.
+    pub(super) starved_until: Option<Instant>,
     /// When the current phase times out.
     pub(super) deadline: Instant,
     /// Tracks how much of the proxy's output the receiver has read. The receiver is the replica while the request is
@@ -198,6 +202,8 @@ impl Client {
             sent_at: now,
             log: None,
             probe_at: None,
+            idle_since: now,
+            starved_until: None,
             deadline: now,
             reading: Reader::default(),
             timer_at: None,
@@ -213,6 +219,7 @@ impl Client {
         self.is_chunked = head.framing == Framing::Chunked;
         self.is_grpc = self.is_chunked && head.fields.get("content-type").is_some_and(is_grpc);
         self.is_body_sent = false;
+        self.starved_until = None;
         self.trailers.clear();
         (self.attempts, self.attempts_forgiven) = (0, 0);
         self.buffer.clear();

@@ -6,6 +6,7 @@ use super::{LINGER, Proxy, compressing};
 use crate::compression::Compressor;
 use crate::message::Context;
 use crate::timer::timer_of;
+use machine::shortage::{ReserveRequest, is_shortage};
 use machine::{ConnId, Parcel};
 
 impl Proxy {
@@ -89,6 +90,9 @@ impl Proxy {
         match client.output.on_job_done(job, cx) {
             Ok(()) => {}
             Err(DiskFault::Write(error)) => {
+                if is_shortage(&error) {
+                    cx.descriptor_reserve(ReserveRequest::Reclaim);
+                }
                 let cause = format!("cannot write a temporary file: {error}");
                 self.log_failure(conn, format_args!("a response was not buffered"), &cause, cx);
             }
@@ -146,6 +150,7 @@ impl Proxy {
     pub(super) fn await_request(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.phase = Phase::Idle;
+        client.idle_since = cx.now();
         client.trim_buffer();
         client.output.reset(&mut self.response_buffers, cx);
         client.end_plan(&mut self.jobs, cx);

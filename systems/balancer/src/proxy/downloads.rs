@@ -11,8 +11,10 @@ use super::{Proxy, compressing};
 use crate::message::Context;
 use crate::routes::is_script;
 use crate::rules::HeadEditor;
+use crate::shortage::Step;
 use machine::ConnId;
 use machine::blob::BLOB_MIN;
+use machine::shortage::is_shortage;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use web::files::{Compression, FileResponse, Found, OpenFile};
@@ -105,8 +107,10 @@ impl Proxy {
         result: io::Result<Product>,
         cx: &mut impl Context,
     ) {
-        if self.client_of(key).is_none() {
-            return;
+        let Some(plan) = self.client_of(key).and_then(|client| client.plan.as_mut()) else { return };
+        if result.as_ref().is_err_and(is_shortage) {
+            plan.file = Some(request);
+            return self.starve(key.conn, Step::Plan, cx);
         }
         let mut report = |effect: std::fmt::Arguments<'_>, why: &str| {
             let root = request.files.directory.root();

@@ -80,9 +80,10 @@ pub(super) fn request(
     description.into_iter().fold(request, |request, (name, value)| request.header(name, value))
 }
 
-/// Adds the headers and cookies of an approval to a request.
+/// Completes a request's current approval, and adds its headers and cookies.
 pub(super) fn apply_approval(client: &mut Client, service: &ForwardAuth, response: &ClientResponse) {
     let Some(plan) = &mut client.plan else { return };
+    plan.approvals.pop();
     let mut head = HeadEditor::new(&mut client.buffer);
     // A request may need two services, which must not both name the user.
     service.headers.iter().filter(|name| response.header(name).is_some()).for_each(|name| head.remove(name));

@@ -1,5 +1,5 @@
 //! The queues in which requests wait. A request waits if its replica has reached the limit of requests in flight, if no
-//! replica is available, or if it needs a rate limit token from another core.
+//! replica is available, if it needs a rate limit token from another core, or if the balancer is [short](crate::shortage) of resources.
 
 use super::Proxy;
 use super::client::Phase;
@@ -10,8 +10,10 @@ use crate::balancing::{Placement, Waiter};
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaIndex};
 use crate::rules::Bucket;
+use crate::shortage::{self, Step};
 use crate::timer::Timer;
 use machine::ConnId;
+use machine::shortage::ReserveRequest;
 use std::time::Duration;
 
 impl Proxy {
@@ -92,10 +94,51 @@ impl Proxy {
     /// Sends queued requests to replicas that have gained capacity. This runs after each event and not during it, so
     /// that no request starts while the proxy is still in the middle of finishing another.
     pub(crate) fn send_queued(&mut self, cx: &mut impl Context) {
+        while let Some((conn, ticket, step)) = self.starved.next() {
+            self.repeat_step(conn, ticket, step, cx);
+        }
         while let Some((pool, index)) = self.freed.pop() {
             while let Some(waiter) = self.pools[pool].view.admit(index) {
                 self.deliver_place(Place { pool, index, waiter }, cx);
             }
+        }
+    }
+
+    /// Makes a request wait because the balancer has lacked a descriptor, a port or memory for one of its steps.
+    #[cold]
+    pub(super) fn starve(&mut self, conn: ConnId, step: Step, cx: &mut impl Context) {
+        if matches!(step, Step::Plan) {
+            cx.descriptor_reserve(ReserveRequest::Reclaim);
+        }
+        let timeouts = self.settings_of(conn).config.timeouts;
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        let is_first = client.starved_until.is_none();
+        let until = *client.starved_until.get_or_insert(cx.now() + timeouts.connect.max(timeouts.queue));
+        if is_first {
+            self.report_limit(conn, "was delayed", shortage::SETTINGS, cx);
+        }
+        let ticket = self.begin_wait(conn, None, cx);
+        self.set_deadline(conn, until.max(cx.now()), cx);
+        self.starved.insert(conn, ticket, step, until);
+        self.timers.schedule(Timer::Starved, shortage::RETRY_INTERVAL, cx);
+    }
+
+    pub(crate) fn retry_starved(&mut self, cx: &mut impl Context) {
+        if self.starved.on_timer() {
+            self.timers.schedule(Timer::Starved, shortage::RETRY_INTERVAL, cx);
+        }
+    }
+
+    #[cold]
+    fn repeat_step(&mut self, conn: ConnId, ticket: u64, step: Step, cx: &mut impl Context) {
+        let Some(client) = self.clients.get_mut(conn).filter(|client| client.is_waiting(ticket)) else {
+            return;
+        };
+        // Any further queue gets a deadline of its own.
+        client.phase = Phase::Preparing;
+        match step {
+            Step::Plan => self.proceed(conn, cx),
+            Step::Placement => self.place(conn, cx),
         }
     }
 

@@ -218,7 +218,7 @@ impl Proxy {
             self.request_token(conn, bucket, cx);
         } else if let Some(login) = plan.logins.pop() {
             self.check_login(key, login, cx);
-        } else if let Some((service, request)) = plan.approvals.pop() {
+        } else if let Some((service, request)) = plan.approvals.last().cloned() {
             self.request_approval(key, service, request, cx);
         } else if handling.fixed.is_some() {
             let (settings, location) = (plan.settings.clone(), plan.selection.location.take());

@@ -8,17 +8,23 @@
 //! Timeouts measure the time without progress. If a transfer is waiting for one side to read earlier data, the timeout
 //! applies to that side and restarts whenever that side reads more.
 
-use super::Proxy;
 use super::client::{Client, Phase};
+use super::failure_log::Failure;
 use super::hang_up::{self, Probe};
+use super::{AppIndex, Proxy};
 use crate::http2::is_stream;
 use crate::message::Context;
+use crate::shortage::{self, CLIENTS_WAIT, OUT_OF_RESOURCES};
 use crate::timer::timer_of;
+use machine::shortage::IDLE_MIN;
 use machine::{ConnId, Instant};
 use std::time::Duration;
 
 /// A tunnel is closed after this long without traffic.
 pub(super) const TUNNEL_IDLE: Duration = Duration::from_secs(3600);
+
+/// While descriptors are short, a connection to a replica is closed after it has been idle for this long.
+const SPARE_UPSTREAM_IDLE: Duration = Duration::from_millis(100);
 
 /// A peer that has not yet read everything that was written to it.
 struct SlowReader {
@@ -64,6 +70,23 @@ impl Proxy {
                 self.report_timeout(conn, slow.as_ref(), cx);
                 self.time_out(conn, slow, cx);
             }
+        }
+    }
+
+    /// Closes idle connections before their timeout, because descriptors are short. The HTTP/2 layer closes its own.
+    pub(crate) fn reclaim_descriptors(&mut self, cx: &mut impl Context) {
+        let is_spare = |(conn, client): &(ConnId, &Client)| {
+            let is_idle = client.phase == Phase::Idle && !client.reader.has_begun() && !client.is_paused;
+            is_idle && !is_stream(*conn) && cx.now().since(client.idle_since) >= IDLE_MIN
+        };
+        let spare = self.clients.iter().filter(is_spare).map(|(conn, client)| (client.idle_since, conn));
+        for conn in shortage::oldest(spare) {
+            self.close_client(conn, cx);
+        }
+        self.close_idle_upstreams(SPARE_UPSTREAM_IDLE, cx);
+        if cx.shard().core.0 == 0 {
+            let failure = Failure { effect: format_args!("{CLIENTS_WAIT}"), cause: "", file: None };
+            self.apps[AppIndex::DEFAULT].failure_log.report("", None, failure, cx);
         }
     }
 
@@ -146,6 +169,9 @@ impl Proxy {
                 self.reject(conn, 408, "Timed out waiting for the request body", cx);
             }
             Phase::Sent => self.send_error_response(conn, 504, "The replica did not answer in time", cx),
+            Phase::Queued if client.starved_until.is_some() && client.queued_for.is_none() => {
+                self.send_error_response(conn, 503, OUT_OF_RESOURCES, cx);
+            }
             Phase::Queued => self.send_error_response(conn, 503, "No replica is free", cx),
             Phase::Responding | Phase::Tunnel => self.abort_client(conn, cx),
             // Keep waiting, because the balancer's own handlers always respond. In the worst case, a request waits for

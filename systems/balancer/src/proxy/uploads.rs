@@ -14,7 +14,9 @@ use super::plan::{FileTransfer, Job, Jobs, Product, Progress, RequestKey, Spool}
 use crate::http2::{GATHERED_BODY_MAX, is_stream};
 use crate::message::Context;
 use crate::rules::{HeadEditor, values_in};
+use crate::shortage::OUT_OF_RESOURCES;
 use machine::blob::BLOB_MIN;
+use machine::shortage::{ReserveRequest, is_shortage};
 use machine::{BufferPressure, ConnId, Input};
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -206,6 +208,15 @@ impl Proxy {
                 spool.tail.splice(..0, bytes.iter().copied());
                 let cause = format!("cannot write a temporary file: {error}");
                 self.log_failure(key.conn, format_args!("a request was not buffered"), &cause, cx);
+                if is_shortage(&error) {
+                    cx.descriptor_reserve(ReserveRequest::Reclaim);
+                    // FastCGI needs the length of a body in advance.
+                    if self.client_of(key).is_some_and(|client| {
+                        client.is_chunked && client.is_fastcgi() && !client.body.is_done()
+                    }) {
+                        return self.send_error_response(key.conn, 503, OUT_OF_RESOURCES, cx);
+                    }
+                }
                 self.end_buffering(key, cx);
             }
         }

@@ -5,11 +5,12 @@ use super::Proxy;
 use super::client::{ATTEMPTS_MAX, Client, Phase};
 use super::place::Place;
 use super::progress::Transfer;
-use crate::balancing::{CoreView, ReplicaView, Rotation};
-use crate::config::response_limits;
+use crate::balancing::{CoreView, Key, ReplicaView, Rotation};
+use crate::config::{KeyFrom, response_limits};
 use crate::http2::is_stream;
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
+use crate::shortage::{OUT_OF_RESOURCES, Step};
 use machine::{ConnId, DisconnectReason, Instant, Parcel};
 use std::time::Duration;
 use wire::fastcgi::ResponseDecoder;
@@ -151,6 +152,8 @@ impl Proxy {
         let Some(client) = upstream.client else { return self.end_upstream(conn, cx) };
         let message = match reason {
             DisconnectReason::Untrusted => "The TLS connection to the replica failed",
+            DisconnectReason::Exhausted if upstream.is_connected => OUT_OF_RESOURCES,
+            DisconnectReason::Exhausted => return self.postpone_dial(conn, client, cx),
             _ if upstream.is_connected => UNANSWERED,
             _ => "The replica cannot be reached",
         };
@@ -158,13 +161,8 @@ impl Proxy {
             return self.fail_upstream(conn, message, cx);
         }
         let Upstream { pool, replica: instance, .. } = *upstream;
-        let limit = match reason {
-            DisconnectReason::TimedOut => Some("--connect-timeout"),
-            DisconnectReason::Exhausted => Some("LimitNOFILE (`ulimit -Hn`) or net.ipv4.ip_local_port_range"),
-            _ => None,
-        };
-        if let Some(setting) = limit {
-            self.report_limit(client, "could not reach its replica", setting, cx);
+        if reason == DisconnectReason::TimedOut {
+            self.report_limit(client, "could not reach its replica", "--connect-timeout", cx);
         }
         let health = &self.apps[self.pools[pool].app].settings.config.health;
         if let Some(replica) = self.pools[pool].view.replica(instance.index)
@@ -173,6 +171,20 @@ impl Proxy {
             self.failing.push((pool, instance));
         }
         self.fail_upstream(conn, message, cx);
+    }
+
+    /// Takes back an attempt for which the balancer has lacked a descriptor, a port or memory. The replica has seen nothing of it.
+    #[cold]
+    fn postpone_dial(&mut self, conn: ConnId, to: ConnId, cx: &mut impl Context) {
+        self.end_upstream(conn, cx);
+        let Some(client) = self.clients.get_mut(to) else { return };
+        client.upstream = None;
+        client.attempts -= 1;
+        // Another replica may have an idle connection or a free port.
+        if client.affinity.is_none() && self.apps[client.app].settings.config.key == KeyFrom::RequestId {
+            client.key = Key::random(&mut self.rng);
+        }
+        self.starve(to, Step::Placement, cx);
     }
 
     /// Counts a replica's consecutive 5xx responses. At the configured limit, the replica is reported to core 0 as failing.
@@ -209,6 +221,7 @@ impl Proxy {
             cx.resume(conn);
         }
         self.keep_idle(conn, pool, instance, cx);
+        self.starved.on_release();
         self.finish_request(pool, instance, transfer, is_parked);
     }
 
@@ -247,6 +260,9 @@ impl Proxy {
     pub(super) fn end_upstream(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.remove(conn) else { return };
         if upstream.client.is_some() {
+            if upstream.is_connected {
+                self.starved.on_release();
+            }
             cx.abort(conn);
             return self.finish_request(
                 upstream.pool,
@@ -303,9 +319,9 @@ impl Proxy {
         }
     }
 
-    /// Ends connections to replicas that were idle for too long.
-    pub(crate) fn close_idle_upstreams(&mut self, cx: &mut impl Context) {
-        let (now, timeout) = (cx.now(), self.config.timeouts.idle);
+    /// Ends connections to replicas that were idle for `timeout`.
+    pub(crate) fn close_idle_upstreams(&mut self, timeout: Duration, cx: &mut impl Context) {
+        let now = cx.now();
         let is_old =
             |upstream: &Upstream| upstream.client.is_none() && now.since(upstream.idle_since) >= timeout;
         let old: Vec<ConnId> =

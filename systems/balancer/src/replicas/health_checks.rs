@@ -11,6 +11,7 @@ use crate::docker::StopMode;
 use crate::health::{CheckFailure, can_eject, ejection_time, start_interval};
 use crate::message::ReplicaChange;
 use crate::replica_id::ReplicaInstance;
+use crate::shortage::RETRY_INTERVAL;
 use machine::{Address, Instant, Tls};
 
 impl ReplicaRegistry {
@@ -87,6 +88,24 @@ impl ReplicaRegistry {
             Err(failure) => self.on_check_failed(index, failure, now),
         }
         self.tick(now);
+    }
+
+    /// Repeats a probe for which the balancer has lacked a descriptor, a port or memory. The lost time does not count against the replica.
+    pub(crate) fn postpone_check(&mut self, instance: ReplicaInstance, now: Instant) {
+        let Some(index) = self.find(instance) else { return };
+        let replica = &mut self.replicas[index];
+        let lost = replica.checks.elapsed(now) + RETRY_INTERVAL;
+        replica.checks.schedule(now + RETRY_INTERVAL);
+        match &mut replica.state {
+            ReplicaState::Starting { until } => *until += lost,
+            ReplicaState::Unhealthy { .. } => replica.since += lost,
+            ReplicaState::CheckingPort { .. } => {
+                // Nothing has run, so the next start is no restart.
+                replica.instance.id = 0;
+                replica.enter(ReplicaState::Waiting { at: now + RETRY_INTERVAL }, now);
+            }
+            _ => {}
+        }
     }
 
     /// Handles a lookup after which a replica still has its address.

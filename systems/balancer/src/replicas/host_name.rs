@@ -8,6 +8,7 @@
 
 use crate::control::REPLICAS_MAX;
 use machine::Instant;
+use machine::lookup::LookupFailure;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -17,14 +18,6 @@ const MISSED_MAX: u32 = 3;
 /// A name without a dot keeps its addresses for this long while lookups fail.
 const SHORT_NAME_OUTAGE_MAX: Duration = Duration::from_secs(300);
 
-/// The texts of glibc and musl for `EAI_NONAME` and `EAI_NODATA`. The standard library exposes no codes for them.
-const DENIALS: [&str; 4] = [
-    "name or service not known",
-    "no address associated with hostname",
-    "name does not resolve",
-    "name has no usable address",
-];
-
 /// Returns the usable addresses from a lookup, which are none if the name does not exist. Returns `None` if the resolver has failed.
 pub(super) fn answer_of(found: &Result<Vec<IpAddr>, Box<str>>) -> Option<Vec<IpAddr>> {
     match found {
@@ -33,7 +26,7 @@ pub(super) fn answer_of(found: &Result<Vec<IpAddr>, Box<str>>) -> Option<Vec<IpA
             let has_ipv4 = all.iter().any(IpAddr::is_ipv4);
             Some(all.iter().copied().filter(|ip| ip.is_ipv4() == has_ipv4).take(REPLICAS_MAX).collect())
         }
-        Err(why) => DENIALS.iter().any(|text| why.to_ascii_lowercase().ends_with(text)).then(Vec::new),
+        Err(why) => (LookupFailure::of(why) == LookupFailure::Denial).then(Vec::new),
     }
 }
 

@@ -6,6 +6,7 @@ use super::host_name::{HostName, answer_of};
 use super::replica::{Presence, Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
 use crate::control::replica_names;
+use machine::lookup::LookupFailure;
 use machine::{Address, Instant, Ticket};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -112,6 +113,11 @@ impl ReplicaRegistry {
             return None;
         }
         let name = &self.watched_names[index].host;
+        let is_own_failure =
+            found.as_ref().is_err_and(|why| LookupFailure::of(why) == LookupFailure::Shortage);
+        if is_own_failure && name.addresses().next().is_some() {
+            return None;
+        }
         let host = name.text.clone();
         let answer = answer_of(&found);
         let why = match found {

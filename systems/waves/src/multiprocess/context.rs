@@ -5,6 +5,7 @@ use super::packet::Packet;
 use crate::message::{Cx, Message};
 use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
+use machine::shortage::ReserveRequest;
 use machine::task_sockets::TaskSockets;
 use machine::udp::{UdpId, UdpRequest};
 use machine::{
@@ -118,6 +119,7 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn write_file(&mut self, conn: ConnId, file: Arc<File>, range: Range<u64>);
         fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize);
         fn set_buffer_budget(&mut self, bytes: usize);
+        fn descriptor_reserve(&mut self, request: ReserveRequest);
         fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>);
         fn end_event_part(&mut self, name: &dyn Display);
         fn start_link_tls(&mut self, conn: ConnId, role: TlsRole, input: &mut Input<'_>);
