@@ -55,6 +55,8 @@ pub mod path;
 mod progress;
 mod request;
 mod response;
+#[doc(hidden)]
+pub mod sloppy;
 mod status;
 mod target;
 mod text;

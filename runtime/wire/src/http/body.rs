@@ -2,7 +2,7 @@
 //!
 //! It copies nothing and keeps only counters, so a body of any length can pass through a buffer of any size. Chunk
 //! lines are parsed strictly, because parsers that disagree on a chunk's size allow request smuggling. A size consists
-//! only of hexadecimal digits, and a line ends only with CR LF.
+//! only of hexadecimal digits, and a line ends only with CR LF. A proxy may [relax this](Body::tolerant) for responses.
 
 use super::error::ParseError;
 use super::framing::Framing;
@@ -46,6 +46,8 @@ enum State {
     ChunkReturn,
     ChunkFeed,
     Trailers(Lines),
+    /// In trailers that need a repair. The flag is `true` while the current line is empty.
+    SloppyTrailers(bool),
     Done,
 }
 
@@ -59,6 +61,10 @@ pub struct Body {
     /// The length so far of the current chunk line or of the trailer section.
     line: usize,
     extensions: usize,
+    is_tolerant: bool,
+    is_sloppy: bool,
+    /// Whether the last byte of the latest chunk's payload was a carriage return.
+    ends_in_return: bool,
 }
 
 impl Body {
@@ -73,7 +79,34 @@ impl Body {
             Framing::Chunked => State::SizeStart,
             Framing::UntilClose | Framing::Tunnel => State::UntilClose,
         };
-        Body { state, limits: Limits { body_max, ..limits.cut() }, total: 0, line: 0, extensions: 0 }
+        Body {
+            state,
+            limits: Limits { body_max, ..limits.cut() },
+            total: 0,
+            line: 0,
+            extensions: 0,
+            is_tolerant: false,
+            is_sloppy: false,
+            ends_in_return: false,
+        }
+    }
+
+    /// Like [`new`](Self::new), but also accepts bare line feeds, white space after a chunk's size, and malformed trailer lines. Use it
+    /// only for responses.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn tolerant(framing: Framing, limits: Limits) -> Self {
+        Body { is_tolerant: true, ..Self::new(framing, limits) }
+    }
+
+    /// Returns whether a rule was broken. The trailers then need [a repair](super::sloppy::repair_trailers), and the connection must not be
+    /// reused.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn is_sloppy(&self) -> bool {
+        self.is_sloppy
     }
 
     /// Returns whether the body is complete. Any further bytes belong to the next message.
@@ -98,7 +131,8 @@ impl Body {
             | State::SizeFeed(_)
             | State::ChunkReturn
             | State::ChunkFeed
-            | State::Trailers(_) => None,
+            | State::Trailers(_)
+            | State::SloppyTrailers(_) => None,
         }
     }
 
@@ -168,11 +202,13 @@ impl Body {
                     let (now, left) = take(left, bytes.len() - piece.used);
                     piece.payload = piece.used..piece.used + now;
                     piece.used += now;
+                    self.ends_in_return = bytes[piece.used - 1] == b'\r';
                     self.state = if left == 0 { State::ChunkReturn } else { State::Chunk(left) };
                 }
-                State::Trailers(lines) => self.trailer(lines, byte, &mut piece)?,
+                State::Trailers(_) | State::SloppyTrailers(_) => self.trailer(byte, &mut piece)?,
                 _ => {
-                    self.state = self.chunk_line(byte)?;
+                    self.state =
+                        self.chunk_line(byte).or_else(|fault| self.tolerate_line_end(byte, fault))?;
                     piece.used += 1;
                 }
             }
@@ -213,6 +249,25 @@ impl Body {
         }
     }
 
+    /// Accepts a byte that [`chunk_line`](Self::chunk_line) has refused, if it is a sloppy line ending and the parser is tolerant.
+    #[cold]
+    fn tolerate_line_end(&mut self, byte: u8, fault: ParseError) -> Result<State, ParseError> {
+        if !self.is_tolerant || fault == ParseError::ChunkLineTooLong {
+            return Err(fault);
+        }
+        let was_sloppy = std::mem::replace(&mut self.is_sloppy, true);
+        match (self.state, byte) {
+            (State::SizeSpace(size), b'\r') => Ok(State::SizeFeed(size)),
+            (State::Size(size) | State::SizeSpace(size) | State::Extension(size), b'\n') => {
+                self.state = State::SizeFeed(size);
+                self.chunk_line(byte)
+            }
+            // If a careful server seems to end a payload with a carriage return and its line with a bare line feed, the size is wrong.
+            (State::ChunkReturn, b'\n') if was_sloppy || !self.ends_in_return => Ok(State::SizeStart),
+            _ => Err(fault),
+        }
+    }
+
     fn extension(&mut self, size: u64, byte: u8) -> Result<State, ParseError> {
         self.extensions += 1;
         match byte {
@@ -223,14 +278,27 @@ impl Body {
         }
     }
 
-    fn trailer(&mut self, mut lines: Lines, byte: u8, piece: &mut Piece) -> Result<(), ParseError> {
+    fn trailer(&mut self, byte: u8, piece: &mut Piece) -> Result<(), ParseError> {
         self.line += 1;
         if self.line > self.limits.trailers_max {
             return Err(ParseError::TrailersTooLong);
         }
-        let ended = lines.step(byte, self.limits.fields_max)?;
-        self.state = if ended { State::Done } else { State::Trailers(lines) };
-        if !ended && !lines.is_ending() {
+        self.state = match self.state {
+            State::Trailers(mut lines) => match lines.step(byte, self.limits.fields_max) {
+                Ok(true) => State::Done,
+                Ok(false) => State::Trailers(lines),
+                Err(fault @ (ParseError::TooManyFields | ParseError::BareCarriageReturn)) => {
+                    return Err(fault);
+                }
+                Err(fault) if !self.is_tolerant => return Err(fault),
+                Err(_) => {
+                    self.is_sloppy = true;
+                    sloppy_trailer(lines.is_at_start(), byte)
+                }
+            },
+            state => sloppy_trailer(state == State::SloppyTrailers(true), byte),
+        };
+        if !self.is_done() && !matches!(self.state, State::Trailers(lines) if lines.is_ending()) {
             if piece.trailers.is_empty() {
                 piece.trailers = piece.used..piece.used;
             }
@@ -253,6 +321,15 @@ impl Body {
 fn take(left: u64, available: usize) -> (usize, u64) {
     let now = usize::try_from(left).unwrap_or(usize::MAX).min(available);
     (now, left - now as u64)
+}
+
+/// Finds the empty line that ends malformed trailers.
+fn sloppy_trailer(is_line_empty: bool, byte: u8) -> State {
+    match byte {
+        b'\n' if is_line_empty => State::Done,
+        b'\n' => State::SloppyTrailers(true),
+        _ => State::SloppyTrailers(is_line_empty && byte == b'\r'),
+    }
 }
 
 fn digit(size: u64, byte: u8) -> Result<State, ParseError> {

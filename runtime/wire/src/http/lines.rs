@@ -35,6 +35,11 @@ impl Lines {
         self.state == State::LastFeed
     }
 
+    /// Returns whether no byte of the current line has been processed.
+    pub(super) fn is_at_start(&self) -> bool {
+        matches!(self.state, State::Start(_))
+    }
+
     /// Processes one byte. Returns `true` if it ends the section.
     pub(super) fn step(&mut self, byte: u8, fields_max: usize) -> Result<bool, ParseError> {
         self.state = match (self.state, byte) {

@@ -41,10 +41,17 @@ impl<'a> ResponseHead<'a> {
         self.status < 200 && self.status != 101
     }
 
-    fn validate(parts: ResponseParts<'a>, asked: Asked, limits: &Limits) -> Result<Self, ParseError> {
+    fn validate(
+        parts: ResponseParts<'a>,
+        asked: Asked,
+        limits: &Limits,
+        merges_lengths: bool,
+    ) -> Result<Self, ParseError> {
         let ResponseParts { version, status, reason, fields, mut known } = parts;
         let declared = match known.framing(version) {
-            Err(ParseError::LengthRepeated) if known.merge_lengths(fields.all("content-length")) => {
+            Err(ParseError::LengthRepeated)
+                if merges_lengths && known.merge_lengths(fields.all("content-length")) =>
+            {
                 known.framing(version)?
             }
             declared => declared?,
@@ -105,13 +112,21 @@ fn is_unambiguous(framing: Framing, declared: Option<Framing>, status: u16) -> b
 pub struct ResponseReader {
     limits: Limits,
     progress: Progress,
+    merges_lengths: bool,
 }
 
 impl ResponseReader {
     /// Creates a reader for a new connection.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
-        ResponseReader { limits: limits.cut(), progress: Progress::new(Role::Response) }
+        ResponseReader { limits: limits.cut(), progress: Progress::new(Role::Response), merges_lengths: true }
+    }
+
+    /// Like [`new`](Self::new), but refuses a repeated Content-Length even if the values are equal, so that the caller notices it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_merging(limits: Limits) -> Self {
+        ResponseReader { merges_lengths: false, ..Self::new(limits) }
     }
 
     /// Returns whether part of a head has arrived. From then on, the request can no longer be retried transparently.
@@ -127,14 +142,14 @@ impl ResponseReader {
         if self.progress.is_fresh()
             && let Some((parts, used)) = fast_path::response(bytes, &self.limits)
         {
-            return outcome(ResponseHead::validate(parts, asked, &self.limits), used);
+            return outcome(ResponseHead::validate(parts, asked, &self.limits, self.merges_lengths), used);
         }
         self.resume(bytes, asked)
     }
 
     #[inline(never)]
     fn resume<'a>(&mut self, bytes: &'a [u8], asked: Asked) -> Outcome<ResponseHead<'a>, ParseError> {
-        let validate = |parts| ResponseHead::validate(parts, asked, &self.limits);
+        let validate = |parts| ResponseHead::validate(parts, asked, &self.limits, self.merges_lengths);
         let whole = |head| split(head).ok_or(ParseError::Status).and_then(validate);
         self.progress.advance(bytes, &self.limits, whole)
     }
