@@ -67,7 +67,7 @@ pub(crate) fn holder(certificate: &X509Certificate<'_>) -> String {
         .map_or_else(|| certificate.subject().to_string(), Into::into)
 }
 
-fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
+pub(crate) fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
     certificate.subject().iter_common_name().next()?.as_str().ok()
 }
 

@@ -3,6 +3,7 @@
 use crate::managed::ManagedCertificates;
 use reactor::ClusterKey;
 use reactor::tls::LinkTls;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The TLS settings of a process. All files are in PEM format, and are reloaded on SIGHUP or when they change.
@@ -32,6 +33,10 @@ pub struct TlsConfig {
     pub handshakes_max: usize,
     /// The settings of outgoing connections, or `None` if the program dials no TLS server.
     pub dial: Option<DialConfig>,
+    /// Further settings of outgoing connections, by name. The server name `HOST\0NAME` selects those of `NAME`, or `dial` if there are
+    /// none. Anything after a second NUL byte is ignored.
+    #[doc(hidden)]
+    pub named_dials: BTreeMap<String, DialConfig>,
     /// The certificates of links between nodes.
     pub links: Option<LinkConfig>,
     /// Whether links between nodes may also be unencrypted. This setting has no effect unless `links` is set, which
@@ -73,6 +78,10 @@ pub struct DialConfig {
     pub skips_verification: bool,
     /// Whether every connection makes a full handshake, instead of resuming an earlier session.
     pub skips_resumption: bool,
+    /// Whether a server's certificate needs no alternative names if it is itself listed in `ca`. If its common name is a host name or an
+    /// address, that must match instead.
+    #[doc(hidden)]
+    pub accepts_common_name: bool,
 }
 
 /// The source of the certificates with which nodes authenticate each other. Links use TLS 1.3, and do not check host names.
@@ -115,7 +124,7 @@ impl TlsConfig {
     pub fn paths(&self) -> Vec<&Path> {
         let mut certificates: Vec<&CertificateFiles> = self.certificates.iter().collect();
         let mut paths: Vec<&Path> = self.client_ca.as_deref().into_iter().collect();
-        if let Some(dial) = &self.dial {
+        for dial in self.dial.iter().chain(self.named_dials.values()) {
             certificates.extend(&dial.certificate);
             paths.extend(dial.ca.as_deref());
         }
@@ -139,6 +148,7 @@ impl Default for TlsConfig {
             versions: TlsVersions::All,
             handshakes_max: 10_000,
             dial: Some(DialConfig::default()),
+            named_dials: BTreeMap::new(),
             links: None,
             link_tls: LinkTls::Auto,
         }

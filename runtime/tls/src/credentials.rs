@@ -105,12 +105,13 @@ impl Credentials {
         server_name: &str,
     ) -> Result<(Arc<ClientConfig>, ServerName<'static>), String> {
         let loaded = self.loaded();
-        let (config, dial) = loaded
-            .dial
-            .clone()
-            .zip(loaded.config.dial.as_ref())
+        let mut parts = server_name.split('\0');
+        let host = parts.next().unwrap_or_default();
+        let named = |name| loaded.named_dials.get(name).cloned().zip(loaded.config.named_dials.get(name));
+        let (config, dial) = (parts.next().and_then(named))
+            .or_else(|| loaded.dial.clone().zip(loaded.config.dial.as_ref()))
             .ok_or_else(|| not_configured("outgoing connections", "dial"))?;
-        let name = dial.server_name.as_deref().unwrap_or(server_name).trim_matches(['[', ']']);
+        let name = dial.server_name.as_deref().unwrap_or(host).trim_matches(['[', ']']);
         let parsed =
             ServerName::try_from(name).map_err(|_| format!("{name:?} is not a valid server name"))?;
         Ok((config, parsed.to_owned()))

@@ -1,6 +1,7 @@
 //! Turns the errors of rustls into messages that an operator can act on. The messages contain no times or addresses, so
 //! the reactor can recognise a repeated failure and log it only once.
 
+use crate::trust::COMMON_NAME;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
 pub(crate) fn describe(error: &Error) -> String {
@@ -33,8 +34,11 @@ pub(crate) fn describe_certificate(problem: &CertificateError) -> String {
             "is self-signed or belongs to a certificate authority, and is not trusted".into()
         }
         NotValidForName => "has no subject alternative name".into(),
-        NotValidForNameContext { expected, .. } => {
-            format!("does not have {} among its subject alternative names", expected.to_str())
+        NotValidForNameContext { expected, presented } => {
+            match presented.first().and_then(|name| name.strip_prefix(COMMON_NAME)) {
+                Some(own) => format!("is for {own}, not for {}", expected.to_str()),
+                None => format!("does not have {} among its subject alternative names", expected.to_str()),
+            }
         }
         other => format!("is invalid: {other}"),
     }

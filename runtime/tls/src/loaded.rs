@@ -14,7 +14,8 @@ use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, Error, ServerConfig, SupportedProtocolVersion};
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The settings, and the rustls configurations that were built from their files.
@@ -23,6 +24,7 @@ pub(crate) struct Loaded {
     pub(crate) config: TlsConfig,
     pub(crate) accept: Option<Arc<ServerConfigs>>,
     pub(crate) dial: Option<Arc<ClientConfig>>,
+    pub(crate) named_dials: BTreeMap<String, Arc<ClientConfig>>,
     pub(crate) links: Option<(Arc<ServerConfigs>, Arc<ClientConfig>)>,
     pub(crate) expiries: Vec<Expiry>,
     pub(crate) hosts: Vec<(String, Expiry)>,
@@ -31,11 +33,18 @@ pub(crate) struct Loaded {
 impl Loaded {
     pub(crate) fn read(config: TlsConfig) -> Result<Self, String> {
         refuse_shared_authority(&config)?;
-        let mut loader =
-            Loader { crypto: aws_lc_rs::default_provider().into(), expiries: Vec::new(), hosts: Vec::new() };
+        let mut loader = Loader {
+            crypto: aws_lc_rs::default_provider().into(),
+            expiries: Vec::new(),
+            hosts: Vec::new(),
+            trusted: BTreeMap::new(),
+        };
         Ok(Self {
             accept: config.can_accept().then(|| loader.accept(&config)).transpose()?,
             dial: config.dial.as_ref().map(|dial| loader.dial(dial, config.versions)).transpose()?,
+            named_dials: (config.named_dials.iter())
+                .map(|(name, dial)| Ok((name.clone(), loader.dial(dial, config.versions)?)))
+                .collect::<Result<_, String>>()?,
             links: config.links.as_ref().map(|links| loader.links(links)).transpose()?,
             expiries: loader.expiries,
             hosts: loader.hosts,
@@ -64,6 +73,8 @@ struct Loader {
     crypto: Arc<CryptoProvider>,
     expiries: Vec<Expiry>,
     hosts: Vec<(String, Expiry)>,
+    /// The authorities for outgoing connections by their path, so that a large bundle is read only once.
+    trusted: BTreeMap<Option<PathBuf>, Arc<Authorities>>,
 }
 
 impl Loader {
@@ -98,12 +109,17 @@ impl Loader {
     }
 
     fn dial(&mut self, dial: &DialConfig, versions: TlsVersions) -> Result<Arc<ClientConfig>, String> {
-        let authorities = match &dial.ca {
-            Some(ca) => self.authorities(ca)?,
-            None => Authorities::new(rustls_native_certs::load_native_certs().certs, &self.crypto),
+        let authorities = match (self.trusted.get(&dial.ca), &dial.ca) {
+            (Some(known), _) => known.clone(),
+            (None, Some(ca)) => self.authorities(ca)?,
+            (None, None) => Authorities::new(rustls_native_certs::load_native_certs().certs, &self.crypto),
         };
-        let checks =
-            if dial.skips_verification { ServerChecks::Nothing } else { ServerChecks::IssuerAndName };
+        self.trusted.insert(dial.ca.clone(), authorities.clone());
+        let checks = match (dial.skips_verification, dial.accepts_common_name) {
+            (true, _) => ServerChecks::Nothing,
+            (false, true) => ServerChecks::IssuerAndAnyName,
+            (false, false) => ServerChecks::IssuerAndName,
+        };
         let key = dial.certificate.as_ref().map(|files| self.certified_key(files)).transpose()?;
         let mut client = self.client(versions, ServerVerifier { authorities, checks }, key);
         client.kx_selector = &EveryGroup;

@@ -24,6 +24,9 @@ use std::sync::Arc;
 use webpki::RawPublicKeyEntity;
 use x509_parser::prelude::{X509Certificate, X509Version};
 
+/// Marks a common name among the names in an error.
+pub(crate) const COMMON_NAME: &str = "CN=";
+
 /// A set of certificate authorities.
 #[derive(Debug)]
 pub(crate) struct Authorities {
@@ -165,6 +168,8 @@ pub(crate) enum ServerChecks {
     Nothing,
     Issuer,
     IssuerAndName,
+    /// Like `IssuerAndName`, but a listed certificate without alternative names is identified by its common name.
+    IssuerAndAnyName,
 }
 
 #[derive(Debug)]
@@ -194,7 +199,13 @@ impl ServerCertVerifier for ServerVerifier {
                 )
             })?;
         }
-        if self.checks == ServerChecks::IssuerAndName {
+        if self.checks == ServerChecks::IssuerAndAnyName
+            && self.authorities.listed.contains(der)
+            && matches_common_name(&certificate::parse(der)?, name)?
+        {
+            return Ok(ServerCertVerified::assertion());
+        }
+        if matches!(self.checks, ServerChecks::IssuerAndName | ServerChecks::IssuerAndAnyName) {
             // Parsing fails for a version 1 certificate, which cannot have alternative names.
             let parsed = ParsedCertificate::try_from(der).map_err(|_| CertificateError::NotValidForName)?;
             verify_server_name(&parsed, name)?;
@@ -203,6 +214,24 @@ impl ServerCertVerifier for ServerVerifier {
     }
 
     signature_methods!();
+}
+
+/// Returns whether a certificate lacks alternative names and suits `name`, and fails if its common name is that of another host. A common
+/// name such as `Office printer` suits every host, because no setting could match it.
+fn matches_common_name(
+    listed: &X509Certificate<'_>,
+    name: &ServerName<'_>,
+) -> Result<bool, CertificateError> {
+    if !matches!(listed.subject_alternative_name(), Ok(None)) {
+        return Ok(false);
+    }
+    match certificate::common_name(listed).and_then(|text| ServerName::try_from(text).ok()) {
+        Some(own) if own != *name => Err(CertificateError::NotValidForNameContext {
+            expected: name.to_owned(),
+            presented: vec![format!("{COMMON_NAME}{}", own.to_str())],
+        }),
+        Some(_) | None => Ok(true),
+    }
 }
 
 #[derive(Debug)]
