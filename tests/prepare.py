@@ -5,6 +5,7 @@ With --benchmarks, it also builds and installs the peers of the benchmarks, whic
 
 import sys
 
+from balancer.other_proxies import CADDY
 from faas import pythons
 from support import installs
 from support.programs import ROOT
@@ -16,6 +17,7 @@ for requirements in installs.TESTS.glob("*/requirements*.txt"):
     installs.python_with(requirements)
 for version in pythons.EXTREMES:
     pythons.extreme(version)
+installs.conda_program(*CADDY)
 for reason in references()[1]:
     print(reason)
 if "--benchmarks" in sys.argv:

@@ -70,7 +70,14 @@ impl Incoming {
             let data = match body.poll_data(task)? {
                 Poll::Ready(Some(data)) => data,
                 Poll::Ready(None) => break,
-                Poll::Pending => return Ok(()),
+                Poll::Pending => {
+                    // The buffer cannot become empty before END_STREAM, because its last byte is held back. Some peers send that flag, or
+                    // their trailers, only while the window is open. Opening it costs no memory, because no more data may follow.
+                    if self.remaining == Some(0) {
+                        self.reopen_window();
+                    }
+                    return Ok(());
+                }
             };
             match &mut self.remaining {
                 Some(remaining) => {
@@ -121,6 +128,10 @@ impl Incoming {
         if self.buffer.capacity() > BUFFER_KEPT_MAX {
             self.buffer = Vec::new();
         }
+        self.reopen_window();
+    }
+
+    fn reopen_window(&mut self) {
         if let Some(body) = &mut self.body {
             // The call fails only if it releases more bytes than `h2` is holding. In that case the window is already open.
             let _ = body.flow_control().release_capacity(std::mem::take(&mut self.unreleased));
