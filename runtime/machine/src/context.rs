@@ -174,6 +174,12 @@ pub trait Context {
         None
     }
 
+    /// Returns the real connection that carries `conn`. The two differ only behind a layer that multiplexes connections.
+    #[doc(hidden)]
+    fn carrier(&self, conn: ConnId) -> ConnId {
+        conn
+    }
+
     /// Returns whether the connection uses TLS.
     fn is_tls(&self, conn: ConnId) -> bool {
         self.tls_session(conn).is_some()

@@ -4,6 +4,7 @@ mod handling;
 mod host;
 mod inspector;
 mod lifecycle;
+mod trust;
 mod versions;
 
 pub use crate::routing::Route;
@@ -15,6 +16,8 @@ pub use inspector::Inspector;
 pub(crate) use lifecycle::Role;
 #[doc(hidden)]
 pub use lifecycle::{LAST_DRAIN, Lifecycle, Words};
+#[doc(hidden)]
+pub use trust::ReplicaTrust;
 pub use versions::{Application, History};
 pub(crate) use versions::{Canary, PendingRelease, Scale, Version, WHOLE_SHARE};
 
@@ -339,6 +342,9 @@ pub struct Settings {
     pub tokens: Option<Tokens>,
     /// Whether requests and health checks use TLS to reach replicas. A reload does not change this setting.
     pub replica_tls: bool,
+    /// The settings with which the certificates of replicas are verified.
+    #[doc(hidden)]
+    pub replica_trust: ReplicaTrust,
     /// Whether requests and HTTP health checks use HTTP/2 to reach replicas. This requires [`Http2`](crate::Http2).
     /// A reload does not change this setting.
     pub replica_http2: bool,
@@ -450,6 +456,7 @@ impl From<Config> for Settings {
             container_output: None,
             tokens: None,
             replica_tls: false,
+            replica_trust: ReplicaTrust::default(),
             replica_http2: false,
             checks_http2_preface: false,
             checks_as_https: false,

@@ -10,7 +10,7 @@
 //! - the service sees the end of a message only after the peer has sent END_STREAM;
 //! - a message that the service does not complete ends with RST_STREAM;
 //! - a stream is reused only after the service has consumed exactly one message and written exactly one message;
-//! - the peer's flow-control window reopens only when the service has consumed the data.
+//! - the peer's flow-control window reopens only when the service has consumed the data, or when a body of a known length is complete.
 //!
 //! | look for | in |
 //! |---|---|
@@ -48,8 +48,16 @@ pub(crate) use stream::is_stream;
 /// The ALPN name of HTTP/2. If the service dials with this protocol, it gets a stream instead of a real connection.
 const PROTOCOL: &str = "h2";
 
+/// If the service dials with this protocol, it gets a stream whose session carries no other stream.
+const PRIVATE_PROTOCOL: &str = "private h2";
+
 /// Opens a connection on which the caller speaks HTTP/1.1. If `is_http2` is set, the layer translates the messages to and from
 /// HTTP/2.
 pub(crate) fn dial(dial: Dial, is_http2: bool, cx: &mut impl Context) -> ConnId {
     if is_http2 { cx.dial_with_protocol(dial, PROTOCOL) } else { cx.dial(dial) }
+}
+
+/// Like [`dial`], but the real connection is not shared with any other caller.
+pub(crate) fn dial_private(dial: Dial, is_http2: bool, cx: &mut impl Context) -> ConnId {
+    if is_http2 { cx.dial_with_protocol(dial, PRIVATE_PROTOCOL) } else { cx.dial(dial) }
 }

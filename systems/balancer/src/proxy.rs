@@ -40,6 +40,7 @@ mod log_entries;
 mod logins;
 mod place;
 mod plan;
+mod private_upstreams;
 mod progress;
 mod queue;
 mod rate_limiter;
@@ -83,6 +84,7 @@ use machine::{ConnId, Instant, Metrics, Rng, Seed, ShardInfo};
 pub(crate) use place::Place;
 pub(crate) use plan::PROXY_WORK;
 use plan::{Jobs, SpoolDisk};
+use private_upstreams::PrivateUpstreams;
 use rate_limiter::RateLimiter;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -125,6 +127,7 @@ pub(crate) struct Proxy {
     pub(crate) admin_access: AdminAccess,
     clients: ConnectionTable<Client>,
     upstreams: ConnectionTable<Upstream>,
+    private_upstreams: PrivateUpstreams,
     /// The requests for which no replica is available, each with its connection and its ticket, a number that identifies the queue entry. A
     /// request that already has a replica waits in that replica's queue instead.
     unplaced: VecDeque<(ConnId, u64)>,
@@ -174,6 +177,7 @@ impl Proxy {
             admin_access: AdminAccess::new(settings),
             clients: ConnectionTable::default(),
             upstreams: ConnectionTable::default(),
+            private_upstreams: PrivateUpstreams::new(),
             unplaced: VecDeque::new(),
             freed: Vec::new(),
             starved: Starved::default(),

@@ -183,6 +183,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             self.proxy.on_upstream_close(conn, reason, cx);
         } else if self.proxy.approvals.owns(conn) {
             self.proxy.approvals.on_close(conn, reason, cx);
+        } else if self.proxy.has_private_upstreams(conn) {
+            self.proxy.close_private_upstreams(conn, cx);
         } else if let Some(controller) = self.controller_mut() {
             controller.on_close(conn, reason, cx);
         }

@@ -138,6 +138,7 @@ impl Section {
         // Replicas inherit the environment from the top-level settings, so a copy would only waste memory.
         own.config.replica_env = Vec::new();
         own.lifecycle = lifecycle.clone();
+        own.replica_trust.name = place.name.to_string().into();
         let replicas = args.replica_kind(true)?;
         if own.rules.redirect_all_of(route) {
             own.config.replicas = 0;

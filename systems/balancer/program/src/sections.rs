@@ -13,6 +13,7 @@ use balancer::control::replica_names::is_hostname;
 use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches as _};
 use cli::options::sections::{self, Grammar, Place};
+use cli::security::tls_options::DialOptions;
 use reactor::ExitError;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,6 +85,7 @@ fn section_keys() -> BTreeSet<String> {
         HeaderOptions::augment_args,
         RuleOptions::augment_args,
         HandlingOptions::augment_args,
+        DialOptions::augment_args,
     ];
     let others = [
         "drain-timeout",
@@ -147,6 +149,8 @@ impl Serve {
         let invalid = |error: clap::Error| place.error_at("", &error.to_string());
         let mut args = self.clone();
         args.replica.forget_other_drivers(matches);
+        // An inherited key belongs to the inherited certificate.
+        args.dial.tls_client_key.take_if(|_| place.sets("tls-client-cert"));
         args.update_from_arg_matches(matches).map_err(invalid)?;
         args.check_allow_list(&place).map_err(|why| place.error_at("allow", &why))?;
         let for_fastcgi = ["fastcgi-root", "fastcgi-param"].into_iter().find(|key| place.sets(key));

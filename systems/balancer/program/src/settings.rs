@@ -327,6 +327,7 @@ impl Serve {
         settings.redirects_to_https = self.redirects_to_https()?;
         settings.allows_plain_hosts = self.https_redirect == Some(false) && self.second_port().is_some();
         settings.replica_tls = self.has_replica_tls()?;
+        settings.replica_trust = self.replica_trust();
         if self.replica_protocol == Protocol::FastCgi && self.health.health_path.is_some() {
             return Err(misuse(
                 "--health-path",

@@ -1,14 +1,17 @@
 //! The balancer's TLS settings, for clients and for replicas.
 
 use super::acme::Plan;
-use super::options::{DriverName, Serve};
+use super::options::{DriverName, Section, Serve};
+use balancer::config::ReplicaTrust;
 use cli::options;
 use cli::options::values;
 use cli::process::logs::{self, Level};
 use cli::security::tls_options::AcceptOptions;
 use machine::Address;
 use reactor::ExitError;
-use tls::{Credentials, ManagedCertificates, TlsConfig};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::os::unix::fs::MetadataExt as _;
+use tls::{Credentials, DialConfig, ManagedCertificates, TlsConfig};
 
 const HTTP: &str = "http://";
 const HTTPS: &str = "https://";
@@ -103,14 +106,45 @@ impl Serve {
         // If the file has `[app.NAME]` sections, outgoing TLS is always set up. An earlier version of an application may use TLS
         // even if the current configuration does not.
         if self.sections.is_some() || self.has_replica_tls()? || self.handling.has_tls_service() {
-            config.dial = Some(self.dial.config()?);
+            config.dial = Some(self.dial_config()?);
         } else if self.dial.is_given() {
             logs::say(
                 Level::Warn,
                 "the options for outgoing TLS are ignored without --replica-tls, so replicas get plain HTTP",
             );
         }
+        let sections = self.sections.iter().flatten();
+        for Section { place, args, .. } in sections.filter(|section| section.args.dial != self.dial) {
+            config
+                .named_dials
+                .insert(place.name.to_string(), args.dial_config().map_err(|error| place.locate(error))?);
+            if !args.has_replica_tls().map_err(|error| place.locate(error))? {
+                let text = format!(
+                    "the options for outgoing TLS of {} are ignored without replica-tls, so its replicas get plain HTTP",
+                    place.name
+                );
+                logs::say(Level::Warn, &text);
+            }
+        }
         Ok(config)
+    }
+
+    fn dial_config(&self) -> Result<DialConfig, ExitError> {
+        let mut config = self.dial.config()?;
+        // The certificates that appliances create for themselves often have no alternative names.
+        config.accepts_common_name = true;
+        Ok(config)
+    }
+
+    /// Returns the top-level reference to these options for outgoing TLS. Its fingerprint also changes if one of their files does.
+    pub(super) fn replica_trust(&self) -> ReplicaTrust {
+        let mut hasher = DefaultHasher::new();
+        self.dial.tls_server_name.hash(&mut hasher);
+        for path in [&self.dial.tls_ca, &self.dial.tls_client_cert] {
+            let file = path.as_ref().and_then(|path| path.metadata().ok());
+            (path, file.map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))).hash(&mut hasher);
+        }
+        ReplicaTrust { name: Box::default(), fingerprint: hasher.finish() }
     }
 
     /// Fails if a reload would switch TLS on or off. Applying only the other changes could send plain text where the

@@ -146,6 +146,7 @@ impl CoreView {
             shared: self.shared.replica(instance, shard.cores),
             core: shard.core,
             idle: Vec::new(),
+            private: Vec::new(),
             waiting: BTreeMap::new(),
             sent: 0,
             weight,
@@ -259,6 +260,11 @@ impl CoreView {
     /// Returns the core from which `borrower` must get an idle connection, because the replica may have no more connections.
     pub(crate) fn lender(&self, index: ReplicaIndex, borrower: CoreId) -> Option<CoreId> {
         self.replica(index).filter(|replica| !replica.is_http2)?.shared.lender(borrower, self.limits)
+    }
+
+    /// Returns the number of connections that a replica is expected to hold.
+    pub(crate) fn connections_max(&self) -> u32 {
+        self.limits.in_flight.saturating_add(self.limits.stalled)
     }
 
     fn stalled(&self, index: ReplicaIndex) -> u32 {

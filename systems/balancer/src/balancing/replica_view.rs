@@ -7,6 +7,7 @@ use machine::{Address, ConnId, CoreId, Instant, Tls};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// Whether a replica gets requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub struct ReplicaView {
     pub(super) core: CoreId,
     /// The pool of idle connections, with the most recently used one last.
     pub(super) idle: Vec<ConnId>,
+    /// The idle connections that belong to one visitor each, in the same order.
+    pub(super) private: Vec<ConnId>,
     /// This core's waiting requests, by ticket. A request that is not in the shared queue has a place, which is on its way here.
     pub(super) waiting: BTreeMap<u64, (ConnId, Option<Position>)>,
     /// The number of requests that this core has in flight.
@@ -63,6 +66,26 @@ impl ReplicaView {
         let result = change(&mut self.idle);
         self.shared.set_idle_connections(self.core, self.idle.len());
         result
+    }
+
+    /// Returns the idle connections, including the private ones.
+    pub(crate) fn all_idle(&self) -> Vec<ConnId> {
+        [&self.idle[..], &self.private].concat()
+    }
+
+    /// Records an idle private connection. If all cores together then have more than `max`, returns an older one that must be closed.
+    pub(crate) fn add_private(&mut self, conn: ConnId, max: u32) -> Option<ConnId> {
+        let is_full = self.shared.private_connections.fetch_add(1, Relaxed) >= max;
+        let oldest = self.private.first().copied().filter(|_| is_full);
+        self.private.push(conn);
+        oldest
+    }
+
+    pub(crate) fn remove_private(&mut self, conn: ConnId) {
+        if let Some(position) = self.private.iter().position(|other| *other == conn) {
+            self.private.remove(position);
+            self.shared.private_connections.fetch_sub(1, Relaxed);
+        }
     }
 
     /// Records a request that waits in the queue, or only for a connection if it `has_place`.

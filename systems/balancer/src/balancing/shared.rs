@@ -128,6 +128,8 @@ pub(crate) struct SharedReplica {
     stalled: AtomicU32,
     /// The number of requests in flight that have given up their places, such as WebSockets.
     pub(super) parked: AtomicU32,
+    /// The number of idle connections that belong to one visitor each.
+    pub(super) private_connections: AtomicU32,
     pub(crate) failures: FailureCounts,
     /// The number of idle connections of each core. Other cores read it only when a request lacks a connection.
     idle: Box<[Padded<AtomicU32>]>,

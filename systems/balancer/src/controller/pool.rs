@@ -263,7 +263,8 @@ impl Controller {
             }
             Action::CheckHealth(replica, at, by) => {
                 let check = pool.registry.health_check_of(replica);
-                let dial = Dial { to: at, from: None, tls: pool.registry.tls_of(replica), by };
+                let tls = pool.registry.tls_of(replica).map(|tls| pool.settings.replica_trust.apply(tls));
+                let dial = Dial { to: at, from: None, tls, by };
                 let is_http2 = match check {
                     HealthCheck::Connect => pool.settings.checks_http2_preface,
                     HealthCheck::Http { .. } => pool.registry.has_http2,

@@ -7,7 +7,7 @@
 //! check therefore names the address, and is repeated with the application's host if the replica refuses that. Once a replica has passed, it
 //! always gets the same host, so that another virtual host cannot hide a later failure.
 
-use crate::config::HealthCheck;
+use crate::config::{HealthCheck, response_limits};
 use crate::http2;
 use crate::message::Context;
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
@@ -16,7 +16,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
-use web::client::{ClientErrorKind, ClientRequest, ResponseDecoder};
+use web::client::{ClientError, ClientErrorKind, ClientRequest, ResponseDecoder};
+use wire::Outcome;
+use wire::http::{Asked, sloppy};
 
 /// The connect timeout when checking a local port.
 const PORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -145,11 +147,30 @@ impl HttpProbe {
         }
     }
 
+    /// Decodes the response. A sloppy head is repaired, as it is for a visitor.
+    fn decode(&mut self, input: &mut Input<'_>) -> Result<bool, ClientError> {
+        loop {
+            let decoded = self.decoder.read(input);
+            if decoded.is_ok() || self.decoder.response.status != 0 {
+                return decoded;
+            }
+            match sloppy::repair_head(input.bytes(), Asked::Plain, response_limits()) {
+                Outcome::Done { value, used } => {
+                    input.consume(used);
+                    self.decoder = ResponseDecoder::new(0);
+                    self.decoder.read(&mut Input::lent(&value, input.received_at, None))?;
+                }
+                Outcome::Partial { need: _ } => return Ok(false),
+                Outcome::Fault(_) => return decoded,
+            }
+        }
+    }
+
     /// Returns the outcome of the check once the response head is complete.
     fn read(&mut self, input: &mut Input<'_>) -> Option<Result<(), CheckFailure>> {
+        let error = self.decode(input).err();
         let is_expected =
             |status: u16| self.statuses.iter().any(|(first, last)| (*first..=*last).contains(&status));
-        let error = self.decoder.read(input).err();
         // Only the status matters, so errors in the body are ignored.
         let wrong = match self.decoder.response.status {
             0 => match error?.kind() {

@@ -2,9 +2,9 @@
 //! virtual HTTP/1.1 connections on top of HTTP/2. It also holds back `ClientsGone` and `shutdown_complete` until all HTTP/2 clients have
 //! disconnected. All other calls go to the runtime.
 
-use super::PROTOCOL;
 use super::multiplexer::Multiplexer;
 use super::stream::{State, is_stream};
+use super::{PRIVATE_PROTOCOL, PROTOCOL};
 use crate::message::Message;
 use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
@@ -136,6 +136,10 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         }
     }
 
+    fn carrier(&self, conn: ConnId) -> ConnId {
+        self.socket(conn)
+    }
+
     fn user(&self, conn: ConnId) -> User {
         self.runtime.user(self.socket(conn))
     }
@@ -219,7 +223,8 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
 
     fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId {
         match protocol {
-            PROTOCOL => self.multiplexer.dial(dial, self.runtime),
+            PROTOCOL => self.multiplexer.dial(dial, false, self.runtime),
+            PRIVATE_PROTOCOL => self.multiplexer.dial(dial, true, self.runtime),
             other => self.runtime.dial_with_protocol(dial, other),
         }
     }

@@ -142,6 +142,11 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
         self.run_ready(cx);
         self.service.on_turn_end(&mut self.multiplexer.wrap(cx));
         self.run_ready(cx);
+        // The service may hold state for the carrier of its streams, all of which have ended by now.
+        while let Some(conn) = self.multiplexer.ended_clients.pop() {
+            self.service.on_close(conn, DisconnectReason::Closed, &mut self.multiplexer.wrap(cx));
+            self.run_ready(cx);
+        }
         if self.multiplexer.counters.clients > 0 {
             return;
         }

@@ -59,6 +59,8 @@ pub(super) struct Multiplexer {
     pub(super) undecided: ConnectionTable<Opened>,
     /// The sessions to each replica.
     pub(super) by_address: BTreeMap<Address, Vec<ConnId>>,
+    /// The sessions of clients whose end has not been reported to the service yet.
+    pub(super) ended_clients: Vec<ConnId>,
     pub(super) ready: ReadyQueue,
     pub(super) transport: Transport,
     /// The unused part of [`THROUGH_BYTES_MAX`].
@@ -84,6 +86,7 @@ impl Multiplexer {
             streams: Streams::new(shard),
             undecided: ConnectionTable::default(),
             by_address: BTreeMap::new(),
+            ended_clients: Vec::new(),
             ready: ReadyQueue::default(),
             transport: Transport::default(),
             through_budget: THROUGH_BYTES_MAX,
@@ -273,7 +276,10 @@ impl Multiplexer {
         let Some(session) = self.sessions.remove(conn) else { return };
         cx.cancel_timer(TimerId(conn.to_bits()));
         cx.close(conn);
-        self.counters.clients -= usize::from(session.is_client());
+        if session.is_client() {
+            self.counters.clients -= 1;
+            self.ended_clients.push(conn);
+        }
         if let Peer::Replica { target, .. } = &session.peer
             && let Some(sessions) = self.by_address.get_mut(&target.address)
         {

@@ -23,8 +23,8 @@ use wire::http::{Framing, HEAD_CEILING, Limits, RequestReader};
 
 impl Multiplexer {
     /// Opens a stream to a replica.
-    pub(super) fn dial(&mut self, dial: Dial, cx: &mut impl Context) -> ConnId {
-        let target = Target { address: dial.to, tls: dial.tls };
+    pub(super) fn dial(&mut self, dial: Dial, is_private: bool, cx: &mut impl Context) -> ConnId {
+        let target = Target { address: dial.to, tls: dial.tls, is_private };
         let conn = self.find_or_dial_session(&target, 0, dial.by, cx);
         let call = Call {
             target,
@@ -52,7 +52,7 @@ impl Multiplexer {
     ) -> ConnId {
         let known = self.by_address.entry(to.address.clone()).or_default();
         let mut streams_max = STREAMS_MAX;
-        for conn in known.iter() {
+        for conn in known.iter().take_while(|_| !to.is_private) {
             if let Some(session) = self.sessions.get(*conn)
                 && matches!(&session.peer, Peer::Replica { target, .. } if target == to)
             {

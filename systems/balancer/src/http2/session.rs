@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn a_session_drains_before_its_stream_ids_wrap() {
-        let target = Target { address: Address::Unix("replica".into()), tls: None };
+        let target = Target { address: Address::Unix("replica".into()), tls: None, is_private: false };
         let peer = Peer::replica(target, &Transport::default(), |_| {});
         let task = Task::new(ConnId::from_bits(0), &ReadyQueue::default());
         let mut session = Session::new(task, peer, Instant::ZERO, Instant::ZERO);

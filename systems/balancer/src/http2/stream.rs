@@ -41,11 +41,12 @@ pub(super) enum State {
     Aborted,
 }
 
-/// The address of a replica. Requests with equal targets can share a session.
+/// The address of a replica. Requests with equal targets can share a session, unless they are private.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) address: Address,
     pub(super) tls: Option<Tls>,
+    pub(super) is_private: bool,
 }
 
 /// The progress of a request to a replica.

@@ -73,6 +73,11 @@ impl App {
         self.settings = settings;
     }
 
+    /// Whether the pool is that of the active version or of the canary.
+    pub(super) fn serves_from(&self, pool: PoolId) -> bool {
+        self.active == Some(pool) || self.canary.is_some_and(|(canary, _)| canary == pool)
+    }
+
     /// Returns the canary's pool if a request with this balancing key belongs to the canary's share. The choice depends on the
     /// key, so that a client stays with one version. If the key is the path, the choice is random instead, because
     /// one popular path could give the canary far more than its share.

@@ -114,6 +114,8 @@ pub(super) struct Client {
     pub(super) fin_hides_truncation: bool,
     pub(super) is_idempotent: bool,
     pub(super) is_grpc: bool,
+    /// Whether the head for the replica has credentials that log in a connection. See `private_upstreams`.
+    pub(super) is_connection_login: bool,
     pub(super) body: Body,
     pub(super) is_chunked: bool,
     /// The trailers received so far after a chunked body.
@@ -184,6 +186,7 @@ impl Client {
             fin_hides_truncation: false,
             is_idempotent: false,
             is_grpc: false,
+            is_connection_login: false,
             body: Body::new(Framing::None, limits),
             is_chunked: false,
             trailers: Vec::new(),

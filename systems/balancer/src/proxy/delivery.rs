@@ -206,5 +206,6 @@ impl Proxy {
         if let Some(to) = client.upstream {
             self.end_upstream(to, cx);
         }
+        self.close_private_upstreams(conn, cx);
     }
 }

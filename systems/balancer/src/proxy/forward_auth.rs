@@ -7,6 +7,7 @@ use super::client::Client;
 use super::error_responses::OwnResponse;
 use super::forwarded::{ClientAddress, host_port};
 use super::plan::RequestKey;
+use super::private_upstreams::{has_connection_login, names_connection_login};
 use crate::config::Network;
 use crate::routes::ForwardAuth;
 use crate::rules::{HeadEditor, is_same_name};
@@ -77,7 +78,14 @@ pub(super) fn request(
     let request = passed.fold(ClientRequest::get(&service.url), |request, field| {
         request.header(String::from_utf8_lossy(field.name()), field.value())
     });
-    description.into_iter().fold(request, |request, (name, value)| request.header(name, value))
+    // The service would approve every later request on a connection that NTLM or Negotiate has logged in.
+    let is_login = head
+        .fields
+        .all("authorization")
+        .chain(head.fields.all("proxy-authorization"))
+        .any(names_connection_login);
+    let own = description.into_iter().chain(is_login.then_some(("Connection", "close")));
+    own.fold(request, |request, (name, value)| request.header(name, value))
 }
 
 /// Completes a request's current approval, and adds its headers and cookies.
@@ -94,6 +102,7 @@ pub(super) fn apply_approval(client: &mut Client, service: &ForwardAuth, respons
             head.add(name, value);
         }
     }
+    client.is_connection_login = has_connection_login(&client.buffer);
 }
 
 /// Returns the response for a client whom the service has not approved.

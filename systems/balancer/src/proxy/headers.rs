@@ -5,6 +5,7 @@
 //! about the client and the proxies.
 
 use super::forwarded::{self, ClientAddress, ProxyHeader, Received};
+use super::private_upstreams::names_connection_login;
 use crate::config::{ForwardedHeaders, Network};
 use wire::http::trailers::is_of_proxy;
 use wire::http::{
@@ -41,7 +42,7 @@ impl<'a> ForwardedTarget<'a> {
     }
 }
 
-/// Appends the head that goes to a replica.
+/// Appends the head that goes to a replica. Returns whether it has credentials that log in the connection.
 ///
 /// # Errors
 /// Returns [`Unsayable`] for a value that cannot be written. This does not happen for a head that our parser accepted.
@@ -52,7 +53,7 @@ pub(super) fn write_request(
     client: &ClientAddress,
     trusted: &[Network],
     added: ForwardedHeaders,
-) -> Result<(), Unsayable> {
+) -> Result<bool, Unsayable> {
     let mut writer = HeadWriter::request(into, head.method, target.text)?;
     // HTTP/1.0 requests may omit `Host`, but nginx and others reject HTTP/1.1 requests whose `Host` is empty.
     writer.field("Host", head.host.unwrap_or("localhost"))?;
@@ -60,6 +61,7 @@ pub(super) fn write_request(
     // that the balancer removes is then appended to that value.
     let mut outer_prefix = None;
     let mut received = Received::default();
+    let mut is_connection_login = false;
     for field in head.fields.end_to_end() {
         match ProxyHeader::of(&field) {
             Some(header) if client.is_trusted && !field.value().is_empty() => received.note(header),
@@ -71,7 +73,10 @@ pub(super) fn write_request(
             None if !target.prefix.is_empty() && field.is("x-forwarded-prefix") => {
                 outer_prefix = Some(field.value())
             }
-            None => writer.pass(field),
+            None => {
+                is_connection_login |= field.is("authorization") && names_connection_login(field.value());
+                writer.pass(field);
+            }
         }
     }
     match outer_prefix {
@@ -95,7 +100,7 @@ pub(super) fn write_request(
         framing => writer.framing(framing),
     }
     writer.end();
-    Ok(())
+    Ok(is_connection_login)
 }
 
 /// Whether the client accepts trailers. `TE` is hop-by-hop, so `Connection` must list it (RFC 9110 section 10.1.4).

@@ -20,6 +20,7 @@ impl Proxy {
     /// Sends a request to a replica or queues it. If no replica is serving and none is expected to serve soon, the request
     /// gets status 503 immediately.
     pub(super) fn place(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let login = if self.private_upstreams.is_empty() { None } else { self.private_replica(conn, cx) };
         let Some(client) = self.clients.get_mut(conn) else { return };
         let app = &self.apps[client.app];
         // Each version of an application has its own pool of replicas. The pool is chosen again for each attempt, so a request that waits
@@ -27,14 +28,14 @@ impl Proxy {
         // request has already failed twice.
         let canary = app.canary_for(client.key, &mut self.rng);
         let canary = canary.filter(|pool| client.attempts < 2 && self.pools[*pool].view.is_serving());
-        let Some(pool) = canary.or(app.active) else {
+        let Some(pool) = login.map(|(pool, _)| pool).or(canary).or(app.active) else {
             return self.await_replica(conn, app.is_configured, cx);
         };
         if core::mem::replace(&mut client.pool, pool) != pool {
             client.attempts_forgiven = client.attempts;
         }
         let view = &mut self.pools[pool].view;
-        let pinned = client.affinity.and_then(|affinity| affinity.replica_in(view));
+        let pinned = login.map(|(_, index)| index).or_else(|| client.affinity?.replica_in(view));
         let placement = view.place(client.key, pinned, client.tried(), cx.now(), &mut self.rng);
         let Some(Placement { index, has_place }) = placement else {
             return self.await_replica(conn, self.pools[pool].view.is_expecting(), cx);

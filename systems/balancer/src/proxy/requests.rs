@@ -4,6 +4,7 @@ use super::client::{ATTEMPTS_MAX, Client, ClientPort, Phase};
 use super::control_requests::is_control_path;
 use super::error_responses::OwnResponse;
 use super::forwarded::ClientAddress;
+use super::private_upstreams::Owner;
 use super::site_rules::Ruling;
 use super::timeouts::TUNNEL_IDLE;
 use super::upstream::Upstream;
@@ -180,9 +181,9 @@ impl Proxy {
             Some((target, prefix)) => headers::ForwardedTarget::rewritten(target, prefix),
             None => headers::ForwardedTarget::new(head, &app.stripped, &mut self.stripped_target),
         };
-        if headers::write_request(&mut client.buffer, head, target, &client.address, trusted, added).is_err()
-        {
-            return self.reject(conn, 400, "the request cannot be forwarded", cx);
+        match headers::write_request(&mut client.buffer, head, target, &client.address, trusted, added) {
+            Ok(is_login) => client.is_connection_login = is_login,
+            Err(_) => return self.reject(conn, 400, "the request cannot be forwarded", cx),
         }
         if let Some(plan) = &client.plan {
             plan.edit_request(&mut client.buffer);
@@ -228,7 +229,16 @@ impl Proxy {
         let Some(replica) = view.replica_mut(index) else { unreachable!("a chosen replica is known") };
         replica.sent += 1;
         let is_http2 = client.asked != Asked::Upgrade && replica.is_http2;
-        let to = match self.take_idle(pool, index, can_repeat, is_http2, cx) {
+        let is_login = client.is_connection_login && !client.is_fastcgi();
+        let mut idle = None;
+        if !self.private_upstreams.is_empty() {
+            idle = self.take_private(conn, (pool, index), is_http2, cx);
+        }
+        // A stream from the pool shares its session with other visitors.
+        if idle.is_none() && !(is_login && is_http2) {
+            idle = self.take_idle(pool, index, can_repeat, is_http2, cx);
+        }
+        let to = match idle {
             Some(to) => {
                 if let Some(upstream) = self.upstreams.get_mut(to) {
                     upstream.client = Some(conn);
@@ -241,14 +251,23 @@ impl Proxy {
                     unreachable!("a chosen replica is known")
                 };
                 let by = cx.now() + self.settings_of(conn).config.timeouts.connect;
-                let dial = Dial { to: replica.address.clone(), from: None, tls: replica.tls.clone(), by };
-                let to = http2::dial(dial, is_http2, cx);
-                let upstream = Upstream::new(pool, replica.instance, conn, cx.now());
+                let trust = &self.apps[self.pools[pool].app].settings.replica_trust;
+                let tls = replica.tls.clone().map(|tls| trust.apply(tls));
+                let dial = Dial { to: replica.address.clone(), from: None, tls, by };
+                let to = if is_login {
+                    http2::dial_private(dial, is_http2, cx)
+                } else {
+                    http2::dial(dial, is_http2, cx)
+                };
+                let upstream = Upstream::new(pool, replica.instance, trust.fingerprint, conn, cx.now());
                 self.upstreams.insert(to, upstream);
                 to
             }
         };
         let Some(client) = self.clients.get_mut(conn) else { return };
+        if is_login && let Some(upstream) = self.upstreams.get_mut(to) {
+            upstream.owner = Some(Owner::new(conn, client, cx));
+        }
         client.upstream = Some(to);
         client.queued_for = None;
         client.phase = Phase::Sent;

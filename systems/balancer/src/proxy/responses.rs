@@ -14,11 +14,14 @@ use crate::timer::timer_of;
 use machine::{ConnId, Input};
 use std::time::Duration;
 use wire::Outcome;
-use wire::http::{Asked, Body, Framing, ParseError, Version};
+use wire::http::{Asked, Body, Framing, ParseError, ResponseReader, Version, sloppy};
 
 /// The head of a chunked response is held back for up to this long, so that the first chunk can be validated before the
 /// client receives anything. Many servers send the head and the first chunk separately.
 const FIRST_CHUNK: Duration = Duration::from_millis(10);
+
+/// The position of the space after `HTTP/1.1 200`, which must be sent even without a reason phrase.
+const SPACE_AFTER_STATUS: usize = 12;
 
 impl Client {
     /// Sends a part of a response's body, or passes it to the compressor. `trailers` is `Some` only for the last part.
@@ -123,12 +126,16 @@ impl Proxy {
         let (head, used) = match upstream.reader.next(input.bytes(), client.asked) {
             Outcome::Done { value, used } => (value, used),
             Outcome::Partial { need: _ } => return false,
-            Outcome::Fault(fault) => return self.refuse_response(conn, input, fault, cx),
+            Outcome::Fault(_) => return self.read_sloppy_response(conn, to, input, cx),
         };
+        upstream.is_sloppy |= input.bytes().get(SPACE_AFTER_STATUS) != Some(&b' ');
+        if head.status == 401 {
+            upstream.on_challenge(conn, &head, (to, client), cx);
+        }
         // Detect a malformed first chunk before any of the response is sent to the client. HTTP/2 has no chunks.
         if head.framing == Framing::Chunked && !is_stream(conn) {
             let behind = &input.bytes()[used..];
-            if let Err(fault) = Body::new(head.framing, response_limits()).next(behind) {
+            if let Err(fault) = Body::tolerant(head.framing, response_limits()).next(behind) {
                 return self.refuse_response(conn, input, fault, cx);
             }
             if !behind.contains(&b'\n') {
@@ -186,7 +193,7 @@ impl Proxy {
             entry.status = head.status;
             entry.responded_at = Some(cx.now());
         }
-        upstream.body = Some(Body::new(head.framing, response_limits()));
+        upstream.body = Some(Body::tolerant(head.framing, response_limits()));
         upstream.keep_alive = head.persistent;
         upstream.is_chunked = framing == Framing::Chunked && client.asked != Asked::Head;
         self.apps[client.app].metrics.count_status(head.status);
@@ -243,6 +250,36 @@ impl Proxy {
         true
     }
 
+    /// Reads a head that the strict parser has refused, by passing a repaired copy of the input to [`Self::read_response`].
+    #[cold]
+    fn read_sloppy_response(
+        &mut self,
+        conn: ConnId,
+        to: ConnId,
+        input: &mut Input<'_>,
+        cx: &mut impl Context,
+    ) -> bool {
+        let (Some(upstream), Some(client)) = (self.upstreams.get_mut(conn), self.clients.get(to)) else {
+            return false;
+        };
+        let (mut copy, used) = match sloppy::repair_head(input.bytes(), client.asked, response_limits()) {
+            Outcome::Done { value, used } => (value, used),
+            Outcome::Partial { need: _ } => return false,
+            Outcome::Fault(fault) => return self.refuse_response(conn, input, fault, cx),
+        };
+        upstream.is_sloppy = true;
+        upstream.reader = ResponseReader::new(response_limits());
+        let head_length = copy.len();
+        copy.extend_from_slice(&input.bytes()[used..]);
+        let mut repaired = Input::lent(&copy, input.received_at, None);
+        let should_continue = self.read_response(conn, to, &mut repaired, cx);
+        // Nothing is consumed while the head waits for its first chunk.
+        if let Some(beyond_head) = repaired.outcome().0.checked_sub(head_length) {
+            input.consume(used + beyond_head);
+        }
+        should_continue
+    }
+
     /// Handles an invalid response by retrying the request or sending an error. Always returns false, to stop reading.
     fn refuse_response(
         &mut self,
@@ -281,6 +318,11 @@ impl Proxy {
         };
         let is_complete = body.is_done();
         upstream.trailers.extend_from_slice(&bytes[piece.trailers]);
+        if is_complete && body.is_sloppy() {
+            upstream.is_sloppy = true;
+            // The payload is complete, so trailers that cannot be repaired are merely dropped.
+            upstream.trailers = sloppy::repair_trailers(&upstream.trailers).unwrap_or_default();
+        }
         let trailers = is_complete.then_some(&upstream.trailers[..]);
         let payload = &bytes[piece.payload];
         client.output.prepare_for(to, payload, &mut self.response_buffers, &self.spool_disk, cx);

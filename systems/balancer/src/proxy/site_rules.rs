@@ -6,11 +6,12 @@ use super::applications::App;
 use super::client::Client;
 use super::forwarded::is_one_of;
 use super::replica_redirects;
+use super::private_upstreams::has_connection_login;
 use super::request_values::RequestValues;
 use crate::balancing::CoreView;
 use crate::config::Network;
 use crate::replica_id::ReplicaIndex;
-use crate::rules::{Bucket, HeadEditor, Rules};
+use crate::rules::{Bucket, HeadEditor, HeaderRule, Rules};
 use std::time::Duration;
 use wire::http::RequestHead;
 
@@ -61,6 +62,9 @@ impl Ruling {
             let identity_headers = client.plan.as_ref().map_or(&[][..], |plan| &plan.routes.identity_headers);
             let values = RequestValues { head, client: &client.address, trusted, identity_headers };
             HeadEditor::new(&mut client.buffer).apply(&rules.request_headers, &values);
+            if rules.request_headers.iter().any(HeaderRule::is_for_authorization) {
+                client.is_connection_login = has_connection_login(&client.buffer);
+            }
         }
         if let Some(limit) = rules.rate_limit
             && is_from_client()

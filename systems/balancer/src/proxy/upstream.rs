@@ -1,9 +1,10 @@
-//! Connections to replicas. Each is either idle in its replica's connection pool or carries one request. A `PoolId` refers to a different
-//! kind of pool: the replicas of one version of an application.
+//! Connections to replicas. Each carries one request, is idle in its replica's connection pool, or is kept for one visitor
+//! (`private_upstreams`). A `PoolId` refers to a different kind of pool: the replicas of one version of an application.
 
 use super::Proxy;
 use super::client::{ATTEMPTS_MAX, Client, Phase};
 use super::place::Place;
+use super::private_upstreams::Owner;
 use super::progress::Transfer;
 use crate::balancing::{CoreView, Key, ReplicaView, Rotation};
 use crate::config::{KeyFrom, response_limits};
@@ -28,6 +29,10 @@ pub(super) struct Upstream {
     pub(super) replica: ReplicaInstance,
     /// The client whose request is on this connection, or `None` if the connection is idle.
     pub(super) client: Option<ConnId>,
+    /// The only visitor whom the connection may serve, if there is one.
+    pub(super) owner: Option<Box<Owner>>,
+    /// The fingerprint of the TLS settings with which the connection was opened.
+    pub(super) trust: u64,
     pub(super) reader: ResponseReader,
     /// Set if the replica speaks FastCGI.
     pub(super) fastcgi: Option<Box<ResponseDecoder>>,
@@ -41,6 +46,8 @@ pub(super) struct Upstream {
     pub(super) first_chunk_by: Option<Instant>,
     /// Whether another request may follow on the connection.
     pub(super) keep_alive: bool,
+    /// Whether a response has broken a rule of HTTP. The connection is then not reused.
+    pub(super) is_sloppy: bool,
     pub(super) is_connected: bool,
     /// The connection was taken from the pool, so the replica may have closed it just as the request was sent.
     pub(super) is_reused: bool,
@@ -53,18 +60,27 @@ pub(super) struct Upstream {
 }
 
 impl Upstream {
-    pub(super) fn new(pool: PoolId, replica: ReplicaInstance, client: ConnId, now: Instant) -> Self {
+    pub(super) fn new(
+        pool: PoolId,
+        replica: ReplicaInstance,
+        trust: u64,
+        client: ConnId,
+        now: Instant,
+    ) -> Self {
         Self {
             pool,
             replica,
             client: Some(client),
-            reader: ResponseReader::new(response_limits()),
+            owner: None,
+            trust,
+            reader: ResponseReader::without_merging(response_limits()),
             fastcgi: None,
             body: None,
             is_chunked: false,
             trailers: Vec::new(),
             first_chunk_by: None,
             keep_alive: false,
+            is_sloppy: false,
             is_connected: false,
             is_reused: false,
             is_paused: false,
@@ -206,7 +222,7 @@ impl Proxy {
         cx: &mut impl Context,
     ) {
         let Some(upstream) = self.upstreams.get_mut(conn) else { return };
-        if !is_request_complete || !upstream.keep_alive {
+        if !is_request_complete || !upstream.keep_alive || upstream.is_sloppy {
             return self.end_upstream(conn, cx);
         }
         let Upstream { pool, replica: instance, .. } = *upstream;
@@ -220,8 +236,12 @@ impl Proxy {
             upstream.is_paused = false;
             cx.resume(conn);
         }
-        self.keep_idle(conn, pool, instance, cx);
-        self.starved.on_release();
+        if upstream.owner.is_some() {
+            self.keep_private(conn, cx);
+        } else {
+            self.keep_idle(conn, pool, instance, cx);
+            self.starved.on_release();
+        }
         self.finish_request(pool, instance, transfer, is_parked);
     }
 
@@ -272,6 +292,7 @@ impl Proxy {
             );
         }
         cx.close(conn);
+        self.forget_private(conn, &upstream);
         if let Some(replica) = self.pools[upstream.pool].view.replica_mut(upstream.replica.index) {
             replica.change_idle(|idle| idle.retain(|other| *other != conn));
         }
@@ -291,12 +312,21 @@ impl Proxy {
         let conn = self.pools[pool].view.replica_mut(index)?.change_idle(Vec::pop)?;
         let upstream = self.upstreams.get(conn)?;
         let idle = cx.now().since(upstream.idle_since);
-        if idle < self.config.timeouts.idle && (can_repeat || idle < FRESH) && is_stream(conn) == is_http2 {
+        if idle < self.config.timeouts.idle
+            && (can_repeat || idle < FRESH)
+            && is_stream(conn) == is_http2
+            && upstream.trust == self.trust_of(pool)
+        {
             return Some(conn);
         }
         // Close the unusable connection. The caller opens a new one in its place, so the pool does not grow.
         self.end_upstream(conn, cx);
         None
+    }
+
+    /// Returns the fingerprint of a pool's current TLS settings.
+    pub(super) fn trust_of(&self, pool: PoolId) -> u64 {
+        self.apps[self.pools[pool].app].settings.replica_trust.fingerprint
     }
 
     fn finish_request(
@@ -334,7 +364,7 @@ impl Proxy {
         self.pools[pool].view.set_rotation(index, Rotation::Draining);
         self.redistribute_queue(pool, index, cx);
         let Some(replica) = self.pools[pool].view.replica_mut(index) else { return };
-        let (instance, idle) = (replica.instance, replica.change_idle(core::mem::take));
+        let (instance, idle) = (replica.instance, replica.all_idle());
         idle.into_iter().for_each(|conn| self.end_upstream(conn, cx));
         if self.pools[pool].view.replica(index).is_some_and(ReplicaView::is_drained) {
             self.idle.push((pool, instance));

@@ -87,6 +87,10 @@ impl HeaderRule {
         self.value.variables.iter().map(|(_, variable)| variable)
     }
 
+    pub(crate) fn is_for_authorization(&self) -> bool {
+        self.name.eq_ignore_ascii_case("authorization")
+    }
+
     /// Whether the rule sets `Host`.
     #[doc(hidden)]
     #[must_use]

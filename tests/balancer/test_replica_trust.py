@@ -1,0 +1,120 @@
+"""Tests the settings for TLS to replicas that an application's section can set."""
+
+import http.client
+import shutil
+import subprocess
+
+import pytest
+from support.certificates import EC, Authority, Pair, openssl
+from support.ports import claim
+from support.programs import BALANCER
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+from support.web_servers import start_server
+
+from balancer.configuration import configured
+from balancer.other_proxies import nginx
+
+CA = Authority()
+CLIENT = CA.issue("client")
+NAMED = CA.self_signed("named", "subjectAltName=DNS:nas.example")
+# Later checks would hide a connection that is reused although it must not be.
+SETTINGS = 'cores = "0"\nhealth-interval = "1h"\nhealth-path = "/"\nqueue-timeout = "0s"\n'
+
+# The response has the requested server name and the subject of the client's certificate.
+APPLIANCE = """
+const [port, cert, key] = process.argv.slice(1), read = require("fs").readFileSync;
+const options = {cert: read(cert), key: read(key), allowHTTP1: true, requestCert: true, rejectUnauthorized: false};
+require("http2").createSecureServer(options, ({socket}, response) => {
+    response.end(`${socket.servername} ${socket.getPeerCertificate().subject?.CN}`);
+}).listen(Number(port), "127.0.0.1");
+"""
+
+
+def appliance(pair):
+    port = claim()
+    start_server(["node", "-e", APPLIANCE, str(port), pair.cert, pair.key], port)
+    return f"https://127.0.0.1:{port}"
+
+
+def unnamed(folder, common_name):
+    """Returns the usual self-signed certificate, which is marked as an authority and has no alternative names."""
+    pair = Pair(str(folder / f"{common_name}.crt"), str(folder / f"{common_name}.key"))
+    key = ["-newkey", *EC, "-nodes", "-keyout", pair.key]
+    openssl("req", "-x509", *key, "-subj", f"/CN={common_name}", "-out", pair.cert)
+    return pair
+
+
+def section(name, url, **keys):
+    keys = {"host": name, "replica_address": url, **keys}
+    return f"[app.{name}]\n" + "".join(f'{key.replace("_", "-")} = "{value}"\n' for key, value in keys.items())
+
+
+def get(balancer, host):
+    """Returns the body of a successful response, or `None`."""
+    status, body = balancer.ask("GET", "/", headers={"Host": host})
+    return body if status == 200 else None
+
+
+def await_body(balancer, host, body):
+    until(lambda: get(balancer, host) == body, lambda: f"{body} from {host}, not {get(balancer, host)}")
+
+
+@pytest.mark.parametrize("protocol", ["http1", "http2"])
+def test_each_application_has_its_own_trust_which_a_reload_changes(protocol, tmp_path):
+    url, trusted = appliance(NAMED), tmp_path / "trusted.pem"
+    shutil.copy(NAMED.cert, trusted)
+    own = {"tls_ca": trusted, "tls_server_name": "nas.example"}
+    top = f'{SETTINGS}replica-address = "{url}"\nreplica-protocol = "{protocol}"\ntls-ca = "{CA.cert}"\n'
+    untrusting = section("inherits", url, tls_server_name="nas.example") + section("misnamed", url, tls_ca=trusted)
+    identified = section("identified", url, **own, tls_client_cert=CLIENT.cert, tls_client_key=CLIENT.key)
+    with configured(top + section("nas", url, **own) + identified + untrusting) as balancer:
+
+        def reload(**keys):
+            (balancer.folder / "balancer.toml").write_text(top + section("nas", url, **keys) + identified)
+            assert balancer.ask("POST", "/reload", port=balancer.admin)[0] == 200
+
+        await_body(balancer, "nas", "nas.example undefined")
+        await_body(balancer, "identified", "nas.example client")
+        assert get(balancer, "inherits") is get(balancer, "misnamed") is None
+        for change in ({"tls_server_name": "other.example"}, {"tls_ca": CA.cert}):
+            reload(**{**own, **change})
+            await_body(balancer, "nas", None)
+            assert get(balancer, "identified") == "nas.example client"
+            reload(**own, health_interval="100ms")
+            await_body(balancer, "nas", "nas.example undefined")
+            reload(**own)
+        shutil.copy(CA.cert, trusted)
+        reload(**own)
+        await_body(balancer, "identified", None)
+
+
+def test_a_self_signed_certificate_needs_no_alternative_name_as_with_nginx(tmp_path):
+    nas, printer = unnamed(tmp_path, "nas.example"), unnamed(tmp_path, "Office printer")
+    url = appliance(nas)
+    sections = [
+        section("nas", url, tls_ca=nas.cert, tls_server_name="nas.example"),
+        section("printer", appliance(printer), tls_ca=printer.cert),
+        section("misnamed", url, tls_ca=nas.cert),
+        section("impostor", url, tls_ca=printer.cert, tls_server_name="nas.example"),
+    ]
+    with configured(SETTINGS + "".join(sections)) as balancer:
+        await_body(balancer, "nas", "nas.example undefined")
+        await_body(balancer, "printer", "false undefined")
+        until(lambda: "is for nas.example, not for 127.0.0.1" in balancer.process.logged(), "the cause in the log")
+        assert get(balancer, "misnamed") is get(balancer, "impostor") is None
+    directives = f"proxy_ssl_verify on; proxy_ssl_trusted_certificate {nas.cert}; proxy_ssl_name nas.example;"
+    connection = http.client.HTTPConnection(*nginx(tmp_path, url, directives), timeout=WAIT_SECONDS_MAX)
+    connection.request("GET", "/")
+    assert connection.getresponse().status == 200
+    connection.close()
+
+
+def test_check_reports_a_missing_certificate(tmp_path):
+    (tmp_path / "site.toml").write_text(section("nas", "https://127.0.0.1:1", tls_ca="missing.pem"))
+    command = [BALANCER, "check", "--config", "site.toml"]
+    result = subprocess.run(
+        command, check=False, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
+    )
+    assert result.returncode == 2
+    assert "cannot read" in result.stderr and "missing.pem" in result.stderr
