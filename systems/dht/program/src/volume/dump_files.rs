@@ -11,6 +11,7 @@ use super::durable;
 use super::header::{Header, Origin};
 use super::own_log::OwnLog;
 use super::owner::Owner;
+use super::ownership;
 use super::record::{Kind, Record};
 use super::verdict::{Reason, Situation, Verdict};
 use crate::exchange::import::redis_files::{FileSettings, RedisFile};
@@ -82,8 +83,11 @@ impl DumpFiles {
         });
         let loaded = Kind::loaded(is_append_only);
         if files.is_outdated(loaded) && files.find(loaded).is_some() && !config.is_cluster_member() {
-            let notice = "starting from the log, which may be newer than the dump: to start from the dump instead, move era-* away";
-            logs::say(Level::Warn, notice);
+            let path = ownership::path_of(loaded, settings);
+            let notice = format!(
+                "starting from the log, which may be newer than {path}: to load that instead, move era-* away"
+            );
+            logs::say(Level::Warn, &notice);
         }
         let started_at = config.host.started_at;
         let saved_at = Header::read(&files.rdb_path())

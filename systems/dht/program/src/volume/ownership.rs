@@ -28,7 +28,8 @@ pub(super) fn check_names(record: &Record, data: &Path, settings: FileSettings<'
         if old != new && !was_renamed(kind) {
             return Err(ExitError::unreadable(format!(
                 "the log in {} belongs to the server whose data are in {old}, but this server's are in {new}: give each server a \
-                 `dir` of its own. If it is the same server, delete {} to keep the data of the log, or move era-* away to load {new}",
+                 `dir` of its own. If it is the same server, rename its files too or delete {} to keep the data of the log, or \
+                 move era-* away to load {new}",
                 data.display(),
                 record::NAME
             )));

@@ -39,8 +39,9 @@ pub(super) fn load_if_restored(record: &mut Record, replacement: Replacement<'_>
             Verdict::Conflict => {
                 return Err(ExitError::unreadable(format!(
                     "Redis and dht each have writes that the other lacks, because {shown} was written after dht had ended without a \
-                     current dump: to load Redis's data, move {} away; to keep dht's data, move the files of Redis away",
-                    log.0.join("era-*").display()
+                     current dump: to load Redis's data, move {} away; to keep dht's data, move the files of Redis away ({})",
+                    log.0.join("era-*").display(),
+                    ownership::path_of(Kind::of(file), settings)
                 )));
             }
         }
