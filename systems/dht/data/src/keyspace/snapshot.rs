@@ -369,6 +369,8 @@ impl LargeValue {
     /// Writes elements until `into` has about `length_max` bytes. Returns whether the value is complete.
     fn write_some(&mut self, length_max: usize, into: &mut Vec<u8>) -> bool {
         into.extend_from_slice(&self.key);
+        // Every part repeats the key. A long key would otherwise use up the step, and be written again for each byte of the value.
+        let length_max = length_max.max(into.len() + self.key.len());
         let cursor = &mut self.cursor;
         let is_complete = match &mut self.value {
             SharedValue::String(blob) => write_bytes(blob, cursor, length_max, into),

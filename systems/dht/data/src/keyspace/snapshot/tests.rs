@@ -85,3 +85,39 @@ fn values_that_are_dropped_during_a_snapshot_are_written_early_and_recovered() {
         assert!(with_keyspace(&mut recovered, contents) == expected, "{drops_per_turn} drops per turn");
     }
 }
+
+#[test]
+fn a_long_key_is_not_repeated_for_each_byte_or_element_of_its_value() {
+    const STEP_BYTES: usize = LARGE_MIN / 2;
+    for (length, is_list) in
+        [STEP_BYTES - 100, STEP_BYTES, 2 * STEP_BYTES].map(|n| [(n, false), (n, true)]).concat()
+    {
+        let [mut stores, mut recovered] = [1, 2].map(|seed| Stores::from(Store::whole(Seed::new(seed))));
+        let (name, value) = (vec![b'k'; length], Vec::from_iter((0..=255).cycle().take(4 * LARGE_MIN)));
+        with_keyspace(&mut stores, |keyspace| {
+            let key = keyspace.key(&name);
+            for (index, part) in value.chunks(1000).enumerate() {
+                match is_list {
+                    true => keyspace.edit_list(key, |list| list.push(End::Back, part)).unwrap(),
+                    false => keyspace.patch_string(key, index * 1000, part),
+                }
+            }
+        });
+        let mut snapshot = Snapshot::new(Effects::default());
+        while !snapshot.is_complete() {
+            snapshot.copy_some(&stores[0].databases, 8, STEP_BYTES);
+            assert!(snapshot.output.bytes() < 3 * value.len(), "a key of {length} bytes");
+        }
+        apply(&snapshot.output.effects, &mut recovered).unwrap();
+        let encoded = |keyspace: &mut Keyspace<'_>| {
+            let mut effects = Vec::new();
+            effect::write_value(
+                keyspace.read(keyspace.key(&name)).expect("the key exists"),
+                None,
+                &mut effects,
+            );
+            effects
+        };
+        assert!(with_keyspace(&mut recovered, encoded) == with_keyspace(&mut stores, encoded));
+    }
+}
