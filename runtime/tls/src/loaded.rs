@@ -14,7 +14,7 @@ use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, Error, ServerConfig, SupportedProtocolVersion};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -36,6 +36,7 @@ impl Loaded {
         let mut loader = Loader {
             crypto: aws_lc_rs::default_provider().into(),
             expiries: Vec::new(),
+            recorded_files: BTreeSet::new(),
             hosts: Vec::new(),
             trusted: BTreeMap::new(),
         };
@@ -72,6 +73,8 @@ fn refuse_shared_authority(config: &TlsConfig) -> Result<(), String> {
 struct Loader {
     crypto: Arc<CryptoProvider>,
     expiries: Vec<Expiry>,
+    /// The files whose expiry has been recorded.
+    recorded_files: BTreeSet<PathBuf>,
     hosts: Vec<(String, Expiry)>,
     /// The authorities for outgoing connections by their path, so that a large bundle is read only once.
     trusted: BTreeMap<Option<PathBuf>, Arc<Authorities>>,
@@ -208,7 +211,7 @@ impl Loader {
     /// Records when the certificates in `file` expire. If there are several, the latest expiry is recorded, because a CA bundle often keeps
     /// an old authority beside its successor.
     fn record_expiry(&mut self, file: &Path, certificates: &[impl AsRef<[u8]>]) {
-        if self.expiries.iter().all(|expiry| expiry.file != file) {
+        if self.recorded_files.insert(file.into()) {
             let parsed = certificates.iter().filter_map(|der| certificate::parse(der.as_ref()).ok());
             self.expiries.extend(
                 parsed.map(|parsed| Expiry::of(file, &parsed)).max_by_key(|expiry| expiry.unix_seconds),

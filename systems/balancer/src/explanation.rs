@@ -51,8 +51,11 @@ fn explain_in(settings: &Settings, stripped: &str, head: &RequestHead<'_>, is_ht
     let is_refused = answer.runs && !routes.may_run(head, &selection, &answer);
     selection.guards.extend(routes.further_guards(head, &selection, &answer));
     let guards = &selection.guards;
-    let by_rule =
-        settings.rules.redirects.iter().find_map(|rule| Some((rule.status, rule.location(head, is_https)?)));
+    let by_rule = settings
+        .rules
+        .all_redirects()
+        .iter()
+        .find_map(|rule| Some((rule.status, rule.location(head, is_https)?)));
     let target = match (&selection.rewritten, head.path().strip_prefix(stripped)) {
         (Some((target, _)), _) => target,
         (None, Some("") | None) => "/",

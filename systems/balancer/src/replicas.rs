@@ -35,7 +35,7 @@ use health_reports::Reported;
 use hot_upgrade::UpgradePhase;
 use machine::{Address, ChildId, Instant, Now, Rng, Seed, Signal, Ticket};
 use rollout::Rollout;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use watched_names::WatchedName;
 
@@ -132,7 +132,7 @@ impl ReplicaRegistry {
             role: settings.role,
             serves_requests: settings.role == Role::Replicas
                 && !settings.handling.lacks_replicas
-                && (config.replicas > 0 || settings.rules.redirects.is_empty()),
+                && (config.replicas > 0 || settings.rules.all_redirects().is_empty()),
             is_held: settings.is_held,
             health_timeout: settings.health_timeout,
             restart_after: settings.restart_after,
@@ -241,9 +241,14 @@ impl ReplicaRegistry {
     }
 
     fn insert(&mut self, name: &str, addition: Option<u32>, now: Instant) -> &mut Replica {
-        let taken: BTreeSet<u16> = self.replicas.iter().map(|replica| replica.instance.index.0).collect();
-        let index =
-            (0..u16::MAX).find(|index| !taken.contains(index)).expect("there are more indices than replicas");
+        let mut is_taken = vec![false; self.replicas.len() + 1];
+        for replica in &self.replicas {
+            if let Some(is_taken) = is_taken.get_mut(usize::from(replica.instance.index.0)) {
+                *is_taken = true;
+            }
+        }
+        let index = is_taken.iter().take_while(|is_taken| **is_taken).count();
+        let index = u16::try_from(index).expect("there are more indices than replicas");
         self.replicas.push(Replica::new(name, ReplicaIndex(index), addition, now));
         self.replicas.last_mut().expect("a replica was just added")
     }

@@ -3,6 +3,7 @@
 //! Each part is validated when it is parsed. The module `selection` chooses a request's route, and `proxy::steps` applies it.
 
 mod access;
+mod earlier;
 mod matcher;
 mod mistakes;
 pub mod passwords;
@@ -10,6 +11,7 @@ mod template;
 
 pub(crate) use access::Guard;
 pub use access::{Access, AccessRule, ForwardAuth};
+pub use earlier::EarlierRoutes;
 pub(crate) use matcher::Comparison;
 pub use matcher::{HeaderCondition, Matcher, PathCondition, Pattern};
 pub use template::Template;

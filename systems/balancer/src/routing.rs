@@ -146,6 +146,11 @@ impl<T: Copy + PartialEq> Site<T> {
     }
 }
 
+/// Returns the prefixes of a path that consist of whole segments, from the empty one to the path itself.
+pub(crate) fn prefixes_of(path: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
+    (0..=path.len()).filter(|end| path.get(*end).is_none_or(|byte| *byte == b'/')).map(|end| &path[..end])
+}
+
 /// Returns a `Host` header without its port and its final dot.
 pub(crate) fn host_name(host: &str) -> &str {
     let host = host.trim_end_matches(|each: char| each.is_ascii_digit()).strip_suffix(':').unwrap_or(host);

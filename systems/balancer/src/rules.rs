@@ -8,6 +8,7 @@ mod error_pages;
 mod headers;
 mod rate_limit;
 mod redirects;
+mod shared;
 mod variables;
 
 pub(crate) use affinity::Affinity;
@@ -19,6 +20,8 @@ pub(crate) use headers::{HeadEditor, is_same_name, values_in};
 pub use rate_limit::RateLimit;
 pub(crate) use rate_limit::{Bucket, Buckets};
 pub use redirects::Redirect;
+#[doc(hidden)]
+pub use shared::{Joined, RedirectList, SharedRules};
 pub(crate) use variables::{SavedValues, Values, Variable};
 
 use crate::routing::Route;
@@ -46,13 +49,18 @@ pub struct Rules {
     /// Replacements for the built-in error page. If several pages match a status, the page with the narrowest range of
     /// statuses is used.
     pub error_pages: Vec<ErrorPage>,
+    /// Redirects and header rules that apply before those above.
+    #[doc(hidden)]
+    pub shared: SharedRules,
 }
 
 impl Rules {
     /// Whether every request of a route is redirected, so that its application needs no replicas.
     #[must_use]
     pub fn redirect_all_of(&self, route: &Route) -> bool {
-        let is_covered = |host: &str| self.redirects.iter().any(|rule| rule.covers(host, &route.path));
+        let own = RedirectList::from(self.redirects.clone());
+        let is_covered =
+            |host: &str| self.shared.redirects.covers(host, &route.path) || own.covers(host, &route.path);
         if route.hosts.is_empty() { is_covered("*") } else { route.hosts.iter().all(|host| is_covered(host)) }
     }
 }

@@ -199,7 +199,7 @@ impl Routes {
         let host = host_name(head.host.unwrap_or_default());
         // A site that removes final slashes would send the client back.
         let is_redirected = next.handling.fixed.as_ref().is_some_and(|fixed| fixed.location.is_some())
-            || next.rules.redirects.iter().any(|rule| rule.matches(host, &url));
+            || next.rules.all_redirects().iter().any(|rule| rule.matches(host, &url));
         if is_redirected || !routes.contains(&selection.route) {
             return None;
         }
@@ -285,7 +285,7 @@ fn passes_to_scripts(route: &InnerRoute) -> bool {
 /// Whether a route selects static files, or makes its responses cacheable. Other patterns, such as `/dav/`, may refer to a `PATH_INFO`.
 fn expects_files(route: &InnerRoute) -> bool {
     route.file_paths.is_some()
-        || route.settings.rules.response_headers.iter().any(HeaderRule::promotes_caching)
+        || route.settings.rules.all_response_headers().iter().any(HeaderRule::promotes_caching)
 }
 
 /// An authentication service sees only the normalized path, and may have rules of its own.

@@ -4,6 +4,7 @@
 use super::env_file;
 use super::handling_options::Replicas;
 use super::options::{Section, Serve};
+use super::settings::replica_env;
 use super::state::State;
 use balancer::Settings;
 use balancer::config::{Application, Driver, History};
@@ -29,6 +30,8 @@ impl Serve {
     ) -> Result<Settings, ExitError> {
         let mut settings = self.settings(traffic, admin, cores)?;
         settings.host = Some(state.clone());
+        // The replicas of all applications inherit the environment from the top-level settings.
+        settings.config.replica_env = replica_env();
         let Some(sections) = &self.sections else {
             self.read_replica_files(&mut settings, state)?;
             // Without sections, no shell starts the replicas.
@@ -135,8 +138,6 @@ impl Section {
     /// Adds what only a section can have to the settings of its options.
     fn settings(&self, mut own: Settings) -> Result<Settings, ExitError> {
         let Self { place, route, routes, lifecycle, args } = self;
-        // Replicas inherit the environment from the top-level settings, so a copy would only waste memory.
-        own.config.replica_env = Vec::new();
         own.lifecycle = lifecycle.clone();
         own.replica_trust.name = place.name.to_string().into();
         let replicas = args.replica_kind(true)?;

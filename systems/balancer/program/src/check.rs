@@ -2,9 +2,10 @@
 //! port or log and starts no process, so it is safe to use while a balancer is running.
 
 use super::command_options::CheckOptions;
+use super::directory_warnings::DirectorySearch;
 use super::options::{Action, Cli, Serve};
 use super::state::State;
-use super::{directory_warnings, guard_warnings, nginx_warnings};
+use super::{guard_warnings, nginx_warnings};
 use balancer::config::{Driver, Handling};
 use balancer::routes::passwords;
 use balancer::{Config, Settings};
@@ -41,10 +42,12 @@ pub(super) fn run(options: &CheckOptions) -> Result<(), ExitError> {
         let settings = check(&args)?;
         if options.url.is_none() {
             let mut warnings = nginx_warnings::differences(&args, &settings);
+            let mut directories = DirectorySearch::default();
             match settings.applications.as_deref() {
-                Some(apps) => warnings
-                    .extend(apps.iter().flat_map(|app| directory_warnings::find(handlings(&app.settings)))),
-                None => warnings.extend(directory_warnings::find(handlings(&settings))),
+                Some(apps) => {
+                    warnings.extend(apps.iter().flat_map(|app| directories.find(handlings(&app.settings))))
+                }
+                None => warnings.extend(directories.find(handlings(&settings))),
             }
             warnings.iter().for_each(|warning| logs::say(Level::Warn, &conceal(warning)));
         }
@@ -110,13 +113,15 @@ fn check(args: &Serve) -> Result<Settings, ExitError> {
     let cores = reactor::core_count(&args.common.cores());
     let settings = args.all_settings((traffic, admin), cores, &State::new(args), &BTreeSet::new())?;
     guard_warnings::find(args, &settings).iter().for_each(|warning| logs::say(Level::Warn, warning));
+    let mut password_files = BTreeSet::new();
     match args.sections.as_ref().zip(settings.applications.as_deref()) {
         Some((sections, apps)) => {
             for (section, app) in sections.iter().zip(apps) {
                 if let Some(problem) = &app.problem {
                     return Err(ExitError::misuse(&**problem));
                 }
-                check_replicas(args, &app.settings).map_err(|error| section.place.locate(error))?;
+                check_replicas(args, &app.settings, &mut password_files)
+                    .map_err(|error| section.place.locate(error))?;
                 if !section.lifecycle.workers.is_empty()
                     && app.settings.config.stop_signal == Signal::Interrupt
                 {
@@ -126,7 +131,7 @@ fn check(args: &Serve) -> Result<Settings, ExitError> {
                 }
             }
         }
-        None => check_replicas(args, &settings)?,
+        None => check_replicas(args, &settings, &mut password_files)?,
     }
     match &args.log.access_log {
         Some(named) if named != "-" => find_folder(named)?,
@@ -160,8 +165,16 @@ pub(super) fn files_problem(handling: &Handling) -> Option<String> {
     (!fallback.is_file()).then(|| format!("--fallback: there is no file {}", fallback.display()))
 }
 
-fn check_replicas(args: &Serve, settings: &Settings) -> Result<(), ExitError> {
-    for handling in handlings(settings) {
+/// `password_files` holds the files that have been checked, because many applications and routes may share one.
+fn check_replicas(
+    args: &Serve,
+    settings: &Settings,
+    password_files: &mut BTreeSet<PathBuf>,
+) -> Result<(), ExitError> {
+    let has_new_file = |handling: &&Handling| {
+        handling.access.passwords.value().is_some_and(|file| password_files.insert(file.to_path_buf()))
+    };
+    for handling in handlings(settings).filter(has_new_file) {
         passwords_problem(handling).map_or(Ok(()), |problem| Err(ExitError::misuse(problem)))?;
     }
     // These are only warnings, because the release command may create the files.

@@ -5,28 +5,37 @@ use super::options::{RouteSection, Section, Serve};
 use super::routes::ACCESS_KEYS;
 use balancer::Settings;
 use balancer::config::Network;
+use balancer::routes::EarlierRoutes;
 use cli::options::environment::conceal;
 use cli::options::ip_list::IpList;
 use cli::options::sections::Place;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+
+/// The keys that come from the first matching route that sets them.
+const GUARD_KEYS: [&str; 6] = {
+    let [allow, deny, passwords, service, internal] = ACCESS_KEYS;
+    [allow, deny, passwords, service, internal, "rate-limit"]
+};
 
 /// The key at which a mistake is reported, and its description.
 type Mistake = (&'static str, String);
 
 /// Returns a sentence for each mistake.
 pub(super) fn find(args: &Serve, settings: &Settings) -> Vec<String> {
-    let mut warnings: Vec<String> = in_lists(settings).map(|(_, why)| why).collect();
+    let mut warnings: Vec<String> = in_lists(settings, None).map(|(_, why)| why).collect();
     warnings.extend(only_ipv6(args.common.addresses()));
     warnings.extend(nginx_warnings::mistakes(args));
     let mut report = |place: &Place, (key, why): Mistake| {
         warnings.extend(place.sets(key).then(|| place.error_at(key, &why).sentence));
     };
     let sections = args.sections.as_deref().unwrap_or_default();
+    let owners = PathOwners::new(sections);
     for (section, app) in sections.iter().zip(settings.applications.as_deref().unwrap_or_default()) {
         let routes = &app.settings.handling.routes;
         let all: Vec<&Settings> =
             routes.iter().map(|route| &*route.settings).chain([&*app.settings]).collect();
-        in_lists(&app.settings)
+        in_lists(&app.settings, Some(&section.place))
             .chain(without_effect(&all))
             .for_each(|mistake| report(&section.place, mistake));
         if section.route.path.contains(',') {
@@ -35,12 +44,14 @@ pub(super) fn find(args: &Serve, settings: &Settings) -> Vec<String> {
                 ("path", "an application has only one path; use routes for several".into()),
             );
         }
+        let mut guards = GUARD_KEYS.map(|key| (key, EarlierRoutes::default()));
+        let mut neighbours = Neighbours::new(section, &owners);
         for (index, route) in section.routes.iter().enumerate() {
             let mut mistakes: Vec<Mistake> =
-                in_lists(all[index]).chain(without_effect(&[all[index]])).collect();
-            mistakes.extend(route.matcher().mistakes());
-            mistakes.extend(hidden(route, &section.routes[..index]));
-            mistakes.extend(misplaced(route, section, sections));
+                in_lists(all[index], None).chain(without_effect(&[all[index]])).collect();
+            mistakes.extend(route.matcher.mistakes());
+            mistakes.extend(hidden(route, index + 1, &mut guards));
+            mistakes.extend(misplaced(route, section, &mut neighbours));
             mistakes.into_iter().for_each(|mistake| report(&route.place, mistake));
         }
     }
@@ -55,9 +66,12 @@ fn only_ipv6(listen: &IpList) -> Option<String> {
     })
 }
 
-fn in_lists(settings: &Settings) -> impl Iterator<Item = Mistake> {
+/// If `place` is given, the lists are examined only if it sets one, because every application may inherit a long list.
+fn in_lists(settings: &Settings, place: Option<&Place>) -> impl Iterator<Item = Mistake> {
     let access = &settings.handling.access;
-    let [allow, deny] = [&access.allow, &access.deny].map(|rule| rule.value().map_or(&[][..], Vec::as_slice));
+    let sets = |key| place.is_none_or(|place| place.sets(key));
+    let allow = access.allow.value().filter(|_| sets("allow") || sets("deny")).map_or(&[][..], |list| list);
+    let deny = access.deny.value().filter(|_| sets("deny")).map_or(&[][..], |list| list);
     let is_everyone = |network: &Network| {
         network.contains(Ipv4Addr::UNSPECIFIED.into()) && network.contains(Ipv4Addr::BROADCAST.into())
     };
@@ -65,7 +79,7 @@ fn in_lists(settings: &Settings) -> impl Iterator<Item = Mistake> {
     let lists_clients = allow.iter().any(is_specific);
     let mistakes = [
         (
-            lists_clients && allow.iter().any(is_everyone),
+            lists_clients && sets("allow") && allow.iter().any(is_everyone),
             "allow",
             "allow admits every client, because it has `all` or /0",
         ),
@@ -95,23 +109,74 @@ fn without_effect(users: &[&Settings]) -> Vec<Mistake> {
     unused.map(|(_, key, guard)| (key, format!("{key} has no effect without {guard}"))).collect()
 }
 
-/// Finds a guard that an earlier route overrides for all its requests.
-fn hidden(route: &RouteSection, earlier: &[RouteSection]) -> Option<Mistake> {
-    let matcher = route.matcher();
-    (1..).zip(earlier).filter(|(_, other)| other.matcher().includes(&matcher)).find_map(|(number, other)| {
-        let mut overridden =
-            ACCESS_KEYS.into_iter().chain(["rate-limit"]).filter(|key| other.place.sets(key));
-        let key = overridden.find(|key| route.place.sets(key))?;
-        Some((
-            key,
-            format!("{key} never applies, because route {number} decides first; move this route above it"),
-        ))
-    })
+/// Finds a guard that an earlier route overrides for all its requests. `guards` has the earlier routes that set each key, and gains
+/// this route.
+fn hidden<'a>(
+    route: &'a RouteSection,
+    number: usize,
+    guards: &mut [(&'static str, EarlierRoutes<'a>)],
+) -> Option<Mistake> {
+    let overridden =
+        guards.iter_mut().filter(|(key, _)| route.place.sets(key)).filter_map(|(key, earlier)| {
+            let first = earlier.hiding(&route.matcher);
+            earlier.push(number, &route.matcher);
+            Some((*key, first?))
+        });
+    let (key, first) = overridden.min_by_key(|(_, first)| *first)?;
+    Some((key, format!("{key} never applies, because route {first} decides first; move this route above it")))
+}
+
+/// Maps each path and host to the position and the name of their first section.
+struct PathOwners<'a>(BTreeMap<&'a [u8], BTreeMap<&'a str, Owner<'a>>>);
+
+type Owner<'a> = (usize, &'a str);
+
+/// Returns the hosts of a section, or `*` if it has none.
+fn hosts_of(section: &Section) -> impl Iterator<Item = &str> {
+    let hosts = &section.route.hosts;
+    hosts.iter().map(|host| &**host).chain(hosts.is_empty().then_some("*"))
+}
+
+impl<'a> PathOwners<'a> {
+    fn new(sections: &'a [Section]) -> Self {
+        let mut owners = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for (position, section) in sections.iter().enumerate() {
+            let by_host = owners.entry(section.route.path.as_bytes()).or_default();
+            for host in hosts_of(section) {
+                by_host.entry(host).or_insert((position, &*section.place.name));
+            }
+        }
+        Self(owners)
+    }
+}
+
+/// Finds the sections that share a host with one section.
+struct Neighbours<'a> {
+    owners: &'a PathOwners<'a>,
+    hosts: BTreeSet<&'a str>,
+    found: BTreeMap<&'a [u8], Option<Owner<'a>>>,
+}
+
+impl<'a> Neighbours<'a> {
+    fn new(section: &'a Section, owners: &'a PathOwners<'a>) -> Self {
+        Self { owners, hosts: hosts_of(section).collect(), found: BTreeMap::new() }
+    }
+
+    /// Returns the first of them that has this path.
+    fn at(&mut self, path: &[u8]) -> Option<Owner<'a>> {
+        let (path, by_host) = self.owners.0.get_key_value(path)?;
+        *self.found.entry(path).or_insert_with(|| match by_host.len() < self.hosts.len() {
+            true => {
+                by_host.iter().filter(|(host, _)| self.hosts.contains(*host)).map(|(_, owner)| *owner).min()
+            }
+            false => self.hosts.iter().filter_map(|host| by_host.get(host).copied()).min(),
+        })
+    }
 }
 
 /// Finds a route for paths that do not reach its application.
-fn misplaced(route: &RouteSection, own: &Section, sections: &[Section]) -> Option<Mistake> {
-    let matcher = route.matcher();
+fn misplaced(route: &RouteSection, own: &Section, neighbours: &mut Neighbours<'_>) -> Option<Mistake> {
+    let matcher = &route.matcher;
     if matcher.excludes(own.route.path.as_bytes()) {
         return Some((
             "pattern",
@@ -135,10 +200,11 @@ fn misplaced(route: &RouteSection, own: &Section, sections: &[Section]) -> Optio
     {
         return Some(("path", "path is the path in the URL, and not that on the disk".into()));
     }
-    let other = sections.iter().find(|Section { route: other, .. }| {
-        let shares_host =
-            other.hosts == own.route.hosts || other.hosts.iter().any(|host| own.route.hosts.contains(host));
-        shares_host && other.path.len() > own.route.path.len() && has_path_in(&other.path)
-    })?;
-    Some(("path", format!("requests for this path go to [app.{}]; move the route there", other.place.name)))
+    let longer_prefixes = matcher.paths.iter().map(|path| path.prefix()).flat_map(|path| {
+        let ends = (own.route.path.len() + 1..=path.len())
+            .filter(|end| path.get(*end).is_none_or(|byte| *byte == b'/'));
+        ends.map(|end| &path[..end])
+    });
+    let (_, other) = longer_prefixes.filter_map(|prefix| neighbours.at(prefix)).min()?;
+    Some(("path", format!("requests for this path go to [app.{other}]; move the route there")))
 }

@@ -87,6 +87,9 @@ pub(super) struct HandlingOptions {
     /// Addresses or networks of clients that get status 403, or `all`
     #[arg(long, env = "RINGWISE_DENY", value_name = "CIDR", value_delimiter = ',', value_parser = clients)]
     deny: Vec<Clients>,
+    /// The networks of `allow` and `deny` after [`Self::share_lists`].
+    #[arg(skip)]
+    shared_lists: [Arc<[Network]>; 2],
     /// File with the names and passwords that clients need, as `htpasswd` writes it
     #[arg(long, env = "RINGWISE_BASIC_AUTH_FILE", value_name = "FILE")]
     basic_auth_file: Option<String>,
@@ -149,6 +152,17 @@ impl HandlingOptions {
 
     pub(super) fn has_empty_allow_list(&self) -> bool {
         self.allow.iter().all(|clients| clients.0.is_empty())
+    }
+
+    /// Moves the entries of `allow` and `deny` into lists that all copies of these options share. An empty list replaces an inherited
+    /// one only if `is_set` returns true for its key.
+    pub(super) fn share_lists(&mut self, is_set: impl Fn(&str) -> bool) {
+        let lists = [("allow", &mut self.allow), ("deny", &mut self.deny)];
+        for ((key, entries), shared) in lists.into_iter().zip(&mut self.shared_lists) {
+            if is_set(key) || !entries.is_empty() {
+                *shared = std::mem::take(entries).into_iter().flat_map(|clients| clients.0).collect();
+            }
+        }
     }
 
     /// Returns the handling. `has_own_files` is true for a route that names its own directory, whose files do not fall back to the replicas
@@ -234,15 +248,13 @@ impl HandlingOptions {
         fn rule<T>(value: Option<T>) -> AccessRule<T> {
             value.map_or(AccessRule::Off, AccessRule::On)
         }
-        let list = |entries: &[Clients]| {
-            let networks: Vec<Network> = entries.iter().flat_map(|clients| clients.0.clone()).collect();
-            rule((!networks.is_empty()).then_some(networks))
-        };
+        assert!(self.allow.is_empty() && self.deny.is_empty(), "the lists must be shared first");
+        let [allow, deny] = self.shared_lists.clone().map(|list| rule((!list.is_empty()).then_some(list)));
         let passwords = self.basic_auth_file.as_deref().filter(|file| !file.is_empty());
         let service = |url| Arc::new(ForwardAuth { url, headers: given(&self.forward_auth_headers) });
         Ok(Access {
-            allow: list(&self.allow),
-            deny: list(&self.deny),
+            allow,
+            deny,
             passwords: rule(
                 passwords.map(|file| absolute("--basic-auth-file", file)).transpose()?.map(Into::into),
             ),

@@ -4,11 +4,11 @@ use super::options::{Protocol, RouteSection, Section, Serve};
 use super::routes::ACCESS_KEYS;
 use balancer::Settings;
 use balancer::config::Handling;
-use balancer::routes::Matcher;
+use balancer::routes::EarlierRoutes;
 use balancer::rules::HeaderRule;
 use cli::options::environment;
 use cli::options::sections::Place;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
@@ -57,13 +57,11 @@ pub(super) fn mistakes(args: &Serve) -> Vec<String> {
             );
             warnings.push(place.error_at(key, &why).sentence);
         }
+        let mut earlier = EarlierRoutes::default();
         for (index, route) in section.routes.iter().enumerate() {
             warnings.extend(in_texts(&route.place));
-            let found = [
-                hidden(route, &section.routes[..index]),
-                root_for_alias(route),
-                endless_redirect(route, index),
-            ];
+            let found = [hidden(route, &earlier), root_for_alias(route), endless_redirect(route, index)];
+            earlier.push(index + 1, &route.matcher);
             warnings.extend(
                 found.into_iter().flatten().map(|(key, why)| route.place.error_at(key, &why).sentence),
             );
@@ -89,28 +87,23 @@ fn in_texts(place: &Place) -> impl Iterator<Item = String> {
 }
 
 /// Finds a route, or one of its paths, whose requests all go to an earlier route. Access rules and rate limits apply nevertheless.
-fn hidden(route: &RouteSection, earlier: &[RouteSection]) -> Option<(&'static str, String)> {
+fn hidden(route: &RouteSection, earlier: &EarlierRoutes<'_>) -> Option<(&'static str, String)> {
     let is_guard = |key: &str| ACCESS_KEYS.iter().chain(&["rate-limit"]).any(|guard| key.starts_with(guard));
     let mut effects = route.place.keys().filter(|key| !CONDITIONS.contains(key)).peekable();
     if effects.peek().is_some() && effects.all(is_guard) {
         return None;
     }
-    let whole = route.matcher();
-    let mut parts: Vec<_> =
-        whole.paths.iter().map(|path| Matcher { paths: vec![path.clone()], ..whole.clone() }).collect();
-    parts.push(whole);
-    (1..).zip(earlier).find_map(|(number, other)| {
-        let other = other.matcher();
-        let part = parts.iter().find(|part| other.includes(part))?;
-        let requests = part.paths.first().map_or("a request", |path| path.text());
-        let why = format!("this route never handles {requests}, because route {number} matches first; move this route above it");
-        Some(("path", why))
-    })
+    let (number, path) = earlier.hiding_a_path(&route.matcher)?;
+    let requests = path.map_or("a request", |path| path.text());
+    let why = format!(
+        "this route never handles {requests}, because route {number} matches first; move this route above it"
+    );
+    Some(("path", why))
 }
 
 /// Finds a directory that is named like the route's prefix, such as `staticfiles` for `/static`, but does not contain that prefix.
 fn root_for_alias(route: &RouteSection) -> Option<(&'static str, String)> {
-    let RouteSection { place, keys, args } = route;
+    let RouteSection { place, keys, args, .. } = route;
     if !place.sets("files") || place.sets("strip-path") || place.sets("rewrite") {
         return None;
     }
@@ -152,15 +145,14 @@ pub(super) fn differences(args: &Serve, settings: &Settings) -> Vec<String> {
     };
     let has_only_localhost =
         sections.iter().all(|Section { route, .. }| route.is_internal || route.hosts == ["localhost".into()]);
+    let by_name: BTreeMap<_, _> = sections.iter().map(|section| (&section.place.name, section)).collect();
+    let all_routes = sections.iter().flat_map(|section| &section.routes);
+    let targets: BTreeSet<_> = all_routes.filter_map(|route| route.keys.app.as_ref()).collect();
     for (Section { place, route, routes, args, .. }, app) in sections.iter().zip(apps) {
         if route.is_internal {
             continue;
         }
-        let is_target = sections
-            .iter()
-            .flat_map(|other| &other.routes)
-            .any(|route| route.keys.app.as_ref() == Some(&place.name));
-        if !is_target && has_unused_replicas(&app.settings.handling) {
+        if !targets.contains(&place.name) && has_unused_replicas(&app.settings.handling) {
             warnings.push(place.error_at("fallback", UNUSED_REPLICAS).sentence);
         }
         if has_only_localhost && !args.common.listen.is_loopback() {
@@ -168,7 +160,7 @@ pub(super) fn differences(args: &Serve, settings: &Settings) -> Vec<String> {
         }
         warnings.extend(in_forwarding(place, args, &app.settings, !route.path.is_empty(), route.strips_path));
         for (RouteSection { place, keys, .. }, loaded) in routes.iter().zip(&app.settings.handling.routes) {
-            let other = sections.iter().find(|other| keys.app.as_ref() == Some(&other.place.name));
+            let other = keys.app.as_ref().and_then(|name| by_name.get(name));
             let strips = keys.strip_path == Some(true);
             if other.is_some() || strips || loses_prefix(place) {
                 let has_prefix = keys.path.iter().any(|path| !path.prefix().is_empty());
@@ -238,5 +230,5 @@ fn loses_prefix(place: &Place) -> bool {
 fn lacks_host_rule(target: &Serve, settings: &Settings) -> bool {
     let mut hosts = target.addresses().filter_map(|url| Some(url.split_once("://")?.1));
     hosts.any(|host| host.contains('.') && !host.contains(':') && host.contains(char::is_alphabetic))
-        && !settings.rules.request_headers.iter().any(HeaderRule::is_for_host)
+        && !settings.rules.all_request_headers().iter().any(HeaderRule::is_for_host)
 }

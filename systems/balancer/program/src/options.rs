@@ -15,6 +15,7 @@ use balancer::access_log::{AccessLogFormat, LogField, Sample};
 use balancer::balancing::Algorithm;
 use balancer::balancing::hash_ring::HashPair;
 use balancer::config::{Lifecycle, Network, Route};
+use balancer::routes::Matcher;
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 use cli::network::ports::MainPort;
 use cli::network::server_options::ServerOptions;
@@ -225,6 +226,7 @@ pub(super) struct Section {
 pub(super) struct RouteSection {
     pub(super) place: Place,
     pub(super) keys: RouteKeys,
+    pub(super) matcher: Matcher,
     /// A copy of the application's options, overridden by the keys that the route sets.
     pub(super) args: Serve,
 }

@@ -9,6 +9,7 @@ use balancer::routes::{AccessRule, Matcher, Template};
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _};
 use cli::options::sections::Place;
 use reactor::ExitError;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
@@ -49,6 +50,40 @@ pub(super) fn grammar() -> (Command, impl Fn(&Arg) -> bool) {
     (RouteKeys::augment_args(Serve::augment_args_for_update(Command::new("route"))), is_allowed)
 }
 
+/// Checks that each application to which a route leads can take its requests.
+pub(super) fn check_targets(sections: &[Section]) -> Result<(), ExitError> {
+    let by_name: BTreeMap<_, _> = sections.iter().map(|section| (&section.place.name, section)).collect();
+    let mut checked = BTreeSet::new();
+    for route in sections.iter().flat_map(|section| &section.routes) {
+        let Some(name) = route.keys.app.as_ref().filter(|name| checked.insert(*name)) else { continue };
+        let why = match by_name.get(name) {
+            None => format!("there is no section [app.{name}]"),
+            Some(Section { args, .. })
+                if !args.names_replicas()? || args.replica_protocol == Protocol::FastCgi =>
+            {
+                format!("{name} has no replicas that speak HTTP")
+            }
+            // For an application, `internal` is no access rule.
+            Some(Section { place, routes, .. })
+                if routes.iter().any(|route| sets_access(&route.place))
+                    || ACCESS_KEYS.iter().any(|key| *key != "internal" && place.sets(key)) =>
+            {
+                format!("this route would bypass the access rules of {name}: move them to this application")
+            }
+            Some(_) => continue,
+        };
+        return Err(route.place.error_at("app", &why));
+    }
+    Ok(())
+}
+
+impl RouteKeys {
+    fn matcher(&self) -> Matcher {
+        let Self { path, pattern, query, method, header, .. } = self.clone();
+        Matcher { paths: path, pattern, query, methods: method, headers: header }
+    }
+}
+
 impl RouteSection {
     /// `app_path` is the prefix by which requests reach the application.
     pub(super) fn new(
@@ -70,14 +105,15 @@ impl RouteSection {
         if place.sets("file-header") {
             args.handling.file_header.splice(..0, app.handling.file_header.clone());
         }
-        args.rules.add_inherited_headers(&app.rules, &place);
+        args.rules.share_redirects(place.sets("redirect"));
         if keys.search_versions == Some(true) {
             args.handling
                 .search_versions(args.replica.replica_directory.as_deref())
                 .map_err(|why| place.error_at("search-versions", why))?;
         }
-        let route = Self { place, keys, args };
+        let mut route = Self { matcher: keys.matcher(), place, keys, args };
         route.check(app_path).map_err(|(key, why)| route.place.error_at(key, &why))?;
+        route.args.handling.share_lists(|key| route.place.sets(key));
         Ok(route)
     }
 
@@ -101,7 +137,7 @@ impl RouteSection {
             ));
         }
         for (key, template) in [("rewrite", rewrite), ("location", location)] {
-            if template.as_ref().and_then(Template::last_group) > self.matcher().last_group() {
+            if template.as_ref().and_then(Template::last_group) > self.matcher.last_group() {
                 return Err((key, format!("{key} uses a group that `pattern` does not have")));
             }
         }
@@ -123,33 +159,6 @@ impl RouteSection {
         Ok(())
     }
 
-    /// Checks that the application to which the route leads can take its requests.
-    pub(super) fn check_target(&self, sections: &[Section]) -> Result<(), ExitError> {
-        let Some(name) = &self.keys.app else { return Ok(()) };
-        let why = match sections.iter().find(|section| section.place.name == *name) {
-            None => format!("there is no section [app.{name}]"),
-            Some(Section { args, .. })
-                if !args.names_replicas()? || args.replica_protocol == Protocol::FastCgi =>
-            {
-                format!("{name} has no replicas that speak HTTP")
-            }
-            // For an application, `internal` is no access rule.
-            Some(Section { place, routes, .. })
-                if routes.iter().any(|route| sets_access(&route.place))
-                    || ACCESS_KEYS.iter().any(|key| *key != "internal" && place.sets(key)) =>
-            {
-                format!("this route would bypass the access rules of {name}: move them to this application")
-            }
-            Some(_) => return Ok(()),
-        };
-        Err(self.place.error_at("app", &why))
-    }
-
-    pub(super) fn matcher(&self) -> Matcher {
-        let RouteKeys { path, pattern, query, method, header, .. } = self.keys.clone();
-        Matcher { paths: path, pattern, query, methods: method, headers: header }
-    }
-
     fn fixed(&self) -> Option<FixedResponse> {
         let RouteKeys { respond, body, content_type, location, .. } = self.keys.clone();
         let status =
@@ -168,7 +177,7 @@ impl RouteSection {
         replicas: Replicas,
         number: usize,
     ) -> Result<InnerRoute, ExitError> {
-        let Self { place, keys, args } = self;
+        let Self { place, keys, matcher, args } = self;
         let mut settings = app.clone();
         settings.config.timeouts = args.timeouts(&app.config.driver);
         settings.rules = args.rules.load(app.rules.cookie.is_some())?;
@@ -194,7 +203,7 @@ impl RouteSection {
             place.sets("rate-limit").then(|| format!("{}/{number}", place.name).into());
         settings.handling = handling;
         Ok(InnerRoute {
-            matcher: self.matcher(),
+            matcher: matcher.clone(),
             file_paths: self.file_paths(stripped.as_bytes()),
             names_fallback: place.sets("fallback"),
             settings: settings.into(),
@@ -215,7 +224,7 @@ impl RouteSection {
         let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_file()));
         let paths = directories.map(|entry| [stripped, b"/", entry.file_name().as_bytes(), b"/"].concat());
         let named = self.keys.pattern.iter().flat_map(|pattern| pattern.named_paths(stripped, exists));
-        self.matcher().for_files(exists, &paths.chain(named).collect::<Vec<_>>())
+        self.matcher.for_files(exists, &paths.chain(named).collect::<Vec<_>>())
     }
 }
 

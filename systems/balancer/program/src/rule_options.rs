@@ -4,14 +4,15 @@
 use super::option_values::{delay, network};
 use balancer::config::Network;
 use balancer::rules::{
-    AffinityCookie, ErrorPage, HeaderRule, Maintenance, RateLimit, Redirect, Rules, SameSite,
+    AffinityCookie, ErrorPage, HeaderRule, Maintenance, RateLimit, Redirect, RedirectList, Rules, SameSite,
+    SharedRules,
 };
 use clap::Args;
 use cli::options::config_text;
-use cli::options::sections::Place;
 use cli::options::values::one_of;
 use cli::process::logs::{self, Level};
 use reactor::ExitError;
+use std::mem::take;
 use std::num::NonZeroU32;
 use std::time::Duration;
 use web::files::links::{self, Purpose};
@@ -73,20 +74,34 @@ pub(super) struct RuleOptions {
     /// one status (502=FILE). Repeatable
     #[arg(long, env = "RINGWISE_ERROR_PAGE", value_name = "FILE")]
     error_page: Vec<String>,
+    /// The redirects and header rules after [`Self::share_lists`].
+    #[arg(skip)]
+    shared: SharedRules,
 }
 
 impl RuleOptions {
-    pub(super) fn redirects(&self) -> impl Iterator<Item = &Redirect> {
-        self.redirect.iter().flatten()
+    pub(super) fn redirects(&self) -> &[Redirect] {
+        self.shared.redirects.rules()
     }
 
-    /// Puts an application's header rules before those that its route sets.
-    pub(super) fn add_inherited_headers(&mut self, app: &Self, route: &Place) {
-        if route.sets("request-header") {
-            self.request_header.splice(..0, app.request_header.clone());
+    /// Moves the redirects and header rules into lists that all copies of these options share. They replace the inherited lists.
+    pub(super) fn share_lists(&mut self, is_set: impl Fn(&str) -> bool) {
+        self.share_redirects(is_set("redirect"));
+        let shared = &mut self.shared;
+        for (key, own, shared) in [
+            ("request-header", &mut self.request_header, &mut shared.request_headers),
+            ("response-header", &mut self.response_header, &mut shared.response_headers),
+        ] {
+            if is_set(key) || !own.is_empty() {
+                *shared = take(own).into_iter().flatten().collect();
+            }
         }
-        if route.sets("response-header") {
-            self.response_header.splice(..0, app.response_header.clone());
+    }
+
+    /// A route calls only this method, because its header rules follow those of its application instead of replacing them.
+    pub(super) fn share_redirects(&mut self, is_set: bool) {
+        if is_set || !self.redirect.is_empty() {
+            self.shared.redirects = RedirectList::from(given(&take(&mut self.redirect))).into();
         }
     }
 
@@ -124,6 +139,7 @@ impl RuleOptions {
 
         let mut rules = Rules::default();
         rules.cookie = has_cookie.then_some(cookie);
+        rules.shared = self.shared.clone();
         rules.redirects = given(&self.redirect);
         rules.request_headers = given(&self.request_header);
         rules.response_headers = given(&self.response_header);

@@ -10,12 +10,14 @@ use super::routes;
 use super::rule_options::RuleOptions;
 use balancer::config::{Lifecycle, Route};
 use balancer::control::replica_names::is_hostname;
+use balancer::rules::Redirect;
 use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches as _};
 use cli::options::sections::{self, Grammar, Place};
 use cli::security::tls_options::DialOptions;
 use reactor::ExitError;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ptr;
 
 /// The keys that exist only in sections.
 #[derive(Args)]
@@ -112,6 +114,8 @@ fn section_keys() -> BTreeSet<String> {
 impl Serve {
     /// Fills `sections` from the configuration file.
     pub(super) fn with_sections(mut self) -> Result<Self, ExitError> {
+        self.handling.share_lists(|_| false);
+        self.rules.share_lists(|_| false);
         let Some(file) = self.common.config.as_ref().filter(|file| file.is_file()) else { return Ok(self) };
         let keys = section_keys();
         let options = SectionKeys::augment_args(Self::augment_args_for_update(Command::new("app")));
@@ -119,16 +123,26 @@ impl Serve {
         let (route_options, is_route_key) = routes::grammar();
         let of_route = Grammar { options: route_options, is_allowed: &is_route_key };
         let parsed = sections::read(file, Grammar { options, is_allowed: &is_allowed }, of_route)?;
+        let inherited = self.inherited();
         let sections: Vec<Section> =
-            parsed.into_iter().map(|each| self.section(each)).collect::<Result<_, _>>()?;
-        sections
-            .iter()
-            .flat_map(|section| &section.routes)
-            .try_for_each(|route| route.check_target(&sections))?;
+            parsed.into_iter().map(|each| inherited.section(each)).collect::<Result<_, _>>()?;
+        routes::check_targets(&sections)?;
         check_routes(&sections)?;
         check_redirect_loops(&sections)?;
         self.sections = (!sections.is_empty()).then_some(sections);
         Ok(self)
+    }
+
+    /// Returns the options with which each section begins. They omit the long lists and the files that only the server as a whole uses.
+    fn inherited(&self) -> Self {
+        let mut args = self.clone();
+        // One certificate shows that TLS is on.
+        args.tls.tls_cert.truncate(1);
+        args.tls.tls_key.clear();
+        args.common.host_names.clear();
+        args.auth_file = None;
+        args.logins.read_token_file = None;
+        args
     }
 
     fn section(&self, parsed: sections::Section) -> Result<Section, ExitError> {
@@ -153,6 +167,8 @@ impl Serve {
         args.dial.tls_client_key.take_if(|_| place.sets("tls-client-cert"));
         args.update_from_arg_matches(matches).map_err(invalid)?;
         args.check_allow_list(&place).map_err(|why| place.error_at("allow", &why))?;
+        args.handling.share_lists(|key| place.sets(key));
+        args.rules.share_lists(|key| place.sets(key));
         let for_fastcgi = ["fastcgi-root", "fastcgi-param"].into_iter().find(|key| place.sets(key));
         if let Some(key) = for_fastcgi.filter(|_| args.replica_protocol != Protocol::FastCgi) {
             return Err(place.error_at(key, &format!("{key} needs replica-protocol = \"fastcgi\"")));
@@ -179,7 +195,7 @@ impl Serve {
         route.is_internal = internal.unwrap_or(has_only_workers && routes.is_empty() && !place.sets("host"));
         // Only the section's own redirects are checked, because an inherited top-level rule may be meant for
         // another application.
-        if matches.contains_id("redirect") && !args.rules.redirects().all(|rule| rule.applies_to(&route)) {
+        if matches.contains_id("redirect") && !Redirect::all_apply_to(args.rules.redirects().iter(), &route) {
             return Err(place.error_at(
                 "redirect",
                 "a redirect is for a host that this application does not serve: add it to `host`",
@@ -238,8 +254,15 @@ impl ReplicaOptions {
 }
 
 fn check_redirect_loops(sections: &[Section]) -> Result<(), ExitError> {
+    let find_loop = Redirect::loop_finder(sections.iter().map(|section| &section.route));
+    // Many sections may inherit one list, so each list is examined once. Lists and routes are identified by their addresses.
+    let mut loops_of_lists = BTreeMap::new();
     for Section { place, route, args, .. } in sections {
-        if args.rules.redirects().any(|rule| rule.loops_in(route, sections.iter().map(|each| &each.route))) {
+        let rules = args.rules.redirects();
+        let loops: &BTreeSet<_> = loops_of_lists
+            .entry(ptr::from_ref(rules))
+            .or_insert_with(|| rules.iter().filter_map(&find_loop).map(ptr::from_ref).collect());
+        if loops.contains(&ptr::from_ref(route)) {
             return Err(place.error_at(
                 "redirect",
                 "the target would be redirected again: write the host to redirect before it, or use https-redirect",

@@ -403,7 +403,6 @@ impl Serve {
         config.replicas = self.replicas;
         config.replica_max = replica_max;
         config.start_batch = usize::from(self.start_batch);
-        config.replica_env = replica_env();
         config.shows_output = self.replica.replica_command.is_some();
         config.resolve_interval = self.replica.resolve_interval;
         config.stop_signal = self.replica.stop_signal;
@@ -453,7 +452,7 @@ fn misuse(option: &str, why: &str) -> ExitError {
 
 /// Returns the environment that replicas inherit. It omits Ringwise's own variables, systemd's notification socket, and
 /// variables that are not valid UTF-8.
-fn replica_env() -> Vec<(Box<str>, Box<str>)> {
+pub(super) fn replica_env() -> Vec<(Box<str>, Box<str>)> {
     let text = |text: OsString| text.into_string().ok().map(String::into_boxed_str);
     let all = std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?)));
     let is_own = |name: &str| name.starts_with(OWN_VARIABLES) || name == SOCKET_VARIABLE;

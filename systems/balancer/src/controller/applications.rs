@@ -9,7 +9,7 @@ use crate::message::{Context, Message, PoolChange};
 use crate::metrics;
 use crate::replica_id::PoolId;
 use machine::{Instant, Metrics};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The status and the message of an error response.
 pub(crate) type Refusal = (u16, String);
@@ -179,10 +179,8 @@ impl Controller {
             && !repaired.is_empty()
             && self.phase == Phase::Running
         {
-            *all = all
-                .iter()
-                .map(|old| repaired.iter().find(|new| new.name == old.name).unwrap_or(old).clone())
-                .collect();
+            let by_name: BTreeMap<_, _> = repaired.iter().map(|app| (&app.name, app)).collect();
+            *all = all.iter().map(|old| by_name.get(&old.name).copied().unwrap_or(old).clone()).collect();
             for app in repaired {
                 log(
                     self.settings.config.inform,

@@ -67,8 +67,8 @@ impl App {
 
     fn configure(&mut self, settings: Arc<Settings>) {
         let has_variables =
-            settings.rules.response_headers.iter().any(|rule| rule.variables().next().is_some());
-        self.routes = (has_variables || !self.stripped.is_empty() || !settings.handling.is_plain())
+            || settings.rules.all_response_headers().iter().any(|rule| rule.variables().next().is_some());
+        self.routes = (!self.stripped.is_empty() || !settings.handling.is_plain() || has_variables())
             .then(|| Routes::new(&settings, &self.stripped).into());
         self.settings = settings;
     }

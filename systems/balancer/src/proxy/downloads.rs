@@ -230,7 +230,11 @@ impl Proxy {
         writer.end();
         let mut head = HeadEditor::new(&mut self.scratch);
         plan.edit_response(&mut head);
-        head.apply_to_response(&plan.settings.rules.response_headers, &plan.values, plan.sends_fallback);
+        head.apply_to_response(
+            plan.settings.rules.all_response_headers().iter(),
+            &plan.values,
+            plan.sends_fallback,
+        );
         if let Some(files) = plan.settings.handling.files.as_ref().filter(|_| status < 400) {
             head.apply_to_response(&files.headers, &plan.values, plan.sends_fallback);
         }

@@ -245,10 +245,10 @@ impl Proxy {
         if client.is_traffic {
             let app = &mut self.apps[client.app];
             app.metrics.count_status(status);
-            let rules = &app.settings_for(client.plan.as_deref()).rules.response_headers;
+            let rules = app.settings_for(client.plan.as_deref()).rules.all_response_headers();
             let mut head = HeadEditor::new(&mut self.scratch);
             client.plan.iter().for_each(|plan| plan.edit_response(&mut head));
-            head.apply_to_response(rules, client.saved_values(), false);
+            head.apply_to_response(rules.iter(), client.saved_values(), false);
             // Keep the error out of caches. A cache could otherwise serve the HTML page to clients that expect JSON, or store
             // the error because a header rule has set `Cache-Control`.
             if status >= 400 && (client.prefers_html || !rules.is_empty()) {

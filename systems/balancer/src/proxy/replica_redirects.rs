@@ -79,7 +79,7 @@ fn server_of(origin: &str, client: &Client, app: &App, replica: &ReplicaView) ->
         if (all.len() == 1 || was_sent) && all.iter().any(|each| names(&each.to_string())));
     // The replica may have the site's public name, and redirect from HTTP to HTTPS.
     let is_fixed_host = |rule: &HeaderRule| rule.is_for_host() && rule.variables().next().is_none();
-    let is_public = was_sent && !settings.rules.request_headers.iter().any(is_fixed_host);
+    let is_public = was_sent && !settings.rules.all_request_headers().iter().any(is_fixed_host);
     if is_https == replica.tls.is_some() && !is_public && (is_own_name || names(&replica.address_text)) {
         return Server::Replica;
     }

@@ -19,7 +19,7 @@ impl RequestValues<'_> {
     pub(super) fn for_response(&self, settings: &Settings) -> SavedValues {
         let mut saved = SavedValues::default();
         let of_files = settings.handling.files.as_ref().map_or(&[][..], |files| &files.headers);
-        for rule in settings.rules.response_headers.iter().chain(of_files) {
+        for rule in settings.rules.all_response_headers().iter().chain(of_files) {
             rule.variables().for_each(|variable| saved.save(variable, self));
         }
         if settings.handling.rewrites_redirects == Some(true) {

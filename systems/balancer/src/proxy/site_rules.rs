@@ -5,8 +5,8 @@
 use super::applications::App;
 use super::client::Client;
 use super::forwarded::is_one_of;
-use super::replica_redirects;
 use super::private_upstreams::has_connection_login;
+use super::replica_redirects;
 use super::request_values::RequestValues;
 use crate::balancing::CoreView;
 use crate::config::Network;
@@ -35,13 +35,13 @@ impl Ruling {
     pub(super) fn apply(client: &mut Client, head: &RequestHead<'_>, app: &App, trusted: &[Network]) -> Self {
         let settings = app.settings_for(client.plan.as_deref());
         let rules: &Rules = &settings.rules;
-        if client.affinity.is_some() || !rules.redirects.is_empty() {
+        if client.affinity.is_some() || !rules.all_redirects().is_empty() {
             client.is_https = client.address.is_https(&head.fields);
         }
         // After an internal redirect, a `Location` would show the path, and the plan has the rate limits that have not yet applied.
         let is_from_client = || client.plan.as_ref().is_none_or(|plan| plan.redirect.is_none());
         let redirect = rules
-            .redirects
+            .all_redirects()
             .iter()
             .find_map(|rule| Some((rule.status, rule.location(head, client.is_https)?)))
             .or_else(|| {
@@ -58,11 +58,11 @@ impl Ruling {
         {
             return Self::Maintenance { retry_after: mode.retry_after };
         }
-        if !rules.request_headers.is_empty() {
+        if !rules.all_request_headers().is_empty() {
             let identity_headers = client.plan.as_ref().map_or(&[][..], |plan| &plan.routes.identity_headers);
             let values = RequestValues { head, client: &client.address, trusted, identity_headers };
-            HeadEditor::new(&mut client.buffer).apply(&rules.request_headers, &values);
-            if rules.request_headers.iter().any(HeaderRule::is_for_authorization) {
+            HeadEditor::new(&mut client.buffer).apply(rules.all_request_headers().iter(), &values);
+            if rules.all_request_headers().iter().any(HeaderRule::is_for_authorization) {
                 client.is_connection_login = has_connection_login(&client.buffer);
             }
         }
@@ -96,7 +96,7 @@ pub(super) fn edit_response(
     {
         replica_redirects::rewrite(&mut head, client, app, replica);
     }
-    let rules = &app.settings_for(plan).rules.response_headers;
+    let rules = app.settings_for(plan).rules.all_response_headers();
     if !rules.is_empty() {
         let is_private = plan.is_some_and(|plan| plan.replaces_file);
         let is_substitute =

@@ -14,6 +14,7 @@ use crate::control::{self, ControlError, ReplicaSelection, Requester, replica_na
 use crate::message::parse_address;
 use machine::{Address, Instant};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// The address state that is exported in a hot upgrade.
@@ -32,15 +33,22 @@ impl ReplicaRegistry {
 
     /// Adds a replica for each address that is in `after` but not in `before`.
     pub(super) fn add_new_addresses(&mut self, before: &[Address], after: &[Address], now: Instant) {
-        for written in after.iter().filter(|written| !before.contains(written)) {
-            let mut is_there = false;
-            for replica in self.replicas.iter_mut().filter(|replica| replica.is_at(written)) {
-                (replica.is_obsolete, is_there) = (false, true);
+        let before = BTreeSet::from_iter(before);
+        let added: BTreeSet<&Address> = after.iter().filter(|written| !before.contains(written)).collect();
+        let mut present = BTreeSet::new();
+        for replica in self.replicas.iter_mut().filter(|replica| !replica.is_leaving) {
+            if let Some(written) = replica.written.as_ref().and_then(|written| added.get(written)) {
+                replica.is_obsolete = false;
+                present.insert(*written);
             }
-            if is_there {
+        }
+        let taken: BTreeSet<Box<str>> = self.replicas.iter().map(|replica| (*replica.name).into()).collect();
+        let mut names = (1..).map(replica_names::initial).filter(|name| !taken.contains(&**name));
+        for written in after.iter().filter(|written| added.contains(written)) {
+            if !present.insert(written) {
                 self.watch_name(written, Vec::new(), now);
             } else {
-                let name = self.free_name(1, replica_names::initial);
+                let name = names.next().expect("there are more names than replicas");
                 self.insert_address(&name, written, None, now);
             }
         }
@@ -49,6 +57,7 @@ impl ReplicaRegistry {
     /// Handles the addresses that were removed from the configuration: marks their replicas as obsolete.
     /// Manually added replicas are unaffected, because they are not in `before`.
     pub(super) fn drop_old_addresses(&mut self, before: &[Address], after: &[Address]) {
+        let [before, after] = [before, after].map(BTreeSet::from_iter);
         let is_gone = |written: &Address| before.contains(written) && !after.contains(written);
         for replica in &mut self.replicas {
             replica.is_obsolete |= replica.written.as_ref().is_some_and(is_gone);
@@ -109,7 +118,8 @@ impl ReplicaRegistry {
 
     /// Returns the first unused name among `name(first)`, `name(first + 1)` and so on.
     pub(super) fn free_name(&self, first: usize, name: impl Fn(usize) -> String) -> String {
-        let is_free = |name: &String| self.replicas.iter().all(|replica| *replica.name != **name);
+        let taken: BTreeSet<&str> = self.replicas.iter().map(|replica| &*replica.name).collect();
+        let is_free = |name: &String| !taken.contains(&**name);
         (first..).map(name).find(is_free).expect("there are more names than replicas")
     }
 

@@ -61,8 +61,11 @@ impl ReplicaRegistry {
             return;
         }
         let (replicas, driver) = (&self.replicas, &self.config.driver);
+        // Only the names that are due are examined, because each health check leads here.
         self.watched_names.retain(|name| {
-            driver.has_address(&name.written) || replicas.iter().any(|replica| replica.is_at(&name.written))
+            name.next_lookup.is_none_or(|at| at > now)
+                || driver.has_address(&name.written)
+                || replicas.iter().any(|replica| replica.is_at(&name.written))
         });
         for name in &mut self.watched_names {
             if name.next_lookup.is_some_and(|at| at <= now) {

@@ -42,9 +42,9 @@ impl<T> AccessRule<T> {
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     /// Only these clients are admitted.
-    pub allow: AccessRule<Vec<Network>>,
+    pub allow: AccessRule<Arc<[Network]>>,
     /// These clients are refused.
-    pub deny: AccessRule<Vec<Network>>,
+    pub deny: AccessRule<Arc<[Network]>>,
     /// The htpasswd file for basic authentication.
     pub passwords: AccessRule<Arc<Path>>,
     /// The service that approves each request.
@@ -72,11 +72,14 @@ pub struct ForwardAuth {
     pub headers: Vec<Box<str>>,
 }
 
+/// All applications that inherit a list share it. Requests change only the outer reference count, which belongs to one core.
+type SharedList = Arc<Arc<[Network]>>;
+
 /// An access rule or a rate limit that a request must pass.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Guard {
-    Allow(Arc<[Network]>),
-    Deny(Arc<[Network]>),
+    Allow(SharedList),
+    Deny(SharedList),
     Passwords(Arc<Path>),
     Service(Arc<ForwardAuth>),
     Internal,

@@ -91,42 +91,6 @@ impl Matcher {
         (!paths.is_empty()).then(|| Self { paths, ..Self::default() })
     }
 
-    /// Whether this matcher certainly matches every request that `other` does.
-    #[must_use]
-    pub fn includes(&self, other: &Self) -> bool {
-        let has_path = |inner: &PathCondition| {
-            self.paths.iter().any(|outer| {
-                outer.matches(&inner.path, Comparison::Exact) && (inner.is_exact || !outer.is_exact)
-            })
-        };
-        let has_all_paths =
-            self.paths.is_empty() || self.paths.iter().any(|path| path.path == b"/" && !path.is_exact);
-        let anchored = other.pattern.as_ref().and_then(Pattern::directory);
-        let all_paths = |is_included: &dyn Fn(&PathCondition) -> bool| {
-            (!other.paths.is_empty() && other.paths.iter().all(is_included))
-                || anchored.as_ref().is_some_and(is_included)
-        };
-        let has_pattern = |pattern: &Pattern| {
-            other.pattern.as_ref().map(Pattern::text) == Some(pattern.text())
-                || pattern.matches_all_after(b"/")
-                || all_paths(&|inner| {
-                    if inner.is_exact {
-                        pattern.exact.is_match(&inner.path)
-                    } else {
-                        pattern.matches_all_after(&[inner.prefix(), b"/"].concat())
-                            && pattern.exact.is_match(&inner.path)
-                    }
-                })
-        };
-        let has_methods =
-            !other.methods.is_empty() && other.methods.iter().all(|method| self.methods.contains(method));
-        (has_all_paths || all_paths(&has_path))
-            && self.pattern.as_ref().is_none_or(has_pattern)
-            && (self.methods.is_empty() || has_methods)
-            && self.query.is_none()
-            && self.headers.is_empty()
-    }
-
     /// Returns the longest prefix that matches a normalized path, without its final slash.
     pub(crate) fn prefix_of(&self, path: &[u8]) -> &[u8] {
         let matching = self.paths.iter().filter(|condition| condition.matches(path, Comparison::Exact));
@@ -147,8 +111,8 @@ impl Matcher {
 /// A prefix of whole segments, such as `/static`, or an exact path, such as `=/`.
 #[derive(Clone, Debug)]
 pub struct PathCondition {
-    path: Vec<u8>,
-    is_exact: bool,
+    pub(super) path: Vec<u8>,
+    pub(super) is_exact: bool,
     text: Box<str>,
 }
 
@@ -221,7 +185,7 @@ impl Pattern {
     }
 
     /// Returns a prefix that all matching paths have, if the pattern begins with one.
-    fn directory(&self) -> Option<PathCondition> {
+    pub(super) fn directory(&self) -> Option<PathCondition> {
         let text = self.text().strip_prefix('^').filter(|text| !has_outer_alternative(text))?;
         let rest = text.trim_start_matches(|each: char| each.is_ascii_alphanumeric() || "/_-".contains(each));
         let is_last_optional = rest.starts_with(['?', '*', '{']);
@@ -230,10 +194,16 @@ impl Pattern {
     }
 
     /// Whether the pattern certainly matches every path that begins with `start`. Only an assertion can depend on the text after a match.
-    fn matches_all_after(&self, start: &[u8]) -> bool {
+    pub(super) fn matches_all_after(&self, start: &[u8]) -> bool {
         let text = self.text();
         let open = [".*$", "(.*)$"].iter().find_map(|end| text.strip_suffix(end)).unwrap_or(text);
         self.exact.is_match(start) && !open.contains(['$', '\\'])
+    }
+
+    /// Whether the pattern certainly matches every path that meets a condition.
+    pub(super) fn matches_all_of(&self, condition: &PathCondition) -> bool {
+        self.exact.is_match(&condition.path)
+            && (condition.is_exact || self.matches_all_after(&[condition.prefix(), b"/"].concat()))
     }
 
     /// Returns the existing paths below `prefix` that consist of the pattern's words in their order, each with a final slash.
@@ -280,7 +250,11 @@ impl FromStr for Pattern {
 
 /// Whether a regular expression may have a `|` outside all groups.
 fn has_outer_alternative(text: &str) -> bool {
-    text.match_indices('|').any(|(at, _)| text[..at].matches('(').count() <= text[..at].matches(')').count())
+    let mut depth = 0;
+    text.bytes().any(|byte| {
+        depth += i32::from(byte == b'(') - i32::from(byte == b')');
+        byte == b'|' && depth <= 0
+    })
 }
 
 /// A decoded path may hold any byte, so `.` must match any byte. Otherwise `%0A` or `%FF` would evade a pattern.

@@ -3,7 +3,8 @@
 //! The host of a `Location` always comes from the rule. Text from the request is appended only after a slash or a question
 //! mark, and a path never begins with two slashes, so a crafted request cannot cause a redirect to another site.
 
-use crate::routing::Route;
+use crate::routing::{Route, prefixes_of};
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use wire::http::{RequestHead, is_host};
 
@@ -117,32 +118,48 @@ impl Redirect {
     /// Whether the route includes the host that the rule matches. A rule without a host applies to every route.
     #[must_use]
     pub fn applies_to(&self, route: &Route) -> bool {
-        let host = self.from.host.as_str();
-        let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
-        let is_match = |pattern: &str| pattern == host || Some(pattern) == wildcard.as_deref();
-        host.is_empty() || route.hosts.is_empty() || route.hosts.iter().any(|pattern| is_match(pattern))
+        Self::all_apply_to([self].into_iter(), route)
+    }
+
+    /// Like [`applies_to`](Self::applies_to), but reads the route's hosts only once for all rules.
+    #[doc(hidden)]
+    pub fn all_apply_to<'a>(rules: impl Iterator<Item = &'a Self>, route: &Route) -> bool {
+        let hosts: BTreeSet<&str> = route.hosts.iter().map(|host| &**host).collect();
+        rules.map(|rule| rule.from.host.as_str()).all(|host| {
+            let has_wildcard = |(_, parent)| hosts.contains(&*format!("*.{parent}"));
+            host.is_empty()
+                || hosts.is_empty()
+                || hosts.contains(host)
+                || host.split_once('.').is_some_and(has_wildcard)
+        })
     }
 
     /// Whether the rule causes a redirect loop. It does if its target matches the rule again and is routed to the same
     /// application. `own` is that application's route, and `all` yields the routes of all applications.
     #[must_use]
     pub fn loops_in<'a>(&self, own: &Route, all: impl Iterator<Item = &'a Route>) -> bool {
-        let to = &self.to;
-        let has_target = |route: &&Route| {
-            route.hosts.iter().any(|host| **host == to.host)
-                && to
-                    .path
-                    .strip_prefix(&*route.path)
-                    .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
-        to.port.is_empty()
-            && self.from.rest_of(&to.host, &to.path).is_some()
-            && all.filter(has_target).max_by_key(|route| route.path.len()) == Some(own)
+        Self::loop_finder(all)(self) == Some(own)
     }
 
-    /// Whether the rule matches every path under `prefix` on `host`.
-    pub(super) fn covers(&self, host: &str, prefix: &str) -> bool {
-        !self.from.is_exact && self.matches(host, prefix)
+    /// Returns a function that finds the route in which a rule would cause a loop, without reading all routes again for each rule.
+    #[doc(hidden)]
+    pub fn loop_finder<'a>(all: impl Iterator<Item = &'a Route>) -> impl Fn(&Self) -> Option<&'a Route> {
+        let mut owners = BTreeMap::<&str, BTreeMap<&[u8], &Route>>::new();
+        for route in all {
+            for host in &route.hosts {
+                owners.entry(host).or_default().insert(route.path.as_bytes(), route);
+            }
+        }
+        move |Self { from, to, .. }| {
+            from.rest_of(&to.host, &to.path).filter(|_| to.port.is_empty())?;
+            let by_path = owners.get(to.host.as_str())?;
+            prefixes_of(to.path.as_bytes()).rev().find_map(|prefix| by_path.get(prefix).copied())
+        }
+    }
+
+    /// Returns the host and the prefix below which the rule matches every path, unless it matches only one path.
+    pub(super) fn covered(&self) -> Option<(&str, &str)> {
+        (!self.from.is_exact).then(|| (&*self.from.host, self.from.path.trim_end_matches('/')))
     }
 
     pub(crate) fn matches(&self, host: &str, path: &str) -> bool {

@@ -34,8 +34,8 @@ impl GuardTable {
             let is_application = index + 1 == routes.len();
             let access = &settings.handling.access;
             let rules = [
-                access.allow.map(|list| Guard::Allow(list[..].into())),
-                access.deny.map(|list| Guard::Deny(list[..].into())),
+                access.allow.map(|list| Guard::Allow(list.clone().into())),
+                access.deny.map(|list| Guard::Deny(list.clone().into())),
                 access.passwords.map(|file| Guard::Passwords(file.clone())),
                 access.forward_auth.map(|service| Guard::Service(service.clone())),
                 access.internal.map(|()| Guard::Internal),
