@@ -190,6 +190,8 @@ pub(crate) struct Conn {
     /// Whether `kept` must be delivered again even if no new bytes arrive, for example after `resume`.
     pub(crate) again: bool,
     pub(crate) read_closed_reported: bool,
+    /// When the service closed the connection, if it has.
+    pub(crate) closed_at: Instant,
     /// The reason to pass to a pending `on_close`. The connection is removed when that event is delivered.
     pub(crate) gone: Option<DisconnectReason>,
     pub(crate) received_at: Instant,

@@ -106,6 +106,7 @@ impl<M> SimContext<M> {
         let Some(mut found) = self.conns.remove(conn.0) else { return };
         self.requests.push(Request::Close(conn, found.ends, core::mem::take(&mut found.pending)));
         found.kept = Vec::new();
+        found.closed_at = self.now.at;
         if let Some(charge) = &mut found.charge {
             charge.service_bytes = 0;
         }

@@ -98,6 +98,10 @@ impl<M: Message> Context for SimContext<M> {
     /// Does nothing, because the name is used only for stall warnings, and no part of a simulated event takes time.
     fn end_event_part(&mut self, _: &dyn core::fmt::Display) {}
 
+    fn is_delivering(&self, closed_by: Instant) -> bool {
+        self.flushing.values().any(|found| found.closed_at <= closed_by && found.waiting > 0)
+    }
+
     fn user(&self, conn: ConnId) -> User {
         self.conns.get(conn.0).and_then(|found| found.user).unwrap_or(User::Own)
     }

@@ -97,6 +97,7 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn writable_bytes(&self, conn: ConnId) -> usize;
         fn buffer_pressure(&self) -> BufferPressure;
         fn progress(&self, conn: ConnId) -> Progress;
+        fn is_delivering(&self, closed_by: Instant) -> bool;
         fn user(&self, conn: ConnId) -> User;
         fn local_address(&self, conn: ConnId) -> Option<SocketAddr>;
         fn is_tls(&self, conn: ConnId) -> bool;
