@@ -205,6 +205,18 @@ def test_interrupted_streams_are_reported(stop):
         until(lambda: report in balancer.process.logged(), "the warning")
 
 
+def test_a_shutdown_after_a_hot_upgrade_waits_for_the_requests_of_the_old_process():
+    with serving(PATIENT + SITE) as (site, balancer), send(balancer.http, "/poll") as poll:
+        until(lambda: site.get("/polls").body == b"1", "the poll to arrive")
+        balancer.process.send_signal(signal.SIGUSR2)
+        balancer.await_successor()
+        os.kill(balancer.pid, signal.SIGTERM)
+        await_wind_down(balancer)
+        site.get("/answer")
+        receive(poll, b"answer")
+        until(lambda: not alive([balancer.pid]), "the new process to exit")
+
+
 def test_a_second_signal_ends_the_wait_and_is_reported():
     with serving(PATIENT + SITE) as (_, balancer), open_stream(balancer.http):
         balancer.process.terminate()

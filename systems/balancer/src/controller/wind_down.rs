@@ -102,8 +102,7 @@ impl WindDown {
             }
             // After two hot upgrades in a row, the exit of the first process goes unnoticed. A shutdown does not wait on that suspicion.
             Role::Replicas => {
-                now < self.deadline
-                    && registry.is_shared()
+                registry.is_shared()
                     && !registry.is_static()
                     && (self.survey.app.is_some() || registry.awaits_predecessor())
             }
