@@ -539,16 +539,14 @@ pub trait Context {
     /// Sends a signal to a child's process group. Does nothing if the child has exited.
     fn signal(&mut self, child: ChildId, signal: Signal);
 
-    /// Lets this core's [leased children](crate::child_options::LEASE_GRACE) run until the given time. Unless another
-    /// call renews the lease, the supervisor stops those children at that time, even if this process is frozen. Do not
-    /// use this method in a program that supports hot upgrades. A hot upgrade keeps the running supervisor, which may
-    /// be from an earlier release that does not support leases.
+    /// Lets this core's [leased children](crate::child_options::LEASE_GRACE) run until the given time. Unless another call renews the lease,
+    /// the supervisor then stops them, even if this process is frozen. Do not use this method in a program that supports hot upgrades,
+    /// because they keep the running supervisor, which may be from an earlier release without leases.
     #[doc(hidden)]
     fn lease_children(&mut self, until: Instant) {}
 
-    /// Adopts a child of the previous process after a hot upgrade. `child` is the id that the previous process used for
-    /// it. `on_child` reports whether the child is still running, and is called again when the child exits. The child's
-    /// pipes stay with the previous process.
+    /// Adopts a child of the previous process after a hot upgrade. `child` is the id that the previous process used for it. `on_child`
+    /// reports whether the child is still running, and is called again when it exits. Its pipes stay with the previous process.
     fn adopt(&mut self, child: ChildId);
 
     /// Exports this core's state to the new process in a hot upgrade. Call it once for each [`on_upgrade`](crate::Service::on_upgrade).
@@ -557,9 +555,8 @@ pub trait Context {
     /// Reloads the configuration, as SIGHUP does. Every core then receives `on_reload` or `on_reload_failed`.
     fn reload_config(&mut self);
 
-    /// Returns whether this core has called `reload_config` and has not received the outcome yet. If this is true during
-    /// `on_reload` or `on_reload_failed`, the event belongs to an earlier reload, such as one that SIGHUP has caused. In the
-    /// simulator, the outcome arrives when the test calls `Simulation::reload`.
+    /// Returns whether this core has called `reload_config` and still awaits the outcome. If so, `on_reload` or `on_reload_failed`
+    /// belongs to an earlier reload, such as that of a SIGHUP. In the simulator, the outcome arrives with `Simulation::reload`.
     #[doc(hidden)]
     fn is_reload_pending(&self) -> bool {
         false
@@ -568,8 +565,7 @@ pub trait Context {
     /// Collects the metrics of all cores of this node, including this core. `on_metrics` receives the metrics together
     /// with `ticket`, which the service chooses.
     ///
-    /// A core that does not respond within a second contributes no metrics. Every core copies its metrics, so use this
-    /// for monitoring and not for ordinary requests.
+    /// A core that does not respond within a second contributes no metrics. Every core copies its metrics, so use this only for monitoring.
     fn collect_metrics(&mut self, ticket: Ticket);
 
     /// Like [`collect_metrics`](Self::collect_metrics), but the result may have only core 0, so that the other cores need not wake up.

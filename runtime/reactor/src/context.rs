@@ -222,6 +222,10 @@ impl<M: Message> Context for CoreContext<M> {
         self.connections.peer_user(conn)
     }
 
+    fn carrier(&self, conn: ConnId) -> ConnId {
+        conn
+    }
+
     fn local_address(&self, conn: ConnId) -> Option<SocketAddr> {
         SockRef::from(&self.connections.socket(conn)?).local_addr().ok()?.as_socket()
     }

@@ -177,7 +177,7 @@ impl Proxy {
             admin_access: AdminAccess::new(settings),
             clients: ConnectionTable::default(),
             upstreams: ConnectionTable::default(),
-            private_upstreams: PrivateUpstreams::new(),
+            private_upstreams: PrivateUpstreams::default(),
             unplaced: VecDeque::new(),
             freed: Vec::new(),
             starved: Starved::default(),

@@ -134,6 +134,10 @@ impl<M: Message> Context for SimContext<M> {
         })
     }
 
+    fn carrier(&self, conn: ConnId) -> ConnId {
+        conn
+    }
+
     fn local_address(&self, conn: ConnId) -> Option<SocketAddr> {
         self.conns.get(conn.0)?.local_address
     }

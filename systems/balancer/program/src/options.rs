@@ -141,7 +141,8 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_HTTPS_REDIRECT", value_name = "on|off", hide_possible_values = true,
           value_parser = clap::builder::BoolishValueParser::new())]
     pub(super) https_redirect: Option<bool>,
-    /// Connect to all replicas with TLS, and verify their certificates. An `https://` in --replica-address implies this
+    /// Connect to all replicas with TLS, and verify their certificates. An `https://` in --replica-address implies this. An application's
+    /// section can set its own --tls-ca, --tls-server-name and --tls-client-cert
     #[arg(long, env = "RINGWISE_REPLICA_TLS")]
     pub(super) replica_tls: bool,
     /// Protocol of requests and HTTP health checks to replicas. gRPC needs http2, and php-fpm needs fastcgi

@@ -232,7 +232,7 @@ impl Proxy {
         let is_login = client.is_connection_login && !client.is_fastcgi();
         let mut idle = None;
         if !self.private_upstreams.is_empty() {
-            idle = self.take_private(conn, (pool, index), is_http2, cx);
+            idle = self.take_private(conn, pool, index, is_http2, cx);
         }
         // A stream from the pool shares its session with other visitors.
         if idle.is_none() && !(is_login && is_http2) {
@@ -266,7 +266,7 @@ impl Proxy {
         };
         let Some(client) = self.clients.get_mut(conn) else { return };
         if is_login && let Some(upstream) = self.upstreams.get_mut(to) {
-            upstream.owner = Some(Owner::new(conn, client, cx));
+            upstream.owner = Some(Owner::new(cx.carrier(conn), client));
         }
         client.upstream = Some(to);
         client.queued_for = None;

@@ -130,7 +130,7 @@ impl Proxy {
         };
         upstream.is_sloppy |= input.bytes().get(SPACE_AFTER_STATUS) != Some(&b' ');
         if head.status == 401 {
-            upstream.on_challenge(conn, &head, (to, client), cx);
+            upstream.on_challenge(conn, &head, cx.carrier(to), client);
         }
         // Detect a malformed first chunk before any of the response is sent to the client. HTTP/2 has no chunks.
         if head.framing == Framing::Chunked && !is_stream(conn) {

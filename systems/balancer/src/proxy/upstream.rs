@@ -4,7 +4,7 @@
 use super::Proxy;
 use super::client::{ATTEMPTS_MAX, Client, Phase};
 use super::place::Place;
-use super::private_upstreams::Owner;
+use super::private_upstreams::{Owner, names_connection_login};
 use super::progress::Transfer;
 use crate::balancing::{CoreView, Key, ReplicaView, Rotation};
 use crate::config::{KeyFrom, response_limits};
@@ -15,7 +15,7 @@ use crate::shortage::{OUT_OF_RESOURCES, Step};
 use machine::{ConnId, DisconnectReason, Instant, Parcel};
 use std::time::Duration;
 use wire::fastcgi::ResponseDecoder;
-use wire::http::{Body, ResponseReader};
+use wire::http::{Body, ResponseHead, ResponseReader};
 
 /// A replica is assumed to keep an idle connection open for at least this long. gunicorn closes idle connections after
 /// two seconds, and Node after five.
@@ -103,6 +103,22 @@ impl Upstream {
     pub(super) fn unpark(&mut self, view: &CoreView) {
         if core::mem::take(&mut self.is_parked) {
             view.unpark(self.replica.index);
+        }
+    }
+
+    /// Handles a response with status 401 on the connection `conn`. `visitor` is the real connection of `client`.
+    #[cold]
+    pub(super) fn on_challenge(
+        &mut self,
+        conn: ConnId,
+        head: &ResponseHead<'_>,
+        visitor: ConnId,
+        client: &Client,
+    ) {
+        // A shared stream cannot become private, because its session carries other streams. The login itself will get its own session.
+        let can_be_private = self.owner.is_some() || !(is_stream(conn) || client.is_fastcgi());
+        if can_be_private && head.fields.all("www-authenticate").any(names_connection_login) {
+            self.owner.get_or_insert_with(|| Owner::new(visitor, client)).is_challenged = true;
         }
     }
 
@@ -236,22 +252,74 @@ impl Proxy {
             upstream.is_paused = false;
             cx.resume(conn);
         }
-        if upstream.owner.is_some() {
-            self.keep_private(conn, cx);
-        } else {
-            self.keep_idle(conn, pool, instance, cx);
+        if upstream.owner.is_none() {
             self.starved.on_release();
         }
+        self.keep_idle(conn, pool, instance, cx);
         self.finish_request(pool, instance, transfer, is_parked);
     }
 
     fn keep_idle(&mut self, conn: ConnId, pool: PoolId, instance: ReplicaInstance, cx: &mut impl Context) {
-        match self.pools[pool].view.replica_mut(instance.index) {
-            Some(replica) if replica.instance == instance && replica.rotation != Rotation::Draining => {
-                replica.change_idle(|idle| idle.push(conn));
-            }
-            Some(_) | None => self.end_upstream(conn, cx),
+        let view = &mut self.pools[pool].view;
+        let private_max = view.connections_max();
+        let is_serving = |replica: &&mut ReplicaView| {
+            replica.instance == instance && replica.rotation != Rotation::Draining
+        };
+        let Some(replica) = view.replica_mut(instance.index).filter(is_serving) else {
+            return self.end_upstream(conn, cx);
+        };
+        let Some(owner) = self.upstreams.get(conn).and_then(|upstream| upstream.owner.as_deref()) else {
+            return replica.change_idle(|idle| idle.push(conn));
+        };
+        self.private_upstreams.insert(conn, owner);
+        if let Some(oldest) = replica.add_private(conn, private_max) {
+            self.end_upstream(oldest, cx);
         }
+    }
+
+    /// Returns the replica of the request's application at which its visitor is logged in.
+    #[cold]
+    pub(super) fn private_replica(&self, conn: ConnId, cx: &impl Context) -> Option<(PoolId, ReplicaIndex)> {
+        let client = self.clients.get(conn)?;
+        let to = self.private_upstreams.find(cx.carrier(conn), client, |to| {
+            let Upstream { pool, replica, owner, .. } = self.upstreams.get(to)?;
+            let is_in = self.pools[*pool].view.replica(replica.index)?.rotation == Rotation::In;
+            owner.as_deref().filter(|_| is_in && self.apps[client.app].serves_from(*pool))
+        })?;
+        self.upstreams.get(to).map(|upstream| (upstream.pool, upstream.replica.index))
+    }
+
+    /// Takes the visitor's idle connection to a replica. It is used however long it has been idle, because no other connection has the login.
+    #[cold]
+    pub(super) fn take_private(
+        &mut self,
+        conn: ConnId,
+        pool: PoolId,
+        index: ReplicaIndex,
+        is_http2: bool,
+        cx: &impl Context,
+    ) -> Option<ConnId> {
+        let wanted = (pool, index, is_http2, self.trust_of(pool));
+        let to = self.private_upstreams.find(cx.carrier(conn), self.clients.get(conn)?, |to| {
+            let Upstream { pool, replica, trust, owner, .. } = self.upstreams.get(to)?;
+            owner.as_deref().filter(|_| (*pool, replica.index, is_stream(to), *trust) == wanted)
+        })?;
+        let owner = self.upstreams.get_mut(to)?.owner.as_deref_mut()?;
+        owner.is_challenged = false;
+        self.private_upstreams.remove(to, owner);
+        self.pools[pool].view.replica_mut(index)?.remove_private(to);
+        Some(to)
+    }
+
+    /// Closes the idle private connections of a visitor whose real connection has ended.
+    pub(crate) fn close_private_upstreams(&mut self, visitor: ConnId, cx: &mut impl Context) {
+        for conn in self.private_upstreams.remove_visitor(visitor) {
+            self.end_upstream(conn, cx);
+        }
+    }
+
+    pub(crate) fn has_private_upstreams(&self, visitor: ConnId) -> bool {
+        self.private_upstreams.has_visitor(visitor)
     }
 
     /// Sends a place to its request's core together with an idle connection. Returns false if there is no connection that can move.
@@ -292,9 +360,12 @@ impl Proxy {
             );
         }
         cx.close(conn);
-        self.forget_private(conn, &upstream);
+        if let Some(owner) = &upstream.owner {
+            self.private_upstreams.remove(conn, owner);
+        }
         if let Some(replica) = self.pools[upstream.pool].view.replica_mut(upstream.replica.index) {
             replica.change_idle(|idle| idle.retain(|other| *other != conn));
+            replica.remove_private(conn);
         }
     }
 

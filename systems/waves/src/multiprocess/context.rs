@@ -99,6 +99,7 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn progress(&self, conn: ConnId) -> Progress;
         fn is_delivering(&self, closed_by: Instant) -> bool;
         fn user(&self, conn: ConnId) -> User;
+        fn carrier(&self, conn: ConnId) -> ConnId;
         fn local_address(&self, conn: ConnId) -> Option<SocketAddr>;
         fn is_tls(&self, conn: ConnId) -> bool;
         fn tls_session(&self, conn: ConnId) -> Option<TlsSession>;
