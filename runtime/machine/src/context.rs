@@ -27,8 +27,7 @@ use std::fs::File;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The handle through which a [`Service`](crate::Service) requests I/O, timers, storage and processes, and sends
-/// messages.
+/// The handle through which a [`Service`](crate::Service) requests I/O, timers, storage and processes, and sends messages.
 ///
 /// No method fails or blocks. The result of a request arrives as a later event. A request is ignored if its connection
 /// has ended, has been closed or belongs to another core.
