@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import os
+import re
 import resource
 import socket
 
@@ -16,7 +17,7 @@ from support.waiting import until
 from support.web_servers import start_server
 
 from balancer.routed import configured, fetch, origin
-from balancer.scripts import ScriptNamer
+from balancer.scripts import LOGIN, ScriptNamer
 from balancer.server import Balancer, demo_replicas
 
 LIMIT = 160
@@ -45,7 +46,7 @@ def await_log(balancer, text):
 
 
 def assert_no_blame(balancer):
-    assert [line for line in balancer.process.logged().splitlines() if "Server-" in line] == []
+    assert [line for line in balancer.process.logged().splitlines() if re.search("Server-|--files|--state", line)] == []
 
 
 def status_of(connection):
@@ -168,6 +169,15 @@ def test_a_request_waits_for_a_descriptor(lines, tmp_path):
                     await_log(site.balancer, "a request was delayed because of LimitNOFILE")
                 assert status_of(client) == 200
             assert_no_blame(site.balancer)
+
+
+def test_a_password_that_cannot_be_checked_is_not_wrong(tmp_path):
+    (tmp_path / "users").write_text("anna:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=\n")
+    with limited(f'[app.web]\nREPLICA\nbasic-auth-file = "{tmp_path}/users"') as site:
+        with begin_request(site) as client, without_descriptors(site.balancer):
+            client.sendall(f"Authorization: {LOGIN['Authorization']}\r\n\r\n".encode())
+            assert status_of(client) == 503
+        assert site.get("/", LOGIN).status == 200
 
 
 @pytest.mark.parametrize("error", ["ENFILE", "ENOBUFS", "ENOMEM"])

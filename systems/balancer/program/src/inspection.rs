@@ -110,7 +110,8 @@ fn warn_of_slow_files(handling: &Handling) {
 impl MachineInspector {
     fn buffer_problem(&self) -> Option<String> {
         // Only a write detects a full disk. The whole error may name a random file, which would make each result a new problem.
-        let cause = self.state.temporary_file().and_then(|mut file| file.write_all(&[0])).err()?.kind();
+        let written = self.state.temporary_file().and_then(|mut file| file.write_all(&[0]));
+        let cause = written.err().filter(|error| !machine::shortage::is_shortage(error))?.kind();
         Some(format!(
             "large bodies cannot be buffered: {cause}; set --state-directory to a writable directory with free space"
         ))

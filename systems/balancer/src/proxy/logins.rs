@@ -66,7 +66,7 @@ impl PasswordChecks {
             let verify = move || {
                 let credentials = login.credentials.expect("a checked login has credentials");
                 let hash = passwords::verify(&login.file, &credentials, known_hash.as_deref());
-                Ok(hash.map_err(io::Error::other)?.map_or(Product::Nothing, Product::Hash))
+                Ok(hash?.map_or(Product::Nothing, Product::Hash))
             };
             jobs.run(Job::Login(key, check), verify, cx);
         } else if self.waiting.len() < WAITING_MAX {

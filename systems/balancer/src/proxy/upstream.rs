@@ -12,6 +12,7 @@ use crate::http2::is_stream;
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::shortage::{OUT_OF_RESOURCES, Step};
+use machine::shortage::IDLE_MIN;
 use machine::{ConnId, DisconnectReason, Instant, Parcel};
 use std::time::Duration;
 use wire::fastcgi::ResponseDecoder;
@@ -423,8 +424,11 @@ impl Proxy {
     /// Ends connections to replicas that were idle for `timeout`.
     pub(crate) fn close_idle_upstreams(&mut self, timeout: Duration, cx: &mut impl Context) {
         let now = cx.now();
-        let is_old =
-            |upstream: &Upstream| upstream.client.is_none() && now.since(upstream.idle_since) >= timeout;
+        let is_old = |upstream: &Upstream| {
+            // A visitor's own connection may be between two steps of a login.
+            let timeout = if upstream.owner.is_some() { timeout.max(IDLE_MIN) } else { timeout };
+            upstream.client.is_none() && now.since(upstream.idle_since) >= timeout
+        };
         let old: Vec<ConnId> =
             self.upstreams.iter().filter(|(_, upstream)| is_old(upstream)).map(|(conn, _)| conn).collect();
         old.into_iter().for_each(|conn| self.end_upstream(conn, cx));

@@ -1,9 +1,11 @@
 //! Password files in the format of Apache's `htpasswd`. A file is read for each check, so a change needs no reload.
 
 use data_encoding::BASE64;
+use machine::shortage::is_shortage;
 use md5::{Digest as _, Md5};
 use sha_crypt::{Params, sha256_crypt, sha512_crypt};
 use sha1::Sha1;
+use std::io;
 use std::path::Path;
 use web::files::links::{self, Purpose};
 use wire::auth::is_same;
@@ -104,7 +106,9 @@ impl<'a> Scheme<'a> {
 /// # Errors
 /// Returns a message that names the line.
 pub fn validate(file: &Path) -> Result<(), String> {
-    match entries(&read(file)?).find(|(_, _, hash)| Scheme::of(hash).is_none()) {
+    match entries(&read(file).map_err(|error| error.to_string())?)
+        .find(|(_, _, hash)| Scheme::of(hash).is_none())
+    {
         Some((line, _, "")) => Err(format!("{} (line {line}): expected NAME:HASH", file.display())),
         Some((line, user, _)) => {
             Err(format!("{} (line {line}): the password of {user} {UNSUPPORTED}", file.display()))
@@ -119,7 +123,7 @@ pub(crate) fn verify(
     file: &Path,
     login: &Credentials,
     known_hash: Option<&str>,
-) -> Result<Option<Box<str>>, String> {
+) -> io::Result<Option<Box<str>>> {
     let text = read(file)?;
     let Some((_, user, hash)) = entries(&text).find(|(_, user, _)| **user == *login.user) else {
         // An unknown name takes as long as a wrong password, so that the delay does not reveal which names exist.
@@ -127,16 +131,18 @@ pub(crate) fn verify(
         return Ok(None);
     };
     let is_right = known_hash == Some(hash)
-        || is_hash_of(hash, &login.password)
-            .ok_or_else(|| format!("{}: the password of {user} {UNSUPPORTED}", file.display()))?;
+        || is_hash_of(hash, &login.password).ok_or_else(|| {
+            io::Error::other(format!("{}: the password of {user} {UNSUPPORTED}", file.display()))
+        })?;
     Ok(is_right.then(|| hash.into()))
 }
 
-fn read(file: &Path) -> Result<String, String> {
+fn read(file: &Path) -> io::Result<String> {
     match links::read(file, Purpose::Configure, FILE_KIB_MAX) {
-        Err(error) => Err(format!("cannot read {}: {error}", file.display())),
+        Err(error) if is_shortage(&error) => Err(error),
+        Err(error) => Err(io::Error::other(format!("cannot read {}: {error}", file.display()))),
         Ok(bytes) if bytes.contains(&0) => {
-            Err(format!("{} is binary or UTF-16; save it as UTF-8", file.display()))
+            Err(io::Error::other(format!("{} is binary or UTF-16; save it as UTF-8", file.display())))
         }
         Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').replace("\r\n", "\n")),
     }
