@@ -110,6 +110,18 @@ def test_a_self_signed_certificate_needs_no_alternative_name_as_with_nginx(tmp_p
     connection.close()
 
 
+def test_a_wildcard_as_the_common_name_suits_only_its_own_hosts(tmp_path):
+    pair = unnamed(tmp_path, "*.lan.example")
+    url = appliance(pair)
+    others = {"foreign": "nas.example", "deeper": "a.b.lan.example", "address": "127.0.0.1"}
+    names = {"nas": "nas.LAN.example", **others}
+    sections = [section(app, url, tls_ca=pair.cert, tls_server_name=name) for app, name in names.items()]
+    with configured(SETTINGS + "".join(sections)) as balancer:
+        until(lambda: get(balancer, "nas"), "a response")
+        assert [get(balancer, app) for app in others] == [None] * len(others)
+        until(lambda: "is for *.lan.example, not for nas.example" in balancer.process.logged(), "the cause in the log")
+
+
 def test_check_reports_a_missing_certificate(tmp_path):
     (tmp_path / "site.toml").write_text(section("nas", "https://127.0.0.1:1", tls_ca="missing.pem"))
     command = [BALANCER, "check", "--config", "site.toml"]

@@ -225,13 +225,18 @@ fn matches_common_name(
     if !matches!(listed.subject_alternative_name(), Ok(None)) {
         return Ok(false);
     }
-    match certificate::common_name(listed).and_then(|text| ServerName::try_from(text).ok()) {
-        Some(own) if own != *name => Err(CertificateError::NotValidForNameContext {
-            expected: name.to_owned(),
-            presented: vec![format!("{COMMON_NAME}{}", own.to_str())],
-        }),
-        Some(_) | None => Ok(true),
-    }
+    let own = certificate::common_name(listed).unwrap_or_default();
+    let is_suitable = match (own.strip_prefix("*."), name) {
+        (Some(domain), ServerName::DnsName(host)) => {
+            host.as_ref().split_once('.').is_some_and(|(_, parent)| parent.eq_ignore_ascii_case(domain))
+        }
+        (Some(_), _) => false,
+        (None, _) => ServerName::try_from(own).ok().is_none_or(|own| own == *name),
+    };
+    is_suitable.then_some(true).ok_or_else(|| CertificateError::NotValidForNameContext {
+        expected: name.to_owned(),
+        presented: vec![format!("{COMMON_NAME}{own}")],
+    })
 }
 
 #[derive(Debug)]
