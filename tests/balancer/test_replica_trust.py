@@ -122,6 +122,15 @@ def test_a_wildcard_as_the_common_name_suits_only_its_own_hosts(tmp_path):
         until(lambda: "is for *.lan.example, not for nas.example" in balancer.process.logged(), "the cause in the log")
 
 
+def test_a_certificate_among_those_of_the_system_needs_alternative_names(tmp_path):
+    printer = unnamed(tmp_path, "Office printer")
+    url = appliance(printer)
+    sections = section("printer", url, tls_ca=printer.cert) + section("bank", url, tls_server_name="bank.example")
+    with configured(SETTINGS + sections, env={"SSL_CERT_FILE": printer.cert}) as balancer:
+        await_body(balancer, "printer", "false undefined")
+        assert get(balancer, "bank") is None
+
+
 def test_check_reports_a_missing_certificate(tmp_path):
     (tmp_path / "site.toml").write_text(section("nas", "https://127.0.0.1:1", tls_ca="missing.pem"))
     command = [BALANCER, "check", "--config", "site.toml"]

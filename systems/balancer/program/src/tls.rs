@@ -131,8 +131,9 @@ impl Serve {
 
     fn dial_config(&self) -> Result<DialConfig, ExitError> {
         let mut config = self.dial.config()?;
-        // The certificates that appliances create for themselves often have no alternative names.
-        config.accepts_common_name = true;
+        // The certificates that appliances create for themselves often have no alternative names. One that is merely among the
+        // system's authorities must not stand in for every server.
+        config.accepts_common_name = config.ca.is_some();
         Ok(config)
     }
 
