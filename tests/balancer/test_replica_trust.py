@@ -131,6 +131,23 @@ def test_a_certificate_among_those_of_the_system_needs_alternative_names(tmp_pat
         assert get(balancer, "bank") is None
 
 
+@pytest.mark.parametrize("default", ['replica-protocol = "http2"', "replica-tls = true"])
+def test_a_top_level_protocol_is_only_a_default_for_the_sections(default, tmp_path):
+    url = appliance(NAMED)
+    nas = section("nas", url, tls_ca=NAMED.cert, tls_server_name="nas.example")
+    (tmp_path / "index.html").write_text("page")
+    with configured(f'{SETTINGS}{default}\n{nas}[app.pages]\nhost = "pages"\nfiles = "{tmp_path}"\n') as balancer:
+        await_body(balancer, "nas", "nas.example undefined")
+        await_body(balancer, "pages", "page")
+
+
+def test_a_top_level_fastcgi_needs_no_directory_of_its_own(tmp_path):
+    (tmp_path / "index.html").write_text("page")
+    php = section("php", f"127.0.0.1:{claim()}", files=tmp_path)
+    with configured(f'replica-protocol = "fastcgi"\n{php}') as balancer:
+        assert balancer.ask("GET", "/index.html", headers={"Host": "php"}) == (200, "page")
+
+
 def test_check_reports_a_missing_certificate(tmp_path):
     (tmp_path / "site.toml").write_text(section("nas", "https://127.0.0.1:1", tls_ca="missing.pem"))
     command = [BALANCER, "check", "--config", "site.toml"]

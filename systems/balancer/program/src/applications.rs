@@ -33,6 +33,7 @@ impl Serve {
         // The replicas of all applications inherit the environment from the top-level settings.
         settings.config.replica_env = replica_env();
         let Some(sections) = &self.sections else {
+            self.check_demo_protocol(&settings)?;
             self.read_replica_files(&mut settings, state)?;
             // Without sections, no shell starts the replicas.
             warn_of_lost_variables("--replica-env-file", &settings, true);
@@ -151,6 +152,8 @@ impl Section {
             own.config.driver = Driver::Process { command: Vec::new(), ports: args.replica.replica_ports };
             own.config.shows_output = true;
             own.handling.lacks_replicas = true;
+        } else {
+            args.check_demo_protocol(&own).map_err(|error| place.locate(error))?;
         }
         let stripped = if route.strips_path { &*route.path } else { "" };
         let loaded = (1..).zip(routes).map(|(number, route)| {

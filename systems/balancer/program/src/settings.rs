@@ -207,6 +207,19 @@ impl Serve {
         }
     }
 
+    /// Fails if these settings, whose replicas will run, ask the demo replicas for a protocol that they lack.
+    pub(super) fn check_demo_protocol(&self, settings: &Settings) -> Result<(), ExitError> {
+        if !self.has_own_replicas(&settings.config.driver) {
+            Ok(())
+        } else if self.replica_protocol != Protocol::Http1 {
+            Err(misuse("--replica-protocol", "the built-in demo replicas speak only HTTP/1"))
+        } else if settings.replica_tls {
+            Err(misuse("--replica-tls", "the built-in demo replicas have no TLS"))
+        } else {
+            Ok(())
+        }
+    }
+
     fn health_check(&self, driver: &Driver) -> Result<HealthCheck, ExitError> {
         let health = &self.health;
         let needs_path = [
@@ -323,7 +336,9 @@ impl Serve {
         settings.tokens = Some(self.logins.tokens(&settings.config.tokens)?);
         settings.replica_http2 = self.replica_protocol == Protocol::Http2;
         settings.rules = self.rules.load(self.key == KeyOption::Cookie)?;
-        settings.handling = self.handling.load(self.replica_kind(false)?, false)?;
+        // Above sections, FastCGI is only their default, so the scripts' directory may be missing.
+        let is_default = self.sections.is_some() && self.replica_protocol == Protocol::FastCgi;
+        settings.handling = self.handling.load(self.replica_kind(is_default)?, false)?;
         settings.redirects_to_https = self.redirects_to_https()?;
         settings.allows_plain_hosts = self.https_redirect == Some(false) && self.second_port().is_some();
         settings.replica_tls = self.has_replica_tls()?;
@@ -335,12 +350,6 @@ impl Serve {
             ));
         }
         if self.has_own_replicas(&settings.config.driver) {
-            if self.replica_protocol != Protocol::Http1 {
-                return Err(misuse("--replica-protocol", "the built-in demo replicas speak only HTTP/1"));
-            }
-            if settings.replica_tls {
-                return Err(misuse("--replica-tls", "the built-in demo replicas have no TLS"));
-            }
             settings.restart_after = Some(DEMO_RESTART_AFTER);
             if settings.handling.lacks_replicas || settings.rules.redirect_all_of(&Route::default()) {
                 settings.config.replicas = 0;
