@@ -69,7 +69,7 @@ def reference(rng, depth=0):
 def in_shell(shell, lines):
     """Returns the value that each line assigns."""
     script = PRELUDE + "".join(f"{line}\nprintf '%s\\0' \"${line.partition('=')[0]}\"\n" for line in lines)
-    done = subprocess.run([shell], input=script, text=True, capture_output=True, timeout=WAIT_SECONDS_MAX, check=False)
+    done = subprocess.run(shell, input=script, text=True, capture_output=True, timeout=WAIT_SECONDS_MAX, check=False)
     assert not done.stderr, "the shell refuses a line that the balancer accepts"
     return done.stdout.split("\0")[:-1]
 
@@ -86,7 +86,7 @@ def test_a_random_reference_gets_the_result_of_a_shell_or_is_refused(refusal):
         accepted += [] if error else [line]
     assert len(accepted) > count / 2
     seen = variables_of(PRELUDE + "\n".join(accepted))
-    for shell in ["sh", "bash"]:
+    for shell in [["sh"], ["bash", "--posix"]]:
         for line, value in zip(accepted, in_shell(shell, accepted), strict=True):
             assert seen[line.partition("=")[0]] == value, (shell, line)
 
@@ -102,6 +102,8 @@ def test_values_outside_references_keep_their_meaning():
         "'${T_SET:=a} ${'": "${T_SET:=a} ${",
         '"\\${T_SET} \\$${T_EMPTY:-1}\\t$T_SET"': "${T_SET} $1\t$T_SET",
         "${t.port:-1}": "80",
+        '"${T_UNSET:-it\'s} on"': "it's on",
+        '"${T_SET:-it\'s}"': "a $b}",
     }
     lines = "".join(f"T_{number}={text}\n" for number, text in enumerate(values))
     seen = variables_of(f"{PRELUDE}t.port=80\n{lines}")

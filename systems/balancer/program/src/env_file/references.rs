@@ -109,6 +109,8 @@ impl Expansion<'_> {
                     rest = self.reference(&after[1..], is_used, depth + 1)?;
                     continue;
                 }
+                // In double quotes, an apostrophe is an ordinary character. Shells disagree only about the text between two of them.
+                '\'' if self.is_quoted && after.matches(['\'', '\n']).next() != Some("'") => false,
                 '"' | '\'' => {
                     let end = after.find(['"', '\'', '$', '`', '\\', '{', '}', '\n']);
                     let end = end.filter(|end| after[*end..].starts_with(first)).ok_or(SPECIAL)?;
