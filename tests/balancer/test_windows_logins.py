@@ -159,8 +159,9 @@ def test_the_oldest_login_ends_at_the_limit_and_all_end_with_their_replica():
         log_in(visitors["b"].get, "b")
 
 
-def test_visitors_behind_a_proxy_and_credentials_from_a_rule_are_kept_apart():
-    rule = ["--request-header", "~Authorization: ^Other -> NTLM"]
+@pytest.mark.parametrize("further", [[], ["--request-header=-X-Forwarded-For"]], ids=["passed", "removed"])
+def test_visitors_behind_a_proxy_and_credentials_from_a_rule_are_kept_apart(further):
+    rule = ["--request-header", "~Authorization: ^Other -> NTLM", *further]
     options = [*static(Intranet(challenge="Basic")), *rule, "--trusted-proxy", "127.0.0.1"]
     with Balancer(*options) as balancer, Visitor(balancer.http) as proxy:
         ada, bob = ({"X-Forwarded-For": f"192.0.2.{number}"} for number in (1, 2))

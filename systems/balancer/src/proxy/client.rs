@@ -116,6 +116,8 @@ pub(super) struct Client {
     pub(super) is_grpc: bool,
     /// Whether the head for the replica has credentials that log in a connection. See `private_upstreams`.
     pub(super) is_connection_login: bool,
+    /// The addresses that a trusted proxy has reported for this request, before any header rule. See `private_upstreams`.
+    pub(super) forwarded_for: Vec<u8>,
     pub(super) body: Body,
     pub(super) is_chunked: bool,
     /// The trailers received so far after a chunked body.
@@ -187,6 +189,7 @@ impl Client {
             is_idempotent: false,
             is_grpc: false,
             is_connection_login: false,
+            forwarded_for: Vec::new(),
             body: Body::new(Framing::None, limits),
             is_chunked: false,
             trailers: Vec::new(),
@@ -226,6 +229,18 @@ impl Client {
         self.trailers.clear();
         (self.attempts, self.attempts_forgiven) = (0, 0);
         self.buffer.clear();
+    }
+
+    /// Records for which visitor a trusted proxy has sent a new request.
+    #[inline]
+    pub(super) fn record_forwarded_for(&mut self, head: &RequestHead<'_>) {
+        self.forwarded_for.clear();
+        if self.address.is_trusted {
+            for value in head.fields.all("x-forwarded-for").chain(head.fields.all("forwarded")) {
+                self.forwarded_for.extend_from_slice(value);
+                self.forwarded_for.push(b',');
+            }
+        }
     }
 
     /// Returns the values for the variables in the rules for the response.

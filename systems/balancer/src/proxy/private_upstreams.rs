@@ -29,7 +29,7 @@ pub(super) struct Owner {
 
 impl Owner {
     pub(super) fn new(visitor: ConnId, client: &Client) -> Box<Self> {
-        Box::new(Self { visitor, forwarded_for: forwarded_for(client), is_challenged: false })
+        Box::new(Self { visitor, forwarded_for: client.forwarded_for.clone(), is_challenged: false })
     }
 }
 
@@ -73,17 +73,10 @@ impl PrivateUpstreams {
         owner_if_usable: impl Fn(ConnId) -> Option<&'a Owner>,
     ) -> Option<ConnId> {
         let idle = self.0.get(&visitor)?;
-        let addresses = forwarded_for(client);
         let usable = idle.iter().filter_map(|&to| Some((to, owner_if_usable(to)?)));
-        let own = usable.filter(|(_, owner)| owner.forwarded_for == addresses);
+        let own = usable.filter(|(_, owner)| owner.forwarded_for == client.forwarded_for);
         own.max_by_key(|(_, owner)| owner.is_challenged == client.is_connection_login).map(|(to, _)| to)
     }
-}
-
-fn forwarded_for(client: &Client) -> Vec<u8> {
-    let values = |name| values_in(&client.buffer, name).collect::<Vec<_>>().join(&b',');
-    let addresses = values("x-forwarded-for");
-    if addresses.is_empty() { values("forwarded") } else { addresses }
 }
 
 /// Whether a value of `Authorization` or `WWW-Authenticate` names a scheme that logs in a connection.

@@ -141,6 +141,7 @@ impl Proxy {
     fn begin_request(&mut self, conn: ConnId, head: &RequestHead<'_>, text: &[u8], cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.begin_message(head, self.config.limits);
+        client.record_forwarded_for(head);
         client.version = head.version;
         client.keep_alive = head.persistent && self.shutdown.is_none();
         let is_control =
