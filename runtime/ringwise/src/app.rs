@@ -17,6 +17,7 @@
 mod budget;
 mod builder;
 mod calls;
+mod census;
 mod connecting;
 mod cookie;
 mod data;

@@ -2,6 +2,7 @@
 
 mod access;
 mod backup;
+mod json;
 mod keys;
 mod leader;
 mod migration;

@@ -3,6 +3,7 @@
 //! All I/O goes through the service's `Context`. That context is borrowed for only one event, so a future cannot keep it. The handle
 //! therefore queues operations, and the service starts them as soon as the future has been polled.
 
+use super::census::Census;
 use super::entered::Entered;
 use super::error::HttpError;
 use super::fs::FileQueue;
@@ -104,6 +105,7 @@ struct Shared {
     ring: OnceCell<Ring>,
     last_serial: Cell<u64>,
     data: DataInfo,
+    census: RefCell<Census>,
     /// The accesses that wait until the data has been restored and migrated. `None` means that the tables are open.
     held: RefCell<Option<Vec<Operation>>>,
     /// On core 0 of the leader, the term of its leadership.
@@ -342,6 +344,10 @@ impl<S: 'static> Core<S> {
         self.0.data
     }
 
+    pub(super) fn census(&self) -> &RefCell<Census> {
+        &self.0.census
+    }
+
     /// Returns whether this is core 0 of the leader, and a future that completes when that leadership begins or ends.
     pub(super) fn leadership(&self) -> (bool, impl Future<Output = ()> + Unpin + use<S>) {
         let (sender, changed) = oneshot::channel();
@@ -411,6 +417,7 @@ impl<S> Core<S> {
             ring: OnceCell::new(),
             last_serial: Cell::new(0),
             data,
+            census: RefCell::default(),
             held: RefCell::new(Some(Vec::new())),
             led_term: Cell::new(None),
             leadership_waiters: RefCell::default(),

@@ -81,12 +81,16 @@ fn access<S: 'static, R: Send + 'static>(
     body: impl FnOnce(&mut Draft<'_>) -> Result<R, HttpError> + Send + 'static,
 ) -> Access {
     let (Scope::Key(key) | Scope::Prefix(key)) = &scope;
-    let is_limited = core.data().is_replicated || key.first() == Some(&PINNED);
+    let is_replicated = core.data().is_replicated;
+    let is_limited = is_replicated || key.first() == Some(&PINNED);
     let body: Body = Box::new(move |mut draft| {
         let result = body(&mut draft)?;
         if is_limited && draft.bytes() > bytes_max {
             let message = format!("a transaction can write at most {} MiB", TRANSACTION_BYTES_MAX >> 20);
             return Err(HttpError::new(413, message));
+        }
+        if !is_replicated {
+            Core::current().census().borrow_mut().count_changes(&draft);
         }
         Ok(Box::new(result) as AnyValue)
     });

@@ -6,7 +6,8 @@ use super::migration::Migration;
 use super::migrator::Migrator;
 use super::schema::{Schema, Unfinished};
 use crate::app::error::HttpError;
-use crate::app::handle::{Core, Job};
+use crate::app::handle::{Core, Job, await_each};
+use crate::app::storage::Scope;
 use machine::CoreId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +42,9 @@ impl Preparation {
             if is_replicated {
                 backup.check_cluster_limits()?;
             }
+        }
+        if !is_replicated {
+            take_census(core).await;
         }
         if is_replicated && backup.is_none() && self.migrations.is_empty() {
             open(core);
@@ -115,6 +119,20 @@ impl Preparation {
 
 fn open<S: 'static>(core: &Core<S>) {
     core.shard().all_cores().for_each(|each| drop(core.submit::<()>(each, Job::Open)));
+}
+
+/// Counts the stored tables on all cores. It must complete before any other access.
+async fn take_census<S: 'static>(core: &Core<S>) {
+    let counts = core.shard().all_cores().map(|owner| {
+        let mut census = core.census().borrow().for_other_core();
+        request_early(core, owner, Kind::Read, Scope::Prefix(Vec::new()), |draft| {
+            census.count_stored(draft);
+            Core::current().census().replace(census);
+            Ok(())
+        })
+    });
+    // If the data is unavailable, the next access reports that.
+    await_each(counts.collect()).await;
 }
 
 async fn load_schema<S: 'static>(core: &Core<S>) -> Result<Schema, HttpError> {

@@ -4,12 +4,13 @@
 //! that pins them to core 0. A stored value is JSON, so that a later version of a program can add fields.
 
 use super::access::{Kind, request};
+use super::json;
 use super::keys::Keys;
 use super::watch::Watch;
+use crate::app::census::pin;
 use crate::app::error::HttpError;
 use crate::app::handle::{Core, await_each};
 use crate::app::storage::{Draft, Scope};
-use crate::durable_map::PINNED;
 use machine::CoreId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,8 +30,7 @@ use std::marker::PhantomData;
 ///
 /// The program needs a [data directory](crate::Runtime::data), and it also keeps all values in memory. Values are stored as
 /// JSON, so if you later add a field to `V`, give it `#[serde(default)]` or an `Option` type. Otherwise the existing values cannot be
-/// read. JSON cannot represent NaN or infinity, so writing such a float fails. If the float is inside an `Option`, the write succeeds but
-/// stores `None`.
+/// read. A write fails if its value [would be read back differently](crate::guide::data#values), as NaN, infinity and `Some(None)` would.
 ///
 /// # Errors
 /// When the disk fills up, the operations in progress wait for room. New writes fail with HTTP status 507. A read fails with 507 only if it
@@ -57,7 +57,7 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
     }
 
     /// Declares a table that can take part in [transactions](Core::transaction). All such tables live on core 0. The table is distinct
-    /// from a sharded table of the same name.
+    /// from a sharded table of the same name. If you use one of the two while only the other has entries, a warning is logged.
     ///
     /// # Panics
     /// Panics if the name contains a zero byte.
@@ -198,6 +198,7 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         let key = self.stored_key(key);
         let owner = if self.is_sharded(core) { core.core_for(&key) } else { CoreId(0) };
         request(core, owner, kind, Scope::Key(key.clone()), move |draft| {
+            self.check_kind(draft);
             let (change, result) = decide(draft.get(&key))?;
             match change {
                 Change::Keep => {}
@@ -223,23 +224,26 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         draft: &'a Draft<'_>,
         keys: &Keys,
     ) -> impl Iterator<Item = (String, &'a [u8])> + use<'a, V> {
+        self.check_kind(draft);
         let start = self.stored_key("").len();
         let entries =
             draft.range(&self.stored_key(&keys.low), &self.stored_key(&keys.high), keys.is_reversed);
         entries.take(keys.limit).map(move |(key, json)| (String::from_utf8_lossy(&key[start..]).into(), json))
     }
 
-    pub(super) fn stored_key(self, key: impl AsRef<[u8]>) -> Vec<u8> {
-        let pin: &[u8] = if self.is_transactional { &[PINNED] } else { &[] };
-        [pin, self.name.as_bytes(), b"\0", key.as_ref()].concat()
+    /// Warns if the entries seem to be stored under the other kind of table. Call it before any change.
+    pub(super) fn check_kind(self, draft: &Draft<'_>) {
+        let core = Core::current();
+        core.census().borrow_mut().check(draft, self.name, self.is_transactional, core.data().is_replicated);
     }
 
-    /// Serializes a value as JSON. Fails if the JSON cannot be parsed back, because storing it would make every later
-    /// read of the key fail.
+    pub(super) fn stored_key(self, key: impl AsRef<[u8]>) -> Vec<u8> {
+        [pin(self.is_transactional), self.name.as_bytes(), b"\0", key.as_ref()].concat()
+    }
+
+    /// Serializes a value as JSON. Fails unless a read would return the same value.
     pub(super) fn encode(self, value: &V) -> Result<Vec<u8>, HttpError> {
-        let json =
-            serde_json::to_vec(value).and_then(|json| serde_json::from_slice::<V>(&json).map(|_| json));
-        Ok(json
+        Ok(json::encode(value)
             .map_err(|error| format!("the table `{}` cannot store this value as JSON: {error}", self.name))?)
     }
 

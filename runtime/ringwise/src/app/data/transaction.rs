@@ -60,7 +60,7 @@ impl<'a> Transaction<'a> {
         table: Table<V>,
         key: &str,
     ) -> Result<Option<V>, HttpError> {
-        self.0.get(&checked(table)?.stored_key(key)).map(|json| table.decode(json)).transpose()
+        self.0.get(&self.stored_key(table, key)?).map(|json| table.decode(json)).transpose()
     }
 
     /// Returns the entries with these keys.
@@ -79,7 +79,7 @@ impl<'a> Transaction<'a> {
         key: &str,
         value: &V,
     ) -> Result<(), HttpError> {
-        self.0.set(&checked(table)?.stored_key(key), Some(table.encode(value)?));
+        self.0.set(&self.stored_key(table, key)?, Some(table.encode(value)?));
         Ok(())
     }
 
@@ -89,12 +89,21 @@ impl<'a> Transaction<'a> {
         table: Table<V>,
         key: &str,
     ) -> Result<bool, HttpError> {
-        let key = checked(table)?.stored_key(key);
+        let key = self.stored_key(table, key)?;
         let was_present = self.0.get(&key).is_some();
         if was_present {
             self.0.set(&key, None);
         }
         Ok(was_present)
+    }
+
+    fn stored_key<V: Serialize + DeserializeOwned + Send + 'static>(
+        &self,
+        table: Table<V>,
+        key: &str,
+    ) -> Result<Vec<u8>, HttpError> {
+        checked(table)?.check_kind(&self.0);
+        Ok(table.stored_key(key))
     }
 }
 

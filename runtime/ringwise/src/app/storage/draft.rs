@@ -127,6 +127,11 @@ impl Draft<'_> {
         self.changes.growth.is_some_and(|growth| growth > 0 && self.changes.table_bytes >= limit)
     }
 
+    /// Returns the keys that the batch changes, each with whether it now has a value.
+    pub(in crate::app) fn changed_keys(&self) -> impl Iterator<Item = (&[u8], bool)> {
+        self.changes.keys.iter().map(|(key, change)| (&**key, change.is_some()))
+    }
+
     /// Returns the size of the largest change in the batch.
     pub(in crate::app) fn largest_change(&self) -> usize {
         self.changes.operations().map(Operation::size).max().unwrap_or(0)

@@ -5,6 +5,7 @@ mod cluster;
 mod large;
 mod lifetime;
 mod storage;
+mod values;
 
 use ringwise::app::{
     App, AppService, ClientRequest, Core, HttpError, Keys, ReplicatedService, Request, Response, Result,
