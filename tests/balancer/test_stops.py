@@ -224,3 +224,38 @@ def test_a_second_signal_ends_the_wait_and_is_reported():
         balancer.process.terminate()
         assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
         assert "all open work is interrupted" in balancer.process.logged()
+
+
+def frame(kind, flags, stream, payload=b""):
+    return len(payload).to_bytes(3) + bytes([kind, flags]) + stream.to_bytes(4) + payload
+
+
+@contextlib.contextmanager
+def unread_http2_download(balancer):
+    """Yields a connection whose whole response has left the replica, and waits in the balancer's socket."""
+    with socket.socket() as download:
+        download.settimeout(WAIT_SECONDS_MAX)
+        download.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        download.connect(balancer.http)
+        request = frame(1, 5, 1, b"\x82\x86\x04\x05/file\x01\x01a")
+        download.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0) + frame(4, 1, 0) + request)
+        until(lambda: bytes(100) in download.recv(4096, socket.MSG_PEEK), "the response to begin")
+        until(lambda: balancer.metric("balancer_in_flight") == 0, "the response to leave the replica")
+        yield download
+
+
+def test_a_stopping_balancer_serves_until_an_http2_response_has_been_read():
+    with serving(PATIENT + SITE) as (site, balancer), unread_http2_download(balancer) as download:
+        balancer.process.terminate()
+        await_wind_down(balancer)
+        until(lambda: balancer.metric("balancer_http2_clients") == 0, "the connection to be closed")
+        assert site.get("/").status == 200
+        assert download.makefile("rb").read().count(0) >= 60000
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+
+
+def test_an_unread_http2_response_is_reported():
+    with serving('drain-timeout = "200ms"\n' + SITE) as (_, balancer), unread_http2_download(balancer):
+        balancer.process.terminate()
+        until(lambda: "a request was interrupted" in balancer.process.logged(), "the warning")
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0

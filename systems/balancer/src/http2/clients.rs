@@ -51,6 +51,7 @@ impl Multiplexer {
         }
         let Peer::Client(_, opened) = &session.peer else { return };
         self.counters.requests += 1;
+        session.first_request_at.get_or_insert(session.received_at);
         let idle = std::iter::from_fn(|| session.idle.pop()).find(|id| self.streams.get_open(*id).is_some());
         let id = idle.unwrap_or_else(|| {
             let id = self.streams.insert(conn, Role::Client(None), Some(opened.clone()), &self.ready);

@@ -136,6 +136,10 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         }
     }
 
+    fn is_delivering(&self, closed_by: Instant) -> bool {
+        self.runtime.is_delivering(closed_by) || self.multiplexer.is_delivering(closed_by, self.runtime)
+    }
+
     fn carrier(&self, conn: ConnId) -> ConnId {
         self.socket(conn)
     }
@@ -250,7 +254,6 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn snapshot_bytes_free(&self) -> usize;
         fn pending_work(&self) -> usize;
         fn is_reload_pending(&self) -> bool;
-        fn is_delivering(&self, closed_by: Instant) -> bool;
         fn buffer_pressure(&self) -> BufferPressure;
         fn busy_time(&self) -> Duration;
         fn idle_cpu_time(&self) -> Option<Duration>;

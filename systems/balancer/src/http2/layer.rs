@@ -170,13 +170,13 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
 
     /// Clients keep an HTTP/2 connection for a long time, so they are asked at once to choose their server again.
     fn on_termination_signal(&mut self, cx: &mut impl Context) {
-        self.multiplexer.drain_clients(cx.now());
+        self.multiplexer.drain_clients(cx);
         self.service.on_termination_signal(&mut self.multiplexer.wrap(cx));
     }
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context) {
         self.multiplexer.is_shutting_down = true;
-        self.multiplexer.drain_clients(cx.now());
+        self.multiplexer.drain_clients(cx);
         self.service.on_shutdown(by, &mut self.multiplexer.wrap(cx));
     }
 

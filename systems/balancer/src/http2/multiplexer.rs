@@ -3,7 +3,7 @@
 
 use super::limits::{LAST_OUTPUT_MAX, STALL_TIMEOUT, THROUGH_BYTES_MAX};
 use super::session::{Peer, Session};
-use super::stream::{Charge, Role, State, Streams};
+use super::stream::{Charge, Role, State, Stream, Streams};
 use super::task::ReadyQueue;
 use super::transport::{BLOCK_BYTES, Transport};
 use crate::config::{Settings, Timeouts};
@@ -323,11 +323,28 @@ impl Multiplexer {
         stream.state == State::Open
     }
 
-    pub(super) fn drain_clients(&mut self, now: Instant) {
-        self.sessions
-            .values_mut()
-            .filter(|session| session.is_client())
-            .for_each(|session| session.drain(now));
+    pub(super) fn drain_clients(&mut self, cx: &impl Context) {
+        let clients = self.sessions.iter().filter(|(_, session)| session.is_client());
+        for conn in clients.map(|(conn, _)| conn).collect::<Vec<_>>() {
+            let Some(session) = self.sessions.get_mut(conn) else { continue };
+            // An unacknowledged GOAWAY is no open work.
+            if session.streams.len() == session.idle.len() && cx.progress(conn).is_delivered {
+                session.first_request_at = None;
+            }
+            session.drain(cx.now());
+        }
+    }
+
+    /// Whether a session that was in use by this time has undelivered responses that the service no longer sees.
+    pub(super) fn is_delivering(&self, used_by: Instant, cx: &impl Context) -> bool {
+        self.sessions.iter().any(|(conn, session)| {
+            let streams = || session.streams.iter().filter_map(|id| self.streams.get(*id));
+            let is_closing = |stream: &Stream| stream.state != State::Open && !stream.outgoing.is_flushed();
+            let is_in_use = |stream: &Stream| stream.state == State::Open && stream.outgoing.body.is_some();
+            session.first_request_at.is_some_and(|at| at <= used_by)
+                && (streams().any(is_closing)
+                    || (!streams().any(is_in_use) && !cx.progress(conn).is_delivered))
+        })
     }
 
     pub(super) fn write_metrics(&self, into: &mut Metrics) {

@@ -129,6 +129,8 @@ pub(super) struct Session {
     pub(super) is_draining: bool,
     /// When the last request ended, or the session began to drain.
     pub(super) used_at: Instant,
+    /// When a client's first request arrived. It is reset if the client has received all responses when a stop begins.
+    pub(super) first_request_at: Option<Instant>,
     pub(super) received_at: Instant,
     pub(super) timer_at: Option<Instant>,
     pub(super) flood_guard: FloodGuard,
@@ -151,6 +153,7 @@ impl Session {
             preface_by: Some(preface_by),
             is_draining: false,
             used_at: now,
+            first_request_at: None,
             received_at: now,
             timer_at: None,
             flood_guard: FloodGuard::default(),
