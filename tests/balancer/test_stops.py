@@ -259,3 +259,51 @@ def test_an_unread_http2_response_is_reported():
         balancer.process.terminate()
         until(lambda: "a request was interrupted" in balancer.process.logged(), "the warning")
         assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+
+
+@contextlib.contextmanager
+def tunnel_from_before_an_upgrade():
+    config = 'drain-timeout = "1ms"\nwebsocket-drain-timeout = "5m"\n' + SITE
+    with serving(config) as (_, balancer), open_stream(balancer.http, "/", UPGRADE) as tunnel:
+        balancer.process.send_signal(signal.SIGUSR2)
+        balancer.await_successor()
+        yield balancer, tunnel
+
+
+def test_a_deploy_keeps_a_websocket_from_before_a_hot_upgrade():
+    with tunnel_from_before_an_upgrade() as (balancer, tunnel):
+        old = int(balancer.ask("GET", "/")[1])
+        # The second deploy takes long enough for a wrongly stopped replica to exit.
+        for _ in range(2):
+            with order(balancer, "deploy") as deploy:
+                receive(deploy, b"successful")
+        assert alive([old])
+        tunnel.close()
+        until(lambda: not alive([old]), "the old version to stop")
+        assert "interrupt" not in balancer.process.logged()
+
+
+def test_a_stop_that_cannot_wait_for_the_process_from_before_a_hot_upgrade_is_reported():
+    with tunnel_from_before_an_upgrade() as (balancer, tunnel):
+        os.kill(balancer.pid, signal.SIGTERM)
+        await_end(tunnel)
+        until(lambda: "from before the hot upgrade" in balancer.process.logged(), "the warning")
+
+
+def test_a_shutdown_after_two_hot_upgrades_waits_for_the_requests_of_the_previous_process():
+    with serving(PATIENT + SITE) as (site, balancer):
+        with open_stream(balancer.http), send(balancer.http, "/") as idle:
+            receive(idle, b"200")
+            balancer.process.send_signal(signal.SIGUSR2)
+            balancer.await_successor()
+            # The first process closes its idle connections after it has stopped accepting.
+            await_end(idle)
+            poll = send(balancer.http, "/poll")
+            until(lambda: site.get("/polls").body == b"1", "the poll to arrive")
+            os.kill(balancer.pid, signal.SIGUSR2)
+            balancer.await_successor()
+        with poll:
+            os.kill(balancer.pid, signal.SIGTERM)
+            await_wind_down(balancer)
+            site.get("/answer")
+            receive(poll, b"answer")

@@ -85,6 +85,8 @@ pub struct ReplicaRegistry {
     restart_after: Option<Duration>,
     /// Replaces the drain timeout when a replica is restarted for being unhealthy. If it hangs, its requests are retried only after this time.
     unhealthy_drain: Option<Duration>,
+    /// How long the process from before a hot upgrade may keep its requests, or zero if that is unknown.
+    upgrade_drain: Duration,
     has_tls: bool,
     pub(crate) has_http2: bool,
     rollout: Rollout,
@@ -137,6 +139,7 @@ impl ReplicaRegistry {
             health_timeout: settings.health_timeout,
             restart_after: settings.restart_after,
             unhealthy_drain: settings.unhealthy_drain,
+            upgrade_drain: settings.upgrade_drain.unwrap_or_default(),
             has_tls: settings.replica_tls,
             has_http2: settings.replica_http2,
             rollout: Rollout::new(config),
@@ -357,7 +360,11 @@ impl ReplicaRegistry {
             };
             check.into_iter().chain(deadline).min()
         });
-        of_replicas.chain(self.next_lookup()).chain(self.rollout.begins_at).min()
+        of_replicas
+            .chain(self.next_lookup())
+            .chain(self.rollout.begins_at)
+            .chain(self.rollout.predecessor_ends_at)
+            .min()
     }
 
     /// Returns how many more replicas may start now. There is no limit for static replicas, which are external servers and use no local

@@ -27,7 +27,7 @@ enum State {
 pub(super) struct WindDown {
     survey: Survey,
     state: State,
-    /// The end of the wait for requests. The last drain then completes the drain timeout.
+    /// The end of the drain timeout.
     deadline: Instant,
     is_second_wait: bool,
     /// The logger, until the wait has been announced.
@@ -40,7 +40,7 @@ impl WindDown {
         Self {
             survey: Survey { app: app.map(Into::into), since: now, begun_by: now },
             state: State::Due(now),
-            deadline: now + drain.saturating_sub(LAST_DRAIN),
+            deadline: now + drain,
             is_second_wait: false,
             inform,
         }
@@ -72,7 +72,9 @@ impl WindDown {
         match self.state {
             State::Due(at) if at <= now => self.begin_survey(cx),
             State::Surveying { awaited_cores: 0, has_requests } => {
-                if (has_requests && now < self.deadline) || pools.any(|pool| self.must_wait_for(pool, now)) {
+                if (has_requests && now + LAST_DRAIN < self.deadline)
+                    || pools.any(|pool| self.must_wait_for(pool, now))
+                {
                     let message = "still serving until the open requests and the workers have finished";
                     log(self.inform.take(), self.survey.app.as_deref().unwrap_or("stopping"), message);
                     self.state = State::Due(now + SURVEY_INTERVAL);
@@ -100,11 +102,15 @@ impl WindDown {
             Role::Worker(_) => {
                 !pool.has_ended() && now < self.survey.since + pool.settings.config.timeouts.stop + KILL_TIME
             }
-            // After two hot upgrades in a row, the exit of the first process goes unnoticed. A shutdown does not wait on that suspicion.
+            // The previous process does not outlive a shutdown under systemd. After two hot upgrades in a row, the exit of the first process
+            // goes unnoticed, and a shutdown does not wait on that suspicion.
+            Role::Replicas if self.survey.app.is_none() => {
+                now < self.deadline && registry.awaits_predecessor()
+            }
             Role::Replicas => {
-                registry.is_shared()
+                now < self.deadline
                     && !registry.is_static()
-                    && (self.survey.app.is_some() || registry.awaits_predecessor())
+                    && (registry.is_shared() || registry.awaits_predecessor())
             }
             Role::Release => false,
         }

@@ -229,6 +229,7 @@ impl ReplicaRegistry {
         let start = self.config.timeouts.start;
         let drained_at = now + self.config.timeouts.drain;
         self.rollout.begins_at = Some(drained_at);
+        self.rollout.predecessor_ends_at = Some(drained_at.max(now + self.upgrade_drain));
         for index in 0..self.replicas.len() {
             let replica = &mut self.replicas[index];
             replica.since = now;

@@ -103,7 +103,9 @@ impl ReplicaRegistry {
 
     /// Whether the process from before a hot upgrade may have requests in flight, which this process's cores know nothing about.
     pub(crate) fn is_shared(&self) -> bool {
-        self.serves_requests && self.rollout.begins_at.is_some()
+        // Only a retired version waits for the longer time, because its replacement is already serving.
+        self.serves_requests
+            && (self.rollout.begins_at.is_some() || (self.is_retiring && self.awaits_predecessor()))
     }
 
     /// Stops the replicas that have finished draining, at most `start_batch` at a time.

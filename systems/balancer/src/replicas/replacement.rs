@@ -132,6 +132,12 @@ impl ReplicaRegistry {
         let replica = &self.replicas[index];
         if replica.state.has_joined() {
             self.actions.push(Action::SendLeaving(replica.instance, LeavingStep::Stopping));
+            if self.serves_requests && !self.is_static() && self.awaits_predecessor() {
+                self.actions.push(Action::Warn(format!(
+                    "stopping {}, which interrupts any requests that the process from before the hot upgrade still has to it",
+                    replica.name
+                )));
+            }
         }
         self.end_run(index, StopMode::Graceful, now);
     }

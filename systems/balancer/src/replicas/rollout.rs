@@ -19,6 +19,8 @@ pub(super) struct Rollout {
     /// No replica is restarted before this time, because the previous balancer process may still have requests in
     /// flight to the replicas.
     pub(super) begins_at: Option<Instant>,
+    /// The latest exit of the previous process, while it is running. `websocket-drain-timeout` may put this after `begins_at`.
+    pub(super) predecessor_ends_at: Option<Instant>,
     /// Whether an even earlier process may have requests in flight too. Its exit goes unnoticed.
     pub(super) has_earlier_predecessor: bool,
     /// The value of the `replicas` setting when the balancer was first started, or the count that was last passed to
@@ -41,6 +43,7 @@ impl Rollout {
         Self {
             fingerprint,
             begins_at: None,
+            predecessor_ends_at: None,
             has_earlier_predecessor: false,
             initial_replicas: config.replicas,
         }
@@ -53,14 +56,15 @@ impl Rollout {
 }
 
 impl ReplicaRegistry {
-    /// Whether the exit of the previous balancer process would allow replicas to be stopped.
+    /// Whether the previous balancer process is still running.
     pub(crate) fn awaits_predecessor(&self) -> bool {
-        self.rollout.begins_at.is_some() && !self.rollout.has_earlier_predecessor
+        self.rollout.predecessor_ends_at.is_some()
     }
 
     pub(crate) fn on_predecessor_exited(&mut self, now: Instant) {
         if self.awaits_predecessor() {
-            self.rollout.begins_at = None;
+            self.rollout.predecessor_ends_at = None;
+            self.rollout.begins_at.take_if(|_| !self.rollout.has_earlier_predecessor);
             self.tick(now);
         }
     }
@@ -68,6 +72,7 @@ impl ReplicaRegistry {
     /// Restarts one outdated replica, unless the previous restart is unfinished or has failed.
     pub(super) fn restart_next_outdated(&mut self, now: Instant) {
         self.rollout.begins_at = self.rollout.begins_at.filter(|at| *at > now);
+        self.rollout.predecessor_ends_at.take_if(|at| *at <= now);
         let outdated =
             self.replicas.iter().enumerate().filter(|(_, replica)| self.rollout.is_outdated(replica));
         // Restart replicas that are not serving first, because restarting them does not reduce capacity.
