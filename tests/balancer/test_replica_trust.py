@@ -19,6 +19,7 @@ CA = Authority()
 CLIENT = CA.issue("client")
 NAMED = CA.self_signed("named", "subjectAltName=DNS:nas.example")
 # Later checks would hide a connection that is reused although it must not be.
+NAME_ADVICE = "; if this is the right server, set --tls-server-name"
 SETTINGS = 'cores = "0"\nhealth-interval = "1h"\nhealth-path = "/"\nqueue-timeout = "0s"\n'
 
 # The response has the requested server name and the subject of the client's certificate.
@@ -101,13 +102,20 @@ def test_a_self_signed_certificate_needs_no_alternative_name_as_with_nginx(tmp_p
     with configured(SETTINGS + "".join(sections)) as balancer:
         await_body(balancer, "nas", "nas.example undefined")
         await_body(balancer, "printer", "false undefined")
-        until(lambda: "is for nas.example, not for 127.0.0.1" in balancer.process.logged(), "the cause in the log")
+        cause = f"is for nas.example, not for 127.0.0.1{NAME_ADVICE}"
+        until(lambda: cause in balancer.process.logged(), "the cause in the log")
         assert get(balancer, "misnamed") is get(balancer, "impostor") is None
     directives = f"proxy_ssl_verify on; proxy_ssl_trusted_certificate {nas.cert}; proxy_ssl_name nas.example;"
     connection = http.client.HTTPConnection(*nginx(tmp_path, url, directives), timeout=WAIT_SECONDS_MAX)
     connection.request("GET", "/")
     assert connection.getresponse().status == 200
     connection.close()
+
+
+def test_a_certificate_for_another_name_is_logged_with_the_setting_for_it():
+    with configured(SETTINGS + section("nas", appliance(NAMED), tls_ca=NAMED.cert)) as balancer:
+        cause = f"does not have 127.0.0.1 among its subject alternative names{NAME_ADVICE}"
+        until(lambda: cause in balancer.process.logged(), "the cause in the log")
 
 
 def test_a_wildcard_as_the_common_name_suits_only_its_own_hosts(tmp_path):

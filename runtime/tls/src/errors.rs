@@ -2,6 +2,7 @@
 //! the reactor can recognise a repeated failure and log it only once.
 
 use crate::trust::COMMON_NAME;
+use reactor::option_or_api;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
 pub(crate) fn describe(error: &Error) -> String {
@@ -21,6 +22,21 @@ pub(crate) fn describe(error: &Error) -> String {
             "there is no suitable certificate for the host name that the peer requested".into()
         }
         other => other.to_string(),
+    }
+}
+
+/// Returns the advice that follows the description of `error`, if the server's certificate is for other names than the expected one.
+pub(crate) fn name_advice(error: &Error) -> &'static str {
+    match error {
+        Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. })
+            if !presented.is_empty() =>
+        {
+            option_or_api(
+                "; if this is the right server, set --tls-server-name to a name in its certificate",
+                "",
+            )
+        }
+        _ => "",
     }
 }
 

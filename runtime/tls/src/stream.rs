@@ -3,7 +3,7 @@
 //! Complete records are decrypted in the reactor's receive buffer. Only an incomplete record is kept, and its memory is
 //! freed when the rest arrives, so an idle connection has no buffers.
 
-use crate::errors::{describe, refusal_for_plain_client};
+use crate::errors::{describe, name_advice, refusal_for_plain_client};
 use crate::key_exchange::ServerConfigs;
 use crate::{certificate, resolver};
 use machine::{Identity, TlsSession};
@@ -278,7 +278,7 @@ impl<E: Endpoint> Stream for RustlsStream<E> {
         };
         if let Err(error) = result {
             self.write_alert(records);
-            return Err(describe(&error));
+            return Err(describe(&error) + name_advice(&error));
         }
         Ok(self.status)
     }
