@@ -126,6 +126,39 @@ def test_a_refusal_names_the_line_and_shows_no_secret(refusal):
         assert "env: line 3: " in error and cause in error, text[:50]
 
 
+def test_special_characters_that_a_shell_skips_or_keeps_are_accepted(refusal):
+    kept = ["it\\'s", "$\\a", "'a$'", "'a\\b'", "<(a)", ">(a b)"]
+    skipped = [*kept, "a\\\\b", "a\\\\", "\\$a", "$T_OUTER", "'$T_OUTER'", "$(echo a)", "`echo a`"]
+    values = [f'"${{T_UNSET:-{word}}}"' for word in kept]
+    values += [f"{quote}${{T_SET:-{word}}}{quote}" for word in skipped for quote in ["", '"']]
+    lines = [f"T_{number}={value}" for number, value in enumerate(values)]
+    assert refusal(PRELUDE + "\n".join(lines)) is None
+    seen = variables_of(PRELUDE + "\n".join(lines))
+    for shell in [["sh"], ["bash", "--posix"]]:
+        assert [seen[f"T_{number}"] for number in range(len(lines))] == in_shell(shell, lines)
+    for value in ["${T_UNSET:-<(a)}", "\"${T_UNSET:-'$T_SET'}\"", "${T_UNSET:-$(a)}", "${T_SET:-$(a})}"]:
+        assert "a shell would interpret" in refusal(f"{PRELUDE}A={value}")
+
+
+def test_an_unsupported_form_is_not_blamed_on_a_variable(refusal):
+    for text in ["${A:=x}", "${A%x}", "${1}"]:
+        assert refusal(f"X={text}").rstrip().endswith("put the value in single quotes")
+
+
+def test_a_missing_variable_is_reported_with_the_remedy(refusal, monkeypatch):
+    assert "T_UNSET is required, but it is unset or empty;" in refusal("A=${T_UNSET:?m}")
+    shop = '[app.shop]\nhost = "shop"\nreplica-env-file = "env"\nreplica-command = "true"\n'
+    with configured(f"{shop}[app.blog]\nREPLICA\n") as site:
+        site.write("env", "A=${T_UNSET?m}")
+        with Balancer("--config", "balancer.toml", folder=site.folder) as balancer:
+            until(lambda: "shop v1: no replica is healthy" in balancer.process.logged(), "the warning")
+            log = balancer.process.logged()
+            assert "environment needs a restart" in log and "/add" not in log
+            monkeypatch.setenv("T_UNSET", "1")
+            error = site.run("deploy", "shop", status=2)
+            assert "T_UNSET is required, but it is unset;" in error and "the running balancer" in error
+
+
 def test_only_comments_may_be_in_latin_1(refusal):
     seen = variables_of(b"# f\xfcr\nT_A=\xc3\xbc # f\xfcr\nT_B='\xe2\x82\xac' # f\xfcr\n")
     assert (seen["T_A"], seen["T_B"]) == ("ü", "€")

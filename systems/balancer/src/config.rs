@@ -434,6 +434,8 @@ pub struct Settings {
     pub(crate) role: Role,
     /// The replicas are stopped on purpose and will be back, so requests wait for them.
     pub(crate) is_held: bool,
+    /// Whether the version cannot start, because of a problem with its configuration or its release command.
+    pub(crate) is_incomplete: bool,
 }
 
 impl Settings {
@@ -491,6 +493,7 @@ impl From<Config> for Settings {
             inspector: None,
             role: Role::default(),
             is_held: false,
+            is_incomplete: false,
             config,
         }
     }

@@ -81,6 +81,8 @@ pub struct ReplicaRegistry {
     serves_requests: bool,
     /// Whether the application has no processes for now, so that its requests wait.
     pub(crate) is_held: bool,
+    /// Whether the version cannot start, so that adding replicas would not help.
+    is_incomplete: bool,
     health_timeout: Duration,
     restart_after: Option<Duration>,
     /// Replaces the drain timeout when a replica is restarted for being unhealthy. If it hangs, its requests are retried only after this time.
@@ -136,6 +138,7 @@ impl ReplicaRegistry {
                 && !settings.handling.lacks_replicas
                 && (config.replicas > 0 || settings.rules.all_redirects().is_empty()),
             is_held: settings.is_held,
+            is_incomplete: settings.is_incomplete,
             health_timeout: settings.health_timeout,
             restart_after: settings.restart_after,
             unhealthy_drain: settings.unhealthy_drain,
@@ -224,6 +227,7 @@ impl ReplicaRegistry {
         self.restart_after = settings.restart_after;
         self.unhealthy_drain = settings.unhealthy_drain;
         self.is_held = settings.is_held;
+        self.is_incomplete = settings.is_incomplete;
         // If the reload shortened an interval, apply the new interval now, without waiting for the old one to elapse.
         for replica in &mut self.replicas {
             replica.checks.schedule_by(now + config.health.interval);

@@ -80,6 +80,7 @@ impl App {
         if let Some(scale) = self.history.scale.filter(|scale| scale.configured == settings.config.replicas) {
             settings.config.replicas = scale.replicas;
         }
+        settings.is_incomplete = version.is_incomplete;
         if version.is_incomplete || version.code.lacks_replicas() {
             settings.config.replicas = 0;
         }
@@ -138,7 +139,8 @@ impl Controller {
                 && let Some(problem) = &configured.problem
             {
                 let message = format!(
-                    "the application is not started: {problem}; it starts as soon as this is corrected"
+                    "the application is not started: {problem}; it starts as soon as this is corrected, \
+                     except that a change to the balancer's environment needs a restart"
                 );
                 log(self.settings.config.warn, name, &message);
                 app.last_failure = Some(message);

@@ -9,7 +9,8 @@ use cli::security::auth::NOT_UTF8;
 /// The deepest nesting of references. It bounds the recursion.
 const DEPTH_MAX: usize = 32;
 
-const UNSUPPORTED: &str = "only ${NAME}, ${NAME:-default}, ${NAME:+other} and ${NAME:?message} are supported, with or without the colon; \
+/// The name is in small letters, because [`environment::explain`] takes one in capitals for an unset variable of the configuration file.
+const UNSUPPORTED: &str = "only ${name}, ${name:-default}, ${name:+other} and ${name:?message} are supported, with or without the colon; \
                            to keep the text as it is, put the value in single quotes";
 const UNCLOSED: &str = "a `${` is not closed; to keep the text as it is, put the value in single quotes";
 const SPECIAL: &str = "a shell would interpret a $, ~, quote or backslash inside ${…}; put that text into a variable of its own";
@@ -31,6 +32,19 @@ pub(super) fn look_up<'a>(values: &'a Values<'_>, name: &str) -> Result<Option<&
 /// A name with small letters may be a part of a password that only looks like a reference.
 fn shown(name: &str) -> &str {
     if name.contains(char::is_lowercase) { "a variable" } else { name }
+}
+
+/// Whether a `$` before `after` begins an expansion that changes the result, or the place where a shell finds the closing brace.
+fn begins_expansion(after: &str, is_used: bool) -> bool {
+    after.starts_with(['(', '['])
+        || (is_used
+            && after.starts_with(|next: char| next.is_ascii_alphanumeric() || "_$!?#@*-".contains(next)))
+}
+
+/// Returns the text after `close`, unless the text before it has a character that could make a shell read further.
+fn skip_command(text: &str, close: char) -> Result<&str, &'static str> {
+    let end = text.find(['"', '\'', '`', '\\', '{', '}', '(', ')', '#', '<', '\n']);
+    end.and_then(|end| text[end..].strip_prefix(close)).ok_or(SPECIAL)
 }
 
 /// Builds one value.
@@ -62,7 +76,12 @@ impl Expansion<'_> {
             Some(("+", word)) => return self.word(word, found.is_some(), depth),
             // The file's own message is not shown, because it may refer to a secret.
             Some(("?", _)) if is_used && found.is_none() => {
-                return Err(format!("{} is required, but it is unset or empty", shown(name)));
+                let state = if operation.is_some() { "unset or empty" } else { "unset" };
+                return Err(format!(
+                    "{} is required, but it is {state}; set it on an earlier line or in the balancer's environment \
+                     (a deploy uses the environment of the running balancer)",
+                    shown(name)
+                ));
             }
             Some(("?", word)) => self.word(word, false, depth)?,
             _ if rest.is_empty() => return Err(UNCLOSED.into()),
@@ -112,25 +131,43 @@ impl Expansion<'_> {
                 // In double quotes, an apostrophe is an ordinary character. Shells disagree only about the text between two of them.
                 '\'' if self.is_quoted && after.matches(['\'', '\n']).next() != Some("'") => false,
                 '"' | '\'' => {
-                    let end = after.find(['"', '\'', '$', '`', '\\', '{', '}', '\n']);
-                    let end = end.filter(|end| after[*end..].starts_with(first)).ok_or(SPECIAL)?;
+                    let ends_text = |&(at, each): &(usize, char)| match each {
+                        '$' if first == '\'' => begins_expansion(&after[at + 1..], is_used),
+                        '\\' if first == '\'' => !after[at + 1..].starts_with(char::is_alphanumeric),
+                        _ => "\"'$`\\{}\n".contains(each),
+                    };
+                    let end = after.char_indices().find(ends_text);
+                    let (end, _) = end.filter(|(_, each)| *each == first).ok_or(SPECIAL)?;
                     literal = if self.is_quoted && first == '\'' { &rest[..end + 2] } else { &after[..end] };
                     after = &after[end + 1..];
                     false
                 }
-                // Even in an unused word, some characters change where a shell finds the closing brace.
-                '$' if after.starts_with(['(', '[', '"', '\'', '\\']) || after.starts_with("${") => true,
-                '$' => {
-                    is_used
-                        && after.starts_with(|next: char| {
-                            next.is_ascii_alphanumeric() || "_$!?#@*-".contains(next)
-                        })
+                '\\' if self.is_quoted && after.starts_with('\'') => {
+                    (literal, after) = rest.split_at(2);
+                    false
                 }
+                // A shell only skips an escaped character or a command in an unused word.
+                '\\' if !is_used && after.starts_with(['\\', '$', '`', '\'']) && !after.starts_with("${") => {
+                    after = &after[1..];
+                    false
+                }
+                '$' | '<' | '>' if !is_used && after.starts_with('(') => {
+                    after = skip_command(&after[1..], ')')?;
+                    false
+                }
+                '`' if !is_used => {
+                    after = skip_command(after, '`')?;
+                    false
+                }
+                // Even in an unused word, some characters change where a shell finds the closing brace.
+                '$' if after.starts_with(['"', '\'']) || after.starts_with("${") => true,
+                '$' => begins_expansion(after, is_used),
                 '\\' => {
                     after.starts_with(['"', '\'', '$', '`', '\\', '}', '\n']) || (is_used && !self.is_quoted)
                 }
                 '`' => true,
-                '(' => before.ends_with(['<', '>']),
+                // In double quotes, Bash does not run the command, but it still looks for its end.
+                '(' if before.ends_with(['<', '>']) => !self.is_quoted || skip_command(after, ')').is_err(),
                 '~' => is_used && !self.is_quoted && (before.is_empty() || before.ends_with(':')),
                 _ => false,
             };
