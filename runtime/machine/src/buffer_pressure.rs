@@ -1,4 +1,4 @@
-//! How much of a server's buffer budget is in use. See `Context::set_buffer_budget`.
+//! How much of a server's buffer budget is in use. See `RuntimeRequests::set_buffer_budget`.
 
 /// The use of the budget by all cores together. A level ends only when the use has fallen a quarter below the level's
 /// threshold, so that the level does not change with every request.

@@ -1,23 +1,22 @@
 //! The operations that a service can request from the runtime.
 
 mod emulated_sockets;
+mod fallback;
 
 use crate::blob::Blob;
 use crate::blob_store::BlobRequest;
-use crate::buffer_pressure::BufferPressure;
 use crate::closing::Progress;
 use crate::event::{Address, Command, Dial, Signal, User};
-use crate::file_io::FileRequest;
 use crate::forward::ForwardedCall;
 use crate::id::{ChildId, ConnId, CoreId, ListenerId, LogPosition, NodeId, Peer, ShardInfo, TimerId};
 use crate::input::Input;
 use crate::parcel::Parcel;
 use crate::reply_queue::{Piece, Ticket};
 use crate::rng::Seed;
+use crate::runtime::{RuntimeRequests, RuntimeStatus};
 use crate::task_sockets::TaskSockets;
 use crate::time::{Instant, Now, WallTime};
 use crate::tls::{TlsRole, TlsSession};
-use crate::udp::{UdpId, UdpRequest};
 use crate::work::Work;
 use core::borrow::Borrow;
 use core::ops::{DerefMut, Range};
@@ -29,8 +28,11 @@ use std::sync::Arc;
 
 /// The handle through which a [`Service`](crate::Service) requests I/O, timers, storage and processes, and sends messages.
 ///
-/// No method fails or blocks. The result of a request arrives as a later event. A request is ignored if its connection
-/// has ended, has been closed or belongs to another core.
+/// Most methods only record a request, whose result or failure arrives as a later event. A request is ignored if its connection has
+/// ended, has been closed or belongs to another core.
+///
+/// No method waits for a peer, but some make system calls at once. The internal requests that write the log or send a file can make the
+/// core wait for the disk, and those that move a connection to another core can be refused, which their result shows.
 #[expect(unused_variables, reason = "the names of the arguments are documentation")]
 pub trait Context {
     /// The type of the messages that the service's cores send to each other.
@@ -118,21 +120,6 @@ pub trait Context {
     #[doc(hidden)]
     fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize) {}
 
-    /// Sets the budget of [`charge_buffers`](Self::charge_buffers), and lets the runtime slow connections down as the
-    /// budget fills. Every core must set the same number of bytes.
-    #[doc(hidden)]
-    fn set_buffer_budget(&mut self, bytes: usize) {}
-
-    /// Controls the reserve of file descriptors.
-    #[doc(hidden)]
-    fn descriptor_reserve(&mut self, request: crate::shortage::ReserveRequest) {}
-
-    /// Returns how much of the budget from [`set_buffer_budget`](Self::set_buffer_budget) is in use.
-    #[doc(hidden)]
-    fn buffer_pressure(&self) -> BufferPressure {
-        BufferPressure::Low
-    }
-
     /// Registers a short heartbeat message for `conn`. While this core is stuck in a long event, another thread writes
     /// the heartbeat to `conn`, so that the peer can see that the process is alive. `None` removes the registration.
     /// Simulated events take no time, so they cause no heartbeats.
@@ -142,12 +129,6 @@ pub trait Context {
     /// The registration takes effect after the first turn in which the connection is open and all its output has been
     /// sent. The registration lasts until the connection ends. Write nothing else to the connection after registering.
     fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {}
-
-    /// Marks the end of a part of the current event, such as one poll of a task. If that part has stalled the core, the stall warning
-    /// contains `name`. The reactor reads the CPU's timestamp counter, and formats `name` only for a slow part. It also advances
-    /// [`now`](Self::now) if that has become stale.
-    #[doc(hidden)]
-    fn end_event_part(&mut self, name: &dyn core::fmt::Display) {}
 
     /// Returns the connection's transfer progress. Use it when a timeout expires, to distinguish a slow peer from a
     /// stalled one. This method may make a system call, so do not call it for every request.
@@ -216,20 +197,6 @@ pub trait Context {
         Err(state)
     }
 
-    /// Returns the CPU time that this core has used, without the time that it has spun while it was idle. This method makes a system
-    /// call. In the simulator, the result is the total duration of the turns.
-    #[doc(hidden)]
-    fn busy_time(&self) -> Duration {
-        Duration::ZERO
-    }
-
-    /// Returns the total time for which the CPUs that the process may use have been idle, or `None` if it is unknown. The resolution is
-    /// 10 ms. This method reads a file of the kernel, which takes tens of microseconds.
-    #[doc(hidden)]
-    fn idle_cpu_time(&self) -> Option<Duration> {
-        None
-    }
-
     /// Returns the total number of bytes that this core has sent on all connections, or 0 if the context does not count them.
     fn sent_bytes(&self) -> u64 {
         0
@@ -293,22 +260,8 @@ pub trait Context {
     /// address. New connections are then balanced between those cores.
     fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
 
-    /// Like [`listen`](Self::listen), for other nodes or workers. They are still accepted when clients are refused for lack of descriptors.
-    #[doc(hidden)]
-    fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId {
-        self.listen(at)
-    }
-
-    /// Like [`listen`](Self::listen), but only core 0 opens a socket, so that a new connection wakes no core that is meant to sleep. Core 0
-    /// passes each connection to one of the cores from [`set_accepting_cores`](Self::set_accepting_cores). Every core must call this
-    /// method for the address.
-    #[doc(hidden)]
-    fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId {
-        self.listen(at)
-    }
-
-    /// Chooses the cores that get the new connections of [`listen_through_first_core`](Self::listen_through_first_core). Every core must
-    /// set the same range, which must not be empty. Initially, core 0 keeps all connections.
+    /// Chooses the cores that get the new connections of [`listen_through_first_core`](RuntimeRequests::listen_through_first_core). Every
+    /// core must set the same range, which must not be empty. Initially, core 0 keeps all connections.
     #[doc(hidden)]
     fn set_accepting_cores(&mut self, cores: Range<u16>) {}
 
@@ -321,10 +274,16 @@ pub trait Context {
         panic!("this context cannot accept TLS connections at {}", at.into());
     }
 
-    /// Stops a listener of this core. `on_open` may still report connections that had already arrived.
+    /// Returns the internal requests that no wrapper changes.
     #[doc(hidden)]
-    fn close_listener(&mut self, listener: ListenerId) {
-        self.fail(&format!("this context cannot close {listener:?}"));
+    fn runtime_requests(&mut self) -> impl RuntimeRequests {
+        fallback::Fallback(self)
+    }
+
+    /// Returns the internal queries that no wrapper changes.
+    #[doc(hidden)]
+    fn runtime_status(&self) -> impl RuntimeStatus {
+        fallback::Fallback(())
     }
 
     /// Returns the operations for the streams and listeners of tasks. `on_socket_event` reports their results.
@@ -437,26 +396,6 @@ pub trait Context {
     /// durable up to that position.
     fn append_record(&mut self, record: &[u8]) -> LogPosition;
 
-    /// Appends the concatenation of `parts` as one record.
-    #[doc(hidden)]
-    fn append_record_parts(&mut self, parts: &[&[u8]]) -> LogPosition {
-        self.append_record(&parts.concat())
-    }
-
-    /// Tries to write the appended records to the page cache now, and returns the position up to which the log survives the end of the
-    /// process. The call blocks for as long as the kernel delays that write.
-    ///
-    /// Records that were written in this way are synced a fraction of a second later. The others become durable as usual, so call this
-    /// method again in later turns.
-    #[doc(hidden)]
-    fn write_log(&mut self) -> LogPosition {
-        LogPosition::default()
-    }
-
-    /// Syncs the records that [`write_log`](Self::write_log) has written, without the usual delay.
-    #[doc(hidden)]
-    fn sync_log(&mut self) {}
-
     /// Returns whether the disk is running out of space, so that the service should begin a snapshot now, even if its own schedule does
     /// not call for one yet. If the service waits, the log may take the space that a snapshot needs. The call is cheap.
     fn is_snapshot_needed(&self) -> bool {
@@ -520,27 +459,15 @@ pub trait Context {
         self.run_blocking(ticket, Work::new(|| result));
     }
 
-    /// Starts a request for a file. `on_file_reply` reports the result with this ticket.
-    #[doc(hidden)]
-    fn file_request(&mut self, ticket: Ticket, _request: FileRequest) {
-        panic!("this context cannot execute the file request of {ticket:?}");
-    }
-
-    /// Starts a request for a UDP socket. `on_udp_event` reports the result.
-    #[doc(hidden)]
-    fn udp_request(&mut self, socket: UdpId, _request: UdpRequest) {
-        panic!("this context cannot execute the request of {socket:?}");
-    }
-
     /// Starts a child process in its own process group. `on_child` reports the result.
     fn spawn(&mut self, command: Command) -> ChildId;
 
     /// Sends a signal to a child's process group. Does nothing if the child has exited.
     fn signal(&mut self, child: ChildId, signal: Signal);
 
-    /// Lets this core's [leased children](crate::child_options::LEASE_GRACE) run until the given time. Unless another call renews the lease,
-    /// the supervisor then stops them, even if this process is frozen. Do not use this method in a program that supports hot upgrades,
-    /// because they keep the running supervisor, which may be from an earlier release without leases.
+    /// Lets this core's [leased children](crate::child_options::LEASE_GRACE) run until the given time. Unless another call renews the
+    /// lease, the supervisor then stops them, even if this process is frozen. Do not use this method in a program that supports hot
+    /// upgrades, because they keep the running supervisor, which may be from an earlier release without leases.
     #[doc(hidden)]
     fn lease_children(&mut self, until: Instant) {}
 
@@ -566,18 +493,6 @@ pub trait Context {
     ///
     /// A core that does not respond within a second contributes no metrics. Every core copies its metrics, so use this only for monitoring.
     fn collect_metrics(&mut self, ticket: Ticket);
-
-    /// Like [`collect_metrics`](Self::collect_metrics), but the result may have only core 0, so that the other cores need not wake up.
-    #[doc(hidden)]
-    fn collect_first_core_metrics(&mut self, ticket: Ticket) {
-        self.collect_metrics(ticket);
-    }
-
-    /// Shuts down all cores of this node gracefully, as SIGTERM does. It has no effect during a shutdown.
-    #[doc(hidden)]
-    fn begin_shutdown(&mut self) {
-        self.fail("this context cannot begin a shutdown");
-    }
 
     /// Reports that this core has finished, either after `on_shutdown` or because its work is done.
     ///

@@ -13,6 +13,7 @@
 //! | topic | module |
 //! |---|---|
 //! | the events of a service, and its requests | `service`, `context` |
+//! | the internal requests that wrappers do not see | `runtime` |
 //! | requests and replies between cores | `core_call` |
 //! | calls for a connection of another core | `forward` |
 //! | the budget for the buffers of all connections | `buffer_budget` |
@@ -62,6 +63,7 @@ pub mod released;
 pub mod replies;
 pub mod reply_queue;
 pub mod rng;
+mod runtime;
 pub mod service;
 #[doc(hidden)]
 pub mod shortage;
@@ -103,6 +105,8 @@ pub use released::*;
 pub use replies::Replies;
 pub use reply_queue::{Piece, ReplyQueue, Ticket};
 pub use rng::{Rng, Seed};
+#[doc(hidden)]
+pub use runtime::{RuntimeRequests, RuntimeStatus};
 pub use service::Service;
 pub use slab::Slab;
 pub use time::{Instant, Now, WallTime};

@@ -12,6 +12,7 @@ use crate::message::{Archived, Message};
 use crate::metrics::Metrics;
 use crate::parcel::Parcel;
 use crate::reply_queue::Ticket;
+use crate::runtime::RuntimeRequests;
 use crate::task_sockets::SocketEvent;
 use crate::time::Instant;
 use crate::timing::EventTiming;
@@ -233,7 +234,7 @@ pub trait Service: Sized + 'static {
         missing::<Self>("on_work_done", "it runs blocking work");
     }
 
-    /// Called with the result of `Context::file_request`.
+    /// Called with the result of `RuntimeRequests::file_request`.
     #[doc(hidden)]
     fn on_file_reply(
         &mut self,
@@ -244,7 +245,7 @@ pub trait Service: Sized + 'static {
         missing::<Self>("on_file_reply", "it uses files");
     }
 
-    /// Called with the result of `Context::udp_request`.
+    /// Called with the result of `RuntimeRequests::udp_request`.
     #[doc(hidden)]
     fn on_udp_event(
         &mut self,
@@ -315,7 +316,7 @@ pub trait Service: Sized + 'static {
     /// shutdown timeout starts only then. If a hot upgrade has already begun the shutdown, the service must shorten it by itself.
     #[doc(hidden)]
     fn on_termination_signal(&mut self, cx: &mut impl Context<Message = Self::Message>) {
-        cx.begin_shutdown();
+        cx.runtime_requests().begin_shutdown();
     }
 
     /// Called when a shutdown begins. Listeners have already stopped accepting. `by` is the deadline for finishing

@@ -19,6 +19,9 @@ pub trait TaskSockets {
     /// Tries to take a connection from the backlog, which `on_open` then reports. [`SocketEvent::AcceptEnded`] ends the request.
     fn accept(&mut self, listener: ListenerId);
 
+    /// Stops a listener of this core. `on_open` may still report connections that had already arrived.
+    fn close_listener(&mut self, listener: ListenerId);
+
     /// Makes a connection the stream of a task. It must be called from `on_open`. The connection then keeps its input after a reset, and
     /// its close is [brief](crate::Closing::brief).
     fn adopt_stream(&mut self, conn: ConnId) -> Arc<dyn Socket>;
@@ -76,7 +79,7 @@ impl From<SocketEvent> for Parcel {
 pub struct Binding {
     /// The address, with its actual port.
     pub address: Address,
-    /// Dropping this guard frees a real port at once. `Context::close_listener` must still follow.
+    /// Dropping this guard frees a real port at once. [`TaskSockets::close_listener`] must still follow.
     pub guard: Option<Box<dyn Debug + Send>>,
 }
 

@@ -27,11 +27,13 @@ use machine::udp::{UdpEvent, UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, BufferPressure, ChildEvent, ChildId, Command, ConnId, Context,
     CoreId, Dial, DisconnectReason, Event, EventTiming, Input, Instant, LinkEvent, ListenerId, Listening,
-    LogPosition, Message, Metrics, NodeId, Now, Opened, Parcel, Peer, Progress, Seed, Service, ShardInfo,
-    Signal, StorageEvent, Ticket, TimerId, Timers, TlsRole, TlsSession, User, Work,
+    LogPosition, Message, Metrics, NodeId, Now, Opened, Parcel, Peer, Progress, RuntimeRequests,
+    RuntimeStatus, Seed, Service, ShardInfo, Signal, StorageEvent, Ticket, TimerId, Timers, TlsRole,
+    TlsSession, User, Work,
 };
 use socket2::SockRef;
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::marker::PhantomData;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::{DerefMut, Range};
@@ -147,12 +149,6 @@ pub(crate) fn report_timing<S: Service>(
 impl<M: Message> Context for CoreContext<M> {
     type Message = M;
 
-    fn end_event_part(&mut self, name: &dyn std::fmt::Display) {
-        if self.stall_detector.end_part(name).since(self.now.at) >= clock::STALENESS_MAX {
-            self.now = clock::now();
-        }
-    }
-
     fn clocks(&self) -> Now {
         self.now
     }
@@ -192,18 +188,6 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize) {
         self.charge_for_service(conn, before, after);
-    }
-
-    fn set_buffer_budget(&mut self, bytes: usize) {
-        self.set_budget(bytes);
-    }
-
-    fn descriptor_reserve(&mut self, request: ReserveRequest) {
-        self.listeners.on_reserve_request(request, self.channels.handles(), self.now.at);
-    }
-
-    fn buffer_pressure(&self) -> BufferPressure {
-        self.budget.pressure
     }
 
     fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {
@@ -264,14 +248,6 @@ impl<M: Message> Context for CoreContext<M> {
         Ok(())
     }
 
-    fn busy_time(&self) -> Duration {
-        cpu_time::of_this_thread().saturating_sub(Duration::from_nanos(self.counters.spin_nanos))
-    }
-
-    fn idle_cpu_time(&self) -> Option<Duration> {
-        cpu_time::idle()
-    }
-
     fn sent_bytes(&self) -> u64 {
         self.counters.bytes_out
     }
@@ -320,20 +296,18 @@ impl<M: Message> Context for CoreContext<M> {
         self.start_listening(at.into())
     }
 
-    fn close_listener(&mut self, listener: ListenerId) {
-        self.remove_listener(listener);
+    #[inline]
+    fn runtime_requests(&mut self) -> impl RuntimeRequests {
+        self
+    }
+
+    #[inline]
+    fn runtime_status(&self) -> impl RuntimeStatus {
+        self
     }
 
     fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_> {
         self as &mut dyn TaskSockets
-    }
-
-    fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId {
-        self.start_listening_for_nodes(at.into())
-    }
-
-    fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId {
-        self.start_listening_through_first_core(at)
     }
 
     fn set_accepting_cores(&mut self, cores: Range<u16>) {
@@ -387,20 +361,8 @@ impl<M: Message> Context for CoreContext<M> {
         self.storage.append_record(&[record])
     }
 
-    fn append_record_parts(&mut self, parts: &[&[u8]]) -> LogPosition {
-        self.storage.append_record(parts)
-    }
-
     fn write_snapshot(&mut self, part: &[u8]) {
         self.storage.write_snapshot(part);
-    }
-
-    fn write_log(&mut self) -> LogPosition {
-        self.storage.write_log()
-    }
-
-    fn sync_log(&mut self) {
-        self.storage.sync_log();
     }
 
     fn is_snapshot_needed(&self) -> bool {
@@ -433,14 +395,6 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn timer_waker(&self, timer: TimerId) -> std::task::Waker {
         self.channels.handles().clone().timer_waker(self.shard.core, timer)
-    }
-
-    fn file_request(&mut self, ticket: Ticket, request: FileRequest) {
-        self.start_file_request(ticket, request);
-    }
-
-    fn udp_request(&mut self, socket: UdpId, request: UdpRequest) {
-        self.start_udp_request(socket, request);
     }
 
     fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
@@ -482,14 +436,6 @@ impl<M: Message> Context for CoreContext<M> {
         self.start_collection(ticket, self.shard.cores);
     }
 
-    fn collect_first_core_metrics(&mut self, ticket: Ticket) {
-        self.start_collection(ticket, 1);
-    }
-
-    fn begin_shutdown(&mut self) {
-        self.lifecycle.wants_shutdown = true;
-    }
-
     fn shutdown_complete(&mut self) {
         self.lifecycle.complete();
     }
@@ -500,6 +446,72 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn restart(&mut self, why: &str) {
         self.lifecycle.restart_reason.get_or_insert_with(|| why.to_owned());
+    }
+}
+
+impl<M: Message> RuntimeRequests for &mut CoreContext<M> {
+    fn set_buffer_budget(self, bytes: usize) {
+        self.set_budget(bytes);
+    }
+
+    fn descriptor_reserve(self, request: ReserveRequest) {
+        self.listeners.on_reserve_request(request, self.channels.handles(), self.now.at);
+    }
+
+    fn end_event_part(self, name: &dyn Display) {
+        if self.stall_detector.end_part(name).since(self.now.at) >= clock::STALENESS_MAX {
+            self.now = clock::now();
+        }
+    }
+
+    fn listen_for_nodes(self, at: impl Into<Address>) -> ListenerId {
+        self.start_listening_for_nodes(at.into())
+    }
+
+    fn listen_through_first_core(self, at: SocketAddr) -> ListenerId {
+        self.start_listening_through_first_core(at)
+    }
+
+    fn append_record_parts(self, parts: &[&[u8]]) -> LogPosition {
+        self.storage.append_record(parts)
+    }
+
+    fn write_log(self) -> LogPosition {
+        self.storage.write_log()
+    }
+
+    fn sync_log(self) {
+        self.storage.sync_log();
+    }
+
+    fn file_request(self, ticket: Ticket, request: FileRequest) {
+        self.start_file_request(ticket, request);
+    }
+
+    fn udp_request(self, socket: UdpId, request: UdpRequest) {
+        self.start_udp_request(socket, request);
+    }
+
+    fn collect_first_core_metrics(self, ticket: Ticket) {
+        self.start_collection(ticket, 1);
+    }
+
+    fn begin_shutdown(self) {
+        self.lifecycle.wants_shutdown = true;
+    }
+}
+
+impl<M> RuntimeStatus for &CoreContext<M> {
+    fn buffer_pressure(self) -> BufferPressure {
+        self.budget.pressure
+    }
+
+    fn busy_time(self) -> Duration {
+        cpu_time::of_this_thread().saturating_sub(Duration::from_nanos(self.counters.spin_nanos))
+    }
+
+    fn idle_cpu_time(self) -> Option<Duration> {
+        cpu_time::idle()
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! [`Log`] turns the service's requests into write and sync operations, and their results
 //! into [`StorageEvent`]s. The core's io_uring executes the operations ([`disk_io`]). Tests can supply the results
-//! themselves. The only writes that the log performs itself are those of `Context::write_log`.
+//! themselves. The only writes that the log performs itself are those of `RuntimeRequests::write_log`.
 //!
 //! The log consists of files called *segments*. A *spare* is a file that has been prepared to become the next segment.
 //! If a write or sync of a segment fails, that segment is abandoned and its last records are rewritten to another

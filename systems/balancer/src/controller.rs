@@ -40,7 +40,7 @@ use confirmations::Confirmations;
 use host_calls::HostCalls;
 use inspections::Inspections;
 use limit_counters::LimitCounters;
-use machine::{ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, Ticket};
+use machine::{ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, RuntimeRequests, Ticket};
 use operation::Stage;
 use problem_list::ProblemList;
 use std::collections::{BTreeMap, BTreeSet};
@@ -180,7 +180,7 @@ impl Controller {
         }
         let pools = self.pools.values().map(|pool| &**pool);
         if self.wind_down.take_if(|wind_down| wind_down.advance(pools, cx)).is_some() {
-            cx.begin_shutdown();
+            cx.runtime_requests().begin_shutdown();
         }
     }
 

@@ -24,7 +24,7 @@ use crate::timer::Timer;
 use machine::shortage::ReserveRequest;
 use machine::{
     ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
-    Opened, Parcel, Peer, Service, Ticket, TimerId,
+    Opened, Parcel, Peer, RuntimeRequests, Service, Ticket, TimerId,
 };
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
@@ -95,7 +95,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
     }
 
     fn on_ready(&mut self, cx: &mut impl Context) {
-        cx.descriptor_reserve(ReserveRequest::Keep(Timer::Shortage.id()));
+        cx.runtime_requests().descriptor_reserve(ReserveRequest::Keep(Timer::Shortage.id()));
         self.traffic = Some(cx.listen(self.proxy.config.traffic.clone()));
         cx.set_timer(Timer::Cleanup.id(), CLEANUP_INTERVAL);
         if self.controller.is_some() && self.proxy.admin_access.is_shared {
@@ -104,7 +104,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         let admin = self.proxy.config.admin.clone();
         if let Some(controller) = self.controller_mut() {
             // An operator must get in while visitors wait for descriptors.
-            cx.listen_for_nodes(admin);
+            cx.runtime_requests().listen_for_nodes(admin);
             controller.begin(cx);
         }
         self.after_event(cx);

@@ -5,7 +5,7 @@
 
 use crate::message::Context;
 use machine::shortage::ReserveRequest;
-use machine::{ConnId, Instant};
+use machine::{ConnId, Instant, RuntimeRequests};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -34,9 +34,9 @@ pub(crate) fn oldest(idle: impl Iterator<Item = (Instant, ConnId)>) -> Vec<ConnI
 
 /// Lets the dials of `work` use the last part of the reserve, which requests cannot take.
 pub(crate) fn with_priority<C: Context>(cx: &mut C, work: impl FnOnce(&mut C)) {
-    cx.descriptor_reserve(ReserveRequest::Prioritize(true));
+    cx.runtime_requests().descriptor_reserve(ReserveRequest::Prioritize(true));
     work(cx);
-    cx.descriptor_reserve(ReserveRequest::Prioritize(false));
+    cx.runtime_requests().descriptor_reserve(ReserveRequest::Prioritize(false));
 }
 
 /// The step that a starved request repeats.

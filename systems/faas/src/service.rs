@@ -19,8 +19,8 @@ use core::marker::PhantomData;
 use core::time::Duration;
 use machine::{
     Address, Blob, BlobEvent, ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, Instant,
-    ListenerId, Listening, Metrics, Opened, Peer, PipeKind, Recovered, Service, StorageEvent, Ticket,
-    TimerId,
+    ListenerId, Listening, Metrics, Opened, Peer, PipeKind, Recovered, RuntimeRequests, Service,
+    StorageEvent, Ticket, TimerId,
 };
 use rkyv::primitive::{ArchivedU32, ArchivedU128};
 use std::collections::BTreeSet;
@@ -86,7 +86,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
             Workers::External(at) => at.clone(),
             Workers::Local(local) => Address::Unix(format!("{}-{}", local.socket_path, self.core.0).into()),
         };
-        self.worker_listener = self.settings.role.has_dispatcher().then(|| cx.listen_for_nodes(at));
+        self.worker_listener =
+            self.settings.role.has_dispatcher().then(|| cx.runtime_requests().listen_for_nodes(at));
         self.after_event(cx);
     }
 

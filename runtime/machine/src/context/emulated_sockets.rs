@@ -24,6 +24,10 @@ impl<C: Context + ?Sized> TaskSockets for EmulatedSockets<'_, C> {
 
     fn accept(&mut self, _: ListenerId) {}
 
+    fn close_listener(&mut self, listener: ListenerId) {
+        self.0.fail(&format!("this context cannot close {listener:?}"));
+    }
+
     fn adopt_stream(&mut self, conn: ConnId) -> Arc<dyn Socket> {
         Arc::new(EmulatedSocket { local_address: self.0.local_address(conn) })
     }

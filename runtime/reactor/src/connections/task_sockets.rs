@@ -27,6 +27,10 @@ impl<M> TaskSockets for CoreContext<M> {
         self.accept_on_request(listener);
     }
 
+    fn close_listener(&mut self, listener: ListenerId) {
+        self.remove_listener(listener);
+    }
+
     fn adopt_stream(&mut self, id: ConnId) -> Arc<dyn Socket> {
         self.connections.keep_input_after_reset(id);
         let conn = self.connections.usable(id).expect("the connection has just opened");

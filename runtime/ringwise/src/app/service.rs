@@ -23,7 +23,7 @@ use super::storage::Mode;
 use super::tasks::{BoxFuture, Tasks};
 use super::udp::UdpSockets;
 use machine::id::Key;
-use machine::{Address, ConnId, Context, CoreId, Instant, ListenerId, TimerId, catch_panic};
+use machine::{Address, ConnId, Context, CoreId, Instant, ListenerId, RuntimeRequests, TimerId, catch_panic};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -212,7 +212,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         let routes = &self.app.settings.routes;
         self.core.shutdown_watchers().current.set(Some(task));
         let ended = self.tasks.poll(task, |origin| {
-            cx.end_event_part(&origin.name(routes));
+            cx.runtime_requests().end_event_part(&origin.name(routes));
             self.core.set_time(cx.clocks());
             // A task that reacts to the shutdown gets time to clean up.
             if self.core.shutdown_signal().take_was_noticed() && !origin.delays_shutdown() {
@@ -261,7 +261,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
                 self.continue_stream(stream, serve);
             }
             Operation::Move(stream, to, serve) => self.sockets.send(&stream, to, serve, cx),
-            Operation::ShutDown => cx.begin_shutdown(),
+            Operation::ShutDown => cx.runtime_requests().begin_shutdown(),
         }
     }
 

@@ -3,6 +3,7 @@
 use super::{Conn, CoreReport, MessageBytes, Request, ResetState, SimContext};
 use crate::borrowed_output::Source;
 use crate::timer_waker::{TimerWaker, WokenTimer};
+use core::fmt::Display;
 use core::ops::{DerefMut, Range};
 use core::time::Duration;
 use machine::blob::BLOB_MIN;
@@ -10,12 +11,13 @@ use machine::buffer_budget::Buffers as _;
 use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
 use machine::message::Message;
+use machine::shortage::ReserveRequest;
 use machine::task_sockets::TaskSockets;
 use machine::udp::{UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobRequest, BufferPressure, ChildId, Command, ConnId, Context, CoreId, Dial, Input,
-    Instant, ListenerId, LogPosition, NodeId, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket,
-    TimerId, TlsRole, TlsSession, User, Work,
+    Instant, ListenerId, LogPosition, NodeId, Now, Parcel, Peer, Progress, RuntimeRequests, RuntimeStatus,
+    Seed, ShardInfo, Signal, Ticket, TimerId, TlsRole, TlsSession, User, Work,
 };
 use std::fs::File;
 use std::net::SocketAddr;
@@ -78,25 +80,11 @@ impl<M: Message> Context for SimContext<M> {
         self.enforce_budget();
     }
 
-    fn set_buffer_budget(&mut self, bytes: usize) {
-        self.set_budget(bytes);
-    }
-
-    /// A simulated node has unlimited descriptors.
-    fn descriptor_reserve(&mut self, _: machine::shortage::ReserveRequest) {}
-
-    fn buffer_pressure(&self) -> BufferPressure {
-        self.budget.pressure
-    }
-
     fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {
         if let Some(found) = self.conn(conn) {
             found.heartbeat = heartbeat.map(<[u8]>::to_vec);
         }
     }
-
-    /// Does nothing, because the name is used only for stall warnings, and no part of a simulated event takes time.
-    fn end_event_part(&mut self, _: &dyn core::fmt::Display) {}
 
     fn is_delivering(&self, closed_by: Instant) -> bool {
         self.flushing.values().any(|found| found.closed_at <= closed_by && found.waiting > 0)
@@ -104,14 +92,6 @@ impl<M: Message> Context for SimContext<M> {
 
     fn user(&self, conn: ConnId) -> User {
         self.conns.get(conn.0).and_then(|found| found.user).unwrap_or(User::Own)
-    }
-
-    fn busy_time(&self) -> Duration {
-        self.busy_time
-    }
-
-    fn idle_cpu_time(&self) -> Option<Duration> {
-        Some(self.idle_cpu_time)
     }
 
     fn sent_bytes(&self) -> u64 {
@@ -248,24 +228,18 @@ impl<M: Message> Context for SimContext<M> {
         self.request_listener(at.into(), false)
     }
 
-    fn close_listener(&mut self, listener: ListenerId) {
-        self.requests.push(Request::CloseListener(listener));
+    #[inline]
+    fn runtime_requests(&mut self) -> impl RuntimeRequests {
+        self
+    }
+
+    #[inline]
+    fn runtime_status(&self) -> impl RuntimeStatus {
+        self
     }
 
     fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_> {
         self as &mut dyn TaskSockets
-    }
-
-    fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId {
-        let listener = self.listen(at);
-        self.node_listeners.push(listener);
-        listener
-    }
-
-    fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId {
-        let listener = self.listen(at);
-        self.delegated_listeners.push(listener);
-        listener
     }
 
     fn set_accepting_cores(&mut self, cores: Range<u16>) {
@@ -332,20 +306,9 @@ impl<M: Message> Context for SimContext<M> {
         self.deadlines.set(timer, at.into());
     }
 
-    fn append_record_parts(&mut self, parts: &[&[u8]]) -> LogPosition {
-        self.append_record(&parts.concat())
-    }
-
     fn append_record(&mut self, record: &[u8]) -> LogPosition {
         self.log.append(record)
     }
-
-    fn write_log(&mut self) -> LogPosition {
-        self.log.write_to_cache()
-    }
-
-    // The simulated disk never delays the start of a commit.
-    fn sync_log(&mut self) {}
 
     fn is_snapshot_needed(&self) -> bool {
         self.log.needs_snapshot
@@ -378,14 +341,6 @@ impl<M: Message> Context for SimContext<M> {
 
     fn pending_work(&self) -> usize {
         self.pending_work
-    }
-
-    fn file_request(&mut self, ticket: Ticket, request: FileRequest) {
-        self.requests.push(Request::File(ticket, request));
-    }
-
-    fn udp_request(&mut self, socket: UdpId, request: UdpRequest) {
-        self.requests.push(Request::Udp(socket, request));
     }
 
     fn timer_waker(&self, timer: TimerId) -> Waker {
@@ -432,14 +387,6 @@ impl<M: Message> Context for SimContext<M> {
         self.requests.push(Request::Gather(ticket, self.shard_info.cores));
     }
 
-    fn collect_first_core_metrics(&mut self, ticket: Ticket) {
-        self.requests.push(Request::Gather(ticket, 1));
-    }
-
-    fn begin_shutdown(&mut self) {
-        self.requests.extend((!self.draining).then_some(Request::ShutDown));
-    }
-
     fn shutdown_complete(&mut self) {
         self.drained = true;
     }
@@ -450,5 +397,70 @@ impl<M: Message> Context for SimContext<M> {
 
     fn restart(&mut self, _: &str) {
         self.requests.push(Request::Restart);
+    }
+}
+
+impl<M: Message> RuntimeRequests for &mut SimContext<M> {
+    fn set_buffer_budget(self, bytes: usize) {
+        self.set_budget(bytes);
+    }
+
+    /// A simulated node has unlimited descriptors.
+    fn descriptor_reserve(self, _: ReserveRequest) {}
+
+    /// Does nothing, because the name is used only for stall warnings, and no part of a simulated event takes time.
+    fn end_event_part(self, _: &dyn Display) {}
+
+    fn listen_for_nodes(self, at: impl Into<Address>) -> ListenerId {
+        let listener = self.listen(at);
+        self.node_listeners.push(listener);
+        listener
+    }
+
+    fn listen_through_first_core(self, at: SocketAddr) -> ListenerId {
+        let listener = self.listen(at);
+        self.delegated_listeners.push(listener);
+        listener
+    }
+
+    fn append_record_parts(self, parts: &[&[u8]]) -> LogPosition {
+        self.append_record(&parts.concat())
+    }
+
+    fn write_log(self) -> LogPosition {
+        self.log.write_to_cache()
+    }
+
+    // The simulated disk never delays the start of a commit.
+    fn sync_log(self) {}
+
+    fn file_request(self, ticket: Ticket, request: FileRequest) {
+        self.requests.push(Request::File(ticket, request));
+    }
+
+    fn udp_request(self, socket: UdpId, request: UdpRequest) {
+        self.requests.push(Request::Udp(socket, request));
+    }
+
+    fn collect_first_core_metrics(self, ticket: Ticket) {
+        self.requests.push(Request::Gather(ticket, 1));
+    }
+
+    fn begin_shutdown(self) {
+        self.requests.extend((!self.draining).then_some(Request::ShutDown));
+    }
+}
+
+impl<M> RuntimeStatus for &SimContext<M> {
+    fn buffer_pressure(self) -> BufferPressure {
+        self.budget.pressure
+    }
+
+    fn busy_time(self) -> Duration {
+        self.busy_time
+    }
+
+    fn idle_cpu_time(self) -> Option<Duration> {
+        Some(self.idle_cpu_time)
     }
 }

@@ -28,6 +28,10 @@ impl<M> TaskSockets for SimContext<M> {
         }
     }
 
+    fn close_listener(&mut self, listener: ListenerId) {
+        self.requests.push(Request::CloseListener(listener));
+    }
+
     fn adopt_stream(&mut self, conn: ConnId) -> Arc<dyn Socket> {
         let found = self.conn(conn).expect("the connection has just opened");
         found.is_task_stream = true;

@@ -6,8 +6,8 @@ mod cores;
 mod file_sends;
 
 use machine::{
-    Address, Blob, ConnId, Context, CoreId, Dial, DisconnectReason, Input, NodeId, Opened, Service, TimerId,
-    Tls,
+    Address, Blob, ConnId, Context, CoreId, Dial, DisconnectReason, Input, NodeId, Opened, RuntimeRequests,
+    RuntimeStatus, Service, TimerId, Tls,
 };
 use sim::{Client, Setup, Simulation};
 use std::fs::File;
@@ -80,14 +80,14 @@ impl Probe {
 
 fn answer(conn: ConnId, query: &str, cx: &impl Context) -> String {
     match query {
-        "pressure?" => format!("{:?}", cx.buffer_pressure()),
+        "pressure?" => format!("{:?}", cx.runtime_status().buffer_pressure()),
         "user?" => format!("{:?}", cx.user(conn)),
         "writable?" => cx.writable_bytes(conn).to_string(),
         "files?" => cx.can_write_files(conn).to_string(),
         "core?" => cx.core().0.to_string(),
         "sent?" => cx.sent_bytes().to_string(),
-        "busy?" => cx.busy_time().as_micros().to_string(),
-        "idle?" => cx.idle_cpu_time().unwrap().as_secs().to_string(),
+        "busy?" => cx.runtime_status().busy_time().as_micros().to_string(),
+        "idle?" => cx.runtime_status().idle_cpu_time().unwrap().as_secs().to_string(),
         "reloading?" => cx.is_reload_pending().to_string(),
         other => panic!("unknown command {other}"),
     }
@@ -100,9 +100,9 @@ impl Service for Probe {
     fn start(config: &Config, cx: &mut impl Context) -> Self {
         cx.listen(at(1));
         cx.listen_tls(at(2));
-        cx.listen_for_nodes(at(3));
+        cx.runtime_requests().listen_for_nodes(at(3));
         if let Some(bytes) = config.budget {
-            cx.set_buffer_budget(bytes);
+            cx.runtime_requests().set_buffer_budget(bytes);
         }
         Self {
             config: config.clone(),

@@ -1,4 +1,4 @@
-//! Checks that every implementation of `machine::Context` defines every method.
+//! Checks that every implementation of `machine::Context` defines every method, and that these methods do not grow in number.
 //!
 //! A new method needs a default, so that released implementations still compile. The compiler therefore cannot report that the reactor,
 //! the simulator or a wrapper has forgotten it. Test doubles are exempt, and so is the adapter for the former interface.
@@ -7,6 +7,9 @@ use super::source::{self, Sources, Token, after_item, begins_with};
 
 const TRAIT_FILE: &str = "runtime/machine/src/context.rs";
 const ADAPTER_FILE: &str = "runtime/machine/src/released.rs";
+
+/// The number of methods that every wrapper must define. Raise it only for a method that a wrapper has to change.
+const FORWARDED_MAX: usize = 66;
 
 /// The methods whose default only combines other methods, and is right for every context. A fallback does not belong here. These methods
 /// must not be overridden, because a wrapper would bypass the override.
@@ -26,7 +29,7 @@ const DERIVED: &[&str] = &[
     "cancel_timer",
 ];
 
-/// Reports missing methods, and overrides of derived methods.
+/// Reports a trait that has grown, missing methods, and overrides of derived methods.
 pub(super) fn problems(sources: &Sources<'_>) -> Vec<String> {
     let tokens = sources.get(TRAIT_FILE).map_or(&[][..], |source| &source.tokens);
     let Some(declaration) = items(tokens, &["trait", "Context"]).next() else {
@@ -34,6 +37,11 @@ pub(super) fn problems(sources: &Sources<'_>) -> Vec<String> {
     };
     let declared = methods(declaration);
     let mut problems = Vec::new();
+    if declared.iter().filter(|name| !DERIVED.contains(name)).count() > FORWARDED_MAX {
+        problems.push(format!(
+            "{TRAIT_FILE}: `Context` has grown; add the method to `RuntimeRequests` or `RuntimeStatus`"
+        ));
+    }
     for (file, source) in sources {
         let is_test = file.split('/').any(|part| part == "tests" || part == "tests.rs");
         // Searching the text first is much faster than searching the tokens of every file.
@@ -97,6 +105,15 @@ mod tests {
             "impl Context for A { type Message; fn write() {} fn user() {} fn now() {} }",
             &[expected],
         );
+    }
+
+    #[test]
+    fn reports_a_new_method_unless_it_is_derived() {
+        for (method, expected) in [("now", 0), ("new", 1)] {
+            let old = "fn old() {}".repeat(FORWARDED_MAX);
+            let tree = format!("//- {TRAIT_FILE}\ntrait Context {{ {old} fn {method}() {{}} }}");
+            assert_eq!(problems(&source::fixture(&tree)).len(), expected, "{method}");
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::config::Role;
 use crate::message::Context;
 use crate::problems::{Kind, Problem};
 use crate::replicas::ReplicaState;
-use machine::{BufferPressure, Instant, Metrics, Parcel, WallTime};
+use machine::{BufferPressure, Instant, Metrics, Parcel, RuntimeStatus, WallTime};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -74,7 +74,7 @@ impl Controller {
                 "stopping a worker may kill its child processes until the balancer has had a full restart";
             all.push(Problem::new("", Kind::Configuration, text, text));
         }
-        if cx.buffer_pressure() > BufferPressure::Low {
+        if cx.runtime_status().buffer_pressure() > BufferPressure::Low {
             let text = "transfers are slowed down, because over a quarter of --buffer-memory is in use";
             all.push(Problem::new("", Kind::Request, text, text));
         }

@@ -8,7 +8,7 @@ use super::limits::{STREAM_BYTES, STREAMS_MAX, STREAMS_MIN, UNREAD_GROWTH_MAX};
 use super::multiplexer::Multiplexer;
 use super::session::Backlog;
 use super::stream::{Charge, Role, Stream};
-use machine::{BufferPressure, ConnId, Context};
+use machine::{BufferPressure, ConnId, Context, RuntimeStatus};
 
 impl Stream {
     fn memory(&self) -> Charge {
@@ -51,7 +51,7 @@ impl Multiplexer {
     /// Applies a change of the pressure to all sessions.
     #[inline]
     pub(super) fn follow_pressure(&mut self, cx: &mut impl Context) {
-        let pressure = cx.buffer_pressure();
+        let pressure = cx.runtime_status().buffer_pressure();
         if std::mem::replace(&mut self.pressure, pressure) == pressure {
             return;
         }

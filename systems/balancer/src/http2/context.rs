@@ -6,23 +6,18 @@ use super::multiplexer::Multiplexer;
 use super::stream::{State, is_stream};
 use super::{PRIVATE_PROTOCOL, PROTOCOL};
 use crate::message::Message;
-use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
-use machine::shortage::ReserveRequest;
 use machine::task_sockets::TaskSockets;
-use machine::udp::{UdpId, UdpRequest};
 use machine::{
-    Address, Blob, BlobRequest, BufferPressure, ChildId, Command, ConnId, Context, CoreId, Dial, Input,
-    Instant, ListenerId, LogPosition, NodeId, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket,
-    TimerId, TlsRole, TlsSession, User, Work,
+    Address, Blob, BlobRequest, ChildId, Command, ConnId, Context, CoreId, Dial, Input, Instant, ListenerId,
+    LogPosition, NodeId, Now, Parcel, Peer, Progress, RuntimeRequests, RuntimeStatus, Seed, ShardInfo,
+    Signal, Ticket, TimerId, TlsRole, TlsSession, User, Work,
 };
-use std::fmt::Display;
 use std::fs::File;
 use std::net::SocketAddr;
 use std::ops::{DerefMut, Range};
 use std::sync::Arc;
 use std::task::Waker;
-use std::time::Duration;
 
 pub(super) struct LayerContext<'a, C> {
     multiplexer: &'a mut Multiplexer,
@@ -71,7 +66,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         if !is_stream(conn) {
             self.runtime.write(conn, bytes);
         } else if let Some(stream) = self.multiplexer.streams.get_open(conn) {
-            stream.write(bytes, self.runtime.buffer_pressure());
+            stream.write(bytes, self.runtime.runtime_status().buffer_pressure());
         }
     }
 
@@ -79,7 +74,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         if !is_stream(conn) {
             self.runtime.write_blob(conn, blob);
         } else if let Some(stream) = self.multiplexer.streams.get_open(conn) {
-            stream.write_blob(blob, self.runtime.buffer_pressure());
+            stream.write_blob(blob, self.runtime.runtime_status().buffer_pressure());
         }
     }
 
@@ -246,6 +241,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
 
     delegate! {
         fn clocks(&self) -> Now;
+        fn runtime_status(&self) -> impl RuntimeStatus;
         fn shard(&self) -> ShardInfo;
         fn seed(&self) -> Seed;
         fn sent_bytes(&self) -> u64;
@@ -254,9 +250,6 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn snapshot_bytes_free(&self) -> usize;
         fn pending_work(&self) -> usize;
         fn is_reload_pending(&self) -> bool;
-        fn buffer_pressure(&self) -> BufferPressure;
-        fn busy_time(&self) -> Duration;
-        fn idle_cpu_time(&self) -> Option<Duration>;
         fn is_snapshot_needed(&self) -> bool;
         fn timer_waker(&self, timer: TimerId) -> Waker;
     }
@@ -271,36 +264,24 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall>;
         fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>);
         fn append_record(&mut self, record: &[u8]) -> LogPosition;
-        fn append_record_parts(&mut self, parts: &[&[u8]]) -> LogPosition;
-        fn write_log(&mut self) -> LogPosition;
-        fn sync_log(&mut self);
         fn write_snapshot(&mut self, part: &[u8]);
         fn commit_snapshot(&mut self, upto: LogPosition);
         fn abort_snapshot(&mut self);
         fn blob_store(&mut self, request: BlobRequest);
         fn run_blocking(&mut self, ticket: Ticket, work: Work);
         fn refuse_work(&mut self, ticket: Ticket, result: Parcel);
-        fn file_request(&mut self, ticket: Ticket, request: FileRequest);
-        fn udp_request(&mut self, socket: UdpId, request: UdpRequest);
         fn spawn(&mut self, command: Command) -> ChildId;
         fn signal(&mut self, child: ChildId, signal: Signal);
         fn adopt(&mut self, child: ChildId);
         fn export_state(&mut self, state: &[u8]);
         fn reload_config(&mut self);
         fn collect_metrics(&mut self, ticket: Ticket);
-        fn collect_first_core_metrics(&mut self, ticket: Ticket);
-        fn set_buffer_budget(&mut self, bytes: usize);
-        fn descriptor_reserve(&mut self, request: ReserveRequest);
-        fn end_event_part(&mut self, name: &dyn Display);
-        fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId;
-        fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId;
         fn set_accepting_cores(&mut self, cores: Range<u16>);
-        fn close_listener(&mut self, listener: ListenerId);
+        fn runtime_requests(&mut self) -> impl RuntimeRequests;
         fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_>;
         fn set_node_address(&mut self, node: NodeId, address: Option<Address>);
         fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel);
         fn lease_children(&mut self, until: Instant);
-        fn begin_shutdown(&mut self);
         fn fail(&mut self, why: &str);
         fn restart(&mut self, why: &str);
     }

@@ -14,8 +14,8 @@ use machine::task_sockets::SocketEvent;
 use machine::udp::{UdpEvent, UdpId};
 use machine::{
     Blob, BlobEvent, ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, EventTiming, Input, Instant,
-    LinkEvent, ListenerId, Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service,
-    StorageEvent, Ticket, TimerId,
+    LinkEvent, ListenerId, Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, RuntimeRequests,
+    Service, StorageEvent, Ticket, TimerId,
 };
 use std::net::IpAddr;
 
@@ -51,7 +51,7 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
     const COALESCE_WAKEUPS: bool = S::COALESCE_WAKEUPS;
 
     fn start(settings: &Settings, cx: &mut impl Context) -> Self {
-        cx.set_buffer_budget(settings.buffer_memory);
+        cx.runtime_requests().set_buffer_budget(settings.buffer_memory);
         let mut multiplexer = Multiplexer::new(settings, cx.shard());
         Self { service: S::start(settings, &mut multiplexer.wrap(cx)), multiplexer, batch: Vec::new() }
     }
@@ -159,7 +159,7 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
     }
 
     fn on_reload(&mut self, settings: &Settings, cx: &mut impl Context) {
-        cx.set_buffer_budget(settings.buffer_memory);
+        cx.runtime_requests().set_buffer_budget(settings.buffer_memory);
         self.multiplexer.options = settings.into();
         self.service.on_reload(settings, &mut self.multiplexer.wrap(cx));
     }

@@ -7,7 +7,9 @@ use super::task::{ReadyQueue, Task};
 use h2::client::ResponseFuture;
 use h2::server::SendResponse;
 use machine::id::Key;
-use machine::{Address, Blob, BufferPressure, ConnId, DisconnectReason, Opened, ShardInfo, Slab, Tls};
+use machine::{
+    Address, Blob, BufferPressure, ConnId, DisconnectReason, Opened, RuntimeStatus, ShardInfo, Slab, Tls,
+};
 use std::time::Duration;
 use wire::http::Asked;
 
@@ -144,7 +146,7 @@ impl Stream {
     #[inline]
     pub(super) fn writable_bytes(&self, cx: &impl machine::Context) -> usize {
         let awaits_socket = self.is_blocked
-            && cx.buffer_pressure() != BufferPressure::Low
+            && cx.runtime_status().buffer_pressure() != BufferPressure::Low
             && cx.writable_bytes(self.session) == 0;
         if awaits_socket { 0 } else { self.outgoing.writable_bytes() }
     }

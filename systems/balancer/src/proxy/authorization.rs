@@ -9,7 +9,7 @@ use crate::message::Context;
 use crate::routes::ForwardAuth;
 use crate::shortage::{OUT_OF_RESOURCES, Step};
 use machine::shortage::{ReserveRequest, is_shortage};
-use machine::{ConnId, DisconnectReason, Input};
+use machine::{ConnId, DisconnectReason, Input, RuntimeRequests};
 use std::io;
 use std::sync::Arc;
 use web::client::{ClientErrorKind, ClientRequest};
@@ -56,7 +56,7 @@ impl Proxy {
                 self.send_retry_later(conn, 429, "Too many logins are being checked", TRUST_PERIOD, cx)
             }
             LoginOutcome::Failed(error) if is_shortage(&error) => {
-                cx.descriptor_reserve(ReserveRequest::Reclaim);
+                cx.runtime_requests().descriptor_reserve(ReserveRequest::Reclaim);
                 self.send_error_response(conn, 503, OUT_OF_RESOURCES, cx);
             }
             LoginOutcome::Failed(error) => self.send_private_error(conn, 500, &error.to_string(), cx),

@@ -7,7 +7,7 @@ use crate::compression::Compressor;
 use crate::message::Context;
 use crate::timer::timer_of;
 use machine::shortage::{ReserveRequest, is_shortage};
-use machine::{ConnId, Parcel};
+use machine::{ConnId, Parcel, RuntimeRequests};
 
 impl Proxy {
     /// Handles a connection that has become writable again. If `conn` leads to a replica, the proxy resumes reading from
@@ -91,7 +91,7 @@ impl Proxy {
             Ok(()) => {}
             Err(DiskFault::Write(error)) => {
                 if is_shortage(&error) {
-                    cx.descriptor_reserve(ReserveRequest::Reclaim);
+                    cx.runtime_requests().descriptor_reserve(ReserveRequest::Reclaim);
                 }
                 let cause = format!("cannot write a temporary file: {error}");
                 self.log_failure(conn, format_args!("a response was not buffered"), &cause, cx);

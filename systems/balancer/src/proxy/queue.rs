@@ -12,8 +12,8 @@ use crate::replica_id::{PoolId, ReplicaIndex};
 use crate::rules::Bucket;
 use crate::shortage::{self, Step};
 use crate::timer::Timer;
-use machine::ConnId;
 use machine::shortage::ReserveRequest;
+use machine::{ConnId, RuntimeRequests};
 use std::time::Duration;
 
 impl Proxy {
@@ -109,7 +109,7 @@ impl Proxy {
     #[cold]
     pub(super) fn starve(&mut self, conn: ConnId, step: Step, cx: &mut impl Context) {
         if matches!(step, Step::Plan) {
-            cx.descriptor_reserve(ReserveRequest::Reclaim);
+            cx.runtime_requests().descriptor_reserve(ReserveRequest::Reclaim);
         }
         let timeouts = self.settings_of(conn).config.timeouts;
         let Some(client) = self.clients.get_mut(conn) else { return };

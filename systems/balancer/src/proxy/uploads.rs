@@ -17,7 +17,7 @@ use crate::rules::{HeadEditor, values_in};
 use crate::shortage::OUT_OF_RESOURCES;
 use machine::blob::BLOB_MIN;
 use machine::shortage::{ReserveRequest, is_shortage};
-use machine::{BufferPressure, ConnId, Input};
+use machine::{BufferPressure, ConnId, Input, RuntimeRequests, RuntimeStatus};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl Client {
         self.body
             .missing_length()
             .is_some_and(|length| (BLOB_MIN as u64..=GATHERED_BODY_MAX).contains(&length))
-            && cx.buffer_pressure() == BufferPressure::Low
+            && cx.runtime_status().buffer_pressure() == BufferPressure::Low
             && values_in(&self.buffer, "expect").next().is_none()
     }
 
@@ -209,7 +209,7 @@ impl Proxy {
                 let cause = format!("cannot write a temporary file: {error}");
                 self.log_failure(key.conn, format_args!("a request was not buffered"), &cause, cx);
                 if is_shortage(&error) {
-                    cx.descriptor_reserve(ReserveRequest::Reclaim);
+                    cx.runtime_requests().descriptor_reserve(ReserveRequest::Reclaim);
                     // FastCGI needs the length of a body in advance.
                     if self.client_of(key).is_some_and(|client| {
                         client.is_chunked && client.is_fastcgi() && !client.body.is_done()

@@ -15,7 +15,7 @@ use core::time::Duration;
 use dht_data::config::{Config, Durability, Limits};
 use dht_data::keyspace::effect::buffers::EffectBuffers;
 use dht_data::protocol::errors::StorageError;
-use machine::{CoreId, Instant, LogPosition, StorageEvent};
+use machine::{CoreId, Instant, LogPosition, RuntimeRequests, StorageEvent};
 use std::collections::VecDeque;
 
 /// How long effects may wait to be appended under [`Durability::Batch`]. They become durable a little later, once the disk has written
@@ -175,7 +175,7 @@ impl Sequencer {
         if let Some(unwritten) = &mut self.unwritten {
             unwritten.write(self.end, cx);
             if is_awaited {
-                cx.sync_log();
+                cx.runtime_requests().sync_log();
             }
         }
         if let Some(at) = self.behind_at().filter(|_| self.state == LogState::Open) {
@@ -257,8 +257,8 @@ impl Sequencer {
     fn append_and_sync(&mut self, cx: &mut impl DhtContext) -> LogPosition {
         let end = self.append(cx);
         if self.unwritten.is_some() {
-            cx.write_log();
-            cx.sync_log();
+            cx.runtime_requests().write_log();
+            cx.runtime_requests().sync_log();
         }
         end
     }
@@ -268,7 +268,7 @@ impl Sequencer {
         let group =
             Group { bytes: self.record.len(), appended_at: cx.now(), ..core::mem::take(&mut self.pending) };
         write_pieces(core::mem::take(&mut self.record).buffers(), PIECE_MAX, |parts| {
-            self.end = cx.append_record_parts(parts)
+            self.end = cx.runtime_requests().append_record_parts(parts)
         });
         self.records += 1;
         self.mark.bytes += group.bytes as u64;

@@ -1,7 +1,7 @@
 //! With `write` durability, tracks the batches whose replies wait until their effects are in the page cache.
 
 use crate::message::{DhtContext, FromSequencer, Message};
-use machine::{CoreId, LogPosition};
+use machine::{CoreId, LogPosition, RuntimeRequests};
 use std::collections::VecDeque;
 
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ impl Unwritten {
         if self.waiting.is_empty() {
             return;
         }
-        let written = cx.write_log();
+        let written = cx.runtime_requests().write_log();
         while let Some((_, core, batch)) = self.waiting.pop_front_if(|(position, ..)| *position <= written) {
             cx.send_to_core(core, Message::FromSequencer(FromSequencer::Written(batch)));
         }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use consensus::{Effect, Group, Replay};
 use dht_data::keyspace::effect::buffers::EffectBuffers;
 use leadership::Leadership;
-use machine::{CoreId, LogPosition, NodeId};
+use machine::{CoreId, LogPosition, NodeId, RuntimeRequests};
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -237,7 +237,7 @@ impl Raft {
 
 fn append(parts: &[&[u8]], log_bytes: &mut u64, cx: &mut impl DhtContext) -> LogPosition {
     *log_bytes += parts.iter().map(|part| part.len() as u64).sum::<u64>();
-    cx.append_record_parts(&[&[&[record::GROUP][..]], parts].concat())
+    cx.runtime_requests().append_record_parts(&[&[&[record::GROUP][..]], parts].concat())
 }
 
 fn start_group(node: u16, replay: Replay, config: &Replication, cx: &impl DhtContext) -> Group {

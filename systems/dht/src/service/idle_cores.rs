@@ -9,7 +9,7 @@
 use crate::message::{DhtContext, Message, QueryResult, Stamp};
 use crate::stats::runtime_stats::RuntimeStats;
 use dht_data::commands::server_command::Query;
-use machine::{CoreId, Metrics, Ticket};
+use machine::{CoreId, Metrics, RuntimeRequests, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Core 0 keeps a core's answers to this many different queries, and then forgets the oldest.
@@ -82,7 +82,7 @@ impl IdleAnswers {
     /// Begins to collect the runtime's counters. The previous collection must have ended.
     pub(super) fn collect_runtime(&mut self, ticket: Ticket, cx: &mut impl DhtContext) {
         if self.is_runtime_current {
-            cx.collect_first_core_metrics(ticket);
+            cx.runtime_requests().collect_first_core_metrics(ticket);
         } else {
             self.is_runtime_current = self.by_core.len() + 1 == usize::from(cx.shard().cores);
             cx.collect_metrics(ticket);

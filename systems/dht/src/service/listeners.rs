@@ -5,7 +5,7 @@ use crate::clients::Port;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
 use dht_data::keyspace::store::StoreId;
-use machine::ListenerId;
+use machine::{ListenerId, RuntimeRequests};
 use std::net::SocketAddr;
 
 #[derive(Debug, Default)]
@@ -37,12 +37,13 @@ impl Listeners {
         for (port, at) in ports {
             let Some(at) = at else { continue };
             let is_fixed = all_cores_accept || port.store().is_some();
-            let listener = if is_fixed { cx.listen(at) } else { cx.listen_through_first_core(at) };
+            let listener =
+                if is_fixed { cx.listen(at) } else { cx.runtime_requests().listen_through_first_core(at) };
             self.0.push((listener, Listener::Clients(port, at)));
         }
         self.0.extend(node.config.metrics.map(|at| (cx.listen(at), Listener::Metrics)));
         if let Some(config) = replication.filter(|_| node.shard.core == SEQUENCER) {
-            self.0.push((cx.listen_for_nodes(config.links), Listener::Links));
+            self.0.push((cx.runtime_requests().listen_for_nodes(config.links), Listener::Links));
         }
     }
 }

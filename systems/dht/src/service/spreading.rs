@@ -14,7 +14,7 @@ use crate::message::DhtContext;
 use crate::stats::arrangement::ArrangementStats;
 use crate::timer::Timer;
 use core::time::Duration;
-use machine::{CoreId, Instant, Rng, Seed, ShardInfo};
+use machine::{CoreId, Instant, Rng, RuntimeStatus, Seed, ShardInfo};
 
 #[derive(Debug)]
 pub(super) struct Spreading {
@@ -132,7 +132,8 @@ impl Spreading {
 
     pub(super) fn report_load(&mut self, engine: &mut Engine, cx: &mut impl DhtContext) {
         let stats = &engine.stats;
-        let load = self.meter.read(cx.now(), cx.busy_time(), stats.work, stats.nanos_by_command());
+        let load =
+            self.meter.read(cx.now(), cx.runtime_status().busy_time(), stats.work, stats.nanos_by_command());
         engine.outbox.ship(SEQUENCER, Shipment::Load(load));
     }
 
@@ -201,7 +202,11 @@ impl Spreading {
 impl Measurement {
     fn finish(&mut self, cx: &impl DhtContext) -> Load {
         let mut load = Load { cores: core::mem::take(&mut self.cores), idle_cpus: None };
-        let idle = load.is_saturated().then(|| cx.idle_cpu_time()).flatten().map(|idle| (cx.now(), idle));
+        let idle = load
+            .is_saturated()
+            .then(|| cx.runtime_status().idle_cpu_time())
+            .flatten()
+            .map(|idle| (cx.now(), idle));
         if let (Some(before), Some(now)) = (core::mem::replace(&mut self.idle, idle), idle) {
             load.idle_cpus = Some(now.1.saturating_sub(before.1).div_duration_f64(now.0.since(before.0)));
         }

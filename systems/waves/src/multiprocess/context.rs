@@ -3,23 +3,18 @@
 use super::delivery::{Deliveries, Delivery};
 use super::packet::Packet;
 use crate::message::{Cx, Message};
-use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
-use machine::shortage::ReserveRequest;
 use machine::task_sockets::TaskSockets;
-use machine::udp::{UdpId, UdpRequest};
 use machine::{
-    Address, Blob, BlobRequest, BufferPressure, ChildId, Command, ConnId, Context, CoreId, Dial, Input,
-    Instant, ListenerId, LogPosition, NodeId, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket,
-    TimerId, TlsRole, TlsSession, User, Work,
+    Address, Blob, BlobRequest, ChildId, Command, ConnId, Context, CoreId, Dial, Input, Instant, ListenerId,
+    LogPosition, NodeId, Now, Parcel, Peer, Progress, RuntimeRequests, RuntimeStatus, Seed, ShardInfo,
+    Signal, Ticket, TimerId, TlsRole, TlsSession, User, Work,
 };
-use std::fmt::Display;
 use std::fs::File;
 use std::net::SocketAddr;
 use std::ops::{DerefMut, Range};
 use std::sync::Arc;
 use std::task::Waker;
-use std::time::Duration;
 
 /// Wraps the runtime's context, so that the service sees its process as one core among many.
 pub(super) struct MemberContext<'a, C> {
@@ -93,9 +88,9 @@ impl<C: Cx> Context for MemberContext<'_, C> {
 
     delegate! {
         fn clocks(&self) -> Now;
+        fn runtime_status(&self) -> impl RuntimeStatus;
         fn can_write_files(&self, conn: ConnId) -> bool;
         fn writable_bytes(&self, conn: ConnId) -> usize;
-        fn buffer_pressure(&self) -> BufferPressure;
         fn progress(&self, conn: ConnId) -> Progress;
         fn is_delivering(&self, closed_by: Instant) -> bool;
         fn user(&self, conn: ConnId) -> User;
@@ -103,8 +98,6 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn local_address(&self, conn: ConnId) -> Option<SocketAddr>;
         fn is_tls(&self, conn: ConnId) -> bool;
         fn tls_session(&self, conn: ConnId) -> Option<TlsSession>;
-        fn busy_time(&self) -> Duration;
-        fn idle_cpu_time(&self) -> Option<Duration>;
         fn sent_bytes(&self) -> u64;
         fn connections(&self) -> Vec<ConnId>;
         fn is_snapshot_needed(&self) -> bool;
@@ -120,10 +113,7 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn write_through(&mut self, conn: ConnId, bytes: &[u8]);
         fn write_file(&mut self, conn: ConnId, file: Arc<File>, range: Range<u64>);
         fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize);
-        fn set_buffer_budget(&mut self, bytes: usize);
-        fn descriptor_reserve(&mut self, request: ReserveRequest);
         fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>);
-        fn end_event_part(&mut self, name: &dyn Display);
         fn start_link_tls(&mut self, conn: ConnId, role: TlsRole, input: &mut Input<'_>);
         fn pause(&mut self, conn: ConnId);
         fn resume(&mut self, conn: ConnId);
@@ -135,27 +125,20 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId;
         fn resolve(&mut self, ticket: Ticket, host: &str);
         fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
-        fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId;
-        fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId;
         fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId;
-        fn close_listener(&mut self, listener: ListenerId);
+        fn runtime_requests(&mut self) -> impl RuntimeRequests;
         fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_>;
         fn set_node_address(&mut self, node: NodeId, address: Option<Address>);
         fn forward_call(&mut self, call: ForwardedCall);
         fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall>;
         fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>);
         fn append_record(&mut self, record: &[u8]) -> LogPosition;
-        fn append_record_parts(&mut self, parts: &[&[u8]]) -> LogPosition;
-        fn write_log(&mut self) -> LogPosition;
-        fn sync_log(&mut self);
         fn write_snapshot(&mut self, part: &[u8]);
         fn commit_snapshot(&mut self, upto: LogPosition);
         fn abort_snapshot(&mut self);
         fn blob_store(&mut self, request: BlobRequest);
         fn run_blocking(&mut self, ticket: Ticket, work: Work);
         fn refuse_work(&mut self, ticket: Ticket, result: Parcel);
-        fn file_request(&mut self, ticket: Ticket, request: FileRequest);
-        fn udp_request(&mut self, socket: UdpId, request: UdpRequest);
         fn spawn(&mut self, command: Command) -> ChildId;
         fn signal(&mut self, child: ChildId, signal: Signal);
         fn lease_children(&mut self, until: Instant);
@@ -163,8 +146,6 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn export_state(&mut self, state: &[u8]);
         fn reload_config(&mut self);
         fn collect_metrics(&mut self, ticket: Ticket);
-        fn collect_first_core_metrics(&mut self, ticket: Ticket);
-        fn begin_shutdown(&mut self);
         fn fail(&mut self, why: &str);
         fn restart(&mut self, why: &str);
     }

@@ -6,7 +6,7 @@ use crate::app::signal::Signal;
 use crate::app::wait_list::WaitList;
 use machine::errno::{EIO, Errno};
 use machine::file_io::{FileAccess, FileId, FileReply, FileRequest};
-use machine::{Context, Ticket};
+use machine::{Context, RuntimeRequests, Ticket};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -190,7 +190,7 @@ impl StartedRequests {
                 InFlight { effect: Effect::of(&request), file: target.id(), reply, replied: Rc::default() };
             queue.0.in_flight.borrow_mut().insert(ticket, started);
             self.targets.insert(ticket, target);
-            cx.file_request(ticket, request);
+            cx.runtime_requests().file_request(ticket, request);
         }
     }
 

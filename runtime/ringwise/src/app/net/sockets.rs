@@ -95,7 +95,7 @@ impl Sockets {
             Request::StopListening(backlog) => {
                 if let Some(id) = backlog.id.take() {
                     self.listeners.remove(&id);
-                    cx.close_listener(id);
+                    cx.task_sockets().close_listener(id);
                 }
                 for connection in backlog.accepted.take().into_iter().flatten() {
                     self.requests.push(Request::Abort(connection));

@@ -19,7 +19,8 @@ use machine::task_sockets::SocketEvent;
 use machine::udp::{UdpEvent, UdpId};
 use machine::{
     Archived, ConnId, Context, CoreId, DisconnectReason, Input, Instant, LinkEvent, ListenerId, Listening,
-    Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
+    Metrics, NodeId, Opened, Parcel, Peer, Recovered, RuntimeRequests, Service, StorageEvent, Ticket,
+    TimerId,
 };
 use std::collections::BTreeMap;
 use std::io;
@@ -49,7 +50,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         crate::app::tokio_runtime::enter(app);
         app.link_nodes(cx);
         if let Some(bytes) = app.settings.buffer_budget {
-            cx.set_buffer_budget(bytes);
+            cx.runtime_requests().set_buffer_budget(bytes);
         }
         let core = Core::new(app.settings.process.clone(), app.data_info(), cx);
         let tasks = Tasks::new(cx.timer_waker(THREAD_TIMER));

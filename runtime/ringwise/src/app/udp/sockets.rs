@@ -3,8 +3,8 @@
 use crate::app::oneshot::Sender;
 use crate::app::signal::Signal;
 use crate::app::wait_list::WaitList;
-use machine::Context;
 use machine::udp::{Datagram, UdpAddresses, UdpEvent, UdpId, UdpOptions, UdpRequest};
+use machine::{Context, RuntimeRequests};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -67,13 +67,13 @@ impl UdpSockets {
         match request {
             Request::Bind { shared, at, is_shared } => {
                 self.0.insert(id, shared);
-                cx.udp_request(id, UdpRequest::Bind { at, is_shared });
+                cx.runtime_requests().udp_request(id, UdpRequest::Bind { at, is_shared });
             }
-            Request::Forward(request) => cx.udp_request(id, request),
+            Request::Forward(request) => cx.runtime_requests().udp_request(id, request),
             Request::Send => self.0[&id].send_next(id, cx),
             Request::Close => {
                 self.0.remove(&id);
-                cx.udp_request(id, UdpRequest::Close);
+                cx.runtime_requests().udp_request(id, UdpRequest::Close);
             }
         }
     }
@@ -113,7 +113,7 @@ impl Shared {
             && let Some((datagram, result)) = self.unsent.pop()
         {
             *sending = Some(result);
-            cx.udp_request(id, UdpRequest::Send(datagram));
+            cx.runtime_requests().udp_request(id, UdpRequest::Send(datagram));
         }
     }
 }

@@ -5,7 +5,7 @@ use super::block_file::{BLOCK_BYTES, BlockFile};
 use crate::config::Settings;
 use crate::message::Context;
 use crate::proxy::plan::{RequestKey, SpoolDisk};
-use machine::{BufferPressure, ConnId, Instant, Metrics, Parcel, ShardInfo, Ticket, Work};
+use machine::{BufferPressure, ConnId, Instant, Metrics, Parcel, RuntimeStatus, ShardInfo, Ticket, Work};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -165,7 +165,7 @@ impl ResponseBuffers {
     /// Starts the read that the client waits for, or else the write that frees memory.
     pub(super) fn start_job(&mut self, backlog: &mut Backlog, disk: &SpoolDisk, cx: &mut impl Context) {
         let key = backlog.key;
-        let pressure = cx.buffer_pressure();
+        let pressure = cx.runtime_status().buffer_pressure();
         let wanted = cx.writable_bytes(key.conn).div_ceil(BLOCK_BYTES);
         let excess = backlog.excess_blocks();
         let (Some(file), Some(host)) = (&mut backlog.file, &disk.host) else { return };

@@ -12,7 +12,7 @@ use super::buffers::{DiskJob, Outcome, ResponseBuffers};
 use crate::message::Context;
 use crate::proxy::framing::write_body_piece;
 use crate::proxy::plan::{RequestKey, SpoolDisk};
-use machine::{BufferPressure, ConnId, Instant};
+use machine::{BufferPressure, ConnId, Instant, RuntimeStatus};
 use std::io;
 use std::time::Duration;
 
@@ -57,7 +57,8 @@ impl Output {
     }
 
     fn is_slow(&self, cx: &impl Context) -> bool {
-        cx.buffer_pressure() != BufferPressure::Low || self.slow_at.is_some_and(|at| at <= cx.now())
+        cx.runtime_status().buffer_pressure() != BufferPressure::Low
+            || self.slow_at.is_some_and(|at| at <= cx.now())
     }
 
     /// Whether the source of the body may continue.
@@ -226,5 +227,5 @@ impl Output {
 
 #[inline]
 fn must_split(payload: &[u8], cx: &impl Context) -> bool {
-    payload.len() > BLOCK_BYTES && cx.buffer_pressure() != BufferPressure::Low
+    payload.len() > BLOCK_BYTES && cx.runtime_status().buffer_pressure() != BufferPressure::Low
 }

@@ -1,0 +1,81 @@
+//! The internal requests and queries that go straight to the reactor or the simulator.
+//!
+//! A wrapper of a [`Context`](crate::Context) forwards only the two accessors, so a new method of these traits changes no wrapper. A
+//! wrapper cannot intercept such a method either, so none may take a connection, which could be a wrapper's own.
+//!
+//! The traits are implemented for references, and their methods take `self`. A call therefore costs as much as a method of the context.
+
+use crate::buffer_pressure::BufferPressure;
+use crate::event::Address;
+use crate::file_io::FileRequest;
+use crate::id::{ListenerId, LogPosition};
+use crate::reply_queue::Ticket;
+use crate::shortage::ReserveRequest;
+use crate::udp::{UdpId, UdpRequest};
+use core::fmt::Display;
+use core::time::Duration;
+use std::net::SocketAddr;
+
+/// The result of [`Context::runtime_requests`](crate::Context::runtime_requests).
+pub trait RuntimeRequests {
+    /// Sets the budget of [`charge_buffers`](crate::Context::charge_buffers), and lets the runtime slow connections down as the
+    /// budget fills. Every core must set the same number of bytes.
+    fn set_buffer_budget(self, bytes: usize);
+
+    /// Controls the reserve of file descriptors.
+    fn descriptor_reserve(self, request: ReserveRequest);
+
+    /// Marks the end of a part of the current event, such as one poll of a task. If that part has stalled the core, the stall warning
+    /// contains `name`. The reactor reads the CPU's timestamp counter, and formats `name` only for a slow part. It also advances
+    /// [`now`](crate::Context::now) if that has become stale.
+    fn end_event_part(self, name: &dyn Display);
+
+    /// Like [`listen`](crate::Context::listen), for other nodes or workers. They are still accepted when clients are refused for lack of
+    /// descriptors.
+    fn listen_for_nodes(self, at: impl Into<Address>) -> ListenerId;
+
+    /// Like [`listen`](crate::Context::listen), but only core 0 opens a socket, so that a new connection wakes no core that is meant to
+    /// sleep. Core 0 passes each connection to one of the cores from [`set_accepting_cores`](crate::Context::set_accepting_cores). Every
+    /// core must call this method for the address.
+    fn listen_through_first_core(self, at: SocketAddr) -> ListenerId;
+
+    /// Appends the concatenation of `parts` as one record.
+    fn append_record_parts(self, parts: &[&[u8]]) -> LogPosition;
+
+    /// Tries to write the appended records to the page cache now, and returns the position up to which the log survives the end of the
+    /// process. The call blocks for as long as the kernel delays that write.
+    ///
+    /// Records that were written in this way are synced a fraction of a second later. The others become durable as usual, so call this
+    /// method again in later turns.
+    fn write_log(self) -> LogPosition;
+
+    /// Syncs the records that [`write_log`](Self::write_log) has written, without the usual delay.
+    fn sync_log(self);
+
+    /// Starts a request for a file. `on_file_reply` reports the result with this ticket.
+    fn file_request(self, ticket: Ticket, request: FileRequest);
+
+    /// Starts a request for a UDP socket. `on_udp_event` reports the result.
+    fn udp_request(self, socket: UdpId, request: UdpRequest);
+
+    /// Like [`collect_metrics`](crate::Context::collect_metrics), but the result may have only core 0, so that the other cores need not
+    /// wake up.
+    fn collect_first_core_metrics(self, ticket: Ticket);
+
+    /// Shuts down all cores of this node gracefully, as SIGTERM does. It has no effect during a shutdown.
+    fn begin_shutdown(self);
+}
+
+/// The result of [`Context::runtime_status`](crate::Context::runtime_status).
+pub trait RuntimeStatus {
+    /// Returns how much of the budget from [`set_buffer_budget`](RuntimeRequests::set_buffer_budget) is in use.
+    fn buffer_pressure(self) -> BufferPressure;
+
+    /// Returns the CPU time that this core has used, without the time that it has spun while it was idle. This method makes a system
+    /// call. In the simulator, the result is the total duration of the turns.
+    fn busy_time(self) -> Duration;
+
+    /// Returns the total time for which the CPUs that the process may use have been idle, or `None` if it is unknown. The resolution is
+    /// 10 ms. This method reads a file of the kernel, which takes tens of microseconds.
+    fn idle_cpu_time(self) -> Option<Duration>;
+}
