@@ -2,7 +2,10 @@
 //! or, where that is unavailable, through [epoll](crate::epoll).
 //!
 //! Both drivers keep one contract, and [`Uring`] documents its methods. Every request ends with exactly one completion whose `more` is
-//! false, even if it is cancelled. Its descriptor and memory must stay valid until then.
+//! false, even if it is cancelled. Its descriptor and memory must stay valid until then, so a method that takes memory is `unsafe`.
+//!
+//! Dropping a driver ends its requests for sockets and for the eventfd, because only calls of the core's own thread execute them. It does
+//! not stop a request for a file.
 
 use crate::epoll::Epoll;
 use crate::io_uring::{Completion, ReceiveBuffers, Tag, Uring};
@@ -66,6 +69,20 @@ pub(crate) enum Ring {
 }
 
 macro_rules! forward {
+    (unsafe: $($name:ident($($argument:ident: $type:ty),*);)*) => {$(
+        /// # Safety
+        #[doc = concat!("See [`Uring::", stringify!($name), "`].")]
+        #[inline(always)]
+        pub(crate) unsafe fn $name(&mut self, $($argument: $type),*) {
+            // SAFETY: neither driver requires more than this method does.
+            unsafe {
+                match self {
+                    Self::Uring(uring) => uring.$name($($argument),*),
+                    Self::Epoll(epoll) => epoll.$name($($argument),*),
+                }
+            }
+        }
+    )*};
     ($($name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {$(
         #[inline(always)]
         pub(crate) fn $name(&mut self, $($argument: $type),*) $(-> $result)? {
@@ -81,23 +98,26 @@ impl Ring {
     forward! {
         accept(fd: RawFd, tag: Tag);
         accept_once(fd: RawFd, tag: Tag);
-        connect(fd: RawFd, address: *const libc::sockaddr, len: u32, tag: Tag);
         receive(fd: RawFd, bytes_max: u32, tag: Tag);
         receive_once(fd: RawFd, tag: Tag);
-        receive_timestamped(fd: RawFd, template: *const libc::msghdr, tag: Tag);
-        receive_into(fd: RawFd, into: *mut u8, len: usize, tag: Tag);
         poll_once(fd: RawFd, events: i16, tag: Tag);
         poll_changes(fd: RawFd, events: i16, tag: Tag);
-        read_word(fd: RawFd, into: *mut u64, tag: Tag);
-        read_at(fd: RawFd, into: *mut u8, len: usize, offset: u64, tag: Tag);
-        write_at(fd: RawFd, bytes: &[u8], offset: u64, is_synced: bool, tag: Tag);
         sync(fd: RawFd, is_data: bool, tag: Tag);
-        send(fd: RawFd, bytes: &[u8], tag: Tag);
         submit_sends(count: usize, results: &mut Vec<(Tag, i32)>);
         cancel(target: Tag);
         enter(wait: Option<Duration>);
         collect(wait: Duration);
         is_quiet() -> bool;
+    }
+
+    forward! { unsafe:
+        connect(fd: RawFd, address: *const libc::sockaddr, len: u32, tag: Tag);
+        receive_timestamped(fd: RawFd, template: *const libc::msghdr, tag: Tag);
+        receive_into(fd: RawFd, into: *mut u8, len: usize, tag: Tag);
+        read_word(fd: RawFd, into: *mut u64, tag: Tag);
+        read_at(fd: RawFd, into: *mut u8, len: usize, offset: u64, tag: Tag);
+        write_at(fd: RawFd, bytes: &[u8], offset: u64, is_synced: bool, tag: Tag);
+        send(fd: RawFd, bytes: &[u8], tag: Tag);
     }
 
     #[inline(always)]

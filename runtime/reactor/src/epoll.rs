@@ -112,7 +112,9 @@ impl Epoll {
         self.start_call(fd, Call::Accept, false, tag);
     }
 
-    pub(crate) fn connect(&mut self, fd: RawFd, address: *const libc::sockaddr, len: u32, tag: Tag) {
+    /// # Safety
+    /// See [`Uring::connect`](crate::io_uring::Uring::connect).
+    pub(crate) unsafe fn connect(&mut self, fd: RawFd, address: *const libc::sockaddr, len: u32, tag: Tag) {
         set_nonblocking(fd);
         self.start_call(fd, Call::Connect { address, len }, false, tag);
     }
@@ -126,13 +128,17 @@ impl Epoll {
         self.start_call(fd, Call::Receive { bytes_max }, false, tag);
     }
 
-    pub(crate) fn receive_timestamped(&mut self, fd: RawFd, template: *const libc::msghdr, tag: Tag) {
+    /// # Safety
+    /// See [`Uring::receive_timestamped`](crate::io_uring::Uring::receive_timestamped).
+    pub(crate) unsafe fn receive_timestamped(&mut self, fd: RawFd, template: *const libc::msghdr, tag: Tag) {
         // SAFETY: the caller keeps the template alive until its next turn.
         let control_bytes = unsafe { (*template).msg_controllen } as _;
         self.start_call(fd, Call::ReceiveMessage { control_bytes }, true, tag);
     }
 
-    pub(crate) fn receive_into(&mut self, fd: RawFd, into: *mut u8, len: usize, tag: Tag) {
+    /// # Safety
+    /// See [`Uring::receive_into`](crate::io_uring::Uring::receive_into).
+    pub(crate) unsafe fn receive_into(&mut self, fd: RawFd, into: *mut u8, len: usize, tag: Tag) {
         self.start_call(fd, Call::ReceiveInto { into, len }, false, tag);
     }
 
@@ -154,7 +160,9 @@ impl Epoll {
         self.wakeup = Some((fd, Some(tag)));
     }
 
-    pub(crate) fn read_at(&mut self, fd: RawFd, into: *mut u8, len: usize, offset: u64, tag: Tag) {
+    /// # Safety
+    /// See [`Uring::read_at`](crate::io_uring::Uring::read_at).
+    pub(crate) unsafe fn read_at(&mut self, fd: RawFd, into: *mut u8, len: usize, offset: u64, tag: Tag) {
         // A pointer is not `Send`.
         let address = into.expose_provenance();
         self.disk.start(tag, move || {
@@ -164,7 +172,16 @@ impl Epoll {
         });
     }
 
-    pub(crate) fn write_at(&mut self, fd: RawFd, bytes: &[u8], offset: u64, is_synced: bool, tag: Tag) {
+    /// # Safety
+    /// See [`Uring::write_at`](crate::io_uring::Uring::write_at).
+    pub(crate) unsafe fn write_at(
+        &mut self,
+        fd: RawFd,
+        bytes: &[u8],
+        offset: u64,
+        is_synced: bool,
+        tag: Tag,
+    ) {
         // SAFETY: the caller keeps the bytes until the completion, or until it has dropped this driver, which waits for the write.
         let bytes = unsafe { std::slice::from_raw_parts(bytes.as_ptr(), bytes.len()) };
         self.disk.start(tag, move || Operation::Write { fd, offset, bytes, is_synced }.perform());

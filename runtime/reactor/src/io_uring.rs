@@ -127,9 +127,8 @@ impl Uring {
         self.log_requests += usize::from(tag.op == Op::Disk);
         let entry = entry.user_data(tag.to_bits());
         loop {
-            // SAFETY: callers keep buffers and addresses alive until the request completes. A connection's buffers
-            // belong to its entry in the connection table, which is not freed while a request is outstanding. The pool of receive buffers
-            // and the log's buffers outlive the ring.
+            // SAFETY: only the `unsafe` methods pass an entry with a pointer, and their callers keep its memory valid. The pool of receive
+            // buffers outlives the ring.
             if unsafe { self.uring.submission().push(&entry) }.is_ok() {
                 return;
             }
@@ -168,14 +167,19 @@ impl Uring {
         self.push(receive.build().flags(squeue::Flags::BUFFER_SELECT), tag);
     }
 
-    /// Like `receive`, but with receive timestamps. `template` must stay valid until the kernel has read it, which
-    /// happens before this core's next turn.
-    pub(crate) fn receive_timestamped(&mut self, fd: RawFd, template: *const libc::msghdr, tag: Tag) {
+    /// Like `receive`, but with receive timestamps.
+    ///
+    /// # Safety
+    /// `template` must stay valid and unchanged until the request has been submitted.
+    pub(crate) unsafe fn receive_timestamped(&mut self, fd: RawFd, template: *const libc::msghdr, tag: Tag) {
         self.push(opcode::RecvMsgMulti::new(types::Fd(fd), template, BUFFER_GROUP).build(), tag);
     }
 
-    /// Receives at most `len` bytes to `into`, which must live until the completion.
-    pub(crate) fn receive_into(&mut self, fd: RawFd, into: *mut u8, len: usize, tag: Tag) {
+    /// Receives at most `len` bytes to `into`.
+    ///
+    /// # Safety
+    /// `into` must be valid for writes of `len` bytes, which nothing else may access until the completion.
+    pub(crate) unsafe fn receive_into(&mut self, fd: RawFd, into: *mut u8, len: usize, tag: Tag) {
         let len = u32::try_from(len).unwrap_or(u32::MAX);
         self.push(opcode::Recv::new(types::Fd(fd), into, len).build(), tag);
     }
@@ -190,25 +194,43 @@ impl Uring {
         self.push(opcode::PollAdd::new(types::Fd(fd), u32::from(events as u16)).multi(true).build(), tag);
     }
 
-    /// Submits a connect request. `address` must stay valid until the completion.
-    pub(crate) fn connect(&mut self, fd: RawFd, address: *const libc::sockaddr, len: u32, tag: Tag) {
+    /// Submits a connect request.
+    ///
+    /// # Safety
+    /// `address` must point to `len` bytes that stay valid and unchanged until the completion.
+    pub(crate) unsafe fn connect(&mut self, fd: RawFd, address: *const libc::sockaddr, len: u32, tag: Tag) {
         self.push(opcode::Connect::new(types::Fd(fd), address, len).build(), tag);
     }
 
-    /// Reads 8 bytes to `into`, which must live until the completion.
-    pub(crate) fn read_word(&mut self, fd: RawFd, into: *mut u64, tag: Tag) {
+    /// Reads 8 bytes to `into`.
+    ///
+    /// # Safety
+    /// `into` must be valid for writes, and nothing else may access it until the completion.
+    pub(crate) unsafe fn read_word(&mut self, fd: RawFd, into: *mut u64, tag: Tag) {
         self.push(opcode::Read::new(types::Fd(fd), into.cast(), 8).build(), tag);
     }
 
-    /// Reads at most `len` bytes of a file to `into`, which must live until the completion.
-    pub(crate) fn read_at(&mut self, fd: RawFd, into: *mut u8, len: usize, offset: u64, tag: Tag) {
+    /// Reads at most `len` bytes of a file to `into`.
+    ///
+    /// # Safety
+    /// `into` must be valid for writes of `len` bytes, which nothing else may access until the completion, even if the ring is dropped.
+    pub(crate) unsafe fn read_at(&mut self, fd: RawFd, into: *mut u8, len: usize, offset: u64, tag: Tag) {
         let len = u32::try_from(len).unwrap_or(u32::MAX);
         self.push(opcode::Read::new(types::Fd(fd), into, len).offset(offset).build(), tag);
     }
 
-    /// Writes to a file. `bytes` must stay valid until the completion. If `is_synced` is set, the data is durable when
-    /// the request completes.
-    pub(crate) fn write_at(&mut self, fd: RawFd, bytes: &[u8], offset: u64, is_synced: bool, tag: Tag) {
+    /// Writes to a file. If `is_synced` is set, the data is durable when the request completes.
+    ///
+    /// # Safety
+    /// `bytes` must stay valid and unchanged until the completion. Dropping the ring awaits that completion only for [`Op::Disk`].
+    pub(crate) unsafe fn write_at(
+        &mut self,
+        fd: RawFd,
+        bytes: &[u8],
+        offset: u64,
+        is_synced: bool,
+        tag: Tag,
+    ) {
         let len = u32::try_from(bytes.len()).expect("a write is smaller than 4 GiB");
         let flags = if is_synced { libc::RWF_DSYNC } else { 0 };
         let write = opcode::Write::new(types::Fd(fd), bytes.as_ptr(), len).offset(offset).rw_flags(flags);
@@ -221,8 +243,11 @@ impl Uring {
         self.push(opcode::Fsync::new(types::Fd(fd)).flags(flags).build(), tag);
     }
 
-    /// Queues a non-blocking send. `bytes` must stay valid until [`submit_sends`](Self::submit_sends) returns.
-    pub(crate) fn send(&mut self, fd: RawFd, bytes: &[u8], tag: Tag) {
+    /// Queues a non-blocking send.
+    ///
+    /// # Safety
+    /// `bytes` must stay valid and unchanged until [`submit_sends`](Self::submit_sends) returns.
+    pub(crate) unsafe fn send(&mut self, fd: RawFd, bytes: &[u8], tag: Tag) {
         let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         self.push(opcode::Send::new(types::Fd(fd), bytes.as_ptr(), len).flags(flags).build(), tag);
@@ -415,7 +440,8 @@ mod tests {
         let ready = Tag::new(Op::Writable, 9, 1);
         ring.poll_once(open.as_raw_fd(), libc::POLLOUT, ready);
         for (index, (stream, bytes)) in sends.iter().enumerate() {
-            ring.send(stream.as_raw_fd(), bytes, Tag::new(Op::Send, index as u32, 1));
+            // SAFETY: the bytes outlive the ring.
+            unsafe { ring.send(stream.as_raw_fd(), bytes, Tag::new(Op::Send, index as u32, 1)) };
         }
         let mut sent = Vec::new();
         ring.submit_sends(sends.len(), &mut sent);
@@ -444,7 +470,8 @@ mod tests {
         let Some(mut ring) = Uring::for_test() else { return };
         let count = 2 * COMPLETIONS as usize;
         for index in 0..count {
-            ring.send(near.as_raw_fd(), b"x", Tag::new(Op::Send, index as u32, 1));
+            // SAFETY: the bytes are static.
+            unsafe { ring.send(near.as_raw_fd(), b"x", Tag::new(Op::Send, index as u32, 1)) };
             // Drain the other end so that its buffer does not fill up.
             if index % 100 == 0 {
                 ring.submit(0);

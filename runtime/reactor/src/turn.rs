@@ -97,7 +97,8 @@ impl<S: Service> Core<S> {
 
     fn wait_for_wakes(&mut self) {
         let fd = self.cx.channels.own_state().wakeup.fd();
-        self.cx.ring.read_word(fd, &raw mut *self.wake_count, Tag::new(Op::Wake, 0, 0));
+        // SAFETY: only this request uses the box, which is dropped after the ring. The next request follows its completion.
+        unsafe { self.cx.ring.read_word(fd, &raw mut *self.wake_count, Tag::new(Op::Wake, 0, 0)) };
     }
 
     /// Runs one turn without sleeping. Returns whether it did any work.

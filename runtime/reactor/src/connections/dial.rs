@@ -227,7 +227,8 @@ impl<M> CoreContext<M> {
         let (address, length) = (attempt.to.as_ptr().cast(), attempt.to.len());
         let key = self.connections.attempts.insert(attempt);
         conn.dialling.get_or_insert_default().attempts.push(key);
-        self.ring.connect(fd, address, length, attempt_tag(key));
+        // SAFETY: the address is in a box of the attempt, which only `attempt_completed` removes.
+        unsafe { self.ring.connect(fd, address, length, attempt_tag(key)) };
     }
 
     /// Handles the completion of the connect attempt with this index.

@@ -45,13 +45,16 @@ impl<M> CoreContext<M> {
                     && let Some(mut large) = conn.input.take_incomplete()
                 {
                     let missing = conn.input.required - large.len();
-                    let into = large.spare_capacity_mut().as_mut_ptr().cast();
-                    self.ring.receive_into(fd, into, missing, tag(Op::ReceiveLarge, id));
+                    let into = large.spare_capacity_mut()[..missing].as_mut_ptr().cast();
+                    // SAFETY: the slice has `missing` bytes. `Receive::Large` owns the buffer until the completion, and a connection with a
+                    // request is neither released nor transferred.
+                    unsafe { self.ring.receive_into(fd, into, missing, tag(Op::ReceiveLarge, id)) };
                     conn.receive = Receive::Large(large);
                 } else if let Some(timestamps) = &self.connections.rx_timestamps
                     && conn.has_rx_timestamps
                 {
-                    self.ring.receive_timestamped(fd, timestamps.header(), tag(Op::Receive, id));
+                    // SAFETY: the template is in a box that never changes, and that is dropped after the ring.
+                    unsafe { self.ring.receive_timestamped(fd, timestamps.header(), tag(Op::Receive, id)) };
                 } else if self.budget.pressure == BufferPressure::Low && conn.reset != ResetState::Received {
                     let is_plain_stream = conn.is_task_stream() && conn.tls.is_none();
                     self.ring.receive(

@@ -235,7 +235,8 @@ impl<M> CoreContext<M> {
             && conn.kind == Kind::Socket
             && let Some(bytes) = conn.output.single()
         {
-            self.ring.send(conn.raw(), bytes, tag(Op::Send, id));
+            // SAFETY: only `flush_connections` sets `with_others`. It flushes only other connections before it calls `submit_sends`.
+            unsafe { self.ring.send(conn.raw(), bytes, tag(Op::Send, id)) };
             return true;
         }
         let (offered, result) = send_now(conn);

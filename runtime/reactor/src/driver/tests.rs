@@ -96,7 +96,10 @@ fn the_requests_of_one_descriptor_end_separately_and_once() {
     on_both_drivers(|tested| {
         let (near, mut far) = tcp_pair();
         let mut into = [0; 8];
-        tested.ring.receive_into(near.as_raw_fd(), into.as_mut_ptr(), into.len(), tag(Op::ReceiveLarge));
+        // SAFETY: `into` is next used after the completion.
+        unsafe {
+            tested.ring.receive_into(near.as_raw_fd(), into.as_mut_ptr(), into.len(), tag(Op::ReceiveLarge))
+        };
         tested.ring.poll_changes(near.as_raw_fd(), 0, tag(Op::Hangup));
         for _ in 0..2 {
             tested.ring.poll_once(near.as_raw_fd(), libc::POLLOUT, tag(Op::Writable));
@@ -138,7 +141,10 @@ fn with_epoll_a_connect_waits_for_room_in_the_backlog_of_a_unix_socket() {
     listener.bind(&address).unwrap();
     listener.listen(0).unwrap();
     first.connect(&address).unwrap();
-    tested.ring.connect(second.as_raw_fd(), address.as_ptr().cast(), address.len(), tag(Op::Connect));
+    // SAFETY: `address` lives until after the completion.
+    unsafe {
+        tested.ring.connect(second.as_raw_fd(), address.as_ptr().cast(), address.len(), tag(Op::Connect))
+    };
     tested.expect_nothing();
     listener.accept().unwrap();
     tested.expect_end(Op::Connect, 0);
@@ -149,7 +155,8 @@ fn disk_operations_report_their_length_or_their_error() {
     on_both_drivers(|tested| {
         for (path, result) in [("/dev/null", 5), ("/dev/full", -libc::ENOSPC)] {
             let file = std::fs::File::create(path).unwrap();
-            tested.ring.write_at(file.as_raw_fd(), b"hello", 0, false, tag(Op::Disk));
+            // SAFETY: the bytes are static.
+            unsafe { tested.ring.write_at(file.as_raw_fd(), b"hello", 0, false, tag(Op::Disk)) };
             tested.expect_end(Op::Disk, result);
             tested.ring.sync(file.as_raw_fd(), true, tag(Op::Disk));
             tested.expect_end(Op::Disk, -libc::EINVAL);

@@ -127,11 +127,13 @@ impl<M> CoreContext<M> {
                 buffer.reserve(length);
                 let into = buffer.spare_capacity_mut().as_mut_ptr().cast();
                 let tag = self.files.hold(ticket, open, Memory::Read(buffer));
-                self.ring.read_at(fd, into, length, offset, tag);
+                // SAFETY: `length` bytes are reserved. `Files` holds the buffer until the completion, and leaks it if dropped earlier.
+                unsafe { self.ring.read_at(fd, into, length, offset, tag) };
             }
             FileAccess::Write { offset, bytes } => {
                 let tag = self.files.hold(ticket, open, Memory::Write { _bytes: bytes.clone() });
-                self.ring.write_at(fd, &bytes, offset, false, tag);
+                // SAFETY: clones of a blob share their bytes. `Files` holds one until the completion, and leaks it if dropped earlier.
+                unsafe { self.ring.write_at(fd, &bytes, offset, false, tag) };
             }
             FileAccess::Sync { is_data } => {
                 let tag = self.files.hold(ticket, open, Memory::None);

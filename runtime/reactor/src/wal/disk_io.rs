@@ -44,7 +44,9 @@ impl<M> CoreContext<M> {
             let tag = Tag::new(Op::Disk, index as u32, 0);
             match operation {
                 Operation::Write { fd, offset, bytes, is_synced } => {
-                    self.ring.write_at(fd, bytes, offset, is_synced, tag);
+                    // SAFETY: the log leaves the bytes of an `Operation` alone until `disk_completed` reports its result. The ring is
+                    // dropped before the log, and then awaits the requests with `Op::Disk`.
+                    unsafe { self.ring.write_at(fd, bytes, offset, is_synced, tag) };
                 }
                 Operation::Sync { fd, is_data } => self.ring.sync(fd, is_data, tag),
             }
