@@ -16,7 +16,7 @@ USAGE = "scripts/experiment NAME [--programs DIR] [--rounds N] [--save FILE.json
 ABOUT = """Measures an experiment of docs/experiments.md. Saves its samples and its picture in report/experiments, or with
 --record in bench-results/experiments. `scripts/bench --help` describes the options."""
 # The options of scripts/bench that select rows or another action.
-REFUSED = ("only", "all", "published", "peers", "profile", "list", "compare", "renew")
+REFUSED = ("only", "all", "published", "peers", "profile", "list", "compare", "renew", "baseline", "check_method")
 
 
 def parse(words: list[str]) -> tuple[str, argparse.Namespace]:
@@ -29,8 +29,9 @@ def parse(words: list[str]) -> tuple[str, argparse.Namespace]:
     name = parser.parse_args(["--help"] if "--help" in words else words[:1]).name
     experiment = EXPERIMENTS[name]
     arguments = main.parse_arguments([f"--rounds={experiment.rounds}", f"--seconds={experiment.seconds}", *words[1:]])
+    arguments.rounds_min = results.ROUNDS_MIN
     if refused := [option for option in REFUSED if getattr(arguments, option)]:
-        raise Unusable(f"--{refused[0]} applies only to scripts/bench.")
+        raise Unusable(f"--{refused[0].replace('_', '-')} applies only to scripts/bench.")
     if arguments.overrides:
         raise Unusable("--with applies only to scripts/bench.")
     if isinstance(arguments.record, Path):

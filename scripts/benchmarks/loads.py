@@ -22,8 +22,8 @@ from benchmarks.clients import (
     spin_until,
     start_client,
 )
-from benchmarks.ratios import INVALID, MILLISECONDS, PER_CPU_SECOND, PER_SECOND, Sample
-from benchmarks.testbed import CLIENT_CPUS, CPUS, CpuTimer, Server, Testbed, ask
+from benchmarks.ratios import INVALID, MILLISECONDS, PER_CPU_SECOND, PER_SECOND, PER_TOTAL_CPU_SECOND, Sample
+from benchmarks.testbed import CLIENT_CPUS, CPUS, ClientTimer, CpuTimer, Server, Testbed, ask
 
 KEYS = 100_000
 WARM_UP_SECONDS = 0.05
@@ -50,9 +50,11 @@ def utilization(readings: Readings, start: float, seconds: float) -> float:
     return (interpolate(start + seconds) - interpolate(start)) / seconds
 
 
-def rates(count: float, seconds: float, cpu_seconds: float) -> Sample:
+def rates(count: float, seconds: float, cpu_seconds: float, client_timer: ClientTimer | None = None) -> Sample:
+    """Returns the sample for `count` requests. A load that transfers bulk data also passes `client_timer`."""
     assert count > 0 and cpu_seconds > 0, "no request was answered"
-    return {PER_CPU_SECOND: count / cpu_seconds, PER_SECOND: count / seconds}
+    total = {PER_TOTAL_CPU_SECOND: count / (cpu_seconds + client_timer.seconds())} if client_timer else {}
+    return {PER_CPU_SECOND: count / cpu_seconds, **total, PER_SECOND: count / seconds}
 
 
 def fill(bed: Testbed, server: Server, count: int = KEYS, value_size: int = 32) -> None:
@@ -106,8 +108,7 @@ def throughput(
 def p99(bed: Testbed, server: Server, options: str, length: float = 1, runs: int = 1) -> Sample:
     """Runs loadgen with Poisson arrivals, and returns the run with the median p99.
 
-    A stall of the machine decides the p99 of the run that it hits, so several short runs vary less than a long one. The
-    server's CPU time is not read, because that could delay a request.
+    The server's CPU time is not read, because that could delay a request.
     """
     fill(bed, server)
     words = timed_options(bed, f"--arrival poisson {options}", length)
@@ -148,9 +149,11 @@ def wrk(
     connections: int = 50,
     has_tls: bool = False,
     length: float = 1,
+    is_bulk: bool = False,
 ) -> Sample:
     threads = min(len(CLIENT_CPUS), connections, 10)
     options = f"-c{connections} -t{threads} -d{CLIENT_SECONDS_MAX} {options} {server.url(has_tls)}{path}"
+    client_timer = ClientTimer(bed, server) if is_bulk else None
     timer = CpuTimer(server)
     client = start_client(bed, [bed.tools["wrk"], *shlex.split(options)])
     # wrk accepts only whole seconds as its duration. It is therefore stopped with SIGINT, after which it still prints its
@@ -161,4 +164,4 @@ def wrk(
     output, _ = finish(client)
     assert "Non-2xx" not in output and "Socket errors" not in output, output
     count, rate = map(float, search(r"(?s)(\d+) requests in.*Requests/sec: *([\d.]+)", output).groups())
-    return rates(count, count and count / rate, timer.seconds())
+    return rates(count, count and count / rate, timer.seconds(), client_timer)

@@ -10,16 +10,19 @@ its 95 % confidence interval. A ratio above 1 means that our program is better.
   scripts/bench --only skew -- --duration 3s     pass options to loadgen
   scripts/bench --only kills --with times=5      change a parameter of a load
   scripts/bench --profile --only dht-log         show where our program spends its CPU time, and draw flame graphs
+  scripts/bench --only runtime- --baseline DIR   check that no row has lost 5 % since the build in DIR
+  scripts/bench --check-method                   check that this machine can tell a copy from one that is a tenth slower
   scripts/bench --compare OLD.json NEW.json      check whether two saved runs agree
   scripts/bench --record RUN.json                publish a saved run
 
-The headline rows take at least 18 minutes after the build. They need an idle machine, but not root.
-Exit status: 0 success, 1 a program failed, 2 a prerequisite is missing or an argument is wrong, 3 compared runs differ.
+Each round starts new servers, which take turns of about 0.1 s. The interval is taken across the rounds.
+The headline rows take about an hour after the build. They need an idle machine, but not root.
+Exit status: 0 success, 1 a program failed, 2 a prerequisite is missing or an argument is wrong, 3 compared runs differ
+or a ratio of --baseline or --check-method does not hold.
 """
 
 import argparse
 import dataclasses
-import http.client
 import os
 import platform
 import re
@@ -36,29 +39,38 @@ from pathlib import Path
 
 from support.programs import ROOT
 
-from benchmarks import flame, profiles, results, rows, tools
+from benchmarks import flame, profiles, results, rounds, rows, tools, verdicts
 from benchmarks.ratios import Sample
+from benchmarks.rounds import BASELINE, FAILURES
 from benchmarks.setups import Setup, Tier
-from benchmarks.testbed import CPUS, Testbed, parameters, undisturbed
+from benchmarks.testbed import CPUS, Testbed, parameters
 from benchmarks.tools import Unusable
 
-ROUNDS = 14
-SECONDS = 0.3
+ROUNDS = 10
+# This gives an even number of turns, both short and long.
+SECONDS = 1.2
 SECONDS_MAX = 600
 REPORTS = ROOT / "report/bench"
 # A profile runs each load this many times longer, to collect enough samples.
 PROFILE_LENGTH = 4
+PROFILE_SECONDS = 0.3
 BUSY_SAMPLE_SECONDS = 0.5
 BUSY_SHARE_MAX = 0.1
-FAILURES = (AssertionError, OSError, http.client.HTTPException, subprocess.SubprocessError)
-# These errors occur if another version of a client prints its report in an unexpected format. They fail only the
-# current set-up (a group of servers under comparison), and the run continues with the other set-ups.
-PARSE_ERRORS = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError)
+WITHOUT_PEERS = "it compares our program with itself"
 
 
 def assignment(text: str) -> tuple[str, int | str]:
     name, value = text.split("=", 1)
     return name, int(value) if value.isdecimal() else value
+
+
+def default_seconds(arguments: argparse.Namespace) -> float:
+    return PROFILE_SECONDS if arguments.profile else SECONDS
+
+
+def instances(arguments: argparse.Namespace) -> list[str]:
+    """Returns the suffixes of the further instances of our program that replace the peers, if any."""
+    return [BASELINE] if arguments.baseline else list(verdicts.TRUE_RATIOS) if arguments.check_method else []
 
 
 def parse_arguments(words: list[str]) -> argparse.Namespace:
@@ -72,8 +84,8 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
     add("--published", action="store_true", help="measure all rows of docs/benchmarks.md")
     add("--profile", action="store_true", help="run each load once on our program under perf, without the peers")
     add_names("--peers", help=f"compare only with these peers; the choices are {', '.join(rows.PEERS)}")
-    add("--rounds", type=int, default=ROUNDS, help="more rounds narrow the intervals (default: %(default)s)")
-    add("--seconds", type=float, default=SECONDS, help="the length of a typical measurement (default: %(default)s)")
+    add("--rounds", type=int, default=ROUNDS, help="how often to start new servers (default: %(default)s)")
+    add("--seconds", type=float, help=f"the sum of a server's turns in a round (default: {SECONDS})")
     add("--scale", type=float, default=1, help="multiply the sizes of large data sets and of experiments by this")
     add_pairs = partial(add, type=assignment, action="append", default=[])
     add_pairs("--with", dest="overrides", metavar="NAME=VALUE", help="set a parameter of the rows; repeatable")
@@ -88,7 +100,14 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
     add("--compare", type=Path, nargs=2, metavar="FILE", help="compare two saved runs")
     add("--record", type=Path, nargs="?", const=True, metavar="FILE", help="publish this run, or the saved run FILE")
     add("--renew", action="store_true", help="only regenerate the tables and charts from bench-results")
+    add("--baseline", type=lambda text: Path(text).resolve(), metavar="DIR", help="replace the peers with this build")
+    add("--check-method", action="store_true", help="replace the peers with a copy and a slowed copy of our program")
+    parser.set_defaults(rounds_min=results.RECORDED_ROUNDS_MIN)
     arguments = parser.parse_args(words)
+    if arguments.seconds is None:
+        arguments.seconds = default_seconds(arguments)
+    if instances(arguments) and (arguments.profile or arguments.peers):
+        parser.error("--baseline and --check-method cannot be combined with --profile or --peers")
     if arguments.rounds < 1 or not 0.1 <= arguments.seconds <= SECONDS_MAX or not arguments.scale > 0:
         parser.error(f"--rounds must be at least 1, --seconds between 0.1 and {SECONDS_MAX}, and --scale above 0")
     if unknown := dict(arguments.use).keys() - tools.KNOWN:
@@ -115,16 +134,17 @@ def busy_share() -> float:
     return 1 - (idle + iowait) / sum(used)
 
 
-def objections(arguments: argparse.Namespace, rounds: int, busy: float) -> list[str]:
+def objections(arguments: argparse.Namespace, completed: int, busy: float) -> list[str]:
     commit = provenance(arguments)["commit"]
     conditions = {
         f"the commit of its programs is {commit}": commit == "unknown" or commit.endswith("(modified)"),
         "options for loadgen have changed the loads": arguments.loadgen_options,
         "--with or --scale has changed the loads": arguments.overrides or arguments.scale != 1,
         f"other processes used {busy:.0%} of the CPUs": busy > BUSY_SHARE_MAX,
-        f"it has fewer than {results.ROUNDS_MIN} rounds": rounds < results.ROUNDS_MIN,
-        f"it ended after {rounds} of {arguments.rounds} rounds": rounds < arguments.rounds,
+        f"it has fewer than {arguments.rounds_min} rounds": completed < arguments.rounds_min,
+        f"it ended after {completed} of {arguments.rounds} rounds": completed < arguments.rounds,
         "--peers may have left out the best peer": arguments.peers,
+        WITHOUT_PEERS: instances(arguments),
     }
     return [objection for objection, applies in conditions.items() if applies]
 
@@ -143,10 +163,12 @@ def provenance(arguments: argparse.Namespace) -> dict[str, str]:
     because they mean nothing on another machine.
     """
     words = ["scripts/bench"] + ["--profile"] * arguments.profile + ["--all"] * arguments.all
-    words += ["--published"] * arguments.published
+    words += ["--published"] * arguments.published + ["--check-method"] * arguments.check_method
+    words += ["--baseline", arguments.baseline.name] if arguments.baseline else []
     if arguments.programs and arguments.programs.is_relative_to(ROOT):
         words += ["--programs", str(arguments.programs.relative_to(ROOT))]
-    for option, default in {"only": [], "peers": [], "rounds": ROUNDS, "seconds": SECONDS, "scale": 1}.items():
+    defaults = {"only": [], "peers": [], "rounds": ROUNDS, "seconds": default_seconds(arguments), "scale": 1}
+    for option, default in defaults.items():
         if (value := getattr(arguments, option)) != default:
             words += [f"--{option}", ",".join(value) if isinstance(value, list) else str(value)]
     words += [f"--with={name}={value}" for name, value in arguments.overrides]
@@ -162,7 +184,8 @@ def provenance(arguments: argparse.Namespace) -> dict[str, str]:
 
 
 def patterns(arguments: argparse.Namespace) -> list[str]:
-    return [*arguments.only, *rows.PUBLISHED * arguments.published]
+    chosen = [*arguments.only, *rows.PUBLISHED * arguments.published]
+    return chosen or verdicts.CHECKED_ROWS * arguments.check_method
 
 
 def select(arguments: argparse.Namespace, peers: list[str]) -> list[Setup]:
@@ -171,31 +194,44 @@ def select(arguments: argparse.Namespace, peers: list[str]) -> list[Setup]:
     choices = set().union(*map(parameters, functions))
     if unknown := dict(arguments.overrides).keys() - choices:
         raise Unusable(f"--with {min(unknown)} is unknown; the chosen rows have: {', '.join(sorted(choices))}")
+    if arguments.check_method and (once := [row for setup in setups for row in setup.rows if not row.turn_seconds]):
+        raise Unusable(f"--check-method needs rows that are measured in turns, which {once[0].name} is not.")
+    if suffixes := instances(arguments):
+        for setup in setups:
+            ours = setup.contestants[0]
+            setup.contestants = [ours, *(ours + suffix for suffix in suffixes)]
     return setups
 
 
-def testbed(arguments: argparse.Namespace, paths: dict[str, str], setup: Setup, length: int, seed: int) -> Testbed:
-    seconds, overrides = length * arguments.seconds, dict(arguments.overrides)
-    return Testbed(paths, setup.cpus, seconds, arguments.scale, arguments.loadgen_options, overrides, seed)
+def testbed(arguments: argparse.Namespace, paths: dict[str, str], setup: Setup, suffix: str = "") -> Testbed:
+    """Returns the testbed for our program and its peers, or for the further instance with this suffix."""
+    baseline = (
+        tools.find_baseline(set().union(*map(setup.tools_of, setup.rows)), arguments.baseline)
+        if suffix == BASELINE
+        else {}
+    )
+    seconds = arguments.seconds * (PROFILE_LENGTH if arguments.profile else 1)
+    loads = seconds, arguments.scale, arguments.loadgen_options, dict(arguments.overrides)
+    return Testbed(paths | baseline, setup.cpus, *loads, replaced_tools={name: paths[name] for name in baseline})
 
 
-def measure_setup(setup: Setup, bed: Testbed, turn: int, run: results.Run) -> None:
-    """Starts fresh servers, and measures each row once on each server. The servers' order rotates between rounds."""
-    first = turn % len(setup.contestants)
-    servers = {name: bed.call(setup.start, name) for name in setup.contestants[first:] + setup.contestants[:first]}
-    for row in setup.rows:
-        for name, server in servers.items():
-            others = [other for other in servers.values() if other is not server]
-            try:
-                run[row.name].samples[name].append(undisturbed(partial(bed.call, row.load, server), others))
-            except (*FAILURES, *PARSE_ERRORS) as error:
-                raise AssertionError(f"{row.name} on {name}: {error}") from error
+def measure_setup(
+    setup: Setup, arguments: argparse.Namespace, paths: dict[str, str], index: int, run: results.Run
+) -> None:
+    """Adds the samples of the round with this index to `run`."""
+    with rounds.started(setup, index, partial(testbed, arguments, paths, setup)) as entrants:
+        for row in setup.rows:
+            for name, sample in rounds.alternate(row, entrants, index, arguments.seconds).items():
+                run[row.name].samples[name].append(sample)
 
 
 def prepare(setups: list[Setup], arguments: argparse.Namespace) -> tuple[dict[str, str], results.Run]:
     """Returns the paths of the tools, and a run that has an empty result for each chosen row."""
     chosen = [(setup, row) for setup in setups for row in setup.rows]
     needed = {tool for setup, row in chosen for tool in setup.tools_of(row)}
+    if arguments.baseline:
+        # A missing program is reported before the build.
+        tools.find_baseline(needed, arguments.baseline)
     given = {name: os.path.abspath(str(path)) for name, path in arguments.use}
     paths = tools.find_all(needed - given.keys(), arguments.programs, not arguments.no_install) | given
     foreign = needed & {*tools.PROGRAMS, *tools.LIBRARIES} - {"openssl"}
@@ -205,7 +241,8 @@ def prepare(setups: list[Setup], arguments: argparse.Namespace) -> tuple[dict[st
     for setup, row in chosen:
         used = {name: version for name, version in versions.items() if name in setup.tools_of(row)}
         samples: dict[str, list[Sample]] = {name: [] for name in setup.contestants}
-        run[row.name] = results.Result(f"{setup.title}: {row.title}", samples, used, objections=[], **facts)
+        title, turns = f"{setup.title}: {row.title}", row.turns(arguments.seconds)
+        run[row.name] = results.Result(title, samples, used, objections=[], turns=turns, **facts)
     # These variables would change the default configuration of our programs.
     for name in [name for name in os.environ if name.startswith("RINGWISE_")]:
         del os.environ[name]
@@ -227,16 +264,15 @@ def measure_rounds(setups: list[Setup], arguments: argparse.Namespace, path: Pat
     if arguments.record:
         results.refuse(objections(arguments, arguments.rounds, busy_share()))
     start, shares, failures = time.monotonic(), [], []
-    for turn in range(arguments.rounds):
+    for index in range(arguments.rounds):
         shares.append(busy_share())
         for setup in list(setups):
             names = ", ".join(row.name for row in setup.rows)
             print(
-                f"{time.monotonic() - start:4.0f} s, round {turn + 1} of {arguments.rounds}: {names}", file=sys.stderr
+                f"{time.monotonic() - start:4.0f} s, round {index + 1} of {arguments.rounds}: {names}", file=sys.stderr
             )
             try:
-                with testbed(arguments, paths, setup, length=1, seed=turn + 1) as bed:
-                    measure_setup(setup, bed, turn, run)
+                measure_setup(setup, arguments, paths, index, run)
             except FAILURES as error:
                 # Drop the set-up's rows entirely, because keeping only the successful rounds would bias the result.
                 failures.append(f"FAILED: {error}\nThe run therefore lacks {names}.")
@@ -246,7 +282,7 @@ def measure_rounds(setups: list[Setup], arguments: argparse.Namespace, path: Pat
                     del run[row.name]
         if not run:
             break
-        warnings = objections(arguments, turn + 1, statistics.median(shares))
+        warnings = objections(arguments, index + 1, statistics.median(shares))
         if failures:
             warnings.append("some of its rows failed")
         for result in run.values():
@@ -256,7 +292,17 @@ def measure_rounds(setups: list[Setup], arguments: argparse.Namespace, path: Pat
 
 
 def doubts(run: results.Run) -> list[str]:
-    return [f"Do not quote this run: {objection}." for objection in next(iter(run.values())).objections]
+    found = next(iter(run.values())).objections
+    return [f"Do not quote this run: {objection}." for objection in found if objection != WITHOUT_PEERS]
+
+
+def report(arguments: argparse.Namespace, run: results.Run) -> tuple[str, bool]:
+    """Returns the tables of a run, and whether all of its verdicts hold."""
+    if arguments.baseline:
+        return verdicts.against_baseline(run)
+    if arguments.check_method:
+        return verdicts.of_method(run)
+    return "\n".join(map(results.aligned, results.tables(run, has_titles=False))), True
 
 
 def measure(arguments: argparse.Namespace) -> int:
@@ -265,10 +311,10 @@ def measure(arguments: argparse.Namespace) -> int:
     run, failures = measure_rounds(select(arguments, arguments.peers), arguments, path)
     if not run:
         return 1
-    tables = map(results.aligned, results.tables(run, has_titles=False))
-    sections = *tables, results.invalid_measurements(run), results.provenance(run)
+    tables, holds = report(arguments, run)
+    sections = tables, results.invalid_measurements(run), results.provenance(run)
     print(*filter(None, sections), f"Saved in {path}.", sep="\n")
-    if not arguments.record and not doubts(run):
+    if not arguments.record and not instances(arguments) and not doubts(run):
         _, comparisons = results.split_bounds(run)
         published = os.path.relpath(ROOT / (f"{results.FOLDER}/result.json" if comparisons else results.BOUNDS_FILE))
         print(f"To compare it with the published run, use --compare {published} {path}")
@@ -276,7 +322,7 @@ def measure(arguments: argparse.Namespace) -> int:
         print(message)
     if arguments.record and not failures:
         results.record(run, ROOT)
-    return 1 if failures else 0
+    return 1 if failures else 0 if holds else 3
 
 
 def profile(arguments: argparse.Namespace) -> int:
@@ -293,7 +339,7 @@ def profile(arguments: argparse.Namespace) -> int:
     REPORTS.mkdir(parents=True, exist_ok=True)
     found, facts = {}, provenance(arguments)
     for setup in setups:
-        with testbed(arguments, paths, setup, PROFILE_LENGTH, seed=1) as bed:
+        with testbed(arguments, paths, setup) as bed:
             server = bed.call(setup.start, setup.contestants[0])
             for row in setup.rows:
                 stacks, result = profiles.sample(bed, server, row), run[row.name]

@@ -9,7 +9,7 @@ from benchmarks.clients import finish, output_of, start_client
 from benchmarks.flame import Frame, Stacks
 from benchmarks.loads import fill
 from benchmarks.setups import Row
-from benchmarks.testbed import CPUS, Server, Testbed, family
+from benchmarks.testbed import CPUS, Server, Testbed
 from benchmarks.tools import Unusable
 
 # The sampling frequency is a prime number, so that the samples do not fall into step with the server's periodic work.
@@ -36,7 +36,7 @@ def sample(bed: Testbed, server: Server, row: Row) -> Stacks:
     if "loadgen" in row.tools.split():
         bed.call(fill, server)
     data = bed.folder / f"{row.name}.perf"
-    pids = ",".join(str(pid) for process in server.processes for pid in family(process))
+    pids = ",".join(map(str, server.pids()))
     # The shell command synchronizes this script with perf. perf starts the shell only after attaching to the server, so
     # the line from `echo` shows that sampling has begun. Closing the shell's input ends `cat`, and perf then stops.
     command = [bed.tools["perf"], *RECORD.split(), "-o", data, "-p", pids, "--", "sh", "-c", "echo; exec cat"]

@@ -1,8 +1,9 @@
 """Turns a benchmark's samples into ratios between our program and its peers (similar programs, such as Redis).
 
-The speed of a machine drifts, so our program is only compared with a peer's measurement from the same round. This gives
-one ratio per round. The result is the geometric mean of these ratios, and its confidence interval is Student's 95 %
-interval for the mean of their logarithms. No round is discarded.
+A round starts new servers, which take many short turns (see rounds.py). The turns of each server are combined into one
+sample, and our program is only compared with a peer's sample from the same round. This gives one ratio per round. The
+result is the geometric mean of these ratios, and its confidence interval is Student's 95 % interval for the mean of
+their logarithms. No round is discarded.
 """
 
 import functools
@@ -11,13 +12,17 @@ from statistics import fmean, geometric_mean, median, stdev, variance
 from typing import Any, NamedTuple
 
 PER_CPU_SECOND = "per CPU-second"
+# The CPU time of the server, the client and the server behind a proxy. On loopback, the kernel's work for a large
+# transfer can be charged to either end, so the server's time alone can mislead.
+PER_TOTAL_CPU_SECOND = "per CPU-second with the client"
 PER_SECOND = "per second"
+RATES = (PER_CPU_SECOND, PER_TOTAL_CPU_SECOND, PER_SECOND)
 MILLISECONDS = "ms"
 BYTES = "bytes"
 HIT_RATIO = "hit ratio"
 LOWER_IS_BETTER = (MILLISECONDS, BYTES)
 # Only these units are turned into ratios. For any other unit, the result is the median of each server.
-COMPARED = (PER_CPU_SECOND, PER_SECOND, HIT_RATIO, *LOWER_IS_BETTER)
+COMPARED = (*RATES, HIT_RATIO, *LOWER_IS_BETTER)
 INVALID = "invalid"
 # The probability that an interval misses the true value.
 RISK = 0.05
@@ -58,6 +63,21 @@ class Figure(NamedTuple):
 def number(value: float) -> str:
     """Formats a value with three significant digits."""
     return f"{float(f'{value:.3g}'):,.0f}" if value >= 99.95 else f"{value:#.3g}"
+
+
+def combined(turns: list[Sample]) -> Sample:
+    """Combines the turns of one server into its sample for the round, which is invalid if any turn is.
+
+    Rates use the geometric mean, so that a slow period cancels out of a ratio if it hits both servers. Latencies use the
+    median, because one stall of the machine can multiply the p99 of a turn by a hundred.
+    """
+    if len(turns) == 1:
+        return turns[0]
+    values = {unit: [turn[unit] for turn in turns] for unit in turns[0] if unit != INVALID}
+    sample: Sample = {unit: geometric_mean(each) if unit in RATES else median(each) for unit, each in values.items()}
+    if reasons := [turn[INVALID] for turn in turns if INVALID in turn]:
+        sample[INVALID] = f"{reasons[0]} ({len(reasons)} of {len(turns)} turns)"
+    return sample
 
 
 @functools.cache

@@ -30,8 +30,10 @@ SECTIONS = {
     "dht-command-": COMMANDS,
     "balancer-site-": "A whole site on balancer",
 }
-# A run needs at least this many rounds to be recorded or compared. With fewer rounds, the intervals are too wide.
+# A run needs at least this many rounds to be compared with another, or to be recorded as an experiment, which has medians.
 ROUNDS_MIN = 3
+# The rounds that a published interval or a verdict needs. With fewer restarts, their spread is too uncertain.
+RECORDED_ROUNDS_MIN = 5
 
 
 @dataclasses.dataclass
@@ -50,6 +52,8 @@ class Result:
     command: str
     # The reasons why this result must not be recorded.
     objections: list[str]
+    # The turns of each server in a round. Runs that were saved without this field had one.
+    turns: int = 1
 
     @property
     def program(self) -> str:
@@ -130,24 +134,36 @@ def bounds_table(run: Run, has_titles: bool) -> str:
     return text
 
 
+def label_of(name: str, result: Result, has_titles: bool) -> str:
+    return f"{result.title} (`{name}`)" if has_titles else name
+
+
+def ratios_table(run: Run, has_titles: bool) -> str:
+    text = ""
+    for name, result in run.items():
+        label = label_of(name, result, has_titles)
+        for unit, figure in result.figures.items():
+            invalid = f"{figure.invalid} of {sum(map(len, result.samples.values()))}" if figure.invalid else ""
+            text += line(label, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}", figure, invalid)
+            label = ""
+    header = "| row | unit | ours | best peer | ratio (95 % interval) | invalid |\n|---|---|--:|---|--:|--:|\n"
+    return text and header + text
+
+
+def medians_table(run: Run, has_titles: bool) -> str:
+    text = ""
+    for name, result in run.items():
+        label = label_of(name, result, has_titles)
+        for unit, values in medians(result.samples).items():
+            text += line(label, unit, "; ".join(f"{server} {number(value)}" for server, value in values.items()))
+            label = ""
+    return text and "| row | unit | median of the rounds |\n|---|---|---|\n" + text
+
+
 def tables(run: Run, has_titles: bool = True) -> list[str]:
     """Returns a table each for the ratios, the other results and the bounds. An empty table is omitted."""
     bounds, run = split_bounds(run)
-    ratios = others = ""
-    for name, result in run.items():
-        label = heading = f"{result.title} (`{name}`)" if has_titles else name
-        for unit, figure in result.figures.items():
-            invalid = f"{figure.invalid} of {sum(map(len, result.samples.values()))}" if figure.invalid else ""
-            ratios += line(label, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}", figure, invalid)
-            label = ""
-        for unit, values in medians(result.samples).items():
-            others += line(heading, unit, "; ".join(f"{server} {number(value)}" for server, value in values.items()))
-            heading = ""
-    headers = {
-        "| row | unit | ours | best peer | ratio (95 % interval) | invalid |\n|---|---|--:|---|--:|--:|\n": ratios,
-        "| row | unit | median of the rounds |\n|---|---|---|\n": others,
-    }
-    found = [header + rows for header, rows in headers.items() if rows]
+    found = [table for table in (ratios_table(run, has_titles), medians_table(run, has_titles)) if table]
     return [*found, bounds_table(bounds, has_titles)] if bounds else found
 
 
@@ -172,7 +188,7 @@ def invalid_measurements(run: Run) -> str:
     return text
 
 
-def provenance(run: Run | Profiles) -> str:
+def provenance(run: Run) -> str:
     """Describes when, where and how the rows were measured."""
     groups: dict[tuple[str, ...], list[str]] = {}
     for name, result in run.items():
@@ -182,6 +198,9 @@ def provenance(run: Run | Profiles) -> str:
         subject = "The figures of " + ", ".join(f"`{name}`" for name in names) if text else "The figures"
         versions = sorted({f"{tool} {version}" for name in names for tool, version in run[name].versions.items()})
         text += f"{subject} were measured on {date} at commit {commit} with `{command}`.\n"
+        turns = max(run[name].turns for name in names)
+        method = f"alternated between them in up to {turns} turns" if turns > 1 else "measured each of them once"
+        text += f"Each round started new servers, and {method}.\n"
         text += f"Machine: {machine}." + f" Versions: {', '.join(versions)}." * bool(versions) + "\n"
     return text
 

@@ -25,8 +25,9 @@ from support.processes import Process, resident
 
 from benchmarks import tools
 from benchmarks.clients import output_of
-from benchmarks.ratios import PER_CPU_SECOND, PER_SECOND
-from benchmarks.testbed import CLIENT_CPUS, CPUS, LOG_BYTES_MAX, CpuTimer, Server, Testbed
+from benchmarks.loads import rates
+from benchmarks.ratios import PER_CPU_SECOND, PER_SECOND, Sample
+from benchmarks.testbed import CLIENT_CPUS, CPUS, LOG_BYTES_MAX, ClientTimer, CpuTimer, Server, Testbed
 
 PEERS = ["tokio", "glommio", "monoio", "compio", "compio-multishot"]
 RUNTIMES = ["ringwise", *PEERS]
@@ -77,30 +78,42 @@ def replies(client: Process, command: str) -> int:
     return int(line)
 
 
-def measure(bed: Testbed, program: str, contestant: Contestant, connections: int) -> dict[str, float]:
+def start(bed: Testbed, program: str, contestant: Contestant) -> Server:
+    """Starts a contestant. Each proxy has its own origin, because one process cannot hold the connections of all."""
     behind = UPSTREAMS.get(contestant.kind)
-    upstream = built_in(program, "tokio", behind).start(bed, CLIENT_CPUS).port if behind else None
-    server = contestant.start(bed, bed.cpus, upstream)
-    return apply_load(bed, program, server, contestant.kind, connections)
+    origin = built_in(program, "tokio", behind).start(bed, CLIENT_CPUS) if behind else None
+    server = contestant.start(bed, bed.cpus, origin.port if origin else None)
+    server.origin = origin
+    return server
 
 
-def apply_load(bed: Testbed, program: str, server: Server, kind: str, connections: int) -> dict[str, float]:
+def connect(bed: Testbed, program: str, server: Server, kind: str, connections: int) -> float:
+    """Starts `server.client`, and returns the server's memory per idle connection."""
     words = [program, "client", UPSTREAMS.get(kind, kind), f"127.0.0.1:{server.port}"]
-    client = bed.spawn(words, CLIENT_CPUS, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-    replies(client, f"open {min(connections, WARM_UP_CONNECTIONS)}")
-    replies(client, f"load {WARM_UP_SECONDS}")
+    server.client = bed.spawn(words, CLIENT_CPUS, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    replies(server.client, f"open {min(connections, WARM_UP_CONNECTIONS)}")
+    replies(server.client, f"load {WARM_UP_SECONDS}")
     before = resident(server.processes[0])
-    added = replies(client, f"open {connections}")
-    growth = resident(server.processes[0]) - before
+    added = replies(server.client, f"open {connections}")
+    growth: int = resident(server.processes[0]) - before
+    return growth / max(added, 1)
+
+
+def apply_load(bed: Testbed, server: Server, kind: str) -> Sample:
+    assert server.client, "the client has not connected"
     # One request on all connections at once lets the server's queues grow before the measurement.
-    replies(client, "load 0")
+    replies(server.client, "load 0")
+    client_timer = ClientTimer(bed, server) if kind in BULK_WORKLOADS else None
     timer = CpuTimer(server)
-    start = time.monotonic()
-    count = replies(client, f"load {bed.seconds}")
-    sample = {PER_SECOND: count / (time.monotonic() - start), PER_CPU_SECOND: count / timer.seconds()}
-    sample |= {"idle": growth / max(added, 1), "resident": resident(server.processes[0])}
-    client.kill_tree()
-    return sample
+    began = time.monotonic()
+    count = replies(server.client, f"load {bed.seconds}")
+    return rates(count, time.monotonic() - began, timer.seconds(), client_timer)
+
+
+def measure(bed: Testbed, program: str, contestant: Contestant, connections: int) -> Sample:
+    server = start(bed, program, contestant)
+    idle = connect(bed, program, server, contestant.kind, connections)
+    return apply_load(bed, server, contestant.kind) | {"idle": idle, "resident": resident(server.processes[0])}
 
 
 def print_table(results: dict[tuple[str, int], dict[str, list[dict[str, Any]]]]) -> None:
@@ -115,13 +128,13 @@ def print_table(results: dict[tuple[str, int], dict[str, list[dict[str, Any]]]])
         }
         best = max((medians[name][PER_CPU_SECOND] for name in row if name in PEERS), default=None)
         for name, median in medians.items():
-            rates = [sample[PER_CPU_SECOND] for sample in row[name]]
+            measured = [sample[PER_CPU_SECOND] for sample in row[name]]
             ratio = f"{median[PER_CPU_SECOND] / best:.2f}" if best else ""
             idle = f"{median['idle']:,.0f}" if connections >= MEMORY_CONNECTIONS_MIN else ""
             print(
                 f"| {workload:10} | {connections:6,} | {name:16} | {median[PER_SECOND]:7,.0f} "
                 f"| {median[PER_CPU_SECOND]:7,.0f} "
-                f"| {min(rates):7,.0f} to {max(rates):7,.0f} | {ratio} | {idle:>6} | {median['resident'] / 2**20:3.0f} |"
+                f"| {min(measured):7,.0f} to {max(measured):7,.0f} | {ratio} | {idle:>6} | {median['resident'] / 2**20:3.0f} |"
             )
 
 

@@ -14,6 +14,10 @@ from benchmarks.ratios import Sample
 from benchmarks.testbed import CPUS, Server, Testbed
 from benchmarks.tools import KNOWN
 
+TURN_SECONDS = 0.1
+# For a load whose client is slow to start, or whose measurement needs more requests.
+LONG_TURN_SECONDS = 0.3
+
 
 class Tier(enum.IntEnum):
     """The runs that include a row, unless --only selects the rows."""
@@ -36,11 +40,22 @@ class Row:
     tier: Tier = Tier.EXTRA
     # Whether --profile includes this row. It is False if the result does not depend on CPU time, as for memory use.
     has_profile: bool = True
+    # The value of `bed.seconds` in one turn. With None, the load runs only once on each server, for example because it
+    # needs a server in its initial state.
+    turn_seconds: float | None = TURN_SECONDS
+
+    def turns(self, seconds: float) -> int:
+        """Returns the number of turns into which a round divides a measurement of this length."""
+        return max(1, round(seconds / self.turn_seconds)) if self.turn_seconds else 1
 
 
 Special = partial(Row, tier=Tier.SPECIAL)
-# A row that reports times or sizes of its own instead of a rate.
-Experiment = partial(Special, has_profile=False)
+Slow = partial(Row, turn_seconds=LONG_TURN_SECONDS)
+SlowSpecial = partial(Slow, tier=Tier.SPECIAL)
+# A row that cannot be divided into turns.
+Undivided = partial(Row, turn_seconds=None)
+# A row that reports times or sizes of its own instead of a rate, once in each round.
+Experiment = partial(Undivided, tier=Tier.SPECIAL, has_profile=False)
 
 
 @dataclasses.dataclass

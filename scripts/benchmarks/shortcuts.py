@@ -161,7 +161,7 @@ def plan(shortcut: Shortcut, arguments: dict[str, Any]) -> list[tuple[list[str],
     is_once = arguments["quick"] or arguments.get("times") or arguments.get("experiment") == "many"
     rounds = arguments["rounds"] or (1 if is_once else shortcut.rounds)
     if arguments.get("record"):
-        rounds = max(rounds, results.ROUNDS_MIN)
+        rounds = max(rounds, results.RECORDED_ROUNDS_MIN)
     words = [f"--rounds={rounds}", f"--seconds={arguments['seconds']}"]
     words += common_words(arguments, shortcut.programs)
     if arguments.get("balancer_options"):

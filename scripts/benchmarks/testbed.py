@@ -6,6 +6,7 @@ import functools
 import inspect
 import os
 import re
+import resource
 import signal
 import socket
 import subprocess
@@ -59,10 +60,17 @@ class Server:
     # Whether the server sometimes keeps a CPU busy without any clients, as the I/O threads of Valkey 9.1 do after a
     # load. Such a server is suspended while another server is measured.
     may_spin: bool = False
+    # A client that keeps its connections between turns.
+    client: Process | None = None
+    # The server behind this proxy, unless the proxies share that of the testbed.
+    origin: "Server | None" = None
 
     @property
     def address(self) -> Address:
         return self.host, self.port
+
+    def pids(self) -> list[int]:
+        return [pid for process in self.processes for pid in family(process)]
 
     def url(self, has_tls: bool = False) -> str:
         scheme, port = (f"{self.scheme}s", self.tls_port) if has_tls else (self.scheme, self.port)
@@ -73,21 +81,45 @@ def family(process: subprocess.Popen[Any]) -> list[int]:
     return [process.pid, *descendants(process.pid)]
 
 
+def cpu_clock(pid: int) -> int:
+    """Returns the clock ID that clock_getcpuclockid(3) returns on Linux."""
+    return ~pid << 3 | 2
+
+
 def cpu_seconds(pid: int) -> float:
     """Returns the CPU time of a process, including that of threads which have ended."""
-    # This is the clock ID that clock_getcpuclockid(3) returns on Linux.
-    return time.clock_gettime(~pid << 3 | 2)
+    return time.clock_gettime(cpu_clock(pid))
 
 
 class CpuTimer:
     """Measures the CPU time that a server's current processes use from now on."""
 
     def __init__(self, server: Server):
-        self.pids = [pid for process in server.processes for pid in family(process)]
+        self.pids = server.pids()
         self.start = sum(map(cpu_seconds, self.pids))
 
     def seconds(self) -> float:
         return sum(map(cpu_seconds, self.pids)) - self.start
+
+
+class ClientTimer:
+    """Measures the CPU time that a server's clients, and the server behind it, use from now on.
+
+    Apart from `server.client`, a client counts once it has exited, and with its whole life.
+    """
+
+    def __init__(self, bed: "Testbed", server: Server):
+        origin = server.origin or bed.origin
+        self.pids = [server.client.pid] if server.client else []
+        self.pids += origin.pids() if origin else []
+        self.start = self.reading()
+
+    def reading(self) -> float:
+        exited = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return exited.ru_utime + exited.ru_stime + sum(map(cpu_seconds, self.pids))
+
+    def seconds(self) -> float:
+        return self.reading() - self.start
 
 
 def cpu_seconds_by_pid(pids: list[int]) -> dict[int, float]:
@@ -147,17 +179,19 @@ class Testbed(contextlib.ExitStack):
     tools: dict[str, str]
     # The CPUs of the servers.
     cpus: list[int]
-    # The length of a typical measurement.
+    # The length of a typical measurement, which is one turn.
     seconds: float
     # The factor that `scaled` applies.
     scale: float = 1
     loadgen_options: list[str] = dataclasses.field(default_factory=list)
     # The values of --with.
     overrides: dict[str, int | str] = dataclasses.field(default_factory=dict)
-    # Within a round, all servers receive the same keys and arrival times.
+    # Within a turn, all servers receive the same keys and arrival times.
     seed: int = 1
     # The web server behind the proxies.
     origin: Server | None = None
+    # The entries of `tools` that the servers of --baseline replace. Both builds must be measured by the same client.
+    replaced_tools: dict[str, str] = dataclasses.field(default_factory=dict)
 
     def __post_init__(self) -> None:
         super().__init__()

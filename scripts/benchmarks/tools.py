@@ -134,6 +134,15 @@ def find_all(names: set[str], programs: Path | None, may_install: bool) -> dict[
     return paths
 
 
+def find_baseline(names: set[str], folder: Path) -> dict[str, str]:
+    """Returns the paths of those of our servers that `names` has, in the directory of another build."""
+    servers = {name: folder / OURS[name] for name in names & OURS.keys() - {"loadgen"}}
+    required = [*servers.values(), *[folder / "runtime_bench"] * ("runtime_bench" in names)]
+    if missing := [str(path) for path in required if not shutil.which(path)]:
+        raise Unusable(f"The baseline lacks {min(missing)}. Copy it there, or select other rows with --only.")
+    return {name: str(path) for name, path in servers.items()} | dict.fromkeys(names & CRATES, str(folder))
+
+
 def version(name: str, path: str) -> str:
     if name in PROGRAMS:
         option = VERSION_OPTIONS.get(name, "--version")

@@ -38,7 +38,7 @@ def result(ours, unit=ratios.PER_SECOND):
 
 def test_rows_are_measured_and_saved(tmp_path):
     names, saved = ["dht-core-get", "balancer-core-tls"], tmp_path / "run.json"
-    options = f"--only {','.join(names)} --peers redis,nginx --rounds 1 --no-install"
+    options = f"--only {','.join(names)} --peers redis,nginx --rounds 1 --seconds 0.2 --no-install"
     # Each run ends after a number of requests rather than after a short time, so the test also passes if the machine
     # stalls.
     amount = "-- --requests 5000 --duration 200s --timeout 100s"
@@ -46,7 +46,7 @@ def test_rows_are_measured_and_saved(tmp_path):
     units = {name: list(row.figures) for name, row in results.load(saved).items()}
     assert units == {name: [ratios.PER_CPU_SECOND, ratios.PER_SECOND] for name in names}
     refusal = bench("--record", saved, status=2)
-    assert all(text in refusal for text in ["fewer than 3 rounds", "is unknown", "options for loadgen"]), refusal
+    assert all(text in refusal for text in ["fewer than 5 rounds", "is unknown", "options for loadgen"]), refusal
 
 
 def test_idle_server_is_suspended_or_reported():

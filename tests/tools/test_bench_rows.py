@@ -35,6 +35,7 @@ def test_rows_report_a_result_for_each_contestant(setup, tmp_path):
     crates = [f"--use={name}={programs_of(name)}" for name in tools.CRATES & {*setup.tools.split()}]
     # On a busy machine, h2load needs a long warm-up, and loadgen must end after some requests instead of some time.
     warm_up = ["--with=warm_up_ms=5000"] * any("warm_up_ms" in parameters(row.load) for row in setup.rows)
+    # Each row that has turns gets at least two, which shows that its load can be repeated.
     size = ["--rounds=1", "--seconds=0.5", "--scale=0.01", *warm_up, "--", *LOADGEN_OPTIONS.split()]
     run("bench", f"--only={','.join(names)}", f"--programs={PROGRAMS}", f"--save={saved}", *crates, *size)
     measured = results.load(saved)

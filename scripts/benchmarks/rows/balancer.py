@@ -34,7 +34,7 @@ from benchmarks.clients import (
 from benchmarks.loads import idle, latency_ms, paced, rates, throughput, wrk
 from benchmarks.ratios import Sample
 from benchmarks.servers import PAGE, nginx, on_epoll
-from benchmarks.setups import Experiment, Row, Setup, Special
+from benchmarks.setups import Experiment, Row, Setup, Slow, Special, Tier, Undivided
 from benchmarks.testbed import CLIENT_CPUS, CpuTimer, Server, Testbed, await_start, family
 
 PROXIES = ["balancer", "HAProxy", "nginx", "Caddy"]
@@ -42,6 +42,7 @@ REPLICA_ID = r"Hello from Server: (\d+)"
 # The files of the origin, by their size.
 FILES = {"medium": 200_000, "large": 5_000_000}
 STATIC_FILES = {"1kB": 1_000, "100kB": 100_000, "10MB": 10_000_000}
+BULK_BYTES_MIN = 100_000
 NGINX_FILES = """server {{
     listen 127.0.0.1:{port} backlog=4096 reuseport;
     root .; sendfile on; tcp_nopush on; gzip on; gzip_comp_level 4; gzip_vary on;
@@ -177,7 +178,7 @@ def h2load(bed: Testbed, server: Server, warm_up_ms: int = 150) -> Sample:
 def upload(bed: Testbed, server: Server, length: float) -> Sample:
     script = bed.folder / "upload.lua"
     script.write_text(UPLOAD_SCRIPT)
-    return wrk(bed, server, "/upload", f"-s {shlex.quote(str(script))}", connections=4, length=length)
+    return wrk(bed, server, "/upload", f"-s {shlex.quote(str(script))}", connections=4, length=length, is_bulk=True)
 
 
 def with_replicas(bed: Testbed, _name: str, replicas: int = 3, ring: str = "", balancer_options: str = "") -> Server:
@@ -263,16 +264,17 @@ def proxy_rows(prefix: str) -> list[Row]:
     ]
 
 
+bulk = partial(wrk, is_bulk=True)
 CLOSE = "-H 'Connection: close'"
 # The typical traffic of a web site: few connections, large bodies and short connections.
 EVERYDAY: list[tuple[str, str, Callable[..., Any]]] = [
     ("small-1", "1 kB, 1 connection", partial(wrk, connections=1)),
     ("small-8", "1 kB, 8 connections", partial(wrk, connections=8)),
-    ("medium", "200 kB, 8 connections", partial(wrk, path="/files/medium", connections=8)),
-    ("large", "5 MB, 4 connections", partial(wrk, path="/files/large", connections=4)),
+    ("medium", "200 kB, 8 connections", partial(bulk, path="/files/medium", connections=8)),
+    ("large", "5 MB, 4 connections", partial(bulk, path="/files/large", connections=4)),
     ("upload", "uploads of 500 kB, 4 connections", upload),
     ("close", "a new connection for each request", partial(wrk, options=CLOSE, connections=8)),
-    ("https-medium", "TLS, 200 kB, 8 connections", partial(wrk, path="/files/medium", connections=8, has_tls=True)),
+    ("https-medium", "TLS, 200 kB, 8 connections", partial(bulk, path="/files/medium", connections=8, has_tls=True)),
     ("https-close", "TLS, a new connection for each request", partial(wrk, options=CLOSE, connections=8, has_tls=True)),
 ]
 # The options of each hashing scheme. --load-factor 0 shows the ring's own distribution, and 1.25 is the default.
@@ -293,7 +295,7 @@ SETUPS = [
     Setup("one core", PROXIES, proxy, has_one_core=True, tools="nginx openssl", rows=[
         *proxy_rows("balancer-core"),
         Row("balancer-core-http1-check", "HTTP/1.1 by wrk", wrk, "wrk"),
-        Row("balancer-core-thousand", "HTTP/1.1, 1,000 connections",
+        Slow("balancer-core-thousand", "HTTP/1.1, 1,000 connections",
             partial(throughput, connections=1000, length=3)),
         Row("balancer-core-handshakes", "a new TLS connection for each request",
             partial(throughput, options="--reconnect", has_tls=True, length=3)),
@@ -303,13 +305,14 @@ SETUPS = [
     ]),
     Setup("all cores", ["balancer", "nginx"], file_server, tools="nginx", rows=[
         *(Special(f"balancer-files-{name}", f"a static file of {name}",
-                  partial(wrk, path=f"/{name}", connections=8), "wrk") for name in STATIC_FILES),
+                  partial(wrk, path=f"/{name}", connections=8, is_bulk=size >= BULK_BYTES_MIN), "wrk")
+          for name, size in STATIC_FILES.items()),
         Special("balancer-files-gzip", "a page of 100 kB, compressed with gzip at level 4",
                 partial(wrk, path="/page.html", options="-H 'Accept-Encoding: gzip'", connections=8), "wrk"),
     ]),
     Setup("all cores", PROXIES[:3], proxy, tools="nginx openssl", rows=[
         Experiment("balancer-idle", "CPU time per second without clients", idle, ""),
-        Special("balancer-low-rate", "100 requests per second on one connection", paced),
+        Undivided("balancer-low-rate", "100 requests per second on one connection", paced, tier=Tier.SPECIAL),
     ]),
     *(Setup("three replicas", ["balancer"], with_replicas, [Experiment(name, title, partial(recovery, number=number))])
       for name, title, number in [

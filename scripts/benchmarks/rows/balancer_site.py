@@ -16,8 +16,8 @@ from benchmarks.clients import Http, finish, search, start_client
 from benchmarks.loads import rates
 from benchmarks.ratios import Sample
 from benchmarks.servers import nginx
-from benchmarks.setups import Setup, Special
-from benchmarks.testbed import CLIENT_CPUS, CpuTimer, Server, Testbed, await_start
+from benchmarks.setups import Setup, SlowSpecial
+from benchmarks.testbed import CLIENT_CPUS, ClientTimer, CpuTimer, Server, Testbed, await_start
 
 HEADERS = [
     "accept-encoding: gzip",
@@ -115,15 +115,23 @@ def site(bed: Testbed, name: str) -> Server:
 
 
 def visits(
-    bed: Testbed, server: Server, path: str, typical_rate: int, connections: int = 8, streams: int = 1, upload: str = ""
+    bed: Testbed,
+    server: Server,
+    path: str,
+    typical_rate: int,
+    connections: int = 8,
+    streams: int = 1,
+    upload: str = "",
+    is_bulk: bool = False,
 ) -> Sample:
     def run(count: int) -> Sample:
         options = [f"-n{count}", f"-c{connections}", f"-m{streams}", *(f"-H{header}" for header in HEADERS)]
         options += ["-d", str(site_root(bed) / "static" / upload)] if upload else []
+        client_timer = ClientTimer(bed, server) if is_bulk else None
         timer = CpuTimer(server)
         output, _ = finish(start_client(bed, [bed.tools["h2load"], *options, server.url(has_tls=True) + path]))
         assert f"status codes: {count} 2xx" in output and "Application protocol: h2" in output, output
-        return rates(count, count / float(search(r"([\d.]+) req/s", output)[1]), timer.seconds())
+        return rates(count, count / float(search(r"([\d.]+) req/s", output)[1]), timer.seconds(), client_timer)
 
     run(connections)
     return run(max(connections, math.ceil(bed.scaled(typical_rate) * bed.seconds)))
@@ -135,13 +143,13 @@ def load(path: str, typical_rate: int, **options: Any) -> partial[Sample]:
 
 LOADS = [
     ("icon", "an icon of 2 kB", load("/static/icon.png", 60_000, streams=8)),
-    ("photo", "a photo of 150 kB", load("/static/photo.jpg", 6000, streams=8)),
-    ("download", "a download of 20 MB", load("/static/film.mp4", 60, connections=2)),
+    ("photo", "a photo of 150 kB", load("/static/photo.jpg", 6000, streams=8, is_bulk=True)),
+    ("download", "a download of 20 MB", load("/static/film.mp4", 60, connections=2, is_bulk=True)),
     ("script", "a script of 100 kB, compressed", load("/static/app.js", 1000, streams=4)),
     ("api", "an API reply of 2 kB, compressed", load("/api.json", 15_000, streams=4)),
     ("page", "a page of 30 kB, compressed", load("/page.html", 2500)),
-    ("proxied-photo", "a photo from the application", load("/photo.jpg", 4000, streams=4)),
-    ("upload", "an upload of 150 kB", load("/upload", 3000, connections=4, upload="photo.jpg")),
+    ("proxied-photo", "a photo from the application", load("/photo.jpg", 4000, streams=4, is_bulk=True)),
+    ("upload", "an upload of 150 kB", load("/upload", 3000, connections=4, upload="photo.jpg", is_bulk=True)),
     ("visitors", "500 visitors with 10 icons each", load("/static/icon.png", 16_666, connections=500, streams=5)),
 ]
 LINK_LOADS = [
@@ -151,7 +159,7 @@ LINK_LOADS = [
 ]
 SETUPS = [
     Setup("a site", ["balancer", "nginx"], site, tools="nginx openssl", rows=[
-        *(Special(f"balancer-site-{name}", title, each, "h2load") for name, title, each in LOADS),
-        *(Special(f"balancer-link-{name}", title, each, "h2load") for name, title, each in LINK_LOADS),
+        *(SlowSpecial(f"balancer-site-{name}", title, each, "h2load") for name, title, each in LOADS),
+        *(SlowSpecial(f"balancer-link-{name}", title, each, "h2load") for name, title, each in LINK_LOADS),
     ]),
 ]  # fmt: skip

@@ -17,7 +17,7 @@ from benchmarks.loads import KEYS, fill, idle, p99, paced, rates, throughput
 from benchmarks.ratios import BYTES, HIT_RATIO, MILLISECONDS, Sample
 from benchmarks.rows.faas import celery_worker, tasks
 from benchmarks.servers import IO_THREADS, ONE_CORE, STORES, on_epoll, store
-from benchmarks.setups import Experiment, Row, Setup, Special
+from benchmarks.setups import Experiment, Row, Setup, Slow, SlowSpecial, Special, Tier, Undivided
 from benchmarks.testbed import CpuTimer, Server, Testbed, ask
 from benchmarks.tools import HERE
 
@@ -158,23 +158,23 @@ def store_rows(prefix: str) -> list[Row]:
 SETUPS = [
     Setup("all cores", THREADED_STORES, store, [
         *store_rows("dht-default"),
-        Row("dht-p99-low", "p99 at 1,000 requests per second", partial(p99, options="--rate 1k", length=2.5)),
-        Row("dht-p99-medium", "p99 at 20,000 requests per second", partial(p99, options="--rate 20k", runs=11)),
+        Slow("dht-p99-low", "p99 at 1,000 requests per second", partial(p99, options="--rate 1k", length=2.5)),
+        Row("dht-p99-medium", "p99 at 20,000 requests per second", partial(p99, options="--rate 20k", length=3)),
     ]),
     Setup("one core", STORES, store, has_one_core=True, rows=[
         *store_rows("dht-core"),
-        Row("dht-core-thousand", "GET, 1,000 connections", partial(gets, connections=1000, length=2)),
-        Row("dht-ten-thousand", "GET, 10,000 connections", ten_thousand),
-        Special("dht-paced-10000", "20,000 requests per second on 10,000 connections",
+        Slow("dht-core-thousand", "GET, 1,000 connections", partial(gets, connections=1000, length=2)),
+        Slow("dht-ten-thousand", "GET, 10,000 connections", ten_thousand),
+        SlowSpecial("dht-paced-10000", "20,000 requests per second on 10,000 connections",
                 partial(paced, rate=20_000, connections=10_000, options="--arrival poisson --timeout 30s", length=10)),
-        Row("dht-skew", "p99 at 30,000 per second, zipfian keys", partial(p99, options="-r 30k --key-choice zipfian")),
+        Slow("dht-skew", "p99 at 30,000 per second, zipfian keys", partial(p99, options="-r 30k --key-choice zipfian")),
     ]),
     Setup("epoll, all cores", THREADED_STORES, on_epoll(store), [
         Special("dht-epoll-get", "GET", gets),
         Special("dht-epoll-get16", "GET, depth 16", partial(gets, depth=16)),
     ]),
     Setup("epoll, one core", STORES, on_epoll(store), has_one_core=True, rows=[
-        Special("dht-epoll-10000", "GET, 10,000 connections", ten_thousand),
+        SlowSpecial("dht-epoll-10000", "GET, 10,000 connections", ten_thousand),
     ]),
     Setup("with a log", THREADED_STORES, partial(store, durability="batch"), [
         Row("dht-log-set", "SET", sets),
@@ -192,20 +192,20 @@ SETUPS = [
         Row("dht-tls-handshakes", "a new connection for each GET",
             partial(throughput, options="--mix get=1 --reconnect", has_tls=True)),
     ]),
-    Setup("all cores", STORES, store, [Row("dht-memory", "memory per key", memory, has_profile=False)]),
+    Setup("all cores", STORES, store, [Undivided("dht-memory", "memory per key", memory, has_profile=False)]),
     Setup("all cores", STORES, snapshot_store, [
-        Row("dht-restart", "a restart with 500,000 keys", restart, has_profile=False),
+        Undivided("dht-restart", "a restart with 500,000 keys", restart, has_profile=False),
     ]),
     Setup("all cores", STORES, store, [
-        Row("dht-hit-ratio", "a cache of 16 MiB with allkeys-lru",
+        Undivided("dht-hit-ratio", "a cache of 16 MiB with allkeys-lru",
             partial(eviction, max_memory="16mb", requests=100_000), "", has_profile=False),
     ]),
     Setup("all cores", STORES, store, [
-        Row("dht-bullmq", "BullMQ jobs", bullmq, "Node BullMQ"),
-        Row("dht-celery", "Celery tasks", celery, "Celery"),
+        Slow("dht-bullmq", "BullMQ jobs", bullmq, "Node BullMQ"),
+        Slow("dht-celery", "Celery tasks", celery, "Celery"),
     ]),
     Setup("one core", STORES, store, has_one_core=True, rows=[
-        Row("dht-celery-core", "Celery tasks", celery, "Celery"),
+        Slow("dht-celery-core", "Celery tasks", celery, "Celery"),
     ]),
     Setup("all cores", STORES, store, [
         Experiment("dht-idle-empty", "CPU time per second without clients", idle, ""),
@@ -213,16 +213,16 @@ SETUPS = [
                    partial(idle_clients, request="BRPOP queue:{} 0", counter="blocked_clients"), ""),
         Experiment("dht-idle-subscribers", "CPU time per second with 10,000 subscribers",
                    partial(idle_clients, request="SUBSCRIBE {}", counter="pubsub_channels"), ""),
-        Special("dht-low-rate", "100 requests per second on one connection", paced),
+        Undivided("dht-low-rate", "100 requests per second on one connection", paced, tier=Tier.SPECIAL),
     ]),
     Setup("one core", STORES, store, has_one_core=True, rows=[
         Experiment("dht-eviction", "a cache of 64 MiB", eviction, ""),
     ]),
     Setup("all cores", ["dht", "dht" + ONE_CORE], store, [
-        Special("dht-sharding-cost", "20,000 requests per second on 1,000 connections",
+        SlowSpecial("dht-sharding-cost", "20,000 requests per second on 1,000 connections",
                 partial(paced, rate=20_000, connections=1000)),
-        Special("dht-spread-bullmq", "BullMQ jobs", bullmq, "Node BullMQ"),
-        Special("dht-spread-celery", "Celery tasks", celery, "Celery"),
+        SlowSpecial("dht-spread-bullmq", "BullMQ jobs", bullmq, "Node BullMQ"),
+        SlowSpecial("dht-spread-celery", "Celery tasks", celery, "Celery"),
         *(Special(f"dht-spread-rate-{rate}", f"{rate:,} requests per second on 50 connections",
                   partial(paced, rate=rate, connections=50)) for rate in (1000, 20_000, 60_000)),
     ]),

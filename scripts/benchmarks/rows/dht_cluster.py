@@ -20,7 +20,7 @@ from benchmarks.clients import (
 from benchmarks.clusters import THREE, Dht, Valkey
 from benchmarks.loads import WARM_UP_SECONDS, fill, latency_ms, rates
 from benchmarks.ratios import MILLISECONDS, Sample
-from benchmarks.setups import Experiment, Row, Setup
+from benchmarks.setups import Experiment, Setup, Slow, Undivided
 from benchmarks.testbed import CPUS, CpuTimer, Server, Testbed, announced, ask, await_start
 
 # loadgen reports a gap between writes only if the gap is at least this long. If loadgen reports no gap for a round,
@@ -140,10 +140,11 @@ def migration(bed: Testbed, server: Server, keys: int = 10_000_000, rate: int = 
 
 SETUPS = [
     Setup("three nodes", ["dht", "Valkey"], three_nodes, [
-        Row("dht-replicated-set", "SET", partial(replicated_writes, depth=1), "valkey-benchmark"),
-        Row("dht-replicated-set16", "SET, depth 16", partial(replicated_writes, depth=16), "valkey-benchmark"),
+        Slow("dht-replicated-set", "SET", partial(replicated_writes, depth=1), "valkey-benchmark"),
+        Slow("dht-replicated-set16", "SET, depth 16", partial(replicated_writes, depth=16), "valkey-benchmark"),
         # These rows must be the last of their set-up, because they replace the leader.
-        Row("dht-failover", "failover (Sentinel waits 1 s)", partial(failover, number=signal.SIGKILL), has_profile=False),
+        Undivided("dht-failover", "failover (Sentinel waits 1 s)", partial(failover, number=signal.SIGKILL),
+                  has_profile=False),
         Experiment("dht-handover", "failover after SIGTERM", partial(failover, number=signal.SIGTERM)),
     ]),
     Setup("three shards", ["dht"], two_shards_and_an_empty_one, [

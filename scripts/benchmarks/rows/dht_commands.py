@@ -22,7 +22,7 @@ from benchmarks.loads import KEYS, SETTLE_SECONDS, rates
 from benchmarks.ratios import BYTES, Sample
 from benchmarks.servers import ONE_CORE, STORES, store
 from benchmarks.setups import Experiment, Row, Setup, Special
-from benchmarks.testbed import CLIENT_CPUS, CPUS, CpuTimer, Server, Testbed, ask
+from benchmarks.testbed import CLIENT_CPUS, CPUS, ClientTimer, CpuTimer, Server, Testbed, ask
 
 # valkey-benchmark replaces this word with a random number of 12 digits.
 RANDOM = "__rand_int__"
@@ -118,6 +118,7 @@ def commands(
     depth: int = 1,
     options: str = "",
     client_cpus: list[int] = CLIENT_CPUS,
+    is_bulk: bool = False,
 ) -> Sample:
     """Repeats an operation with valkey-benchmark. The operation may consist of several requests, separated by " ; "."""
     prepare(bed, server, request)
@@ -125,9 +126,10 @@ def commands(
     # valkey-benchmark counts single requests.
     requests = count * (request.count(" ; ") + 1)
     arguments = f"-c {connections} -P {depth} -n {requests} -r {keys} {options} -- {request}"
+    client_timer = ClientTimer(bed, server) if is_bulk else None
     timer = CpuTimer(server)
     rate = benchmark_rate(start_benchmark(bed, server, arguments, cpus=client_cpus))
-    return rates(count, requests / rate, timer.seconds())
+    return rates(count, requests / rate, timer.seconds(), client_timer)
 
 
 def queue(bed: Testbed, server: Server, depth: int) -> Sample:
@@ -209,8 +211,9 @@ EVERYDAY = [
     ("four", "GET, 4 connections", typical(GET, 60_000, connections=4)),
     ("sixteen", "GET, 16 connections", typical(GET, 90_000, connections=16)),
     ("reconnect", "GET, a new connection for each request", typical(GET, 10_000, connections=4, options="-k 0")),
-    ("write-20kb", "SET of 20 kB, 8 connections", typical(f"SET blob:{RANDOM} {'x' * 20_000}", 25_000, keys=2000)),
-    ("read-200kb", "GET of 200 kB, 8 connections", typical(f"GET big:{RANDOM}", 8000, keys=200)),
+    ("write-20kb", "SET of 20 kB, 8 connections",
+     typical(f"SET blob:{RANDOM} {'x' * 20_000}", 25_000, keys=2000, is_bulk=True)),
+    ("read-200kb", "GET of 200 kB, 8 connections", typical(f"GET big:{RANDOM}", 8000, keys=200, is_bulk=True)),
     ("mget", "MGET of 20, 8 connections", typical(MGET, 40_000)),
     ("mget8", "MGET of 20, 8 connections, depth 8", typical(MGET, 80_000, depth=8)),
     ("mset", "MSET of 10, 8 connections", typical("MSET" + f" key:{RANDOM} value" * 10, 40_000)),

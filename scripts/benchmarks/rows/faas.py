@@ -17,7 +17,7 @@ from benchmarks.clients import Http, run_jobs
 from benchmarks.loads import rates, throughput
 from benchmarks.ratios import MILLISECONDS, Sample
 from benchmarks.servers import store
-from benchmarks.setups import Row, Setup, Special
+from benchmarks.setups import Setup, Slow, Special
 from benchmarks.testbed import Server, Testbed, announced, ask
 from benchmarks.tools import HERE
 
@@ -125,17 +125,17 @@ def sleeps(bed: Testbed, server: Server, milliseconds: int = 10, connections: in
 
 SETUPS = [
     Setup("with its log", ["faas", "Celery"], task_service, tools="Redis", rows=[
-        Row("faas-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
-        Row("faas-single", "median latency of a single task", partial(tasks, mode="single"), "Celery"),
+        Slow("faas-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
+        Slow("faas-single", "median latency of a single task", partial(tasks, mode="single"), "Celery"),
     ]),
     Setup("on Redis", ["faas", "Celery"], partial(task_service, shares_store=True), tools="Redis", rows=[
-        Row("faas-redis-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
+        Slow("faas-redis-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
     ]),
     Setup("an application, with fsync", ["faas", "Celery"], partial(app_service, is_durable=True), tools="Redis", rows=[
-        Row("faas-app-sync", "both send tasks singly", app_tasks, "Celery"),
+        Slow("faas-app-sync", "both send tasks singly", app_tasks, "Celery"),
     ]),
     Setup("an application, in memory", ["faas", "Celery"], partial(app_service, is_durable=False), tools="Redis", rows=[
-        Row("faas-app-memory", "both send tasks singly", app_tasks, "Celery"),
+        Slow("faas-app-memory", "both send tasks singly", app_tasks, "Celery"),
     ]),
     Setup("with its log", [*MODES], with_workers, [Special("faas-modes", "tasks that sleep for 10 ms", sleeps)]),
 ]  # fmt: skip

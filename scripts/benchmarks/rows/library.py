@@ -2,12 +2,13 @@
 
 import json
 import shlex
+from collections.abc import Callable
 from functools import partial
 
 from benchmarks.clients import run_loadgen
 from benchmarks.loads import paced, throughput
 from benchmarks.servers import PAGE, nginx
-from benchmarks.setups import Row, Setup, Special
+from benchmarks.setups import Row, Setup, SlowSpecial, Special, Tier, Undivided
 from benchmarks.testbed import Server, Testbed, announced
 
 ITEM = {"name": "A box of apples", "cents": 1250, "tags": ["fruit", "fresh"]}
@@ -36,22 +37,22 @@ def json_service(bed: Testbed, name: str) -> Server:
     return server
 
 
-def json_rows(connections: int, length: int) -> list[Row]:
+def json_rows(connections: int, length: int, row: Callable[..., Row]) -> list[Row]:
     closed, suffix = partial(throughput, connections=connections, length=length), f", {connections:,} connections"
     return [
-        Special(f"library-json-read-{connections}", f"GET{suffix}", partial(closed, options=READ)),
-        Special(f"library-json-write-{connections}", f"PUT{suffix}", partial(closed, options=WRITE)),
-        Special(f"library-json-paced-{connections}", f"GET at 20,000 per second{suffix}",
-                partial(paced, options=READ, rate=20_000, connections=connections)),
+        row(f"library-json-read-{connections}", f"GET{suffix}", partial(closed, options=READ)),
+        row(f"library-json-write-{connections}", f"PUT{suffix}", partial(closed, options=WRITE)),
+        row(f"library-json-paced-{connections}", f"GET at 20,000 per second{suffix}",
+            partial(paced, options=READ, rate=20_000, connections=connections)),
     ]  # fmt: skip
 
 
 SETUPS = [
     Setup("one core", ["Ringwise", "nginx"], page_server, has_one_core=True, tools="stand", rows=[
         Special("library-page", "1 kB over HTTP/1.1", partial(throughput, options="--timeout 30s")),
-        Special("library-low-rate", "1 kB, 100 requests per second on one connection", paced),
+        Undivided("library-low-rate", "1 kB, 100 requests per second on one connection", paced, tier=Tier.SPECIAL),
     ]),
     Setup("one core", ["Ringwise", "axum", "actix-web"], json_service, has_one_core=True, tools="web_bench", rows=[
-        *json_rows(50, length=1), *json_rows(10_000, length=6),
+        *json_rows(50, length=1, row=Special), *json_rows(10_000, length=6, row=SlowSpecial),
     ]),
 ]  # fmt: skip

@@ -81,10 +81,12 @@ def transfers(bed: Testbed, server: Server, connections: int = 50, length: float
     pairs = (rng.sample(range(ACCOUNTS), 2) for _ in range(TRANSFERS))
     bodies.write_text("\n".join(json.dumps({"from": a, "to": b, "amount": rng.randint(1, 100)}) for a, b in pairs))
     options = f"--body-file {shlex.quote(str(bodies))} -H 'Content-Type: application/json' --expect-status 200"
+    earlier = audit(server)["transfers"]
     report, sample = timed_run(bed, server, f"--no-rx-timestamps -c {connections} --timeout 30s {options}", length)
     found = audit(server)
     assert found["total"] == ACCOUNTS * OPENING_BALANCE, f"the sum of the balances has changed: {found}"
-    assert found["transfers"] >= int(report["rate"] * report["seconds"]), f"the history lacks transfers: {found}"
+    answered = int(report["rate"] * report["seconds"])
+    assert found["transfers"] >= earlier + answered, f"the history lacks transfers: {found}"
     return sample
 
 

@@ -1,15 +1,14 @@
 """The rows of the same async servers on Ringwise and on other runtimes. runtimes.py describes the servers."""
 
-import os
 from functools import partial
 
-from support.waiting import until
-
 from benchmarks import runtimes
-from benchmarks.ratios import PER_CPU_SECOND, PER_SECOND, Sample
-from benchmarks.setups import Setup, Special
-from benchmarks.testbed import CLIENT_CPUS, Server, Testbed
+from benchmarks.ratios import Sample
+from benchmarks.setups import LONG_TURN_SECONDS, TURN_SECONDS, Setup, Special
+from benchmarks.testbed import Server, Testbed
 
+# With more connections than this, a short turn would end before each has sent its second request.
+SHORT_TURN_CONNECTIONS_MAX = 1000
 TITLES = {
     "echo": "echo",
     "http": "hyper",
@@ -22,33 +21,28 @@ TITLES = {
 }
 
 
-def program(bed: Testbed) -> str:
-    return f"{bed.tools['runtime_bench']}/runtime_bench"
+def client_program(bed: Testbed) -> str:
+    """Returns the program of the client, and of the server behind a proxy."""
+    return f"{(bed.tools | bed.replaced_tools)['runtime_bench']}/runtime_bench"
 
 
 def start(bed: Testbed, name: str, workload: str) -> Server:
-    if workload in runtimes.UPSTREAMS and not bed.origin:
-        bed.origin = runtimes.built_in(program(bed), "tokio", runtimes.UPSTREAMS[workload]).start(bed, CLIENT_CPUS)
-    contestant = runtimes.built_in(program(bed), name.lower(), workload)
-    return contestant.start(bed, bed.cpus, bed.origin.port if bed.origin else None)
+    contestant = runtimes.built_in(f"{bed.tools['runtime_bench']}/runtime_bench", name.lower(), workload)
+    return runtimes.start(bed, client_program(bed), contestant)
 
 
 def closed_loop(bed: Testbed, server: Server, workload: str, connections: int = 1) -> Sample:
-    sample = runtimes.apply_load(bed, program(bed), server, workload, bed.scaled(connections))
-    if workload in runtimes.UPSTREAMS:
-        # Some proxies keep their connections to the origin after a client's reset.
-        server.processes[0].kill_tree()
-    # Closing the connections must not disturb the next measurement.
-    descriptors = f"/proc/{(bed.origin or server).processes[0].pid}/fd"
-    until(lambda: len(os.listdir(descriptors)) < runtimes.SPARE_FILES, "the connections to close")
-    return {unit: sample[unit] for unit in (PER_CPU_SECOND, PER_SECOND)}
+    if not server.client:
+        runtimes.connect(bed, client_program(bed), server, workload, bed.scaled(connections))
+    return runtimes.apply_load(bed, server, workload)
 
 
 def setup(workload: str, count: int) -> Setup:
-    """Each row has its own set-up, because a proxy is killed after its load."""
+    """Each row has its own set-up, because its connections stay open until the end of the round."""
     title = f"{TITLES[workload]}, {count:,} connection{'s' * (count > 1)}"
     load = partial(closed_loop, workload=workload, connections=count)
     row = Special(f"runtime-{workload}-{count}", title, load, "", has_profile=workload not in runtimes.UPSTREAMS)
+    row.turn_seconds = LONG_TURN_SECONDS if count > SHORT_TURN_CONNECTIONS_MAX else TURN_SECONDS
     peers = [peer for peer in runtimes.PEERS if runtimes.exists(peer, workload)]
     start_server = partial(start, workload=workload)
     return Setup("one core", ["Ringwise", *peers], start_server, [row], has_one_core=True, tools="runtime_bench")
