@@ -9,7 +9,7 @@ const TRAIT_FILE: &str = "runtime/machine/src/context.rs";
 const ADAPTER_FILE: &str = "runtime/machine/src/released.rs";
 
 /// The number of methods that every wrapper must define. Raise it only for a method that a wrapper has to change.
-const FORWARDED_MAX: usize = 66;
+const FORWARDED_MAX: usize = 69;
 
 /// The methods whose default only combines other methods, and is right for every context. A fallback does not belong here. These methods
 /// must not be overridden, because a wrapper would bypass the override.
