@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import signal
 import socket
 
@@ -183,26 +184,63 @@ def test_a_stop_first_deploy_serves_until_the_open_work_has_finished():
         assert site.get("/").body != first
 
 
-@pytest.mark.parametrize("stop", ["deploy", "stop-first", "SIGTERM", "SIGUSR2"])
-def test_interrupted_streams_are_reported(stop):
-    config = 'cores = 1\ndrain-timeout = "200ms"\n' + SITE + "stop-first = true" * (stop == "stop-first")
+def count_interruptions(balancer, option):
+    reports = re.findall(rf"interrupted because of --{option}(?: \(and (\d+) more\))?", balancer.process.logged())
+    return sum(1 + int(others or 0) for others in reports)
+
+
+@pytest.mark.parametrize(
+    ("stop", "websockets", "option"),
+    [
+        *((stop, "", "drain-timeout") for stop in ["deploy", "stop-first", "SIGTERM", "SIGUSR2"]),
+        *((stop, 'websocket-drain-timeout = "400ms"', "websocket-drain-timeout") for stop in ["deploy", "SIGUSR2"]),
+        *((stop, 'websocket-drain-timeout = "5m"', "drain-timeout") for stop in ["stop-first", "SIGTERM"]),
+    ],
+)
+def test_interrupted_requests_are_reported_once_with_their_timeout(stop, websockets, option):
+    config = f'access-log = "access.log"\ndrain-timeout = "200ms"\n{websockets}\n'
     with (
-        serving(config) as (_, balancer),
-        open_stream(balancer.http) as events,
-        open_stream(balancer.http, "/", UPGRADE) as tunnel,
+        serving(config + SITE + "stop-first = true" * (stop == "stop-first")) as (site, balancer),
+        contextlib.ExitStack() as stack,
     ):
-        report = "a request was interrupted because of --drain-timeout (2 in all)"
+        streams = [stack.enter_context(open_stream(balancer.http)) for _ in range(8)]
+        streams.append(stack.enter_context(open_stream(balancer.http, "/socket", UPGRADE)))
+        post = stack.enter_context(socket.create_connection(balancer.http, WAIT_SECONDS_MAX))
+        post.sendall(b"POST /poll HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n")
+        until(lambda: site.get("/polls").body == b"1", "the poll to arrive")
         if stop.startswith("SIG"):
             balancer.process.send_signal(signal.Signals[stop])
             if stop == "SIGUSR2":
                 balancer.await_successor()
+            receive(post, b"The balancer is shutting down")
             assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
         else:
             with order(balancer, "deploy"):
-                until(lambda: report.encode() in fetch(balancer.admin, "/problems").body, "the problem")
-        await_end(events)
+                receive(post, b"The balancer stopped the replica")
+                total = f"a request was interrupted because of --{option} (10 in all)".encode()
+                until(lambda: total in fetch(balancer.admin, "/problems").body, "the problem")
+        for stream in streams:
+            await_end(stream)
+        until(lambda: count_interruptions(balancer, option) == 10, "the warnings")
+        assert "at Server-1" not in balancer.process.logged()
+        entry = until(lambda: re.search("GET /socket.*\n", (site.folder / "access.log").read_text()), "the entry")
+        assert entry[0].endswith(" cut\n")
+
+
+def test_a_short_websocket_timeout_ends_no_other_request_in_a_hot_upgrade():
+    with (
+        serving(PATIENT + 'websocket-drain-timeout = "100ms"\n' + SITE) as (site, balancer),
+        open_stream(balancer.http, "/", UPGRADE) as tunnel,
+        send(balancer.http, "/poll") as poll,
+    ):
+        until(lambda: site.get("/polls").body == b"1", "the poll to arrive")
+        balancer.process.send_signal(signal.SIGUSR2)
+        balancer.await_successor()
         await_end(tunnel)
-        until(lambda: report in balancer.process.logged(), "the warning")
+        site.get("/answer")
+        receive(poll, b"answer")
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+        until(lambda: count_interruptions(balancer, "websocket-drain-timeout") == 1, "the warning")
 
 
 def test_a_shutdown_after_a_hot_upgrade_waits_for_the_requests_of_the_old_process():

@@ -76,6 +76,8 @@ pub(crate) struct Leaving {
     pub(crate) pool: PoolId,
     pub(crate) index: ReplicaIndex,
     pub(crate) step: LeavingStep,
+    /// The timeout that is reported for the requests that this step interrupts.
+    pub(crate) timeout: Timeout,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +86,13 @@ pub(crate) enum LeavingStep {
     DrainingSince(Instant),
     /// Precedes a [`ReplicaChange::Leave`] if the balancer stops the replica, and so interrupts its remaining requests.
     Stopping,
+}
+
+/// The timeout that has interrupted a request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Timeout {
+    Drain,
+    WebSocketDrain,
 }
 
 /// A parcel that asks every core whether it has requests that a stop must wait for.

@@ -41,6 +41,8 @@ pub struct Problem {
     pub(crate) summary: String,
     pub(crate) text: String,
     pub(crate) is_logged: bool,
+    /// The number of interrupted requests, or 0 for other problems.
+    pub(crate) count: usize,
 }
 
 impl Problem {
@@ -53,6 +55,7 @@ impl Problem {
             summary: printable(summary),
             text: printable(&text.to_string()),
             is_logged: false,
+            count: 0,
         }
     }
 
@@ -62,9 +65,18 @@ impl Problem {
         Self { is_logged: true, ..self }
     }
 
-    /// Returns the text, preceded by the application's name.
+    /// Returns the text with the number of requests in this one report. Other cores may report further requests.
+    pub(crate) fn report(&self) -> String {
+        if self.count > 1 {
+            format!("{} (and {} more)", self.text, self.count - 1)
+        } else {
+            self.text.clone()
+        }
+    }
+
+    /// Returns the report, preceded by the application's name.
     pub(crate) fn line(&self) -> String {
-        if self.app.is_empty() { self.text.clone() } else { format!("{}: {}", self.app, self.text) }
+        if self.app.is_empty() { self.report() } else { format!("{}: {}", self.app, self.report()) }
     }
 }
 

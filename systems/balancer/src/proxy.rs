@@ -62,7 +62,7 @@ use crate::compression::LongResponses;
 use crate::config::{Config, Settings};
 use crate::connection_table::ConnectionTable;
 use crate::https::Https;
-use crate::message::{ArchivedPoolChange, Context, Leaving, LeavingStep, Survey};
+use crate::message::{ArchivedPoolChange, Context, Leaving, LeavingStep, Survey, Timeout};
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::shortage::Starved;
@@ -78,7 +78,6 @@ pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
 use client::{Client, Phase};
 use error_responses::DateCache;
 use forward_auth::Approvals;
-use interruptions::Timeout;
 use logins::PasswordChecks;
 use machine::{ConnId, Instant, Metrics, Rng, Seed, ShardInfo};
 pub(crate) use place::Place;
@@ -271,6 +270,7 @@ impl Proxy {
     /// safe, because the response announces the close to the client.
     pub(crate) fn shut_down(&mut self, has_successor: bool, cx: &mut impl Context) {
         self.shutdown = Some(cx.now());
+        self.close_leaving_tunnels(cx);
         for ticket in self.rate_limiter.isolate() {
             self.on_token_response(ticket, 0, cx);
         }
@@ -285,13 +285,18 @@ impl Proxy {
     }
 
     /// Ends all client connections. It is called when the drain timeout of a shutdown expires. A request whose response has not
-    /// begun gets status 503.
-    pub(crate) fn disconnect_clients(&mut self, cx: &mut impl Context) {
+    /// begun gets status 503. `limit` is the time that the clients have had.
+    pub(crate) fn disconnect_clients(&mut self, limit: Duration, cx: &mut impl Context) {
+        self.close_leaving_tunnels(cx);
+        let is_prolonged = self.apps.configured().map(|app| &app.settings).any(|settings| {
+            settings.websocket_drain == Some(limit) && limit > settings.config.timeouts.drain
+        });
+        let timeout = if is_prolonged { Timeout::WebSocketDrain } else { Timeout::Drain };
         if cx.is_delivering(cx.now()) {
-            Timeout::Drain.report("", 1, self.settings().shares_counts, cx);
+            timeout.report("", 1, self.settings().shares_counts, cx);
         }
         let open = self.clients_where(|conn, client| client.has_open_request(conn, cx));
-        self.report_interruptions(&open, Timeout::Drain, cx);
+        self.report_interruptions(&open, timeout, cx);
         for conn in self.clients_where(|_, _| true) {
             match self.clients.get(conn).map(|client| client.phase) {
                 Some(
@@ -317,14 +322,17 @@ impl Proxy {
             || (app.is_none() && cx.is_delivering(survey.begun_by))
     }
 
-    pub(crate) fn on_leaving(&mut self, Leaving { pool, index, step }: Leaving, cx: &mut impl Context) {
+    pub(crate) fn on_leaving(&mut self, leaving: Leaving, cx: &mut impl Context) {
+        let Leaving { pool, index, step, timeout } = leaving;
         let Some(replica) = self.pools[pool].view.replica_mut(index) else { return };
         match step {
             LeavingStep::DrainingSince(since) => replica.leaving_since = Some(since),
             LeavingStep::Stopping if replica.sent == 0 => {}
             LeavingStep::Stopping => {
+                replica.is_stopped = true;
+                self.close_leaving_tunnels(cx);
                 let open = self.clients_where(|_, client| self.replica_of(client) == Some((pool, index)));
-                self.report_interruptions(&open, Timeout::Drain, cx);
+                self.report_interruptions(&open, timeout, cx);
             }
         }
     }
@@ -367,7 +375,11 @@ impl Proxy {
             let Some(client) = self.clients.get_mut(*conn).filter(|client| client.is_traffic) else {
                 continue;
             };
-            client.log.iter_mut().for_each(|entry| entry.error = Some(timeout.effect().into()));
+            if let Some(entry) = &mut client.log {
+                entry.error = Some(timeout.effect().into());
+                // Another request may still get a complete response, from a retry or from the balancer.
+                entry.is_cut = client.phase == Phase::Tunnel;
+            }
             *counts.entry(client.app).or_default() += 1;
         }
         for (app, count) in counts {

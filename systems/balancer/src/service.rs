@@ -286,8 +286,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             Some(Timer::Starved) => self.proxy.retry_starved(cx),
             Some(Timer::AccessLog) => self.proxy.access_log.flush(),
             Some(Timer::DrainOver) => {
-                if self.drain_timeout().is_some() {
-                    self.proxy.disconnect_clients(cx);
+                if let Some(limit) = self.drain_timeout() {
+                    self.proxy.disconnect_clients(limit, cx);
                 }
                 if let Some(controller) = self.controller_mut() {
                     controller.stop_all(cx.now());

@@ -348,9 +348,9 @@ pub(super) struct TimeoutOptions {
     /// Period during which a new replica's load limit (--load-factor) grows from a tenth to its full value; 0 for none
     #[arg(long, env = "RINGWISE_SLOW_START", default_value = "1s", value_parser = delay)]
     pub(super) slow_start: Duration,
-    /// How long WebSockets and other client connections may stay open after a hot upgrade (SIGUSR2). After a deploy, the
-    /// same limit applies to the WebSockets of the old version. 0 closes them immediately [default: same as
-    /// --drain-timeout]
+    /// How long WebSockets may stay open when their replica or the balancer stops, as in a deploy or after SIGTERM; 0 closes
+    /// them immediately. A time above --drain-timeout applies only to an old version after a deploy and to the old process
+    /// after a hot upgrade (SIGUSR2), whose other requests then get it too [default: same as --drain-timeout]
     #[arg(long, env = "RINGWISE_WEBSOCKET_DRAIN_TIMEOUT", value_parser = delay)]
     pub(super) websocket_drain_timeout: Option<Duration>,
 }

@@ -143,6 +143,7 @@ impl CoreView {
             is_http2,
             rotation: Rotation::In,
             leaving_since: None,
+            is_stopped: false,
             shared: self.shared.replica(instance, shard.cores),
             core: shard.core,
             idle: Vec::new(),

@@ -35,6 +35,8 @@ pub struct ReplicaView {
     pub(crate) rotation: Rotation,
     /// When the replica began to drain in order to be stopped.
     pub(crate) leaving_since: Option<Instant>,
+    /// Whether the balancer has stopped the replica, and has already reported its remaining requests as interrupted.
+    pub(crate) is_stopped: bool,
     pub(crate) shared: Arc<SharedReplica>,
     pub(super) core: CoreId,
     /// The pool of idle connections, with the most recently used one last.

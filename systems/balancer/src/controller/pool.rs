@@ -8,7 +8,7 @@ use crate::config::{Driver, HealthCheck, Role, Run, Settings, Version};
 use crate::docker::{Engine, Template};
 use crate::health::CheckStyle;
 use crate::health::{ProbeResult, Probes};
-use crate::message::{Context, Leaving, Message, PoolChange, broadcast};
+use crate::message::{Context, Leaving, Message, PoolChange, Timeout, broadcast};
 use crate::problems::{Kind, Problem};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::{Action, ReplicaRegistry, ReplicaState};
@@ -46,6 +46,14 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
+    /// Returns the timeout that ends the requests of a replica that is stopped now. A retired pool waits for the longer of the two.
+    fn expired_timeout(&self, now: Instant) -> Timeout {
+        let is_prolonged = self.registry.is_retiring()
+            && self.settings.websocket_drain > Some(self.settings.config.timeouts.drain)
+            && self.tunnel_deadline.is_none_or(|at| at <= now);
+        if is_prolonged { Timeout::WebSocketDrain } else { Timeout::Drain }
+    }
+
     pub(crate) fn number(&self) -> u32 {
         self.version.as_ref().map_or(0, |version| version.number)
     }
@@ -296,7 +304,8 @@ impl Controller {
             }
             Action::SendLeaving(replica, step) => {
                 if self.settings.shares_counts {
-                    broadcast(&Leaving { pool: id, index: replica.index, step }, cx);
+                    let timeout = pool.expired_timeout(cx.now());
+                    broadcast(&Leaving { pool: id, index: replica.index, step, timeout }, cx);
                 }
             }
             Action::ReportKill(name) => self.report_kill(pool, &name, cx.now()),

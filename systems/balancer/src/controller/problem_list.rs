@@ -73,11 +73,13 @@ impl ProblemList {
         self.conditions = current;
     }
 
-    /// Adds and logs a failure. It replaces an earlier one with the same summary and file.
-    pub(crate) fn add_failure(&mut self, problem: Problem, file: Option<FileName>, at: Instant) {
+    /// Adds and logs a failure. It replaces an earlier one with the same summary and file, and takes over its count.
+    pub(crate) fn add_failure(&mut self, mut problem: Problem, file: Option<FileName>, at: Instant) {
         log(self.warn, "", &problem);
         let failures = self.failures.entry((problem.app.clone(), problem.kind)).or_default();
-        failures.retain(|earlier| earlier.problem.summary != problem.summary || earlier.file != file);
+        let is_same =
+            |earlier: &mut Failure| earlier.problem.summary == problem.summary && earlier.file == file;
+        problem.count += failures.extract_if(.., is_same).map(|earlier| earlier.problem.count).sum::<usize>();
         let max = if file.is_some() { FILE_FAILURES_MAX } else { FAILURES_MAX };
         if failures.len() == max {
             let similar = failures.iter().position(|earlier| earlier.problem.summary == problem.summary);
@@ -101,8 +103,10 @@ impl ProblemList {
 
     /// Returns the kind and the description of each of an application's problems. Only operators get the full texts.
     pub(crate) fn of(&self, app: &str, is_operator: bool, now: Instant) -> Vec<(Kind, String)> {
-        let visible =
-            |problem: &Problem| if is_operator { problem.text.clone() } else { problem.summary.clone() };
+        let visible = |problem: &Problem| {
+            let text = if is_operator { &problem.text } else { &problem.summary };
+            if problem.count > 1 { format!("{text} ({} in all)", problem.count) } else { text.clone() }
+        };
         let first = Problem::new(app, Kind::Certificate, "", "");
         let conditions = self.conditions.range(first..).take_while(|problem| *problem.app == *app);
         let mut all: Vec<_> = conditions.map(|problem| (problem.kind, visible(problem))).collect();

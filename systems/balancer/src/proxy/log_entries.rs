@@ -42,10 +42,10 @@ impl Client {
     }
 
     /// Logs the unfinished request of a closed connection. Closing is the normal end of a tunnel, so a tunnel's entry is
-    /// not marked as `cut`.
+    /// marked as `cut` only if a stop has interrupted it.
     pub(super) fn end_entry(&mut self, log: &mut AccessLog, now: Now) {
         if let Some(mut entry) = self.log.take() {
-            entry.is_cut = self.phase != Phase::Tunnel;
+            entry.is_cut |= self.phase != Phase::Tunnel;
             log.write(entry, now);
         }
     }

@@ -470,6 +470,8 @@ impl Proxy {
         let settings = &self.apps[self.pools[pool].app].settings;
         let has_sessions = settings.config.key.identifies_client() || settings.rules.cookie.is_some();
         let keeps_replica = upstream.is_reused && has_sessions;
+        let replica = self.pools[pool].view.replica(upstream.replica.index);
+        let is_stopped = replica.is_some_and(|replica| replica.is_stopped);
         self.end_upstream(conn, cx);
         let Some(to) = to else { return };
         let Some(client) = self.clients.get_mut(to) else { return };
@@ -487,6 +489,16 @@ impl Proxy {
                 }
                 self.place(to, cx);
             }
+            Phase::Sent if is_stopped => {
+                self.metrics.count_error(502);
+                self.send_refusal(
+                    to,
+                    502,
+                    "The balancer stopped the replica before the request had finished",
+                    cx,
+                );
+            }
+            Phase::Responding if is_stopped => self.cut_response(to, cx),
             Phase::Sent => self.send_error_response(to, 502, why, cx),
             Phase::Tunnel => self.close_client(to, cx),
             Phase::Responding => {

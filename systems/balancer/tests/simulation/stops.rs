@@ -302,9 +302,9 @@ impl Site {
 /// Returns the number of interrupted requests that the log has reported.
 fn reported() -> usize {
     let count = |line: &String| {
-        assert!(!line.contains("was killed"), "{line}");
+        assert!(!line.contains("was killed") && !line.contains("died"), "{line}");
         let (_, rest) = line.split_once("a request was interrupted because of --drain-timeout")?;
-        Some(rest.trim_matches(|each: char| !each.is_ascii_digit()).parse().unwrap_or(1))
+        Some(1 + rest.trim_matches(|each: char| !each.is_ascii_digit()).parse().unwrap_or(0))
     };
     WARNINGS.with_borrow(|lines| lines.iter().filter_map(count).sum())
 }
