@@ -227,7 +227,7 @@ def test_interrupted_requests_are_reported_once_with_their_timeout(stop, websock
         assert entry[0].endswith(" cut\n")
 
 
-def test_a_short_websocket_timeout_ends_no_other_request_in_a_hot_upgrade():
+def test_a_short_websocket_timeout_limits_all_requests_in_a_hot_upgrade():
     with (
         serving(PATIENT + 'websocket-drain-timeout = "100ms"\n' + SITE) as (site, balancer),
         open_stream(balancer.http, "/", UPGRADE) as tunnel,
@@ -237,10 +237,9 @@ def test_a_short_websocket_timeout_ends_no_other_request_in_a_hot_upgrade():
         balancer.process.send_signal(signal.SIGUSR2)
         balancer.await_successor()
         await_end(tunnel)
-        site.get("/answer")
-        receive(poll, b"answer")
+        receive(poll, b"The balancer is shutting down")
         assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
-        until(lambda: count_interruptions(balancer, "websocket-drain-timeout") == 1, "the warning")
+        until(lambda: count_interruptions(balancer, "websocket-drain-timeout") == 2, "the warning")
 
 
 def test_a_shutdown_after_a_hot_upgrade_waits_for_the_requests_of_the_old_process():

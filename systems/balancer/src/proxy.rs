@@ -288,10 +288,10 @@ impl Proxy {
     /// begun gets status 503. `limit` is the time that the clients have had.
     pub(crate) fn disconnect_clients(&mut self, limit: Duration, cx: &mut impl Context) {
         self.close_leaving_tunnels(cx);
-        let is_prolonged = self.apps.configured().map(|app| &app.settings).any(|settings| {
-            settings.websocket_drain == Some(limit) && limit > settings.config.timeouts.drain
+        let is_replaced = self.apps.configured().map(|app| &app.settings).any(|settings| {
+            settings.websocket_drain == Some(limit) && limit != settings.config.timeouts.drain
         });
-        let timeout = if is_prolonged { Timeout::WebSocketDrain } else { Timeout::Drain };
+        let timeout = if is_replaced { Timeout::WebSocketDrain } else { Timeout::Drain };
         if cx.is_delivering(cx.now()) {
             timeout.report("", 1, self.settings().shares_counts, cx);
         }

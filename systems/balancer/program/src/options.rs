@@ -349,8 +349,8 @@ pub(super) struct TimeoutOptions {
     #[arg(long, env = "RINGWISE_SLOW_START", default_value = "1s", value_parser = delay)]
     pub(super) slow_start: Duration,
     /// How long WebSockets may stay open when their replica or the balancer stops, as in a deploy or after SIGTERM; 0 closes
-    /// them immediately. A time above --drain-timeout applies only to an old version after a deploy and to the old process
-    /// after a hot upgrade (SIGUSR2), whose other requests then get it too [default: same as --drain-timeout]
+    /// them immediately. Among these stops, only a deploy waits for longer than --drain-timeout. After a hot upgrade (SIGUSR2), this
+    /// is the limit for all connections of the old process [default: same as --drain-timeout]
     #[arg(long, env = "RINGWISE_WEBSOCKET_DRAIN_TIMEOUT", value_parser = delay)]
     pub(super) websocket_drain_timeout: Option<Duration>,
 }

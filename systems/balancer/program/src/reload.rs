@@ -187,7 +187,7 @@ impl Serve {
         let tls_ports = [first, self].map(Self::tls_port);
         let cores = [old.cores(), new.cores()];
         let engines = [&first.replica.engine, &self.replica.engine];
-        let (images, drains) = ([first, self].map(Self::image), [first, self].map(Self::longest_drain));
+        let (images, drains) = ([first, self].map(Self::image), [first, self].map(Self::websocket_drain));
         let commands =
             [first, self].map(|each| each.replica.replica_command.as_deref().unwrap_or("balancer replica"));
         let ports =

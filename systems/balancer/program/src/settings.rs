@@ -276,13 +276,13 @@ impl Serve {
         StopTimes::new(self.common.drain_timeout, self.timeouts.stop_timeout)
     }
 
-    /// How long clients may keep their connections after an upgrade. The proxy closes WebSockets earlier if their time is shorter.
-    pub(super) fn longest_drain(&self) -> Duration {
-        self.timeouts.websocket_drain_timeout.unwrap_or_default().max(self.stop_times().requests)
+    /// How long clients may keep their connections after an upgrade.
+    pub(super) fn websocket_drain(&self) -> Duration {
+        self.timeouts.websocket_drain_timeout.unwrap_or(self.stop_times().requests)
     }
 
     fn upgrade_drain(&self) -> Option<Duration> {
-        self.of_each_application().map(Self::longest_drain).max()
+        self.of_each_application().map(Self::websocket_drain).max()
     }
 
     /// The longest time from a hot upgrade to the exit of the old process, which must report the requests that it interrupts.
