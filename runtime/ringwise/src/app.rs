@@ -47,6 +47,7 @@ mod route_path;
 mod run_queue;
 mod service;
 mod sharding;
+mod shutdown;
 mod shutdown_watchers;
 mod signal;
 mod sleep;

@@ -34,7 +34,7 @@ pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn()
         core.process().keep_default_actions();
         let (completion, handle) = join_handle::channel();
         core.start_task(completion.run(Box::pin(async move {
-            let _running = Core::current().process().begin_main();
+            Core::current().process().begin_main();
             test().await.report()
         })));
         Ok(sender.send(handle)?)

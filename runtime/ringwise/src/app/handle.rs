@@ -62,6 +62,8 @@ pub(super) enum Operation {
     Fetch(Box<ClientRequest>, Sender<Result<ClientResponse, ClientError>>),
     Spawn(BoxFuture<Result<(), HttpError>>),
     SpawnLocal(BoxFuture<()>),
+    /// Returns the result of `AppService::may_end_local_tasks`.
+    CheckLocalTasks(Completion<Option<u64>>),
     /// Drops the local tasks unless another task may need them. The completion is dropped once the blocking closures have ended too.
     EndLocalTasks(Completion<()>),
     WriteFile(BoxFuture<Result<(), HttpError>>),

@@ -6,7 +6,7 @@ use super::handle::{Core, Operation, await_each};
 use super::join::JoinHandle;
 use super::oneshot;
 use super::parked::Parked;
-use crate::join_handle;
+use crate::join_handle::{self, Completion};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -69,14 +69,13 @@ impl<S: 'static> App<S> {
 fn spawn_main<T: 'static>(core: Core, main: impl Future<Output = T> + 'static) -> JoinHandle<T> {
     let (sender, ended) = oneshot::channel();
     let own = core.clone();
-    let running = core.process().begin_main();
+    core.process().begin_main();
     let handle = core.spawn_local(async move {
-        let _running = running;
         let mut main = pin!(main);
         // The task must not take the streams that the shutdown has closed for the end of its input.
         let output =
             poll_fn(
-                |cx| if own.process().are_mains_cancelled() { Poll::Pending } else { main.as_mut().poll(cx) },
+                |cx| if own.process().board().is_closed() { Poll::Pending } else { main.as_mut().poll(cx) },
             )
             .await;
         sender.send(());
@@ -94,23 +93,30 @@ fn spawn_main<T: 'static>(core: Core, main: impl Future<Output = T> + 'static) -
 
 /// Waits for the writes that files on any core have accepted.
 async fn wait_for_background_writes(core: &Core) {
-    let ends = core.shard().all_cores().map(|each| {
-        let (done, ended) = join_handle::channel();
-        core.run_on(each, |there| {
-            let files = there.file_queue().clone();
-            there.start_task(done.run(Box::pin(async move { files.wait_for_background_writes().await })));
-        });
-        ended
-    });
-    await_each(ends.collect()).await;
+    ask_all_cores(core, |there, done| {
+        let files = there.file_queue().clone();
+        there.start_task(done.run(Box::pin(async move { files.wait_for_background_writes().await })));
+    })
+    .await;
 }
 
 /// Drops the local tasks of all cores, and waits for their blocking closures. The timeout of a shutdown would cut a long closure short.
+///
+/// It does nothing if any core has work, which may need those tasks. The cores are asked twice, because work can move between them.
 async fn end_local_tasks(core: &Core) {
-    let ends = core.shard().all_cores().map(|each| {
-        let (done, ended) = join_handle::channel();
-        core.run_on(each, |there| there.queue(Operation::EndLocalTasks(done)));
-        ended
+    let check = || ask_all_cores(core, |there, done| there.queue(Operation::CheckLocalTasks(done)));
+    let first = check().await;
+    if !first.contains(&Some(None)) && first == check().await {
+        ask_all_cores(core, |there, done| there.queue(Operation::EndLocalTasks(done))).await;
+    }
+}
+
+/// Returns the answer of each core, or `None` for a core that has dropped its completion.
+async fn ask_all_cores<T: Send + 'static>(core: &Core, ask: fn(&Core, Completion<T>)) -> Vec<Option<T>> {
+    let answers = core.shard().all_cores().map(|each| {
+        let (done, answer) = join_handle::channel();
+        core.run_on(each, move |there| ask(there, done));
+        async { answer.await.ok() }
     });
-    await_each(ends.collect()).await;
+    await_each(answers.collect()).await
 }

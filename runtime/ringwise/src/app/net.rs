@@ -23,5 +23,5 @@ pub(super) use address::{listening_address, remote_address};
 pub use copy::copy_bidirectional;
 pub use listener::TcpListener;
 pub(super) use requests::Requests;
-pub(super) use sockets::{MovedStreamEnded, Moving, Sockets};
+pub(super) use sockets::{Moving, Sockets};
 pub use stream::{BorrowedReadHalf, BorrowedWriteHalf, ReadHalf, TcpStream, UnixStream, WriteHalf};

@@ -1,15 +1,15 @@
-//! The state that all cores of an app share about their process: the listeners for signals, and the unfinished main tasks.
+//! The state that all cores of an app share about their process: the listeners for signals, the unfinished main tasks and the shutdown.
 
+use super::shutdown::Board;
 use machine::id::Key;
 use machine::{CoreId, Slab};
 use reactor::Signals;
 use reactor::signal_numbers::{SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGPIPE, SIGTERM, SIGURG, SIGWINCH};
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeSet;
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::{io, mem};
 
 /// The signals that do not end a Rust program by default.
 const HARMLESS: [i32; 5] = [SIGCHLD, SIGCONT, SIGPIPE, SIGURG, SIGWINCH];
@@ -18,7 +18,7 @@ const HARMLESS: [i32; 5] = [SIGCHLD, SIGCONT, SIGPIPE, SIGURG, SIGWINCH];
 #[derive(Clone, Default)]
 pub(crate) struct Process {
     state: Arc<Mutex<State>>,
-    are_mains_cancelled: Arc<AtomicBool>,
+    board: Arc<Board>,
     /// A simulated process has no real signals.
     real: Option<Signals>,
 }
@@ -31,16 +31,9 @@ struct State {
     policy: Policy,
     termination: Termination,
     unfinished_mains: usize,
-    /// `None` until a main task starts.
-    running_mains: Option<usize>,
-    /// Whether the shutdown of core 0 waits only for streams that have moved to other cores.
-    awaits_only_moved_streams: bool,
-    /// The cores whose shutdown waits for the main tasks.
-    waiting_cores: BTreeMap<CoreId, Waker>,
+    /// Whether a main task has started.
+    has_main: bool,
 }
-
-/// A guard that a main task holds until it ends.
-pub(crate) struct RunningMain(Process);
 
 /// The signals on which the runtime itself acts.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -124,47 +117,16 @@ impl Process {
         }
     }
 
-    pub(crate) fn begin_main(&self) -> RunningMain {
-        *self.state().running_mains.get_or_insert(0) += 1;
-        RunningMain(self.clone())
+    pub(crate) fn begin_main(&self) {
+        self.state().has_main = true;
     }
 
     pub(super) fn has_main(&self) -> bool {
-        self.state().running_mains.is_some()
+        self.state().has_main
     }
 
-    /// Returns whether all main tasks have ended or were cancelled. Otherwise, wakes the core when that may have changed.
-    pub(super) fn poll_mains(&self, core: CoreId, waker: impl FnOnce() -> Waker) -> bool {
-        let mut state = self.state();
-        let have_ended = state.running_mains.unwrap_or(0) == 0 || self.are_mains_cancelled();
-        if !have_ended {
-            state.waiting_cores.entry(core).or_insert_with(waker);
-        }
-        have_ended
-    }
-
-    pub(super) fn set_awaits_only_moved_streams(&self, is_so: bool) {
-        if mem::replace(&mut self.state().awaits_only_moved_streams, is_so) != is_so {
-            self.wake_waiting_cores();
-        }
-    }
-
-    pub(super) fn awaits_only_moved_streams(&self) -> bool {
-        self.state().awaits_only_moved_streams
-    }
-
-    pub(super) fn cancel_mains(&self) {
-        self.are_mains_cancelled.store(true, Ordering::SeqCst);
-        self.wake_waiting_cores();
-    }
-
-    pub(super) fn are_mains_cancelled(&self) -> bool {
-        self.are_mains_cancelled.load(Ordering::SeqCst)
-    }
-
-    fn wake_waiting_cores(&self) {
-        let cores = mem::take(&mut self.state().waiting_cores);
-        cores.into_values().for_each(Waker::wake);
+    pub(super) fn board(&self) -> &Arc<Board> {
+        &self.board
     }
 
     /// Makes a shutdown by a signal a failure until this many more main tasks have succeeded.
@@ -227,13 +189,6 @@ impl Process {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for RunningMain {
-    fn drop(&mut self) {
-        *self.0.state().running_mains.as_mut().expect("this task has started") -= 1;
-        self.0.wake_waiting_cores();
     }
 }
 

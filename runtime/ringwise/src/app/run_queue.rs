@@ -132,6 +132,10 @@ impl Inbox {
         }
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.lock().len()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Vec<Woken>> {
         self.woken.lock().expect("nothing panics while the inbox is locked")
     }

@@ -1,6 +1,7 @@
 //! The service that runs an [`App`]. After each [event](events), it polls the tasks that can continue, and starts their operations.
 
 mod events;
+mod stopping;
 
 use super::budget::Budget;
 use super::builder::{App, Protocol, Starter};
@@ -19,11 +20,12 @@ use super::process::Process;
 use super::request::Request;
 use super::response::Response;
 use super::run_queue::{RunQueue, Woken};
+use super::shutdown::Shutdown;
 use super::storage::Mode;
 use super::tasks::{BoxFuture, Tasks};
 use super::udp::UdpSockets;
 use machine::id::Key;
-use machine::{Address, ConnId, Context, CoreId, Instant, ListenerId, RuntimeRequests, TimerId, catch_panic};
+use machine::{Address, ConnId, Context, Instant, ListenerId, RuntimeRequests, TimerId, catch_panic};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -34,8 +36,6 @@ use wire::http::Framing;
 /// A core answers new requests with status 503 while it has at least `connections_max * TASKS_PER_CONNECTION_MAX` unfinished handlers and
 /// spawned tasks.
 const TASKS_PER_CONNECTION_MAX: usize = 4;
-/// A shutdown allows this many polls for the tasks that the queued ones wake or spawn. Tasks that are always ready delay it no further.
-const SHUTDOWN_EXTRA_POLLS: usize = 256;
 const BACKGROUND_RESTART_DELAY: Duration = Duration::from_secs(1);
 /// When a turn has used its [`Budget`], a timer continues the remaining work after this delay. The delay must not be zero, because the timer
 /// would then fire in the same turn.
@@ -60,6 +60,8 @@ pub struct AppService<S: 'static = (), M: Mode = ()> {
     tasks: Tasks<Origin, Result<Response, HttpError>>,
     /// The number of running tasks that delay a shutdown.
     unfinished: usize,
+    /// The number of such tasks that have ended.
+    finished: u64,
     server: HttpServer<usize>,
     live: Live,
     client: HttpClient<Sender<Result<ClientResponse, ClientError>>>,
@@ -72,9 +74,7 @@ pub struct AppService<S: 'static = (), M: Mode = ()> {
     /// The time of this turn's first event.
     turn_began: Option<Instant>,
     budget: Budget,
-    is_draining: bool,
-    /// A shutdown waits for this many further polls, in which woken tasks can notice it.
-    polls_owed: usize,
+    shutdown: Shutdown,
     /// A real core is entered for its whole life. This field is the last, because the destructors of the others may use the core.
     entered: Option<Scope>,
 }
@@ -129,6 +129,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
     }
 
     fn serve_moved(&mut self, conn: Option<ConnId>, moving: Moving<Continuation>, cx: &mut impl Context) {
+        self.shutdown.count_received_task();
         let (stream, serve) = self.sockets.receive(conn, moving, cx);
         self.continue_stream(stream, serve);
     }
@@ -180,8 +181,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             self.wake_at = wake_at;
             cx.set_timer_at(WAKE_TIMER, wake_at);
         }
-        let has_caught_up = !has_more || (self.polls_owed == 0 && self.budget.has_steps());
-        if self.is_draining && has_caught_up && self.may_complete_shutdown(cx) {
+        if self.shutdown.is_under_way() && self.budget.has_steps() && self.shutdown.advance(self, cx) {
             self.complete_shutdown(cx);
         }
     }
@@ -194,7 +194,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         } else if let Some((sender, response)) = self.client.finished() {
             sender.send(response);
         } else if let Some(ended) = self.server.ended() {
-            self.live.on_ended(ended, self.is_draining);
+            self.live.on_ended(ended, self.shutdown.is_under_way());
         } else if !self.calls.release_durable(cx) {
             match self.budget.has_polls().then(|| self.tasks.queue.pop()).flatten() {
                 Some(Woken::Task(task)) => self.poll(task, cx),
@@ -208,7 +208,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
 
     fn poll(&mut self, task: Key, cx: &mut impl Context) {
         self.budget.count_poll();
-        self.polls_owed = self.polls_owed.saturating_sub(1);
+        self.shutdown.count_poll();
         let routes = &self.app.settings.routes;
         self.core.shutdown_watchers().current.set(Some(task));
         let ended = self.tasks.poll(task, |origin| {
@@ -222,7 +222,7 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         });
         if let Some((origin, output)) = ended {
             if self.core.shutdown_watchers().remove(task) {
-                self.owe_polls();
+                self.shutdown.count_work(self.tasks.queue.len());
             }
             let result = output.unwrap_or_else(|panic| Err(format!("it panicked: {panic}").into()));
             self.finish(origin, result, cx);
@@ -248,19 +248,15 @@ impl<S: 'static, M: Mode> AppService<S, M> {
             ),
             Operation::WriteFile(task) => self.spawn(Origin::FileWrite, without_response(task)),
             Operation::Relay(task) => self.spawn(Origin::Relay, without_response(task)),
-            Operation::EndLocalTasks(done) => {
-                let is_cleaning_up = self.process().handles_termination() && self.awaited_watchers() > 0;
-                if !is_cleaning_up
-                    && !self.tasks.labels().any(|origin| matches!(origin, Origin::Spawned | Origin::Stream))
-                {
-                    self.tasks.cancel_if(|origin| matches!(origin, Origin::Local));
-                    self.work.drop_when_idle(done);
-                }
-            }
+            Operation::CheckLocalTasks(done) => done.call(|| self.may_end_local_tasks()),
+            Operation::EndLocalTasks(done) => self.end_local_tasks(done),
             Operation::Move(stream, to, serve) if to == cx.core() => {
                 self.continue_stream(stream, serve);
             }
-            Operation::Move(stream, to, serve) => self.sockets.send(&stream, to, serve, cx),
+            Operation::Move(stream, to, serve) => {
+                self.shutdown.count_sent_task();
+                self.sockets.send(&stream, to, serve, cx);
+            }
             Operation::ShutDown => cx.runtime_requests().begin_shutdown(),
         }
     }
@@ -269,7 +265,8 @@ impl<S: 'static, M: Mode> AppService<S, M> {
     fn finish(&mut self, origin: Origin, result: Result<Response, HttpError>, cx: &mut impl Context) {
         if origin.delays_shutdown() {
             self.unfinished -= 1;
-            self.owe_polls();
+            self.finished += 1;
+            self.shutdown.count_work(self.tasks.queue.len());
         }
         origin.log_failure(&result, &self.app.settings.routes);
         match origin {
@@ -293,59 +290,10 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         }
     }
 
-    /// Keeps a shutdown from completing before the queued tasks have run.
-    fn owe_polls(&mut self) {
-        self.polls_owed = self.tasks.queue.len() + SHUTDOWN_EXTRA_POLLS;
-    }
-
     fn with_storage(&mut self, handle: impl FnOnce(&mut M::Storage)) {
         if let Some(storage) = &mut self.calls.storage {
             handle(storage);
         }
-    }
-
-    /// Returns the number of tasks that delay a shutdown only because they watch for it.
-    fn awaited_watchers(&self) -> usize {
-        let awaited = self.core.shutdown_watchers().awaited(self.process());
-        awaited
-            .into_iter()
-            .filter_map(|task| self.tasks.label(task))
-            .filter(|origin| !origin.delays_shutdown())
-            .count()
-    }
-
-    fn is_idle(&self) -> bool {
-        self.unfinished == 0
-            && self.server.is_empty()
-            && self.client.is_empty()
-            && self.work.pending() == 0
-            && self.calls.is_idle()
-            && self.awaited_watchers() == 0
-    }
-
-    /// Core 0 decides how long a main task runs. The other cores wait for that task, which may need their tasks and streams.
-    fn may_complete_shutdown(&self, cx: &impl Context) -> bool {
-        let process = self.process();
-        let mut is_done = self.is_idle();
-        if cx.core() == CoreId(0) {
-            process.set_awaits_only_moved_streams(is_done && self.sockets.moved_streams > 0);
-        } else if is_done && !process.poll_mains(cx.core(), || cx.timer_waker(THREAD_TIMER)) {
-            // The two cores would otherwise wait for each other.
-            is_done = process.awaits_only_moved_streams() && self.sockets.has_stream_from(CoreId(0));
-        }
-        is_done && self.sockets.moved_streams == 0 && self.core.file_queue().allows_shutdown()
-    }
-
-    fn complete_shutdown(&mut self, cx: &mut impl Context) {
-        self.is_draining = false;
-        self.process().cancel_mains();
-        self.client.close_idle(cx);
-        cx.cancel_timer(SHUTDOWN_TIMER);
-        self.tasks.cancel_if(|origin| matches!(origin, Origin::Relay));
-        self.sockets.execute_requests(cx);
-        self.sockets.close_all(cx);
-        cx.close_all();
-        cx.shutdown_complete();
     }
 }
 

@@ -12,6 +12,7 @@ mod origins;
 mod process;
 pub(crate) mod real_cores;
 mod requests;
+mod shutdown;
 mod sockets;
 mod streams;
 mod tables;

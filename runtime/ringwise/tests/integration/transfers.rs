@@ -173,13 +173,14 @@ async fn run(seed: u64, length: usize, is_over_budget: bool) -> io::Result<()> {
     let mut data = vec![0; length];
     Seed::new(seed).stream("data").fill(&mut data);
     let mut clients = Vec::new();
+    let mut proxies = Vec::new();
     for index in 0..CLIENTS {
         let seed = Seed::new(seed).derive("client", index);
         let data = Rc::<[u8]>::from(&data[index as usize..]);
         let is_reset = index % 4 == 0;
         let [client, front] = pair(&listener, address, &mut seed.stream("front")).await?;
         let [back, server] = pair(&listener, address, &mut seed.stream("back")).await?;
-        spawn(proxy(front, back, seed.stream("proxy")));
+        proxies.push(spawn(proxy(front, back, seed.stream("proxy"))));
         echo(server, if is_reset { length / 2 } else { length }, seed.stream("echo"));
         clients.push(spawn(async move {
             let (reader, writer) = client.into_split();
@@ -206,6 +207,8 @@ async fn run(seed: u64, length: usize, is_over_budget: bool) -> io::Result<()> {
     for client in clients {
         timeout(Duration::from_secs(120), client).await??;
     }
+    // The shutdown waits for the echo handlers, and the proxy of a client that has given up may never close its stream.
+    proxies.iter().for_each(|proxy| proxy.abort());
     Ok(())
 }
 

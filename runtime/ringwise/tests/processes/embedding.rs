@@ -3,6 +3,7 @@
 mod inheritance;
 mod main_task;
 mod panics;
+mod shutdown;
 mod signals;
 
 use crate::support::{Process, wait_for};
@@ -34,7 +35,9 @@ macro_rules! cases {
 use cases;
 
 fn all_cases() -> impl Iterator<Item = Case> {
-    [inheritance::CASES, main_task::CASES, panics::CASES, signals::CASES].concat().into_iter()
+    [inheritance::CASES, main_task::CASES, panics::CASES, shutdown::CASES, signals::CASES]
+        .concat()
+        .into_iter()
 }
 
 pub(crate) fn trials() -> impl Iterator<Item = Trial> {

@@ -3,14 +3,14 @@
 
 use crate::app::signal::Signal;
 use machine::file_io::FileId;
-use std::cell::{OnceCell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 #[derive(Default)]
 pub(super) struct BackgroundWrites {
     running: RefCell<BTreeMap<FileId, Write>>,
-    awaited_by_shutdown: OnceCell<Vec<Rc<Signal>>>,
+    awaited_by_shutdown: RefCell<Option<Vec<Rc<Signal>>>>,
 }
 
 struct Write {
@@ -48,7 +48,16 @@ impl BackgroundWrites {
     /// Returns whether the writes that were running at the first call have ended. A task that keeps writing thus cannot prolong a shutdown.
     pub(super) fn allow_shutdown(&self) -> bool {
         let running = || self.running.borrow().values().map(|write| write.ended.clone()).collect();
-        self.awaited_by_shutdown.get_or_init(running).iter().all(|ended| ended.is_raised())
+        self.awaited_by_shutdown
+            .borrow_mut()
+            .get_or_insert_with(running)
+            .iter()
+            .all(|ended| ended.is_raised())
+    }
+
+    /// Makes the next call of [`allow_shutdown`](Self::allow_shutdown) the first again.
+    pub(super) fn restart_shutdown(&self) {
+        self.awaited_by_shutdown.take();
     }
 }
 

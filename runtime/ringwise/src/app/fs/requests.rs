@@ -76,6 +76,10 @@ impl FileQueue {
         self.0.background_writes.allow_shutdown()
     }
 
+    pub(in crate::app) fn restart_shutdown(&self) {
+        self.0.background_writes.restart_shutdown();
+    }
+
     pub(in crate::app) async fn wait_for_background_writes(&self) {
         self.0.background_writes.wait_for_regular_files().await;
     }

@@ -12,7 +12,7 @@ use direct::Direct;
 use machine::blob::BLOB_MIN;
 use machine::direct_io::ReadMode;
 use machine::task_sockets::Socket;
-use machine::{Address, Blob, ConnId, Context, CoreId, DisconnectReason, TlsSession, errno};
+use machine::{Address, Blob, ConnId, Context, DisconnectReason, TlsSession, errno};
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::mem::take;
@@ -58,8 +58,6 @@ pub(super) struct Connection {
 /// The state that most streams lack.
 #[derive(Default)]
 pub(super) struct Extras {
-    /// The core from which the stream first moved. Its shutdown waits for the stream, because the target may have completed its own.
-    pub(super) home: Option<CoreId>,
     pub(super) tls: Option<TlsSession>,
     /// The value of `SO_LINGER`. The kernel does not get it, because closing the socket could then block the core.
     pub(super) linger: Option<Duration>,
@@ -132,15 +130,11 @@ impl Connection {
     }
 
     pub(super) fn extras(&self) -> &Extras {
-        self.extras.as_deref().unwrap_or(&Extras { home: None, tls: None, linger: None })
+        self.extras.as_deref().unwrap_or(&Extras { tls: None, linger: None })
     }
 
     pub(super) fn extras_mut(&mut self) -> &mut Extras {
         self.extras.get_or_insert_default()
-    }
-
-    pub(super) fn take_home(&mut self) -> Option<CoreId> {
-        self.extras.as_mut()?.home.take()
     }
 
     /// Waits until `count` bytes are unread, or the peer has sent its last byte.

@@ -32,16 +32,11 @@ pub(in crate::app) struct Sockets {
     listeners: BTreeMap<ListenerId, SharedBacklog>,
     /// The lookups of host names, by their tickets.
     lookups: BTreeMap<u64, Sender<io::Result<Vec<IpAddr>>>>,
-    /// The number of streams whose [home](super::connection::Extras::home) is this core.
-    pub(in crate::app) moved_streams: usize,
     has_budget: bool,
     /// How often input has arrived for a stream in this turn, and in the last turn that had any.
     inputs: usize,
     previous_inputs: usize,
 }
-
-/// A parcel for the home of a stream that has been dropped.
-pub(in crate::app) struct MovedStreamEnded;
 
 /// A connection on its way to another core, and the task `T` that serves it there.
 pub(in crate::app) struct Moving<T>(Connection, T);
@@ -54,7 +49,6 @@ impl Sockets {
             connections: Vec::new(),
             listeners: BTreeMap::new(),
             lookups: BTreeMap::new(),
-            moved_streams: 0,
             has_budget,
             inputs: 0,
             previous_inputs: 0,
@@ -121,10 +115,6 @@ impl Sockets {
         connection.borrow_mut().id.take().inspect(|id| self.connections[id.index()] = None)
     }
 
-    pub(in crate::app) fn has_stream_from(&self, home: CoreId) -> bool {
-        self.connections.iter().flatten().any(|connection| connection.borrow().extras().home == Some(home))
-    }
-
     fn close(&mut self, connection: &SharedConnection, cx: &mut impl Context) {
         match self.remove(connection) {
             Some(id) if connection.borrow().extras().linger == Some(Duration::ZERO) => {
@@ -132,9 +122,6 @@ impl Sockets {
             }
             Some(id) => cx.close(id),
             None => {}
-        }
-        if let Some(home) = connection.borrow_mut().take_home() {
-            cx.send_parcel(home, Parcel::new(MovedStreamEnded, 1));
         }
     }
 
@@ -284,9 +271,7 @@ impl Sockets {
         cx: &mut impl Context,
     ) {
         let id = self.remove(&stream.0.connection);
-        let mut connection = stream.0.connection.borrow_mut().detach();
-        self.moved_streams += usize::from(connection.extras().home.is_none());
-        connection.extras_mut().home.get_or_insert(cx.core());
+        let connection = stream.0.connection.borrow_mut().detach();
         let bytes = size_of::<Moving<T>>() + connection.input.bytes().len();
         let parcel = Parcel::new(Moving(connection, task), bytes);
         let Some(id) = id else { return cx.send_parcel(to, parcel) };

@@ -8,9 +8,9 @@ use crate::app::fs::StartedRequests;
 use crate::app::handle::Core;
 use crate::app::hooks::Hooks;
 use crate::app::live::Live;
-use crate::app::net::{MovedStreamEnded, Sockets, listening_address};
-use crate::app::origin::Origin;
+use crate::app::net::{Sockets, listening_address};
 use crate::app::pool::Pool;
+use crate::app::shutdown::{ReportAgain, Shutdown};
 use crate::app::storage::{Mode, Storage};
 use crate::app::tasks::Tasks;
 use crate::app::udp::UdpSockets;
@@ -68,18 +68,18 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             udp: UdpSockets::default(),
             tasks,
             unfinished: 0,
+            finished: 0,
             server: app.settings.new_server().with_own_answers(!app.hooks.is_empty()),
             live: Live::default(),
             client: HttpClient::new(app.settings.client.clone()),
             work: Pool::default(),
             calls: Calls::new(core.cast(), app.new_storage::<M>(cx), app.settings.has_disk),
+            shutdown: Shutdown::new(core.process().board().clone()),
             core,
             wake_at: None,
             is_wake_due: false,
             turn_began: None,
             budget: Budget::FULL,
-            is_draining: false,
-            polls_owed: 0,
             entered: None,
         };
         service.entered = service.enter().filter(|_| !app.settings.is_simulated);
@@ -183,10 +183,13 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         self.core.set_time(cx.clocks());
         match parcel.open().map_err(Parcel::open) {
             Ok(moving) => self.serve_moved(None, moving, cx),
-            Err(Ok(MovedStreamEnded)) => self.sockets.moved_streams -= 1,
+            Err(Ok(ReportAgain)) => {}
             Err(Err(parcel)) => match parcel.open() {
                 Ok(event) => self.sockets.on_event(event, cx),
-                Err(parcel) => self.calls.on_parcel(from, parcel, cx),
+                Err(parcel) => {
+                    self.shutdown.count_call();
+                    self.calls.on_parcel(from, parcel, cx);
+                }
             },
         }
         self.advance(cx);
@@ -205,27 +208,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
                 return;
             }
             THREAD_TIMER => {}
-            SHUTDOWN_TIMER => {
-                let writes = self.tasks.labels().filter(|origin| matches!(origin, Origin::FileWrite)).count();
-                let running = self.unfinished
-                    + self.awaited_watchers()
-                    + writes
-                    + self.work.pending()
-                    + self.sockets.moved_streams;
-                let message = format_args!(
-                    "the shutdown timed out; handlers, tasks, writes to files and blocking closures that are still running: {running}"
-                );
-                // Core 0 reports the main task for which another core has waited.
-                if running > 0
-                    || cx.core() == CoreId(0)
-                    || !self.server.is_empty()
-                    || !self.client.is_empty()
-                    || !self.calls.is_idle()
-                {
-                    crate::logger::report_failure(log::Level::Warn, module_path!(), message);
-                }
-                self.complete_shutdown(cx);
-            }
+            SHUTDOWN_TIMER => self.time_out_shutdown(cx),
             _ => {
                 self.server.on_timer(timer, cx);
                 self.client.on_timer(timer, cx);
@@ -300,20 +283,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = M>) {
         let _scope = self.enter();
-        // A background task that watches for this shutdown is neither cancelled nor restarted.
-        for task in self.core.shutdown_watchers().awaited(self.process()) {
-            if let Some(origin @ Origin::Background(_)) = self.tasks.label_mut(task) {
-                *origin = Origin::Local;
-            }
-        }
-        self.is_draining = true;
-        cx.set_timer_at(SHUTDOWN_TIMER, by);
-        self.tasks.cancel_if(|origin| matches!(origin, Origin::Background(_)));
-        self.core.refuse_held();
-        self.core.begin_shutdown(by);
-        self.tasks.requeue_woken();
-        self.owe_polls();
-        self.server.drain(cx);
+        self.begin_shutdown(by, cx);
         self.advance(cx);
     }
 
