@@ -63,6 +63,7 @@ pub mod tls;
 mod turn;
 mod udp;
 mod unpin;
+mod waker_cell;
 pub mod wal;
 mod work;
 
@@ -110,6 +111,8 @@ pub use supervisor::accounts::{Account, with_privilege_in_supervisor};
 pub use timers::clock;
 #[doc(hidden)]
 pub use unpin::unpin_this_thread;
+#[doc(hidden)]
+pub use waker_cell::{WakeHeader, WakerCell};
 pub use wal::WalOptions;
 #[doc(hidden)]
 pub use wal::errors::{LogDamage, LogError, set_recovery_advice};

@@ -14,7 +14,6 @@
 //! }
 //! ```
 
-mod budget;
 mod builder;
 mod calls;
 mod census;
@@ -22,70 +21,49 @@ mod connecting;
 mod cookie;
 mod data;
 mod data_options;
-mod entered;
 mod error;
+mod failures;
 mod file_system;
 mod files;
-mod fs;
 mod group;
 mod handle;
 mod health;
 mod hooks;
-mod join;
 mod live;
-mod main_future;
-pub(crate) mod net;
+mod main_task;
 mod next;
-mod oneshot;
-mod origin;
-mod parked;
-mod pool;
-mod process;
 mod request;
 mod response;
 mod route_path;
-mod run_queue;
 mod service;
 mod sharding;
-mod shutdown;
-mod shutdown_watchers;
-mod signal;
-mod sleep;
 mod storage;
 mod task_options;
-mod tasks;
-mod timers;
-#[cfg(feature = "tokio-runtime")]
-pub(crate) mod tokio_runtime;
-mod udp;
-mod wait_list;
+mod waiting;
 
+pub use crate::executor::fs::File;
+pub use crate::executor::net::{ReadHalf, TcpListener, TcpStream, WriteHalf, copy_bidirectional};
+pub use crate::executor::udp::UdpSocket;
 pub use builder::App;
 pub use cookie::Cookie;
 #[cfg(feature = "raft")]
 pub(crate) use data::backup_of_survivor;
 pub use data::{Keys, Table, Transaction, Watch};
 pub use error::HttpError;
-pub use fs::File;
 pub use group::Group;
 pub use handle::Core;
-pub use join::JoinHandle;
-pub(crate) use join::unless;
 pub use live::{BodyWriter, Events, Message, Socket};
 #[doc(inline)]
 pub use machine::file_io::OpenMode;
-pub use net::{ReadHalf, TcpListener, TcpStream, WriteHalf, copy_bidirectional};
 pub use next::Next;
-pub(crate) use process::{Effect, Process};
 pub use request::{FormPart, Request};
 pub use response::Response;
 pub use service::AppService;
 pub use sharding::Reply;
-pub(crate) use sleep::Timer;
 pub use storage::Mode;
 #[cfg(feature = "raft")]
 pub use storage::{ArchivedNodeMessage, NodeMessage};
-pub use udp::UdpSocket;
+pub use waiting::JoinHandle;
 #[doc(no_inline)]
 pub use web::client::ClientRequest;
 

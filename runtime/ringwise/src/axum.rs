@@ -86,7 +86,7 @@ impl<'a, A: Application> Serve<'a, A> {
             signal.await;
             drop(accepting);
             // If the runtime begins its shutdown only now, it must still wait for this task.
-            core.shutdown_began().await;
+            core.local.shutdown_began().await;
             pending().await
         };
         tokio::select! {

@@ -41,11 +41,10 @@
 //!
 //! | topic | module |
 //! |---|---|
-//! | tokio's names, as thin forms of the methods of `app::Core` | `task`, `time`, `net`, `fs`, `signal` |
-//! | scheduling | `app::run_queue`, `app::timers`, `app::budget` |
-//! | `async` handlers, their tasks and live responses | `app`, `app::tasks`, `app::live` |
-//! | streams, listeners, files and UDP | `app::net`, `app::fs`, `app::udp` |
-//! | serving an axum application, and tokio's runtime beside the cores | `axum`, `app::tokio_runtime` |
+//! | tasks, timers, sockets, files, the thread pool and the shutdown | `executor` |
+//! | their public interface, with tokio's names | `task`, `time`, `net`, `fs`, `signal` |
+//! | `async` handlers and live responses | `app`, `app::service`, `app::live` |
+//! | serving an axum application | `axum` |
 //! | tables, transactions, migrations and backups | `app::data` |
 //! | storing tables on one node or in a cluster | `app::storage` |
 //! | a durable map, and a replicated state machine | `durable_map`, `raft` |
@@ -63,28 +62,28 @@ pub mod app;
 pub mod axum;
 mod durable_map;
 mod error;
-#[cfg(feature = "http")]
+#[cfg(feature = "tasks")]
+mod executor;
+#[cfg(feature = "tasks")]
 pub mod fs;
 pub mod guide;
-#[cfg(feature = "http")]
-mod join_handle;
 mod logger;
-#[cfg(feature = "http")]
+#[cfg(feature = "tasks")]
 #[doc(hidden)]
 pub mod macro_support;
 mod metrics_server;
-#[cfg(feature = "http")]
+#[cfg(feature = "tasks")]
 pub mod net;
 #[cfg(feature = "raft")]
 pub mod raft;
 mod runtime;
-#[cfg(feature = "http")]
+#[cfg(feature = "tasks")]
 pub mod signal;
 #[cfg(feature = "http")]
 mod sim_http;
-#[cfg(feature = "http")]
+#[cfg(feature = "tasks")]
 pub mod task;
-#[cfg(feature = "http")]
+#[cfg(feature = "tasks")]
 pub mod time;
 pub mod types;
 
@@ -103,7 +102,7 @@ pub use machine::{
 pub use machine::{BlockingWork, Caller, CoreCall, CoreCallEvent, FromArchived, WorkError};
 #[doc(inline)]
 pub use reactor::{ClusterConfig, ClusterKey, ExitError, Limits, RuntimeConfig, UpgradeHandover, WalOptions};
-#[cfg(feature = "http")]
+#[cfg(feature = "tasks")]
 #[doc(inline)]
 pub use ringwise_macros::main;
 #[doc(inline)]
@@ -112,16 +111,16 @@ pub use ringwise_macros::message;
 #[doc(inline)]
 pub use ringwise_macros::test;
 pub use rkyv;
-#[cfg(feature = "http")]
+#[cfg(feature = "tasks")]
 pub use runtime::block_on::block_on;
 pub use runtime::{Runtime, run};
 #[doc(inline)]
 pub use sim;
 #[cfg(feature = "http")]
 pub use sim_http::{MockHttp, MockRequest, MockResponse, PendingHttp, SimHttp};
-#[cfg(feature = "http")]
+#[cfg(feature = "tasks")]
 pub use task::{spawn, spawn_blocking};
-#[cfg(feature = "http")]
+#[cfg(feature = "tasks")]
 pub use time::{interval, sleep, timeout};
 #[cfg(feature = "tls")]
 #[doc(inline)]

@@ -36,13 +36,13 @@ pub(crate) fn install() {
 }
 
 /// Leaves the choice of a logger to the program, but lets [`report_failure`] print its messages while there is none.
-#[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only apps use it"))]
+#[cfg_attr(not(feature = "tasks"), expect(dead_code, reason = "only tasks use it"))]
 pub(crate) fn enable_fallback() {
     HAS_FALLBACK.store(true, Ordering::Relaxed);
 }
 
 /// Logs a failure that nobody would otherwise notice.
-#[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only apps use it"))]
+#[cfg_attr(not(feature = "tasks"), expect(dead_code, reason = "only tasks use it"))]
 pub(crate) fn report_failure(level: Level, target: &str, message: Arguments<'_>) {
     if log::max_level() == LevelFilter::Off && HAS_FALLBACK.load(Ordering::Relaxed) {
         fatal::print_line(&format!("ringwise: {message}"));

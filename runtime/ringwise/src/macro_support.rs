@@ -1,13 +1,13 @@
 //! The functions that `#[ringwise::main]` and `#[ringwise::test]` call. They are not part of the API.
 
-use crate::app::{App, AppService, Core};
-use crate::join_handle;
+use crate::executor::{LocalCore, Program};
 use crate::runtime::Runtime;
+use crate::runtime::block_on::{PlainConfig, PlainService};
 use reactor::fatal;
 use sim::{Runs, Simulation};
 use std::panic::resume_unwind;
 use std::process::{ExitCode, Termination};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 /// The default limit on the virtual time of a simulated test.
@@ -18,28 +18,32 @@ const EVENTS_MAX: u32 = 10_000_000;
 
 /// Runs `main`, and exits if the runtime fails.
 pub fn main<F: Future>(cores: Option<u16>, main: F) -> F::Output {
-    runtime(cores).block_on(main).unwrap_or_else(|error| fatal::exit(error))
+    runtime(cores).block_on_plain(main).unwrap_or_else(|error| fatal::exit(error))
 }
 
 /// Runs a test on real cores.
 #[track_caller]
 pub fn test<F: Future>(cores: Option<u16>, test: F) -> F::Output {
-    runtime(cores.or(Some(1))).block_on(test).expect("the runtime has failed")
+    runtime(cores.or(Some(1))).block_on_plain(test).expect("the runtime has failed")
 }
 
 /// Runs a test once for each seed.
 pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn() -> F) {
     let (sender, started) = mpsc::channel();
-    let app = App::new().background(async move |core: Core| {
-        core.process().keep_default_actions();
-        let (completion, handle) = join_handle::channel();
-        core.start_task(completion.run(Box::pin(async move {
-            Core::current().process().begin_main();
-            test().await.report()
-        })));
-        Ok(sender.send(handle)?)
-    });
-    runs.run(app, |sim: &mut Simulation<AppService>| {
+    let mut config = PlainConfig::default();
+    config.setup().first_task = Some(Arc::new(move || {
+        let sender = sender.clone();
+        Box::pin(async move {
+            let core = LocalCore::current();
+            core.process.keep_default_actions();
+            let handle = core.spawn(async move {
+                LocalCore::current().process.begin_main();
+                test().await.report()
+            });
+            sender.send(handle).expect("the receiver outlives the simulations");
+        })
+    }));
+    runs.run(config, |sim: &mut Simulation<PlainService>| {
         let handle = started.try_iter().last().expect("a node starts its background tasks at once");
         let timeout = sim.patience();
         let mut events = 0..EVENTS_MAX;
@@ -62,8 +66,8 @@ pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn()
 }
 
 /// The cores are not pinned, so there may be more of them than CPUs.
-fn runtime(cores: Option<u16>) -> Runtime<App> {
+fn runtime(cores: Option<u16>) -> Runtime<PlainConfig> {
     assert!(cores != Some(0), "a runtime needs at least one core");
     let cpus = reactor::allowed_cores().into_iter().cycle().take(cores.map_or(0, usize::from));
-    Runtime::new(App::new()).cores(cpus).with(|settings| settings.pinned = false)
+    Runtime::new(PlainConfig::default()).cores(cpus).with(|settings| settings.pinned = false)
 }

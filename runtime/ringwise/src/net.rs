@@ -20,14 +20,14 @@ mod streams;
 mod udp;
 
 #[doc(inline)]
-pub use crate::app::net::{TcpStream, UnixStream};
+pub use crate::executor::net::{TcpStream, UnixStream};
 pub use address::{ToSocketAddrs, lookup_host};
 pub use streams::{TcpListener, UnixListener};
 pub use udp::UdpSocket;
 
 /// The halves of a [`TcpStream`].
 pub mod tcp {
-    pub use crate::app::net::{
+    pub use crate::executor::net::{
         BorrowedReadHalf as ReadHalf, BorrowedWriteHalf as WriteHalf, ReadHalf as OwnedReadHalf,
         WriteHalf as OwnedWriteHalf,
     };

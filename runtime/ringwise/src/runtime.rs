@@ -1,7 +1,11 @@
 //! Configures and runs a service.
 
 #[cfg(feature = "http")]
+mod app;
+#[cfg(feature = "tasks")]
 pub(crate) mod block_on;
+#[cfg(feature = "tasks")]
+mod tasks;
 
 use crate::{error::Result, logger, metrics_server};
 use machine::{NodeId, Service};
@@ -47,8 +51,8 @@ pub struct Runtime<C> {
     name: Option<&'static str>,
     metrics: Option<SocketAddr>,
     has_children: bool,
-    #[cfg(feature = "http")]
-    pins_app: bool,
+    #[cfg(feature = "tasks")]
+    pins_tasks: bool,
     #[cfg(feature = "tls")]
     tls: tls::TlsConfig,
 }
@@ -65,8 +69,8 @@ impl<C: Clone + Send> Runtime<C> {
             name: None,
             metrics: None,
             has_children: false,
-            #[cfg(feature = "http")]
-            pins_app: false,
+            #[cfg(feature = "tasks")]
+            pins_tasks: false,
             #[cfg(feature = "tls")]
             tls: tls::TlsConfig::default(),
         }
@@ -255,133 +259,6 @@ impl<C: Clone + Send> Runtime<C> {
         Err(
             "enable the feature `tls` of ringwise, or anyone on the network can read and change their plain text",
         )
-    }
-}
-
-#[cfg(feature = "http")]
-impl<S: 'static> Runtime<crate::app::App<S>> {
-    /// Runs a [web service](crate::guide::web) until SIGTERM or Ctrl-C. See [`run`] for the exit statuses. Tasks that are unfinished at the
-    /// shutdown timeout are reported in the log, and do not change the exit status, except for a [main task](crate::app::App::main).
-    ///
-    /// # Errors
-    /// Never returns an error, because a fatal error exits the process. The `Result` lets `main` end with this call.
-    pub fn serve(self) -> Result {
-        #[cfg(feature = "raft")]
-        if self.settings.config.is_replicated() {
-            return self.serve_as::<crate::app::ReplicatedService<S>>(REPLICATED_APP);
-        }
-        self.serve_as::<crate::app::AppService<S>>(APP)
-    }
-
-    /// Pins each core to a CPU, except while other threads compete for it or under a CPU quota. That is the default for a `Service`, but
-    /// not for an app, because the threads and programs that a task starts inherit the one CPU.
-    #[must_use]
-    pub fn adaptive_pinning(self) -> Self {
-        Self { pins_app: true, ..self }
-    }
-
-    /// [Replicates](crate::guide::data#three-nodes) the app's tables. `nodes` has the addresses at which the nodes accept each other's
-    /// links, in the same order on every node, and `node` is this node's index in that list. All nodes need the same key, and each needs
-    /// its own [data directory](Self::data). With the feature `tls`, the key also encrypts the links.
-    #[cfg(feature = "raft")]
-    #[must_use]
-    pub fn replicate(mut self, node: u16, nodes: &[SocketAddr], key: reactor::ClusterKey) -> Self {
-        require_node(node, nodes.len());
-        let at = nodes[usize::from(node)];
-        let others = (0..).map(NodeId).zip(nodes.iter().copied()).filter(|(other, _)| other.0 != node);
-        self.settings.config = self.settings.config.replicated(nodes.len() as u16);
-        self.cluster(NodeId(node), ClusterConfig { at, version: 1, nodes: others.collect(), key: Some(key) })
-    }
-
-    /// Like [`replicate`](Self::replicate), for addresses that may have host names, such as `shop-0.shop:7200`. This node accepts links at
-    /// `listen`, such as `0.0.0.0:7200`. A name is resolved at each attempt to connect, so it need not exist yet, and its address may change.
-    #[cfg(feature = "raft")]
-    #[must_use]
-    pub fn replicate_by_name(
-        mut self,
-        node: u16,
-        listen: SocketAddr,
-        nodes: &[impl AsRef<str>],
-        key: reactor::ClusterKey,
-    ) -> Self {
-        require_node(node, nodes.len());
-        let app = self.settings.config.replicated_at(nodes);
-        self.settings.config = app.unwrap_or_else(|mistake| fatal::exit(ExitError::misuse(mistake)));
-        self.cluster(
-            NodeId(node),
-            ClusterConfig { at: listen, version: 1, nodes: Vec::new(), key: Some(key) },
-        )
-    }
-
-    /// Makes a [backup](crate::guide::data#when-most-nodes-are-lost) from the [data directory](Self::data) of a stopped node of a
-    /// replicated app, without the other nodes. `node` is the index that the node had. The directory is not changed.
-    ///
-    /// The backup lacks any writes that had not reached this node, and may include its last writes that were never confirmed.
-    ///
-    /// # Errors
-    /// Fails if the directory is in use, is damaged, has no data, or belongs to another node or service.
-    #[cfg(feature = "raft")]
-    pub fn backup_of_node(&self, node: u16) -> Result<Vec<u8>> {
-        let directory = self.settings.data.as_ref().ok_or("set the node's directory with `Runtime::data`")?;
-        let name = self.name.unwrap_or(REPLICATED_APP);
-        let version = self.settings.log_version;
-        let backup = crate::app::backup_of_survivor(|read| {
-            reactor::inspect_logs(directory, NodeId(node), name, version, &mut |_, stored| read(stored))?;
-            Ok(())
-        })?;
-        Ok(backup.ok_or_else(|| format!("{} has no data of a replicated app", directory.display()))?)
-    }
-
-    fn serve_as<T: Service<Config = crate::app::App<S>>>(mut self, kind: &'static str) -> Result {
-        let name = self.name.unwrap_or(kind);
-        fatal::set_name(name);
-        let (_, signals) = self.prepare_app().unwrap_or_else(|why| fatal::exit(why));
-        logger::install();
-        let owner = Owner::Server(signals.clone());
-        let ended = self.run_app(name, |settings| reactor::run_for::<T, ()>(owner, settings, drop).map(drop));
-        die_if_interrupted(&signals, &ended);
-        ended.map_err(|why| fatal::exit(why))
-    }
-
-    /// Passes the prepared settings to `run`, which runs the cores. tokio's threads start only after the supervisor has been forked.
-    fn run_app(
-        self,
-        name: &'static str,
-        run: impl FnOnce(RuntimeConfig<crate::app::App<S>>) -> std::result::Result<(), ExitError>,
-    ) -> std::result::Result<(), ExitError> {
-        #[cfg(feature = "tokio-runtime")]
-        let run = |settings| crate::app::tokio_runtime::run_beside(settings, run);
-        let (settings, _metrics) = self.prepare(name)?;
-        run(settings)
-    }
-
-    /// Adapts the app to real cores. Returns its process, and the signals that the run must use.
-    fn prepare_app(&mut self) -> std::result::Result<(crate::app::Process, Signals), ExitError> {
-        // The threads and programs that a task starts would inherit the one CPU of a pinned core.
-        self.settings.pinned &= self.pins_app || !self.settings.cores.is_empty();
-        let RuntimeConfig { config: app, cluster, data, .. } = &mut self.settings;
-        if app.is_replicated() && (cluster.is_none() || data.is_none()) {
-            return Err(ExitError::misuse("a replicated app needs `Runtime::replicate` and `Runtime::data`"));
-        }
-        Ok(app.run_on_real_cores(data.is_some()))
-    }
-}
-
-/// If a signal has cancelled the main task, ends the process by that signal. A failure other than an unfinished shutdown takes precedence.
-#[cfg(feature = "http")]
-fn die_if_interrupted(signals: &Signals, ended: &std::result::Result<(), ExitError>) {
-    if matches!(ended, Ok(()) | Err(ExitError { status: fatal::STATUS_UNFINISHED, .. })) {
-        signals.die_if_interrupted();
-    }
-}
-
-/// Exits unless `node` is one of `count` nodes.
-#[cfg(all(feature = "http", feature = "raft"))]
-fn require_node(node: u16, count: usize) {
-    if usize::from(node) >= count {
-        fatal::exit(ExitError::misuse(format!(
-            "there is no node {node} among {count} nodes, which are counted from 0"
-        )));
     }
 }
 

@@ -10,12 +10,14 @@
 //! second signal ends with the main task; without a main task, it has until the timeout. The [guide](crate::guide::deploying)
 //! describes exit statuses and the handlers of other crates.
 
-mod simulated;
+#[cfg(feature = "http")]
+pub(crate) mod simulated;
 pub mod unix;
 
+#[cfg(feature = "http")]
 pub use simulated::SimSignals;
 
-use crate::app::Core;
+use crate::executor::LocalCore;
 use crate::time::Instant;
 use std::io;
 use unix::SignalKind;
@@ -35,7 +37,7 @@ pub async fn ctrl_c() -> io::Result<()> {
 /// From the first poll on, SIGTERM and Ctrl-C begin that shutdown. The shutdown cancels a main task that does not await it too, and the
 /// process then dies of the signal.
 pub async fn shutdown() -> Instant {
-    Core::current().process().shut_down_on_termination();
-    Core::current().shutdown_watchers().record_shutdown_poll();
-    Instant::from_core(Core::current().shutdown_began().await)
+    LocalCore::current().process.shut_down_on_termination();
+    LocalCore::current().shutdown_watchers.record_shutdown_poll();
+    Instant::from_core(LocalCore::current().shutdown_began().await)
 }

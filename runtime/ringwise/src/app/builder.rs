@@ -4,15 +4,14 @@ use super::data::Preparation;
 use super::error::HttpError;
 use super::files::Files;
 use super::handle::Core;
-use super::net::{TcpStream, listening_address};
 use super::next::Next;
-use super::process::Process;
 use super::request::Request;
 use super::response::Response;
 use super::route_path;
-use super::tasks::BoxFuture;
+use crate::executor::net::{TcpStream, listening_address};
+use crate::executor::{BoxFuture, Name, Program, Setup};
 use machine::{Address, Metrics, NodeId};
-use reactor::Signals;
+use reactor::{ExitError, RuntimeConfig};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,8 +23,11 @@ const DEFAULT_UPLOAD_MAX: u64 = 1 << 30;
 
 /// A function that creates the future of a handler or background task. Every core has its own copy, so that a request does not update a
 /// reference count that is shared between cores.
-pub(super) type Starter<A, T> = Box<dyn Fn(A) -> BoxFuture<Result<T, HttpError>>>;
+pub(super) type Starter<A, T> = Box<dyn Fn(A) -> BoxFuture<T>>;
 type StarterFactory<A, T> = Arc<dyn Fn() -> Starter<A, T> + Send + Sync>;
+
+/// The result of a handler or a hook.
+pub(super) type Answer = Result<Response, HttpError>;
 
 /// The addresses, handlers and settings of a service. Each core keeps its own state of type `S`.
 ///
@@ -36,10 +38,10 @@ pub struct App<S = ()> {
     pub(super) settings: Settings,
     pub(super) new_state: Arc<dyn Fn() -> S + Send + Sync>,
     /// The handlers, in the order of `settings.routes`.
-    pub(super) handlers: Vec<StarterFactory<(Request, Core<S>), Response>>,
-    pub(super) hooks: Vec<StarterFactory<(Request, Core<S>, Next), Response>>,
-    pub(super) stream_handlers: Vec<StarterFactory<(TcpStream, Core<S>), Response>>,
-    pub(super) background: Vec<(Placement, StarterFactory<Core<S>, ()>)>,
+    pub(super) handlers: Vec<StarterFactory<(Request, Core<S>), Answer>>,
+    pub(super) hooks: Vec<StarterFactory<(Request, Core<S>, Next), Answer>>,
+    pub(super) stream_handlers: Vec<StarterFactory<(TcpStream, Core<S>), ()>>,
+    pub(super) background: Vec<(Placement, StarterFactory<Core<S>, Result<(), HttpError>>)>,
     pub(super) metrics: fn(&S, &mut Metrics),
 }
 
@@ -53,15 +55,9 @@ pub(super) struct Settings {
     upload_max: u64,
     has_kit: bool,
     trusted_origins: Vec<String>,
-    pub(super) is_simulated: bool,
     pub(super) has_disk: bool,
-    pub(super) buffer_budget: Option<usize>,
-    /// The process of an app on real cores.
-    pub(super) process: Option<Process>,
+    pub(super) executor: Setup,
     pub(super) main_tasks: usize,
-    /// `None` in a simulation.
-    #[cfg(feature = "tokio-runtime")]
-    pub(super) tokio: Option<tokio::runtime::Handle>,
     pub(super) preparation: Preparation,
     /// All nodes of the cluster. The list is empty unless the app is replicated.
     pub(super) nodes: Vec<NodeId>,
@@ -142,13 +138,9 @@ impl<S: 'static> App<S> {
             upload_max: DEFAULT_UPLOAD_MAX,
             has_kit: true,
             trusted_origins: Vec::new(),
-            is_simulated: true,
             has_disk: true,
-            buffer_budget: None,
-            process: None,
+            executor: Setup::default(),
             main_tasks: 0,
-            #[cfg(feature = "tokio-runtime")]
-            tokio: None,
             preparation: Preparation::default(),
             nodes: Vec::new(),
             node_addresses: Vec::new(),
@@ -299,15 +291,33 @@ impl<S: 'static> App<S> {
     pub fn metrics(self, metrics: fn(&S, &mut Metrics)) -> Self {
         Self { metrics, ..self }
     }
+}
 
-    /// Returns the process, and the signals that the run must use.
-    pub(crate) fn run_on_real_cores(&mut self, has_disk: bool) -> (Process, Signals) {
-        self.settings.is_simulated = false;
-        self.settings.has_disk = has_disk;
-        let (process, signals) = Process::real();
-        process.add_mains(self.settings.main_tasks);
-        self.settings.process = Some(process.clone());
-        (process, signals)
+impl<S: 'static> Program for App<S> {
+    fn setup(&mut self) -> &mut Setup {
+        &mut self.settings.executor
+    }
+
+    fn starts_tasks(&self) -> bool {
+        !self.settings.listeners.is_empty() || !self.background.is_empty()
+    }
+
+    fn prepare(
+        RuntimeConfig { config: app, cluster, data, .. }: &mut RuntimeConfig<Self>,
+    ) -> Result<(), ExitError> {
+        if app.is_replicated() && (cluster.is_none() || data.is_none()) {
+            return Err(ExitError::misuse("a replicated app needs `Runtime::replicate` and `Runtime::data`"));
+        }
+        app.settings.has_disk = data.is_some();
+        app.settings.executor.process.iter().for_each(|process| process.add_mains(app.settings.main_tasks));
+        Ok(())
+    }
+}
+
+impl Endpoint {
+    /// Returns a name such as `GET /users/{id}`.
+    pub(super) fn name(&self) -> Name {
+        Name::Shared(format!("{} {}", self.method.as_str(), self.path).into())
     }
 }
 
@@ -364,7 +374,7 @@ impl Listener {
 }
 
 pub(super) fn factory<A: 'static, T>(
-    function: impl AsyncFn(A) -> Result<T, HttpError> + Send + Sync + 'static,
+    function: impl AsyncFn(A) -> T + Send + Sync + 'static,
 ) -> StarterFactory<A, T> {
     factory_with(function, |function, arguments| Box::pin(async move { (**function)(arguments).await }))
 }
@@ -373,7 +383,7 @@ pub(super) fn factory<A: 'static, T>(
 /// keeps its own copy of the arguments.
 pub(super) fn factory_with<F: Send + Sync + 'static, A, T>(
     function: F,
-    start: impl Fn(Rc<Arc<F>>, A) -> BoxFuture<Result<T, HttpError>> + Copy + Send + Sync + 'static,
+    start: impl Fn(Rc<Arc<F>>, A) -> BoxFuture<T> + Copy + Send + Sync + 'static,
 ) -> StarterFactory<A, T> {
     let shared = Arc::new(function);
     Arc::new(move || {

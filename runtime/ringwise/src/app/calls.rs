@@ -3,8 +3,8 @@
 
 use super::error::HttpError;
 use super::handle::{Core, Job};
-use super::oneshot::Sender;
 use super::storage::{Access, Caller, Outcome, Storage};
+use crate::executor::oneshot::Sender;
 use machine::id::Key;
 use machine::message::Batch;
 use machine::{Context, CoreId, Parcel, Slab, catch_panic};

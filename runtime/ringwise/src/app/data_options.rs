@@ -91,7 +91,7 @@ impl<S: 'static> App<S> {
     /// Makes the app a cluster of the nodes with these link addresses.
     #[cfg(feature = "raft")]
     pub(crate) fn replicated_at(mut self, nodes: &[impl AsRef<str>]) -> Result<Self, String> {
-        let parse = |text: &str| match super::net::remote_address(text) {
+        let parse = |text: &str| match crate::executor::net::remote_address(text) {
             Ok(machine::Address::Unix(_)) | Err(_) => Err(format!(
                 "`{text}` is not the address of a node: write a host and a port, such as shop-0:7200"
             )),
@@ -118,8 +118,10 @@ impl<S: 'static> App<S> {
     }
 
     pub(super) fn new_storage<M: Mode>(&self, cx: &mut impl Context) -> Option<M::Storage> {
-        let settings =
-            StorageSettings { nodes: self.settings.nodes.clone(), is_simulated: self.settings.is_simulated };
+        let settings = StorageSettings {
+            nodes: self.settings.nodes.clone(),
+            is_simulated: self.settings.executor.process.is_none(),
+        };
         if M::IS_REPLICATED != self.is_replicated() {
             cx.fail("simulate an app as a `ReplicatedService` if it calls `App::replicated`, and as an `AppService` if it does not");
             return None;

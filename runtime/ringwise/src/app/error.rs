@@ -7,6 +7,9 @@ use std::error::Error;
 use std::fmt;
 use web::client::ClientError;
 
+/// The status of the error of a send whose client has gone. nginx logs the same number. No client receives it.
+pub(super) const DISCONNECTED: u16 = 499;
+
 /// An error that becomes an HTTP response.
 ///
 /// [`new`](Self::new) creates an error whose message the client receives. `?` converts a string or any type that implements [`Error`]. The

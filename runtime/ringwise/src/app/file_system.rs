@@ -1,8 +1,8 @@
 //! The methods with which a task opens, renames and removes files. Their errors are those of `std::fs`.
 
-use super::fs::File;
-use super::handle::{Core, Operation};
-use machine::file_io::{FileId, FileReply, FileRequest, OpenFlags, OpenMode, PathChange};
+use super::handle::Core;
+use crate::executor::fs::File;
+use machine::file_io::{FileRequest, OpenFlags, OpenMode, PathChange};
 use std::io;
 use std::path::Path;
 
@@ -74,32 +74,13 @@ impl<S: 'static> Core<S> {
     }
 
     async fn open_positional(&self, path: &Path, flags: OpenFlags) -> io::Result<File> {
-        let mut file = self.open_with_flags(path, flags).await?;
-        file.hides_eio = self.is_simulated();
+        let mut file = self.local.open_file(path, flags).await?;
+        file.hides_eio = self.local.is_simulated;
         Ok(file)
     }
 
-    pub(crate) async fn open_with_flags(&self, path: &Path, flags: OpenFlags) -> io::Result<File> {
-        File::open(FileId(self.next_serial()), path, flags, self.file_queue()).await
-    }
-
-    /// Runs a write that outlives its caller. The shutdown and the calls that take a path wait for it.
-    pub(crate) fn write_in_background(&self, file: &File, write: impl Future<Output = ()> + 'static) {
-        let guard = file.begin_background_write();
-        self.queue(Operation::WriteFile(Box::pin(async {
-            write.await;
-            drop(guard);
-            Ok(())
-        })));
-    }
-
-    /// Executes a request that needs no open file.
-    pub(crate) async fn request_path(&self, request: FileRequest) -> io::Result<FileReply> {
-        self.file_queue().execute_on_path(request).await
-    }
-
     async fn change_path(&self, path: &Path, change: PathChange) -> io::Result<()> {
-        self.request_path(FileRequest::Change(path.into(), change)).await.map(drop)
+        self.local.request_path(FileRequest::Change(path.into(), change)).await.map(drop)
     }
 }
 

@@ -62,7 +62,7 @@ impl Files {
         encodings: Encodings,
         core: &Core<S>,
     ) -> Result<Found, HttpError> {
-        if !core.is_simulated()
+        if !core.local.is_simulated
             && let Some(found) = self.directory.find_cached(path, encodings)
         {
             return Ok(found);
@@ -90,7 +90,7 @@ fn file_response<S: 'static>(file: FileResponse, core: Core<S>) -> Response {
 
 async fn read_piece<S: 'static>(body: &mut FileBody, core: &Core<S>) -> Result<Vec<u8>, HttpError> {
     match body.take(false, core.now()) {
-        Some(Next::Bytes(bytes)) if core.is_simulated() => Ok(core.blocking(|| bytes).await?),
+        Some(Next::Bytes(bytes)) if core.local.is_simulated => Ok(core.blocking(|| bytes).await?),
         Some(Next::Bytes(bytes)) => Ok(bytes),
         Some(Next::Blocked(read)) => Ok(core.blocking(|| read.run()).await??),
         Some(Next::Cached(..)) | None => unreachable!("the body is not empty, and ranges were not allowed"),

@@ -1,21 +1,21 @@
 //! Runs the hooks of an app around its requests.
 
-use super::builder::{App, Endpoint, Starter, factory};
+use super::builder::{Answer, App, Endpoint, Starter, factory};
 use super::error::HttpError;
+use super::failures::{catching, log_handler_error};
 use super::handle::Core;
 use super::next::Next;
-use super::origin::log_error;
 use super::request::Request;
 use super::response::Response;
-use super::tasks::BoxFuture;
-use machine::catch_panic;
-use std::future::poll_fn;
+use crate::executor::{BoxFuture, Name};
 use std::rc::Rc;
-use std::task::Poll;
 use web::Handshake;
 use web::config::Refusal;
 
-type Task = BoxFuture<Result<Response, HttpError>>;
+type Task = BoxFuture<Answer>;
+
+/// The name of the task that shows the hooks a request that the server has answered itself.
+pub(super) const HOOK: Name = Name::Fixed("a hook");
 
 impl<S: 'static> App<S> {
     /// Adds a [hook](crate::guide::web#logs-and-tracing) around every request, including those of routes that are added later. The first
@@ -36,8 +36,8 @@ impl<S: 'static> App<S> {
 
 /// One core's hooks, and the handlers that they surround.
 pub(super) struct Hooks<S: 'static> {
-    hooks: Vec<Starter<(Request, Core<S>, Next), Response>>,
-    handlers: Vec<Starter<(Request, Core<S>), Response>>,
+    hooks: Vec<Starter<(Request, Core<S>, Next), Answer>>,
+    handlers: Vec<Starter<(Request, Core<S>), Answer>>,
     routes: Vec<Endpoint>,
     refusal: Refusal,
     core: Core<S>,
@@ -91,12 +91,7 @@ impl<S: 'static> Hooks<S> {
     }
 
     async fn respond(self: Rc<Self>, depth: usize, target: Target, request: Request) -> Response {
-        let mut task = self.start(depth, target, request);
-        let result = poll_fn(|cx| {
-            catch_panic(|| task.as_mut().poll(cx))
-                .unwrap_or_else(|panic| Poll::Ready(Err(format!("it panicked: {panic}").into())))
-        });
-        let response = match (result.await, target) {
+        let response = match (catching(self.start(depth, target, request)).await, target) {
             (
                 Ok(Response { status: 101, .. }),
                 Target::Handler { socket_denial: Some((status, message)), .. },
@@ -104,13 +99,7 @@ impl<S: 'static> Hooks<S> {
             (Ok(response), _) => response,
             (Err(HttpError { response: Some(response), .. }), _) => *response,
             (Err(error), _) => {
-                match self.endpoint(target) {
-                    _ if error.cause.is_none() => {}
-                    Some(Endpoint { method, path, .. }) => {
-                        log_error(format_args!("{} {path}", method.as_str()), &error)
-                    }
-                    None => log_error("a hook", &error),
-                }
+                log_handler_error(&self.endpoint(target).map_or(HOOK, |endpoint| endpoint.name()), &error);
                 self.refuse(error.status, &error.message)
             }
         };

@@ -9,15 +9,14 @@ mod producer;
 mod writers;
 
 pub(super) use inbox::Inbox;
-pub(super) use outbox::DISCONNECTED;
 pub use producer::Message;
 pub use writers::{BodyWriter, Events, Socket};
 
 use super::error::HttpError;
-use super::handle::Core;
-use super::parked::Parked;
+use super::handle::{Core, Reply};
 use super::response::Response;
-use super::tasks::{BoxFuture, Tasks};
+use crate::executor::BoxFuture;
+use crate::executor::parked::Parked;
 use machine::{ConnId, Context};
 use outbox::{Outbox, Piece};
 use producer::{Kind, Producer};
@@ -40,13 +39,6 @@ pub(super) struct Live {
     uploads: BTreeMap<ConnId, (RequestId, Inbox<Vec<u8>>)>,
 }
 
-/// The result of a handler, and the request that it answers.
-pub(super) struct Reply {
-    pub(super) id: RequestId,
-    pub(super) handshake: Handshake,
-    pub(super) result: Result<Response, HttpError>,
-}
-
 struct Output {
     stream: OpenStream,
     outbox: Outbox,
@@ -57,11 +49,10 @@ struct Output {
 
 impl Live {
     /// Sends the result of a handler. For a live response, returns the task that produces the body.
-    pub(super) fn respond<S: 'static, L, T>(
+    pub(super) fn respond<S: 'static>(
         &mut self,
         Reply { id, handshake, result }: Reply,
         core: &Core<S>,
-        tasks: &Tasks<L, T>,
         server: &mut Server,
         cx: &mut impl Context,
     ) -> Option<BoxFuture<Result<(), HttpError>>> {
@@ -70,7 +61,7 @@ impl Live {
             Ok(response @ Response { producer: None, .. }) => response.send(server, id, cx),
             Ok(response @ Response { producer: Some(parked), .. }) => {
                 if let Some((stream, producer)) = open(id, handshake, response, parked, server, cx) {
-                    let waker = tasks.connection_waker(id.conn());
+                    let waker = core.local.connection_waker(id.conn());
                     let messages = matches!(producer.kind, Kind::Socket).then(|| Inbox::new(waker.clone()));
                     let outbox = Outbox::new(waker);
                     let task = producer.start(outbox.clone(), messages.clone(), core.clone());

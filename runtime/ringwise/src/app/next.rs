@@ -2,7 +2,7 @@
 
 use super::request::Request;
 use super::response::Response;
-use super::tasks::BoxFuture;
+use crate::executor::BoxFuture;
 use std::fmt;
 
 /// The later hooks and the handler of a request. See [`App::around`](super::App::around).

@@ -1,6 +1,6 @@
 //! The response that a handler returns.
 
-use super::parked::Parked;
+use crate::executor::parked::Parked;
 use machine::Context;
 use serde::Serialize;
 use std::borrow::Cow;

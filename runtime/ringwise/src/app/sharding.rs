@@ -1,7 +1,9 @@
 //! The methods with which a task reaches the core that owns a key.
 
-use super::handle::{Core, Job, Operation};
-use super::net::TcpStream;
+use super::failures::log_stream_result;
+use super::handle::{Core, Job};
+use crate::executor::Operation;
+use crate::executor::net::TcpStream;
 use machine::message::Batch;
 use machine::{Archived, CoreId, Message};
 use std::marker::PhantomData;
@@ -72,12 +74,9 @@ impl<S: 'static> Core<S> {
         core: CoreId,
         serve: impl AsyncFnOnce(TcpStream, Self) -> io::Result<()> + Send + 'static,
     ) {
-        self.assert_exists(core);
-        self.queue(Operation::Move(
-            stream,
-            core,
-            Box::new(|stream, core| Box::pin(async move { serve(stream, core.cast()).await })),
-        ));
+        self.local.assert_exists(core);
+        let serve = async |stream| log_stream_result(serve(stream, Core::current().cast()).await);
+        self.local.queue(Operation::Move(stream, core, Box::new(|stream| Box::pin(serve(stream)))));
     }
 }
 

@@ -2,9 +2,9 @@
 
 use super::builder::{App, Listener, Placement, Protocol, factory, factory_with};
 use super::error::HttpError;
+use super::failures::log_stream_result;
 use super::handle::Core;
-use super::net::TcpStream;
-use super::origin::stream_outcome;
+use crate::executor::net::TcpStream;
 use std::io;
 
 impl<S: 'static> App<S> {
@@ -37,7 +37,7 @@ impl<S: 'static> App<S> {
     /// their unread input, starting with those that have held the most bytes for the longest time.
     /// Each core reports its use in steps of 512 KiB.
     pub fn buffer_budget(mut self, bytes: usize) -> Self {
-        self.settings.buffer_budget = Some(bytes);
+        self.settings.executor.buffer_budget = Some(bytes);
         self
     }
 
@@ -72,7 +72,7 @@ impl<S: 'static> App<S> {
         let protocol = Protocol::Stream(self.stream_handlers.len());
         self.settings.listeners.extend(Listener::list(address, is_tls, protocol));
         self.stream_handlers.push(factory_with(handler, |handler, (stream, core)| {
-            Box::pin(async move { stream_outcome((**handler)(stream, core).await) })
+            Box::pin(async move { log_stream_result((**handler)(stream, core).await) })
         }));
         self
     }

@@ -4,7 +4,8 @@ use super::application::Routes;
 use super::task_group::TaskGroup;
 use super::timer::CoreTimer;
 use super::transport;
-use crate::app::{Core, TcpStream};
+use crate::executor::LocalCore;
+use crate::net::TcpStream;
 use axum::body::Body;
 use axum::extract::Request;
 use futures_util::future::Either;
@@ -32,7 +33,7 @@ pub(super) struct Protocols {
 impl Protocols {
     pub(super) fn new(tasks: TaskGroup, head_timeout: Duration) -> Self {
         // hyper takes the date from the system clock, which would make a simulation irreproducible.
-        let has_date = !Core::current().is_simulated();
+        let has_date = !LocalCore::current().is_simulated;
         let mut builder = auto::Builder::new(tasks.clone());
         builder.http1().auto_date_header(has_date).timer(CoreTimer).header_read_timeout(head_timeout);
         builder.http2().auto_date_header(has_date).enable_connect_protocol();

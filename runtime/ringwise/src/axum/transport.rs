@@ -5,7 +5,8 @@
 //! HTTP needs no lock and no further copy. At any other time, the transport uses a bounded channel for each direction, which a task
 //! relays to the stream.
 
-use crate::app::{Core, ReadHalf, TcpStream, WriteHalf};
+use crate::app::{ReadHalf, TcpStream, WriteHalf};
+use crate::executor::{LocalCore, Name, Role};
 use futures_util::FutureExt;
 use std::cell::RefCell;
 use std::future::pending;
@@ -82,7 +83,7 @@ impl Socket {
         let lent = Rc::into_inner(lent).expect("the loan has ended");
         let (from_client, to_client) = lent.stream.into_inner().into_split();
         let output = Output { handler: from_handler, chunk: Vec::new(), client: to_client };
-        Core::current().start_relay(async move {
+        LocalCore::current().start(Role::Relay, Name::STREAM, async move {
             tokio::select! {
                 biased;
                 () = input.relay(from_client) => {}

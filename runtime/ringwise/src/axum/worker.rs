@@ -131,6 +131,6 @@ async fn accept(
 
 /// Completes shortly before the deadline of the runtime's shutdown.
 async fn cutoff(core: &Core) {
-    let deadline = time::Instant::from_core(core.shutdown_began().await);
+    let deadline = time::Instant::from_core(core.local.shutdown_began().await);
     time::sleep((deadline - time::Instant::now()).mul_f64(REQUESTS_SHARE)).await;
 }

@@ -4,7 +4,7 @@
 //! task writes them in the background. All other operations first wait for that task.
 
 use super::metadata::Metadata;
-use crate::app::{self, Core};
+use crate::executor::{self, LocalCore};
 use crate::logger::report_failure;
 use machine::errno::{EINVAL, ESPIPE};
 use machine::file_io::OpenFlags;
@@ -36,7 +36,7 @@ pub struct File {
 }
 
 struct Shared {
-    file: app::File,
+    file: executor::fs::File,
     path: PathBuf,
     is_appending: bool,
     has_offsets: bool,
@@ -133,12 +133,13 @@ impl File {
     pub(super) fn poll_write_bytes(&mut self, bytes: &[u8], cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         ready!(self.poll_pending_seek(cx))?;
         ready!(self.poll_written(cx))?;
-        let length = bytes.len().min(app::File::REQUEST_BYTES_MAX);
+        let length = bytes.len().min(executor::fs::File::REQUEST_BYTES_MAX);
         if length > 0 {
             self.discard_read();
             let shared = self.shared.clone();
             shared.is_writing.set(true);
-            Core::current().write_in_background(&shared.file, shared.clone().write(bytes[..length].to_vec()));
+            LocalCore::current()
+                .write_in_background(&shared.file, shared.clone().write(bytes[..length].to_vec()));
             self.flushing = Some(Box::pin(async move { shared.flushed().await.map(drop) }));
         }
         Poll::Ready(Ok(length))
@@ -182,7 +183,7 @@ fn poll_pending(pending: &mut Pending<()>, cx: &mut Context<'_>) -> Poll<io::Res
 }
 
 impl Shared {
-    async fn flushed(&self) -> io::Result<&app::File> {
+    async fn flushed(&self) -> io::Result<&executor::fs::File> {
         self.file.wait_for_background_write().await;
         self.write_error.take().map_or(Ok(&self.file), Err)
     }
@@ -295,7 +296,7 @@ impl OpenOptions {
 
     /// Opens a file. Fails with `InvalidInput` if the options contradict each other.
     pub async fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
-        let file = Core::current().open_with_flags(path.as_ref(), self.0).await?;
+        let file = LocalCore::current().open_file(path.as_ref(), self.0).await?;
         let shared = Rc::new(Shared {
             has_offsets: file.has_offsets().await?,
             file,

@@ -1,6 +1,6 @@
 //! Makes the requests that take a path. Each runs in its own task, so that the caller holds no `Core` and its future stays `Send`.
 
-use crate::app::Core;
+use crate::executor::LocalCore;
 use crate::task::{JoinHandle, spawn};
 use machine::file_io::{FileReply, FileRequest, PathChange, PathQuery};
 use std::io;
@@ -18,7 +18,7 @@ pub(super) async fn change(path: &Path, change: PathChange) -> io::Result<()> {
 }
 
 async fn execute(request: FileRequest) -> io::Result<FileReply> {
-    let mut request = Request(spawn(async { Core::current().request_path(request).await }));
+    let mut request = Request(spawn(async { LocalCore::current().request_path(request).await }));
     (&mut request.0).await?
 }
 

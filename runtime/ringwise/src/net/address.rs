@@ -1,7 +1,7 @@
 //! The forms in which a program can write an address, and the lookup of host names.
 
-use crate::app::Core;
-use crate::app::net::parse_address;
+use crate::executor::LocalCore;
+use crate::executor::net::parse_address;
 use machine::Address;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
@@ -27,7 +27,7 @@ pub async fn lookup_host<A: ToSocketAddrs>(host: A) -> io::Result<impl Iterator<
             }
             Address::Name(host, port) => {
                 found.extend(
-                    Core::current().resolve(host).await?.into_iter().map(|ip| SocketAddr::new(ip, port)),
+                    LocalCore::current().resolve(host).await?.into_iter().map(|ip| SocketAddr::new(ip, port)),
                 );
             }
             Address::Unix(_) => {}

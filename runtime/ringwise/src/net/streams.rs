@@ -1,8 +1,8 @@
 //! Opens streams and listeners on the current core.
 
 use super::address::{ToSocketAddrs, lookup_host, try_each};
-use crate::app::net::{TcpStream, UnixStream};
-use crate::app::{self, Core};
+use crate::executor::LocalCore;
+use crate::executor::net::{self, TcpStream, UnixStream};
 use machine::Address;
 use std::io;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use std::path::Path;
 
 /// A TCP listener of one core. Connections wait in the kernel's backlog until they are accepted. Dropping the listener frees its port.
 #[derive(Debug)]
-pub struct TcpListener(pub(crate) app::TcpListener);
+pub struct TcpListener(pub(crate) net::TcpListener);
 
 impl TcpListener {
     /// Binds the first address that is free. Port 0 picks a free port, and `[::]` serves only IPv6.
@@ -19,11 +19,13 @@ impl TcpListener {
     /// The other cores may bind the [resulting address](Self::local_addr) too, and then share its connections.
     ///
     /// # Errors
-    /// Fails as [`Core::listen`] does, or if a host name is unknown.
+    /// Fails as [`Core::listen`](crate::app::Core::listen) does, or if a host name is unknown.
     pub async fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
-        try_each(lookup_host(address).await?, async |address| Core::current().listen(address).await)
-            .await
-            .map(Self)
+        try_each(lookup_host(address).await?, async |address| {
+            LocalCore::current().listen(Address::Ip(address), false).await
+        })
+        .await
+        .map(Self)
     }
 
     /// Waits for a connection, and returns it with the address of its client. Dropping the future loses none.
@@ -48,15 +50,15 @@ impl TcpStream {
     /// Connects to the first address that accepts. Dropping the future ends the attempt.
     ///
     /// # Errors
-    /// Fails as [`Core::connect`] does.
+    /// Fails as [`Core::connect`](crate::app::Core::connect) does.
     pub async fn connect(address: impl ToSocketAddrs) -> io::Result<Self> {
-        try_each(address.to_addresses()?, async |address| Core::current().connect_to(address).await).await
+        try_each(address.to_addresses()?, async |address| LocalCore::current().connect(address).await).await
     }
 }
 
 /// Like a [`TcpListener`], for a Unix socket. Dropping it leaves its file behind.
 #[derive(Debug)]
-pub struct UnixListener(app::TcpListener);
+pub struct UnixListener(net::TcpListener);
 
 impl UnixListener {
     /// Creates a socket file, or replaces one at which nothing listens. Unlike tokio's function, this one is `async`.
@@ -64,7 +66,7 @@ impl UnixListener {
     /// # Errors
     /// Fails if the path is in use, cannot be created, or is not UTF-8.
     pub async fn bind(path: impl AsRef<Path>) -> io::Result<Self> {
-        Core::current().listen(unix_address(path.as_ref())?).await.map(Self)
+        LocalCore::current().listen(unix_address(path.as_ref())?, false).await.map(Self)
     }
 
     /// Like [`TcpListener::accept`]. The address of the client is always unnamed.
@@ -83,9 +85,9 @@ impl UnixStream {
     /// Connects to a socket file.
     ///
     /// # Errors
-    /// Fails as [`Core::connect`] does, or if the path is not UTF-8.
+    /// Fails as [`Core::connect`](crate::app::Core::connect) does, or if the path is not UTF-8.
     pub async fn connect(path: impl AsRef<Path>) -> io::Result<Self> {
-        Core::current().connect_to(unix_address(path.as_ref())?).await.map(TcpStream::into_unix)
+        LocalCore::current().connect(unix_address(path.as_ref())?).await.map(TcpStream::into_unix)
     }
 }
 

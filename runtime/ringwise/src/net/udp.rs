@@ -1,7 +1,7 @@
 //! A UDP socket with tokio's signatures and the kernel's errors.
 
 use super::address::{ToSocketAddrs, lookup_host, try_each};
-use crate::app::{self, Core};
+use crate::executor::{LocalCore, udp};
 use machine::errno::{EDESTADDRREQ, EINVAL, ENOTCONN};
 use machine::udp::UdpOptions;
 use std::io;
@@ -12,12 +12,12 @@ use std::num::NonZeroU8;
 ///
 /// Dropping it closes it. The same core can then bind its port at once, and other threads can after the core's next turn.
 #[derive(Debug)]
-pub struct UdpSocket(app::UdpSocket);
+pub struct UdpSocket(udp::UdpSocket);
 
 impl UdpSocket {
     /// Binds the first of the addresses that is available. A socket serves only one IP version, even at `[::]`.
     pub async fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
-        try_each(lookup_host(address).await?, async |at| Core::current().bind_udp_at(at, false).await)
+        try_each(lookup_host(address).await?, async |at| LocalCore::current().bind_udp(at, false).await)
             .await
             .map(Self)
     }

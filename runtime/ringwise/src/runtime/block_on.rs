@@ -1,11 +1,18 @@
 //! Runs a future from synchronous code.
 
-use super::{APP, Runtime, die_if_interrupted};
-use crate::app::{App, AppService, Core};
-use crate::join_handle;
+use super::tasks::die_if_interrupted;
+use super::{APP, Runtime};
+use crate::executor::{LocalCore, Program, join_handle, main_task};
 use machine::Service;
 use reactor::{ExitError, Signals, fatal};
 use std::panic::resume_unwind;
+
+/// The service that runs a plain future. With the feature `http`, it is an app without routes, so that every task can use `app::Core`.
+#[cfg(feature = "http")]
+pub(crate) type PlainService = crate::app::AppService;
+#[cfg(not(feature = "http"))]
+pub(crate) type PlainService = crate::executor::service::TaskService;
+pub(crate) type PlainConfig = <PlainService as Service>::Config;
 
 /// Starts a core for each CPU, runs a future on the calling thread, and returns its output. See the [guide](crate::guide::tasks).
 ///
@@ -25,44 +32,43 @@ use std::panic::resume_unwind;
 /// # Panics
 /// Passes on a panic of the future.
 pub fn block_on<F: IntoFuture>(future: F) -> Result<F::Output, ExitError> {
-    Runtime::new(App::new()).block_on(future)
+    Runtime::new(PlainConfig::default()).block_on_plain(future)
 }
 
-impl<S: 'static> Runtime<App<S>> {
-    /// Like [`block_on()`], with this runtime's settings. The app serves its clients until the future ends, and then shuts down gracefully.
-    /// A [hot upgrade](Self::hot_upgrade) that cancels the future results in an error with status 6.
-    pub fn block_on<F: IntoFuture>(mut self, future: F) -> Result<F::Output, ExitError> {
-        if Core::try_current().is_some() {
+impl Runtime<PlainConfig> {
+    pub(crate) fn block_on_plain<F: IntoFuture>(self, future: F) -> Result<F::Output, ExitError> {
+        self.block_on_as::<PlainService, F>(APP, future)
+    }
+}
+
+#[expect(private_bounds, reason = "all methods are private")]
+impl<C: Program> Runtime<C> {
+    /// Runs the future as the main task of the service `T`, whose default name is `kind`.
+    pub(super) fn block_on_as<T: Service<Config = C>, F: IntoFuture>(
+        mut self,
+        kind: &'static str,
+        future: F,
+    ) -> Result<F::Output, ExitError> {
+        if LocalCore::try_current().is_some() {
             return Err(ExitError::misuse("a task cannot call `block_on`: await the future instead"));
         }
         crate::logger::enable_fallback();
         let (completion, handle) = join_handle::channel();
-        let (process, signals) = self.prepare_app()?;
+        let (process, signals) = self.prepare_tasks()?;
         process.keep_default_actions();
         // This task never counts as successful, because only the caller can judge its output.
         process.add_mains(1);
-        let ended = reactor::lend(completion.run(Box::pin(future.into_future())), |main| {
-            self.settings.config = self.settings.config.with_main_future(main);
-            #[cfg(feature = "raft")]
-            if self.settings.config.is_replicated() {
-                return self.run_here::<crate::app::ReplicatedService<S>>(&signals, super::REPLICATED_APP);
-            }
-            self.run_here::<AppService<S>>(&signals, APP)
+        let ended = reactor::lend(completion.run(future.into_future()), |main| {
+            let is_alone = !self.settings.config.starts_tasks();
+            main_task::set(self.settings.config.setup(), main, is_alone);
+            let name = self.name.unwrap_or(kind);
+            self.run_tasks(name, |settings| reactor::run_here::<T>(signals.clone(), settings))
         });
         match handle.take_result() {
             Some(Ok(output)) => ended.map(|()| output),
             Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
             Some(Err(_)) | None => Err(end_without_output(&signals, ended)),
         }
-    }
-
-    fn run_here<T: Service<Config = App<S>>>(
-        self,
-        signals: &Signals,
-        kind: &'static str,
-    ) -> Result<(), ExitError> {
-        let name = self.name.unwrap_or(kind);
-        self.run_app(name, |settings| reactor::run_here::<T>(signals.clone(), settings))
     }
 }
 

@@ -1,8 +1,8 @@
 //! Signals in simulated tests.
 
 use super::unix::SignalKind;
-use crate::app::{AppService, Effect, Mode};
-use machine::{CoreId, NodeId};
+use crate::executor::{Effect, LocalCore};
+use machine::{CoreId, NodeId, Service};
 use sim::Simulation;
 
 /// Adds signals to the [`Simulation`] of an app. A simulated task can use [`raise`](super::unix::raise) instead.
@@ -14,15 +14,19 @@ pub trait SimSignals {
     fn send_signal(&mut self, node: NodeId, kind: SignalKind);
 }
 
-impl<S: 'static, M: Mode> SimSignals for Simulation<AppService<S, M>> {
-    fn send_signal(&mut self, node: NodeId, kind: SignalKind) {
-        if !self.is_alive(node) {
-            return;
-        }
-        match self.shard(node, CoreId(0)).process().deliver(kind.into()) {
-            Effect::None => {}
-            Effect::ShutDown => self.drain(node),
-            Effect::Kill => self.kill(node),
-        }
+/// Implements [`SimSignals`] for a service whose executor `core` returns.
+pub(crate) fn send_signal<S: Service>(
+    sim: &mut Simulation<S>,
+    node: NodeId,
+    kind: SignalKind,
+    core: fn(&S) -> &LocalCore,
+) {
+    if !sim.is_alive(node) {
+        return;
+    }
+    match core(sim.shard(node, CoreId(0))).process.deliver(kind.into()) {
+        Effect::None => {}
+        Effect::ShutDown => sim.drain(node),
+        Effect::Kill => sim.kill(node),
     }
 }

@@ -1,6 +1,6 @@
 //! Listeners for any Unix signal.
 
-use crate::app::{Core, Effect, Process};
+use crate::executor::{Effect, LocalCore, Operation, Process};
 use machine::id::Key;
 use reactor::signal_numbers;
 use std::ffi::c_int;
@@ -32,7 +32,7 @@ use std::{fmt, io};
 /// Panics outside a task.
 #[track_caller]
 pub fn signal(kind: SignalKind) -> io::Result<Signal> {
-    let process = Core::current().process().clone();
+    let process = LocalCore::current().process.clone();
     Ok(Signal { key: process.add_listener(kind.0)?, process, kind })
 }
 
@@ -46,14 +46,14 @@ pub fn signal(kind: SignalKind) -> io::Result<Signal> {
 #[track_caller]
 pub fn raise(kind: SignalKind) -> io::Result<()> {
     reactor::check_catchable(kind.0)?;
-    let core = Core::current();
-    if !core.is_simulated() {
+    let core = LocalCore::current();
+    if !core.is_simulated {
         return reactor::raise(kind.0);
     }
-    match core.process().deliver(kind.0) {
+    match core.process.deliver(kind.0) {
         Effect::None => {}
-        Effect::ShutDown => core.request_shutdown(),
-        Effect::Kill => core.fail(format!("signal {} has killed the process", kind.0)),
+        Effect::ShutDown => core.queue(Operation::ShutDown),
+        Effect::Kill => core.queue(Operation::Fail(format!("signal {} has killed the process", kind.0))),
     }
     Ok(())
 }
@@ -79,9 +79,9 @@ impl Signal {
         let earlier = self.process.received_termination();
         let poll = self.process.poll_listener(self.key, cx);
         if matches!(self.kind.0, signal_numbers::SIGTERM | signal_numbers::SIGINT)
-            && let Some(core) = Core::try_current()
+            && let Some(core) = LocalCore::try_current()
         {
-            core.shutdown_watchers().record_listener_poll(self.kind.0, poll, earlier);
+            core.shutdown_watchers.record_listener_poll(self.kind.0, poll, earlier);
         }
         poll.map(|_| Some(()))
     }

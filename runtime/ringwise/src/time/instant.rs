@@ -1,6 +1,6 @@
 //! The clock of tasks.
 
-use crate::app::Core;
+use crate::executor::LocalCore;
 use reactor::clock;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::time::Duration;
@@ -13,8 +13,8 @@ impl Instant {
     /// Reads the clock. Outside a task, that is always the real clock.
     #[must_use]
     pub fn now() -> Self {
-        match Core::try_current().filter(Core::is_simulated) {
-            Some(core) => Self::from_core(core.now()),
+        match LocalCore::try_current().filter(|core| core.is_simulated) {
+            Some(core) => Self::from_core(core.now().at),
             None => Self(std::time::Instant::now()),
         }
     }

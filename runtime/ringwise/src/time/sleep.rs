@@ -1,7 +1,7 @@
 //! A timer that expires once.
 
 use super::instant::Instant;
-use crate::app::Timer;
+use crate::executor::Timer;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::instant::Instant;
 use super::sleep::sleep_until;
-use crate::app::unless;
+use crate::executor::unless;
 use std::pin::pin;
 use std::time::Duration;
 use std::{fmt, io};

@@ -19,4 +19,6 @@ mod probes;
 mod replies;
 mod signals;
 #[cfg(feature = "http")]
+mod spawning;
+#[cfg(feature = "http")]
 mod transfers;

@@ -16,6 +16,24 @@ struct Layers {
 
 const TABLE: &[Layers] = &[
     Layers {
+        folder: "runtime/ringwise/src",
+        parts: &[
+            "logger",
+            "executor",
+            "time",
+            "task",
+            "net",
+            "fs",
+            "signal",
+            "*",
+            "app",
+            "sim_http",
+            "axum",
+            "runtime",
+            "macro_support",
+        ],
+    },
+    Layers {
         folder: "loadgen/src",
         parts: &["options", "plan", "measurement", "client", "report", "commands"],
     },

@@ -3,11 +3,12 @@
 use super::access::{Kind, pinned_keys, request, request_early};
 use super::schema::{self, Schema, Unfinished};
 use crate::app::error::HttpError;
-use crate::app::handle::{Core, await_each};
+use crate::app::handle::Core;
 use crate::app::storage::{
     Draft, ENTRY_BYTES_MAX, MIGRATED_BYTES_MAX, STEP_BYTES, Scope, TABLE_BYTES_MAX, TRANSACTION_BYTES_MAX,
 };
 use crate::durable_map::{Operation, PINNED, read_record, write_record};
+use crate::executor::join_handle::await_each;
 use machine::CoreId;
 
 const MAGIC: &[u8] = b"ringwise backup 1\n";

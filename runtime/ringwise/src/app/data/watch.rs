@@ -3,7 +3,7 @@
 use crate::app::error::HttpError;
 use crate::app::handle::Core;
 use crate::app::storage::Access;
-use crate::app::tasks::BoxFuture;
+use crate::executor::BoxFuture;
 use machine::CoreId;
 use std::fmt;
 use std::future::poll_fn;
@@ -25,7 +25,7 @@ pub struct Watch<S: 'static = ()> {
 
 impl<S: 'static> Watch<S> {
     pub(super) fn new(core: &Core<S>, prefix: Vec<u8>, owners: impl Iterator<Item = CoreId>) -> Self {
-        let mut watch = Self { core: core.clone(), prefix, id: core.next_serial(), owners: Vec::new() };
+        let mut watch = Self { core: core.clone(), prefix, id: core.local.next_serial(), owners: Vec::new() };
         watch.owners = owners.map(|owner| (owner, watch.subscribe(owner))).collect();
         watch
     }

@@ -1,15 +1,12 @@
 //! The queue from the tasks of one core to a connection.
 
 use super::{ITEM_OVERHEAD_BYTES, QUEUE_BYTES_MAX};
-use crate::app::error::HttpError;
+use crate::app::error::{DISCONNECTED, HttpError};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
-
-/// The status of the error of a send whose client has gone. nginx logs the same number. No client receives it.
-pub(in crate::app) const DISCONNECTED: u16 = 499;
 
 #[derive(Clone)]
 pub(super) struct Outbox(Rc<RefCell<State>>);

@@ -1,8 +1,0 @@
-//! UDP sockets for tasks. A socket shares its state with the service, which starts the socket's requests at the end of the event.
-
-mod socket;
-mod sockets;
-
-pub use socket::UdpSocket;
-pub(super) use socket::udp_address;
-pub(super) use sockets::{UdpQueue, UdpSockets};

@@ -1,0 +1,207 @@
+//! The loop that polls the tasks of a core after each [event](events), and starts their operations.
+
+mod events;
+mod stopping;
+
+use super::budget::Budget;
+use super::fs::StartedRequests;
+use super::local_core::{Continuation, Job, LocalCore, Operation, Scope};
+use super::net::{Sockets, TcpStream};
+use super::pool::Pool;
+use super::run_queue::Woken;
+use super::setup::Setup;
+use super::shutdown::Shutdown;
+use super::task::{Name, Role, Task};
+use super::tasks::Tasks;
+use super::udp::UdpSockets;
+use super::user::User;
+use machine::id::Key;
+use machine::{Context, Instant, Parcel, RuntimeRequests, TimerId, catch_panic};
+use std::time::Duration;
+
+/// When a turn has used its [`Budget`], a timer continues the remaining work after this delay. The delay must not be zero, because the timer
+/// would then fire in the same turn.
+const CONTINUE_DELAY: Duration = Duration::from_micros(1);
+/// For back-pressure between cores, a job counts as this many bytes. The true size of a closure's data is unknown.
+const JOB_BYTES: usize = 256;
+
+const WAKE_TIMER: TimerId = TimerId(0);
+const SHUTDOWN_TIMER: TimerId = TimerId(1);
+/// Fires when another thread has woken a task, so that this core polls the task.
+const THREAD_TIMER: TimerId = TimerId(2);
+
+/// The service passes an event to the method of the same name, and then calls [`advance`](Self::advance).
+pub(crate) struct Executor {
+    core: LocalCore,
+    tasks: Tasks,
+    pub(crate) sockets: Sockets,
+    files: StartedRequests,
+    udp: UdpSockets,
+    pool: Pool,
+    /// The number of jobs that this core has sent to others, and that they have not confirmed yet.
+    unconfirmed_jobs: usize,
+    /// The time for which [`WAKE_TIMER`] is set.
+    wake_at: Option<Instant>,
+    /// Whether [`WAKE_TIMER`] has fired in this turn.
+    is_wake_due: bool,
+    /// The time of this turn's first event.
+    turn_began: Option<Instant>,
+    budget: Budget,
+    shutdown: Shutdown,
+    /// A real core is entered for its whole life. This field is the last, because the destructors of the others may use the core.
+    entered: Option<Scope>,
+}
+
+enum JobParcel {
+    Run(Job),
+    Confirm,
+}
+
+impl Executor {
+    pub(crate) fn new(setup: &Setup, cx: &mut impl Context) -> Self {
+        #[cfg(feature = "tokio-runtime")]
+        super::tokio_runtime::enter(setup);
+        if let Some(bytes) = setup.buffer_budget {
+            cx.runtime_requests().set_buffer_budget(bytes);
+        }
+        let core = LocalCore::new(setup.process.clone(), cx.timer_waker(THREAD_TIMER), cx);
+        Self {
+            tasks: Tasks::new(core.run_queue.clone()),
+            sockets: Sockets::new(
+                core.sockets.clone(),
+                core.run_queue.clone(),
+                setup.buffer_budget.is_some(),
+            ),
+            files: StartedRequests::default(),
+            udp: UdpSockets::default(),
+            pool: Pool::default(),
+            unconfirmed_jobs: 0,
+            wake_at: None,
+            is_wake_due: false,
+            turn_began: None,
+            budget: Budget::FULL,
+            shutdown: Shutdown::new(core.process.board().clone()),
+            entered: (!core.is_simulated).then(|| core.enter()),
+            core,
+        }
+    }
+
+    pub(crate) fn core(&self) -> &LocalCore {
+        &self.core
+    }
+
+    /// Enters a simulated core. Call it before any code of the program runs.
+    #[inline]
+    pub(crate) fn enter(&self) -> Option<Scope> {
+        self.entered.is_none().then(|| self.core.enter())
+    }
+
+    #[inline]
+    pub(crate) fn spawn(&mut self, task: Task) {
+        self.tasks.spawn(task);
+    }
+
+    /// Returns the number of running tasks that delay a shutdown.
+    pub(crate) fn unfinished(&self) -> usize {
+        self.tasks.unfinished()
+    }
+
+    /// Continues all work that an event has made possible.
+    pub(crate) fn advance(&mut self, user: &mut impl User, cx: &mut impl Context) {
+        let _scope = self.enter();
+        let began = cx.now();
+        self.turn_began.get_or_insert(began);
+        self.core.set_time(cx.clocks());
+        self.budget.begin_event();
+        while self.budget.has_steps() && self.step(user, cx) {
+            self.budget.count_step(cx.now() - began);
+        }
+        self.sockets.execute_requests(cx);
+        self.files.start_waiting(&self.core.files, cx);
+        self.udp.start_waiting(&self.core.udp, cx);
+        let has_more = !self.budget.has_polls();
+        let wake_at = if has_more { Some(cx.now() + CONTINUE_DELAY) } else { self.core.timers.earliest() };
+        if wake_at != self.wake_at {
+            self.wake_at = wake_at;
+            cx.set_timer_at(WAKE_TIMER, wake_at);
+        }
+        if self.shutdown.is_under_way() && self.budget.has_steps() {
+            self.advance_shutdown(user, cx);
+        }
+    }
+
+    /// Does one piece of work. Returns false if there is none.
+    fn step(&mut self, user: &mut impl User, cx: &mut impl Context) -> bool {
+        self.sockets.execute_requests(cx);
+        if let Some(operation) = self.core.next_operation() {
+            self.start_operation(operation, user, cx);
+        } else if !user.step(cx) {
+            match self.budget.has_polls().then(|| self.core.run_queue.pop()).flatten() {
+                Some(Woken::Task(task)) => self.poll(task, cx),
+                Some(Woken::Buffers(conn)) => self.sockets.recount(conn, cx),
+                Some(Woken::Connection(conn)) => user.on_connection_woken(conn, cx),
+                None => return false,
+            }
+        }
+        true
+    }
+
+    fn poll(&mut self, task: Key, cx: &mut impl Context) {
+        self.budget.count_poll();
+        self.shutdown.count_poll();
+        self.core.shutdown_watchers.current.set(Some(task));
+        let has_ended = self.tasks.poll(task, |name| cx.runtime_requests().end_event_part(name));
+        self.core.set_time(cx.clocks());
+        // A task that reacts to the shutdown gets time to clean up.
+        if self.core.shutdown.take_was_noticed() {
+            self.tasks.set_role(task, Role::Work);
+        }
+        if has_ended {
+            let was_watcher = self.core.shutdown_watchers.remove(task);
+            if self.tasks.remove(task) || was_watcher {
+                self.shutdown.count_work(self.core.run_queue.len());
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn start_operation(&mut self, operation: Operation, user: &mut impl User, cx: &mut impl Context) {
+        match operation {
+            Operation::Spawn(task) => self.tasks.spawn(task),
+            Operation::RunOn(to, job) if to == cx.core() => job(&self.core),
+            Operation::RunOn(to, job) => {
+                self.unconfirmed_jobs += 1;
+                cx.send_parcel(to, Parcel::new(JobParcel::Run(job), JOB_BYTES));
+            }
+            Operation::Block(work, result) => self.pool.run(work, result, cx),
+            Operation::QueueBlocking(work) => self.pool.queue(work, cx),
+            Operation::Move(stream, to, serve) if to == cx.core() => self.continue_stream(stream, serve),
+            Operation::Move(stream, to, serve) => {
+                self.shutdown.count_sent_task();
+                self.sockets.send(&stream, to, serve, cx);
+            }
+            Operation::CheckLocalTasks(done) => done.call(|| self.may_end_local_tasks()),
+            Operation::EndLocalTasks(done) => self.end_local_tasks(done),
+            Operation::ShutDown => cx.runtime_requests().begin_shutdown(),
+            Operation::Fail(why) => cx.fail(&why),
+            Operation::User => user.start_operation(cx),
+        }
+    }
+
+    fn continue_stream(&mut self, stream: TcpStream, serve: Continuation) {
+        self.tasks.spawn(Task::new(Role::Work, Name::STREAM, serve(stream)));
+    }
+
+    /// Drops the tasks while their destructors can still use the core. Operations may refer to the core, and would otherwise leak it.
+    pub(crate) fn drop_tasks(&mut self) {
+        let _scope = self.enter();
+        self.tasks.cancel_if(|_| true);
+        let _ = catch_panic(|| while self.core.next_operation().is_some() {});
+    }
+}
+
+impl Drop for Executor {
+    fn drop(&mut self) {
+        self.drop_tasks();
+    }
+}

@@ -1,0 +1,245 @@
+//! The handle through which a task uses the executor of its core.
+
+use super::entered::Entered;
+use super::fs::FileQueue;
+use super::join_handle::{self, Completion, JoinHandle};
+use super::net::{Requests, TcpStream};
+use super::oneshot;
+use super::pool::{Closure, ResultSender};
+use super::process::Process;
+use super::run_queue::RunQueue;
+use super::shutdown_watchers::ShutdownWatchers;
+use super::signal::Signal;
+use super::task::{BoxFuture, Name, Role, Task};
+use super::timers::Timers;
+use super::udp::UdpQueue;
+use machine::{ConnId, Context, CoreId, Instant, Now, ShardInfo, WorkError};
+use reactor::clock;
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::task::Waker;
+
+/// A request of a task that needs the executor itself, or the service's `Context`.
+pub(crate) enum Operation {
+    Spawn(Task),
+    RunOn(CoreId, Job),
+    Block(Closure, ResultSender),
+    /// Like `Block`, but waits if the pool is busy.
+    QueueBlocking(Closure),
+    Move(TcpStream, CoreId, Continuation),
+    /// Returns the result of `Executor::may_end_local_tasks`.
+    CheckLocalTasks(Completion<Option<u64>>),
+    /// Drops the local tasks unless another task may need them. The completion is dropped once the blocking closures have ended too.
+    EndLocalTasks(Completion<()>),
+    /// Shuts down all cores.
+    ShutDown,
+    /// Terminates the program with this message.
+    Fail(String),
+    /// Stands for the next operation in the queue of the executor's [user](super::User).
+    User,
+}
+
+/// A closure that runs on another core. It must not panic.
+pub(super) type Job = Box<dyn FnOnce(&LocalCore) + Send>;
+
+/// Creates the task that serves a stream after its move.
+pub(super) type Continuation = Box<dyn FnOnce(TcpStream) -> BoxFuture<()> + Send>;
+
+/// Makes a core the target of this thread's free functions, such as `spawn`.
+pub(crate) struct Scope(
+    #[expect(dead_code, reason = "they are guards")] (Entered<LocalCore>, Entered<Rc<RunQueue>>),
+);
+
+thread_local! {
+    static CURRENT: RefCell<Option<LocalCore>> = const { RefCell::new(None) };
+}
+
+/// Clones are cheap, and refer to the same core.
+#[derive(Clone)]
+pub(crate) struct LocalCore(Rc<Shared>);
+
+pub(crate) struct Shared {
+    pub(crate) shard: ShardInfo,
+    pub(crate) is_simulated: bool,
+    pub(crate) process: Process,
+    pub(crate) shutdown_watchers: ShutdownWatchers,
+    pub(super) run_queue: Rc<RunQueue>,
+    pub(super) timers: Timers,
+    pub(super) sockets: Requests,
+    pub(super) files: FileQueue,
+    pub(super) udp: UdpQueue,
+    pub(super) shutdown: Signal,
+    shutdown_deadline: Cell<Instant>,
+    operations: RefCell<VecDeque<Operation>>,
+    /// The time of the current poll. A real core reads its clocks only on demand.
+    now: Cell<Option<Now>>,
+    last_serial: Cell<u64>,
+    /// The values that higher layers keep on this core, one of each type.
+    attachments: RefCell<Vec<Rc<dyn Any>>>,
+}
+
+impl std::ops::Deref for LocalCore {
+    type Target = Shared;
+
+    #[inline]
+    fn deref(&self) -> &Shared {
+        &self.0
+    }
+}
+
+/// The methods for tasks.
+impl LocalCore {
+    #[track_caller]
+    #[inline]
+    pub(crate) fn current() -> Self {
+        Self::try_current().expect("this thread is not a core of Ringwise: make the call in a task of `#[ringwise::main]`, `block_on` or an `App`. \
+             Within `tokio::spawn` or axum's `on_upgrade`, use tokio's functions")
+    }
+
+    #[inline]
+    pub(crate) fn try_current() -> Option<Self> {
+        CURRENT.try_with(|current| current.borrow().clone()).ok()?
+    }
+
+    #[inline]
+    pub(crate) fn queue(&self, operation: Operation) {
+        self.operations.borrow_mut().push_back(operation);
+    }
+
+    /// Starts a local task.
+    #[inline]
+    pub(crate) fn spawn<F: Future + 'static>(&self, future: F) -> JoinHandle<F::Output> {
+        let (completion, handle) = join_handle::channel();
+        self.queue(Operation::Spawn(completion.into_task(future)));
+        handle
+    }
+
+    /// Starts a task without a handle. Its panic is only logged.
+    pub(crate) fn start(&self, role: Role, name: Name, future: impl Future<Output = ()> + 'static) {
+        self.queue(Operation::Spawn(Task::new(role, name, Box::pin(future))));
+    }
+
+    /// Calls a closure on any core, without waiting for it. The closure must not panic.
+    #[track_caller]
+    pub(crate) fn run_on(&self, core: CoreId, job: impl FnOnce(&Self) + Send + 'static) {
+        self.assert_exists(core);
+        self.queue(Operation::RunOn(core, Box::new(job)));
+    }
+
+    /// Runs a closure on the thread pool, unless too much work is pending.
+    pub(crate) fn try_blocking<R, F>(&self, work: F) -> impl Future<Output = Result<R, WorkError>> + use<R, F>
+    where
+        F: FnOnce() -> R + Send + 'static,
+        R: Send + 'static,
+    {
+        let (sender, result) = oneshot::channel();
+        self.queue(Operation::Block(Box::new(|| Box::new(work())), sender));
+        async { result.await.map(|value| *value.downcast().expect("the closure returns this type")) }
+    }
+
+    /// Runs a closure on the thread pool as soon as there is room.
+    pub(crate) fn queue_blocking(&self, work: impl FnOnce() + Send + 'static) {
+        self.queue(Operation::QueueBlocking(Box::new(|| {
+            work();
+            Box::new(())
+        })));
+    }
+
+    /// Returns a waker that causes a call of [`User::on_connection_woken`](super::User::on_connection_woken) each time that it is woken.
+    pub(crate) fn connection_waker(&self, conn: ConnId) -> Waker {
+        self.run_queue.connection_waker(conn)
+    }
+
+    #[inline]
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.shutdown.is_raised()
+    }
+
+    /// Waits for the start of the shutdown. From then on, the calling task is work, for which the shutdown waits.
+    pub(crate) fn wait_for_shutdown(&self) -> impl Future<Output = ()> {
+        self.shutdown.wait()
+    }
+
+    /// Like [`wait_for_shutdown`](Self::wait_for_shutdown), and returns the shutdown's deadline.
+    pub(crate) async fn shutdown_began(&self) -> Instant {
+        self.shutdown.wait().await;
+        self.shutdown_deadline.get()
+    }
+
+    /// Returns the time of the current poll.
+    pub(crate) fn now(&self) -> Now {
+        let now = self.now.get().unwrap_or_else(clock::now);
+        self.now.set(Some(now));
+        now
+    }
+
+    /// Returns the time from which a new timer counts. Unlike [`now`](Self::now), it includes the work of the current poll.
+    pub(crate) fn read_clock(&self) -> Instant {
+        if self.is_simulated { self.now().at } else { clock::instant() }
+    }
+
+    /// Returns a number that is unique on this core.
+    pub(crate) fn next_serial(&self) -> u64 {
+        self.last_serial.update(|serial| serial + 1);
+        self.last_serial.get()
+    }
+
+    pub(crate) fn attach(&self, value: Rc<impl Any>) {
+        self.attachments.borrow_mut().push(value);
+    }
+
+    pub(crate) fn attachment<T: Any>(&self) -> Option<Rc<T>> {
+        self.attachments.borrow().iter().find_map(|value| value.clone().downcast().ok())
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_exists(&self, core: CoreId) {
+        let cores = self.shard.cores;
+        assert!(core.0 < cores, "there is no core {}, because the service runs on {cores}", core.0);
+    }
+}
+
+/// The methods for the executor and its service.
+impl LocalCore {
+    /// The core is simulated unless it has a `process`. `waker` makes it check its run queue.
+    pub(super) fn new(process: Option<Process>, waker: Waker, cx: &impl Context) -> Self {
+        Self(Rc::new(Shared {
+            shard: cx.shard(),
+            is_simulated: process.is_none(),
+            process: process.unwrap_or_else(|| Process::simulated(cx.core())),
+            shutdown_watchers: ShutdownWatchers::default(),
+            run_queue: RunQueue::new(waker),
+            timers: Timers::new(cx.now()),
+            sockets: Requests::default(),
+            files: FileQueue::default(),
+            udp: UdpQueue::default(),
+            shutdown: Signal::default(),
+            shutdown_deadline: Cell::default(),
+            operations: RefCell::default(),
+            now: Cell::new(Some(cx.clocks())),
+            last_serial: Cell::new(0),
+            attachments: RefCell::default(),
+        }))
+    }
+
+    pub(super) fn enter(&self) -> Scope {
+        Scope((Entered::new(&CURRENT, self.clone()), self.run_queue.enter()))
+    }
+
+    #[inline]
+    pub(crate) fn set_time(&self, now: Now) {
+        self.now.set(self.is_simulated.then_some(now));
+    }
+
+    #[inline]
+    pub(super) fn next_operation(&self) -> Option<Operation> {
+        self.operations.borrow_mut().pop_front()
+    }
+
+    pub(super) fn begin_shutdown(&self, deadline: Instant) {
+        self.shutdown_deadline.set(deadline);
+        self.shutdown.raise();
+    }
+}

@@ -1,0 +1,280 @@
+//! Moves bulk data [directly](machine::direct_io) between a task and the kernel.
+//!
+//! Short messages are cheapest in the runtime's batches, which save system calls. For bulk data, the copies cost more. A stream therefore
+//! changes between the two ways, separately for each direction. Only the runtime reports the end of the input and errors.
+
+use super::{CHUNK_MAX, Connection, Flush, Reading, Writing, length_of, register, wake};
+use crate::executor::net::output::Output;
+use crate::executor::net::spare;
+use machine::direct_io::{DirectIo, ReadMode, Report};
+use machine::task_sockets::Socket;
+use machine::{ConnId, Context};
+use std::io::{self, ErrorKind, IoSlice};
+use std::mem::{replace, take};
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::{Poll, Waker, ready};
+
+/// Input counts as bulk data if this much arrives at once. It is the default size of a receive buffer.
+const BULK_INPUT_MIN: usize = 16 * 1024;
+/// After this many shorter receives in a row, the runtime reads again. Single ones are common within a transfer.
+const SHORT_RECEIVES_MAX: u8 = 4;
+/// If a receive finds the socket empty, the task keeps up with its peer. For this many receives, it then assumes that no more input waits.
+const CAUTIOUS_RECEIVES: u8 = 16;
+/// A shorter read is served from the stream's buffer, because a system call costs more than the copy.
+const READ_MIN: usize = 16 * 1024;
+/// This bounds the part of an uninitialized buffer that one read has to zero.
+const READ_MAX: usize = 128 * 1024;
+/// A shorter write is copied, and sent together with the other writes of the turn.
+const WRITE_MIN: usize = 32 * 1024;
+/// A task yields once it has moved this many bytes in one direction of a stream.
+const BURST_MAX: usize = 512 * 1024;
+/// This bounds the bytes that a relay holds for a stalled peer.
+const SPLICE_MAX: usize = 96 * 1024;
+/// A write with more slices is copied.
+const SLICES_MAX: usize = 64;
+
+#[derive(Default)]
+pub(super) struct Direct {
+    pub(super) is_possible: bool,
+    pub(super) mode: ReadMode,
+    /// Whether the runtime has yet to learn of a change.
+    pub(super) has_changed: bool,
+    /// Whether the task has ever written bulk data. Other streams need not know whether their output has left.
+    writes_bulk: bool,
+    /// Whether the kernel may be holding back the end of the latest write.
+    is_corked: bool,
+    /// Whether the stream's input is being delivered, in a turn that is unlikely to have other output.
+    pub(super) is_alone: bool,
+    /// The number of full receives after which the task waits instead of trying another.
+    cautious_receives: u8,
+    /// The number of receives since the last one with bulk data.
+    short_receives: u8,
+    /// The bytes that have been received since the runtime reported the socket as readable.
+    burst: u32,
+    report: Report,
+}
+
+impl Direct {
+    pub(super) fn new(is_possible: bool) -> Self {
+        Self { is_possible, ..Self::default() }
+    }
+
+    /// Lets the runtime read ahead while the task waits for its peer, which may also write before it reads.
+    #[inline]
+    pub(super) fn stop_reading(&mut self) {
+        self.has_changed |= take(&mut self.mode) != ReadMode::Runtime;
+    }
+
+    /// Accounts for a receive of up to `wanted` bytes, and returns how many have arrived.
+    fn after_receive(&mut self, result: io::Result<usize>, wanted: usize) -> usize {
+        let has_ended = matches!(result, Ok(0));
+        let count = self.count_of(result);
+        self.report.received += count as u32;
+        self.burst += count as u32;
+        self.short_receives = if count >= BULK_INPUT_MIN { 0 } else { self.short_receives + 1 };
+        self.cautious_receives =
+            if count == 0 { CAUTIOUS_RECEIVES } else { self.cautious_receives.saturating_sub(1) };
+        if has_ended || self.short_receives == SHORT_RECEIVES_MAX {
+            self.mode = ReadMode::Runtime;
+        } else if count < wanted || self.cautious_receives > 0 || self.burst as usize >= BURST_MAX {
+            // The runtime withholds its report while too much is queued for another core or for the disk.
+            self.mode = ReadMode::WaitingTask;
+        }
+        count
+    }
+
+    fn after_send(&mut self, result: io::Result<usize>) -> usize {
+        let count = self.count_of(result);
+        self.report.sent += count as u32;
+        self.report.sends += 1;
+        count
+    }
+
+    fn count_of(&mut self, result: io::Result<usize>) -> usize {
+        self.has_changed = true;
+        result.unwrap_or_else(|error| {
+            if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) {
+                self.report.error = self.report.error.or(error.raw_os_error());
+            }
+            0
+        })
+    }
+}
+
+/// The methods for the stream.
+impl Connection {
+    #[inline]
+    pub(in crate::executor::net) fn may_receive(&self) -> bool {
+        self.direct.mode == ReadMode::Task && self.reading == Reading::Open
+    }
+
+    /// Returns how many bytes of a reader's `room` are worth a [direct read](Self::read_directly).
+    #[inline]
+    pub(in crate::executor::net) fn direct_read_bytes(&self, room: usize) -> Option<usize> {
+        (self.may_receive() && room >= READ_MIN && !self.has_input()).then(|| room.min(READ_MAX))
+    }
+
+    /// Returns 0 if the reader must wait for input as usual.
+    pub(in crate::executor::net) fn read_directly(&mut self, into: &mut [u8]) -> usize {
+        self.direct.after_receive(calls(&self.socket).receive(into), into.len())
+    }
+
+    /// Receives into the stream's buffer, which a task can then take without a copy.
+    pub(in crate::executor::net) fn receive_until(&mut self, count: usize) {
+        self.keep_lent_input();
+        while self.input.bytes().len() < count && self.may_receive() {
+            let result = self.input.append_with(|buffer| {
+                let result = calls(&self.socket).append(buffer, CHUNK_MAX);
+                if buffer.len() < buffer.capacity() / 4 {
+                    buffer.shrink_to_fit();
+                }
+                result
+            });
+            self.direct.after_receive(result, CHUNK_MAX);
+        }
+    }
+
+    /// Sends from the task's memory, if the write is long and would overtake no earlier output. Returns the range that the caller must queue,
+    /// and whose end it reports as written. A write thus ends only between chunks.
+    #[inline]
+    pub(super) fn poll_send(&mut self, slices: &[IoSlice<'_>], waker: &Waker) -> Poll<Range<usize>> {
+        let length = length_of(slices);
+        let is_bulk = length >= WRITE_MIN && slices.len() <= SLICES_MAX && self.direct.is_possible;
+        self.direct.writes_bulk |= is_bulk;
+        if is_bulk && self.flush == Flush::Complete {
+            self.poll_send_bulk(slices, waker)
+        } else {
+            Poll::Ready(0..length.min(CHUNK_MAX))
+        }
+    }
+
+    fn poll_send_bulk(&mut self, slices: &[IoSlice<'_>], waker: &Waker) -> Poll<Range<usize>> {
+        let room = BURST_MAX.saturating_sub(self.direct.report.sent as usize) / CHUNK_MAX * CHUNK_MAX;
+        if room == 0 {
+            return register(&mut self.writer, waker);
+        }
+        let mut offered = [IoSlice::new(&[]); SLICES_MAX];
+        let mut total = 0;
+        for (part, slice) in offered.iter_mut().zip(slices) {
+            *part = IoSlice::new(&slice[..slice.len().min(room - total)]);
+            total += part.len();
+        }
+        // A second write in one poll suggests more. Each would otherwise end with a short packet.
+        if self.direct.report.sends > 0 && !replace(&mut self.direct.is_corked, true) {
+            calls(&self.socket).set_corked(true);
+        }
+        let sent = self.direct.after_send(calls(&self.socket).send(&offered[..slices.len()]));
+        Poll::Ready(sent..total.min((sent + 1).next_multiple_of(CHUNK_MAX)))
+    }
+
+    /// Completes a flush at once, unless it could share a system call with other streams. That saves the task a second poll.
+    #[inline]
+    pub(super) fn flush_directly(&mut self) {
+        self.uncork();
+        if take(&mut self.direct.is_alone)
+            && self.direct.is_possible
+            && matches!(
+                (self.flush, self.writing, self.write_failure),
+                (Flush::InStream, Writing::Open, None)
+            )
+            && let Output::Copied(bytes) = &mut self.output
+        {
+            let sent = self.direct.after_send(calls(&self.socket).send(&[IoSlice::new(bytes)]));
+            if sent < bytes.len() {
+                bytes.drain(..sent);
+            } else {
+                spare::give_back(take(bytes));
+                self.flush = Flush::Complete;
+            }
+        }
+    }
+
+    #[inline]
+    fn uncork(&mut self) {
+        if take(&mut self.direct.is_corked) {
+            calls(&self.socket).set_corked(false);
+        }
+    }
+
+    /// Passes input to another connection within the kernel, and returns its length. After 0, the caller must read as usual.
+    pub(in crate::executor::net) fn poll_splice(
+        &mut self,
+        to: &mut Self,
+        waker: &Waker,
+    ) -> Poll<io::Result<usize>> {
+        if !(self.may_receive() && !self.has_input() && to.direct.is_possible) {
+            return Poll::Ready(Ok(0));
+        }
+        to.direct.writes_bulk = true;
+        if to.flush != Flush::Complete && to.writing == Writing::Open {
+            to.writing = Writing::Blocked;
+            to.direct.report.awaits_drain = true;
+            to.direct.has_changed = true;
+        }
+        ready!(to.poll_writable(waker))?;
+        let Some(result) = calls(&self.socket).splice(calls(&to.socket), SPLICE_MAX) else {
+            return Poll::Ready(Ok(0));
+        };
+        let received = result.map(|spliced| {
+            to.direct.after_send(spliced.sent);
+            to.write(spliced.rest);
+            spliced.received
+        });
+        // A short splice does not show that the socket is empty, because the pipe holds a limited number of fragments.
+        Poll::Ready(Ok(self.direct.after_receive(received, BULK_INPUT_MIN)))
+    }
+}
+
+/// The methods for the service.
+impl Connection {
+    /// Lets the task take over the socket if it waits for bulk data, and not for room to write.
+    #[inline]
+    pub(super) fn notice_input(&mut self, id: ConnId, count: usize, cx: &mut impl Context) {
+        if count >= BULK_INPUT_MIN
+            && self.direct.is_possible
+            && (self.reader.is_some() && self.reading == Reading::Open)
+            && (self.writing != Writing::Blocked && self.flush != Flush::Requested)
+        {
+            self.direct.mode = ReadMode::WaitingTask;
+            self.direct.short_receives = 0;
+            self.report_direct_io(id, cx);
+        }
+    }
+
+    /// Finds out whether the runtime has sent all output, so that the task may send directly again.
+    #[inline]
+    pub(in crate::executor::net) fn notice_drain(&mut self, id: ConnId, cx: &mut impl Context) {
+        if self.direct.writes_bulk
+            && self.flush == Flush::Unknown
+            && !self.has_changes()
+            && cx.task_sockets().is_flushed(id)
+        {
+            self.flush = Flush::Complete;
+        }
+    }
+
+    pub(in crate::executor::net) fn on_readable(&mut self, id: ConnId, cx: &mut impl Context) {
+        self.notice_drain(id, cx);
+        self.direct.mode = ReadMode::Task;
+        self.direct.burst = 0;
+        wake(&mut self.reader);
+    }
+
+    /// Passes the results of a poll to the runtime, and wakes a writer that has only yielded.
+    pub(super) fn report_direct_io(&mut self, id: ConnId, cx: &mut impl Context) {
+        self.direct.has_changed = false;
+        self.uncork();
+        cx.task_sockets().report_direct_io(id, self.direct.mode, take(&mut self.direct.report));
+        if self.writing == Writing::Open {
+            wake(&mut self.writer);
+        }
+    }
+}
+
+fn calls(socket: &Option<Arc<dyn Socket>>) -> &dyn DirectIo {
+    socket
+        .as_ref()
+        .and_then(|socket| socket.direct_io())
+        .expect("the stream has checked that its socket has direct calls")
+}

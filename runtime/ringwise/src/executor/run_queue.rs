@@ -1,0 +1,158 @@
+//! The queue of a core's woken tasks. A wake-up on the same core takes no lock. Other threads and cores use the queue's inbox.
+
+use super::entered::Entered;
+use machine::ConnId;
+use machine::id::Key;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Poll, Wake, Waker};
+
+/// One in this many wake-ups is denied its priority, so that the other tasks cannot starve.
+const PRIORITY_PERIOD: u32 = 128;
+
+thread_local! {
+    static RUNNING: RefCell<Option<Rc<RunQueue>>> = const { RefCell::new(None) };
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Woken {
+    Task(Key),
+    /// A task has work for this connection of the executor's user.
+    Connection(ConnId),
+    /// A blob that counted towards the buffers of this stream has been dropped.
+    Buffers(ConnId),
+}
+
+pub(super) struct RunQueue {
+    woken: RefCell<VecDeque<Woken>>,
+    /// The number of wake-ups with priority since the last denial.
+    prioritized: Cell<u32>,
+    pub(super) inbox: Arc<Inbox>,
+}
+
+/// The part of a queue that wakers refer to.
+pub(super) struct Inbox {
+    woken: Mutex<Vec<Woken>>,
+    /// Whether `woken` has entries. It is written under the lock, and lets the core skip the lock.
+    has_woken: AtomicBool,
+    /// Wakes the core itself, which may be asleep.
+    core: Waker,
+}
+
+struct ConnectionWaker {
+    conn: ConnId,
+    inbox: Arc<Inbox>,
+}
+
+impl RunQueue {
+    pub(super) fn new(core: Waker) -> Rc<Self> {
+        let inbox = Inbox { woken: Mutex::default(), has_woken: AtomicBool::new(false), core };
+        Rc::new(Self { woken: RefCell::default(), prioritized: Cell::new(0), inbox: Arc::new(inbox) })
+    }
+
+    /// Lets this thread's wake-ups bypass the inbox. They do not wake the core, so it must check the queue before it sleeps.
+    pub(super) fn enter(self: &Rc<Self>) -> Entered<Rc<Self>> {
+        Entered::new(&RUNNING, self.clone())
+    }
+
+    /// Returns a waker that queues [`Woken::Connection`] each time that it is woken.
+    pub(super) fn connection_waker(&self, conn: ConnId) -> Waker {
+        Arc::new(ConnectionWaker { conn, inbox: self.inbox.clone() }).into()
+    }
+
+    #[inline]
+    pub(super) fn push(&self, entry: Woken) {
+        self.empty_inbox();
+        self.woken.borrow_mut().push_back(entry);
+    }
+
+    /// Moves the tasks that `wake` queues to the front.
+    pub(super) fn prioritize(&self, wake: impl FnOnce()) {
+        self.empty_inbox();
+        let before = self.len();
+        wake();
+        self.empty_inbox();
+        let added = self.len() - before;
+        self.prioritized.set((self.prioritized.get() + u32::from(added > 0)) % PRIORITY_PERIOD);
+        if self.prioritized.get() > 0 {
+            self.woken.borrow_mut().rotate_right(added);
+        }
+    }
+
+    #[inline]
+    pub(super) fn pop(&self) -> Option<Woken> {
+        self.empty_inbox();
+        self.woken.borrow_mut().pop_front()
+    }
+
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.woken.borrow().len()
+    }
+
+    #[inline]
+    fn empty_inbox(&self) {
+        if self.inbox.has_woken.load(Ordering::Acquire) {
+            let mut arrived = self.inbox.lock();
+            self.woken.borrow_mut().extend(arrived.drain(..));
+            self.inbox.has_woken.store(false, Ordering::Release);
+        }
+    }
+}
+
+impl Wake for ConnectionWaker {
+    fn wake(self: Arc<Self>) {
+        self.inbox.wake(Woken::Connection(self.conn));
+    }
+}
+
+/// Moves the current task to the end of its queue.
+pub(super) async fn yield_once() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+impl Inbox {
+    /// Queues an entry from any thread.
+    #[inline]
+    pub(super) fn wake(self: &Arc<Self>, entry: Woken) {
+        let is_queued = RUNNING.try_with(|running| {
+            let running = running.borrow();
+            let own = running.as_ref().filter(|queue| Arc::ptr_eq(&queue.inbox, self));
+            own.map(|queue| queue.push(entry)).is_some()
+        });
+        if is_queued != Ok(true) {
+            self.send(entry);
+        }
+    }
+
+    /// Queues an entry, and causes an event on the core. A burst costs at most one system call.
+    pub(super) fn send(&self, entry: Woken) {
+        let mut woken = self.lock();
+        woken.push(entry);
+        let is_first = !self.has_woken.swap(true, Ordering::Release);
+        drop(woken);
+        if is_first {
+            self.core.wake_by_ref();
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.lock().len()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Woken>> {
+        self.woken.lock().expect("nothing panics while the inbox is locked")
+    }
+}

@@ -1,0 +1,97 @@
+//! The tasks of one core. They are polled during the service's events, in the order in which they were woken. This order makes them as
+//! deterministic in a simulation as any other service.
+
+use super::run_queue::{RunQueue, Woken};
+use super::task::{Name, Role, Task, log_failure};
+use machine::id::Key;
+use machine::{Slab, catch_panic};
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+
+pub(super) struct Tasks {
+    tasks: Slab<Task>,
+    queue: Rc<RunQueue>,
+    /// The number of running tasks with [`Role::Work`].
+    unfinished: usize,
+    /// The number of such tasks that have ended.
+    finished: u64,
+}
+
+impl Tasks {
+    pub(super) fn new(queue: Rc<RunQueue>) -> Self {
+        Self { tasks: Slab::new(), queue, unfinished: 0, finished: 0 }
+    }
+
+    pub(super) fn unfinished(&self) -> usize {
+        self.unfinished
+    }
+
+    pub(super) fn finished(&self) -> u64 {
+        self.finished
+    }
+
+    #[inline]
+    pub(super) fn spawn(&mut self, task: Task) {
+        self.unfinished += usize::from(task.role == Role::Work);
+        let place = (self.queue.inbox.clone(), self.tasks.next_key());
+        assert!(task.header().place.set(place).is_ok(), "a task is spawned only once");
+        self.queue.push(Woken::Task(self.tasks.insert(task)));
+    }
+
+    pub(super) fn count(&self, role: Role) -> usize {
+        self.tasks.iter().filter(|(_, task)| task.role == role).count()
+    }
+
+    pub(super) fn role(&self, key: Key) -> Option<Role> {
+        self.tasks.get(key).map(|task| task.role)
+    }
+
+    /// Changes the role of a task, unless it has ended or is work.
+    pub(super) fn set_role(&mut self, key: Key, role: Role) {
+        if let Some(task) = self.tasks.get_mut(key).filter(|task| task.role != Role::Work) {
+            task.role = role;
+            self.unfinished += usize::from(role == Role::Work);
+        }
+    }
+
+    /// Queues every woken task once more. Another thread may have marked a task as woken without having queued it yet.
+    pub(super) fn requeue_woken(&self) {
+        for (key, _) in self.tasks.iter().filter(|(_, task)| task.header().is_queued.load(Ordering::Acquire))
+        {
+            self.queue.push(Woken::Task(key));
+        }
+    }
+
+    pub(super) fn cancel_if(&mut self, matches: impl Fn(Role) -> bool) {
+        for key in self.tasks.keys() {
+            if self.role(key).is_some_and(&matches) {
+                // The panic hook reports the panic of a destructor, which must not end the core.
+                let _ = catch_panic(|| self.remove(key));
+            }
+        }
+    }
+
+    /// Polls a task, and then passes its name to `polled`. Returns whether the task has ended. The caller must then remove it.
+    #[inline]
+    pub(super) fn poll(&mut self, key: Key, polled: impl FnOnce(&Name)) -> bool {
+        let Some(task) = self.tasks.get_mut(key) else { return false };
+        task.header().is_queued.swap(false, Ordering::AcqRel);
+        let poll = catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(&task.waker)));
+        polled(&task.name);
+        if let Err(panic) = &poll {
+            log_failure(&task.name, format_args!("it panicked: {panic}"));
+        }
+        poll != Ok(Poll::Pending)
+    }
+
+    /// Drops a task, and returns whether it was work.
+    #[inline]
+    pub(super) fn remove(&mut self, key: Key) -> bool {
+        let task = self.tasks.remove(key);
+        let was_work = task.as_ref().is_some_and(|task| task.role == Role::Work);
+        self.unfinished -= usize::from(was_work);
+        self.finished += u64::from(was_work);
+        was_work
+    }
+}

@@ -1,0 +1,119 @@
+//! Passes the requests of a core's UDP sockets to the runtime, and its events to their tasks.
+
+use crate::executor::oneshot::Sender;
+use crate::executor::signal::Signal;
+use crate::executor::wait_list::WaitList;
+use machine::udp::{Datagram, UdpAddresses, UdpEvent, UdpId, UdpOptions, UdpRequest};
+use machine::{Context, RuntimeRequests};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+/// The state that a socket and the service share.
+#[derive(Default)]
+pub(super) struct Shared {
+    pub(super) bound: Cell<Option<Sender<io::Result<(SocketAddr, UdpOptions)>>>>,
+    pub(super) connecting: RefCell<VecDeque<Sender<io::Result<()>>>>,
+    /// The result of the last successful `connect`, even if its future was dropped.
+    pub(super) connected: Cell<Option<UdpAddresses>>,
+    /// The rest of the last batch. The next one is requested only when a task finds this empty.
+    pub(super) received: RefCell<VecDeque<io::Result<Datagram>>>,
+    pub(super) is_receiving: Cell<bool>,
+    pub(super) arrival: Signal,
+    pub(super) unsent: WaitList<(Datagram, Sender<io::Result<()>>)>,
+    sending: RefCell<Option<Sender<io::Result<()>>>>,
+}
+
+pub(super) enum Request {
+    Bind {
+        shared: Rc<Shared>,
+        at: SocketAddr,
+        is_shared: bool,
+    },
+    /// The runtime gets this request unchanged.
+    Forward(UdpRequest),
+    Send,
+    Close,
+}
+
+#[derive(Clone, Default)]
+pub(in crate::executor) struct UdpQueue(Rc<RefCell<VecDeque<(UdpId, Request)>>>);
+
+impl UdpQueue {
+    pub(super) fn push(&self, id: UdpId, request: Request) {
+        self.0.borrow_mut().push_back((id, request));
+    }
+
+    #[inline]
+    fn pop(&self) -> Option<(UdpId, Request)> {
+        self.0.borrow_mut().pop_front()
+    }
+}
+
+#[derive(Default)]
+pub(in crate::executor) struct UdpSockets(BTreeMap<UdpId, Rc<Shared>>);
+
+impl UdpSockets {
+    #[inline]
+    pub(in crate::executor) fn start_waiting(&mut self, queue: &UdpQueue, cx: &mut impl Context) {
+        while let Some((id, request)) = queue.pop() {
+            self.start(id, request, cx);
+        }
+    }
+
+    fn start(&mut self, id: UdpId, request: Request, cx: &mut impl Context) {
+        match request {
+            Request::Bind { shared, at, is_shared } => {
+                self.0.insert(id, shared);
+                cx.runtime_requests().udp_request(id, UdpRequest::Bind { at, is_shared });
+            }
+            Request::Forward(request) => cx.runtime_requests().udp_request(id, request),
+            Request::Send => self.0[&id].send_next(id, cx),
+            Request::Close => {
+                self.0.remove(&id);
+                cx.runtime_requests().udp_request(id, UdpRequest::Close);
+            }
+        }
+    }
+
+    pub(in crate::executor) fn on_event(&self, id: UdpId, event: UdpEvent, cx: &mut impl Context) {
+        let Some(socket) = self.0.get(&id) else { return };
+        match event {
+            UdpEvent::Bound(result) => socket.bound.take().expect("a socket is bound once").send(result),
+            UdpEvent::Connected(result) => {
+                let sender = socket.connecting.borrow_mut().pop_front().expect("a connect has one result");
+                sender.send(result.map(|addresses| socket.connected.set(Some(*addresses))));
+            }
+            UdpEvent::Received(batch) => {
+                socket.is_receiving.set(false);
+                socket.received.borrow_mut().extend(batch);
+                socket.arrival.wake_waiters();
+            }
+            UdpEvent::Sent(result) => {
+                socket.sending.take().expect("a send has one result").send(result);
+                socket.send_next(id, cx);
+            }
+        }
+    }
+}
+
+impl Shared {
+    /// The kernel reports an error once, to the next send or receive. This returns an error that went to a dropped receive.
+    pub(super) fn take_error(&self) -> Option<io::Error> {
+        let mut received = self.received.borrow_mut();
+        let index = received.iter().position(Result::is_err)?;
+        received.remove(index)?.err()
+    }
+
+    fn send_next(&self, id: UdpId, cx: &mut impl Context) {
+        let mut sending = self.sending.borrow_mut();
+        if sending.is_none()
+            && let Some((datagram, result)) = self.unsent.pop()
+        {
+            *sending = Some(result);
+            cx.runtime_requests().udp_request(id, UdpRequest::Send(datagram));
+        }
+    }
+}
