@@ -10,6 +10,7 @@
 #![cfg_attr(not(feature = "http"), allow(dead_code, unused_imports, unreachable_pub))]
 
 mod budget;
+mod cooperation;
 mod engine;
 mod entered;
 pub(crate) mod fs;
@@ -39,6 +40,7 @@ pub(crate) mod udp;
 mod user;
 mod wait_list;
 
+pub(crate) use cooperation::{cooperate, poll_cooperatively};
 pub(crate) use engine::Executor;
 pub(crate) use local_core::{LocalCore, Operation};
 pub(crate) use process::{Effect, Process};

@@ -42,7 +42,7 @@
 //! | topic | module |
 //! |---|---|
 //! | tasks, timers, sockets, files, the thread pool and the shutdown | `executor` |
-//! | their public interface, with tokio's names | `task`, `time`, `net`, `fs`, `signal` |
+//! | their public interface, with tokio's names | `task`, `time`, `net`, `fs`, `signal`, `sync` |
 //! | `async` handlers and live responses | `app`, `app::service`, `app::live` |
 //! | serving an axum application | `axum` |
 //! | tables, transactions, migrations and backups | `app::data` |
@@ -81,6 +81,8 @@ mod runtime;
 pub mod signal;
 #[cfg(feature = "http")]
 mod sim_http;
+#[cfg(feature = "tasks")]
+pub mod sync;
 #[cfg(feature = "tasks")]
 pub mod task;
 #[cfg(feature = "tasks")]

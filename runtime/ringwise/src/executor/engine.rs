@@ -132,6 +132,7 @@ impl Executor {
 
     /// Does one piece of work. Returns false if there is none.
     fn step(&mut self, user: &mut impl User, cx: &mut impl Context) -> bool {
+        self.core.cooperation.begin_poll();
         self.sockets.execute_requests(cx);
         if let Some(operation) = self.core.next_operation() {
             self.start_operation(operation, user, cx);

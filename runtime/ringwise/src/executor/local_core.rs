@@ -1,5 +1,6 @@
 //! The handle through which a task uses the executor of its core.
 
+use super::cooperation::Cooperation;
 use super::entered::Entered;
 use super::fs::FileQueue;
 use super::join_handle::{self, Completion, JoinHandle};
@@ -66,6 +67,7 @@ pub(crate) struct Shared {
     pub(crate) process: Process,
     pub(crate) shutdown_watchers: ShutdownWatchers,
     pub(super) run_queue: Rc<RunQueue>,
+    pub(super) cooperation: Cooperation,
     pub(super) timers: Timers,
     pub(super) sockets: Requests,
     pub(super) files: FileQueue,
@@ -211,6 +213,7 @@ impl LocalCore {
             process: process.unwrap_or_else(|| Process::simulated(cx.core())),
             shutdown_watchers: ShutdownWatchers::default(),
             run_queue: RunQueue::new(waker),
+            cooperation: Cooperation::default(),
             timers: Timers::new(cx.now()),
             sockets: Requests::default(),
             files: FileQueue::default(),

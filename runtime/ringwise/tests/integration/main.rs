@@ -21,4 +21,6 @@ mod signals;
 #[cfg(feature = "http")]
 mod spawning;
 #[cfg(feature = "http")]
+mod sync;
+#[cfg(feature = "http")]
 mod transfers;

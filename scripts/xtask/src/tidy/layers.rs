@@ -20,6 +20,7 @@ const TABLE: &[Layers] = &[
         parts: &[
             "logger",
             "executor",
+            "sync",
             "time",
             "task",
             "net",
