@@ -18,13 +18,13 @@ struct Function {
     inner: TokenStream,
 }
 
-/// The arguments of an attribute, which have the form `name = value`.
+/// The arguments of an attribute, which have the form `name = value`. `pinned` alone means `pinned = true`.
 struct Options(Vec<(Ident, TokenStream)>);
 
 pub(crate) fn main(options: TokenStream, item: TokenStream) -> Result<TokenStream, Mistake> {
     let options = Options::parse(options)?;
-    options.allow(&["cores"], "the only option is `cores`")?;
-    Ok(on_real_cores("main", &options, Function::parse(item)?))
+    options.allow(&["cores", "pinned"], "the options are `cores` and `pinned`")?;
+    Ok(on_real_cores("main", "", &options, Function::parse(item)?))
 }
 
 pub(crate) fn test(options: TokenStream, item: TokenStream) -> Result<TokenStream, Mistake> {
@@ -38,7 +38,7 @@ pub(crate) fn test(options: TokenStream, item: TokenStream) -> Result<TokenStrea
         simulated(seeds, &options, function)
     } else {
         options.allow(&["cores"], "it needs `seeds`, which selects the simulator")?;
-        on_real_cores("test", &options, function)
+        on_real_cores("test", ".cores(1)", &options, function)
     };
     Ok(TokenStream::from_iter([code("#[::core::prelude::v1::test]"), function]))
 }
@@ -49,11 +49,10 @@ pub(crate) fn compile_error((span, message): Mistake) -> TokenStream {
     tokens.into_iter().collect()
 }
 
-fn on_real_cores(runner: &str, options: &Options, function: Function) -> TokenStream {
-    let mut arguments = match options.get("cores") {
-        Some(cores) => call("::core::option::Option::Some", cores),
-        None => code("::core::option::Option::None"),
-    };
+/// Each option calls the method of `Builder` that has its name, and so overrides the calls in `defaults`.
+fn on_real_cores(runner: &str, defaults: &str, options: &Options, function: Function) -> TokenStream {
+    let mut arguments = code(&format!("::ringwise::Builder::new(){defaults}"));
+    arguments.extend(options.0.iter().map(|(name, value)| call(&format!(".{name}"), value.clone())));
     arguments.extend(code(&format!(", {}()", function.name)));
     function.wrap(call(&format!("{SUPPORT}::{runner}"), arguments))
 }
@@ -110,6 +109,7 @@ impl Options {
             [TokenTree::Ident(name), TokenTree::Punct(equals), value @ ..] if *equals == '=' => {
                 Ok((name.clone(), stream(value)))
             }
+            [TokenTree::Ident(name)] if name.to_string() == "pinned" => Ok((name.clone(), code("true"))),
             _ => Err((option[0].span(), "expected an option such as `cores = 2`".into())),
         });
         parsed.collect::<Result<_, _>>().map(Self)

@@ -7,7 +7,13 @@ use proc_macro::TokenStream;
 
 /// Runs an `async fn main` with `block_on`. If the runtime cannot start, the program prints the reason and exits.
 ///
-/// The runtime has a core for each CPU. `#[ringwise::main(cores = 1)]` sets another number.
+/// Each option calls the method of `ringwise::Builder` that has its name. A value may be any expression, such as a call that reads the
+/// command line.
+///
+/// | option | effect |
+/// |---|---|
+/// | `cores = 4` | The number of cores. The default is one for each CPU |
+/// | `pinned` | Pins each core to a CPU. If there are more cores than CPUs, several share one |
 #[proc_macro_attribute]
 pub fn main(options: TokenStream, item: TokenStream) -> TokenStream {
     entry::main(options, item).unwrap_or_else(entry::compile_error)

@@ -114,7 +114,7 @@ pub use ringwise_macros::message;
 pub use ringwise_macros::test;
 pub use rkyv;
 #[cfg(feature = "tasks")]
-pub use runtime::block_on::block_on;
+pub use runtime::builder::{Builder, block_on};
 pub use runtime::{Runtime, run};
 #[doc(inline)]
 pub use sim;

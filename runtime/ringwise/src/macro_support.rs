@@ -1,8 +1,8 @@
 //! The functions that `#[ringwise::main]` and `#[ringwise::test]` call. They are not part of the API.
 
 use crate::executor::{LocalCore, Program};
-use crate::runtime::Runtime;
 use crate::runtime::block_on::{PlainConfig, PlainService};
+use crate::runtime::builder::Builder;
 use reactor::fatal;
 use sim::{Runs, Simulation};
 use std::panic::resume_unwind;
@@ -17,14 +17,14 @@ pub const SIMULATION_TIMEOUT: Duration = Duration::from_hours(30 * 24);
 const EVENTS_MAX: u32 = 10_000_000;
 
 /// Runs `main`, and exits if the runtime fails.
-pub fn main<F: Future>(cores: Option<u16>, main: F) -> F::Output {
-    runtime(cores).block_on_plain(main).unwrap_or_else(|error| fatal::exit(error))
+pub fn main<F: Future>(runtime: Builder, main: F) -> F::Output {
+    runtime.block_on(main).unwrap_or_else(|error| fatal::exit(error))
 }
 
 /// Runs a test on real cores.
 #[track_caller]
-pub fn test<F: Future>(cores: Option<u16>, test: F) -> F::Output {
-    runtime(cores.or(Some(1))).block_on_plain(test).expect("the runtime has failed")
+pub fn test<F: Future>(runtime: Builder, test: F) -> F::Output {
+    runtime.block_on(test).expect("the runtime has failed")
 }
 
 /// Runs a test once for each seed.
@@ -63,11 +63,4 @@ pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn()
             Err(_) => panic!("the test was cancelled, because its node was killed"),
         }
     });
-}
-
-/// The cores are not pinned, so there may be more of them than CPUs.
-fn runtime(cores: Option<u16>) -> Runtime<PlainConfig> {
-    assert!(cores != Some(0), "a runtime needs at least one core");
-    let cpus = reactor::allowed_cores().into_iter().cycle().take(cores.map_or(0, usize::from));
-    Runtime::new(PlainConfig::default()).cores(cpus).with(|settings| settings.pinned = false)
 }

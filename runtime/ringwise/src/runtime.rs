@@ -5,6 +5,8 @@ mod app;
 #[cfg(feature = "tasks")]
 pub(crate) mod block_on;
 #[cfg(feature = "tasks")]
+pub(crate) mod builder;
+#[cfg(feature = "tasks")]
 mod tasks;
 
 use crate::{error::Result, logger, metrics_server};

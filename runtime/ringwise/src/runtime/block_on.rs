@@ -1,7 +1,7 @@
-//! Runs a future from synchronous code.
+//! Runs a future as the main task, with the calling thread as core 0.
 
+use super::Runtime;
 use super::tasks::die_if_interrupted;
-use super::{APP, Runtime};
 use crate::executor::{LocalCore, Program, join_handle, main_task};
 use machine::Service;
 use reactor::{ExitError, Signals, fatal};
@@ -13,33 +13,6 @@ pub(crate) type PlainService = crate::app::AppService;
 #[cfg(not(feature = "http"))]
 pub(crate) type PlainService = crate::executor::service::TaskService;
 pub(crate) type PlainConfig = <PlainService as Service>::Config;
-
-/// Starts a core for each CPU, runs a future on the calling thread, and returns its output. See the [guide](crate::guide::tasks).
-///
-/// The calling thread is core 0, so the future may borrow variables, and need not be `Send`. When it ends, the other tasks are dropped.
-/// The call then waits for blocking closures, and for at most 10 s for unsent output. It sets no panic hook, logger or signal handler.
-/// If the program requests a [graceful shutdown on signals](crate::signal::shutdown), and that cancels the future, the process dies.
-///
-/// ```
-/// let words = ["one", "two"];
-/// let count = ringwise::block_on(async { words.len() + ringwise::spawn(async { 1 }).await.unwrap() });
-/// assert_eq!(count, Ok(3));
-/// ```
-///
-/// # Errors
-/// Fails if the runtime cannot start or continue, or if the caller is a task.
-///
-/// # Panics
-/// Passes on a panic of the future.
-pub fn block_on<F: IntoFuture>(future: F) -> Result<F::Output, ExitError> {
-    Runtime::new(PlainConfig::default()).block_on_plain(future)
-}
-
-impl Runtime<PlainConfig> {
-    pub(crate) fn block_on_plain<F: IntoFuture>(self, future: F) -> Result<F::Output, ExitError> {
-        self.block_on_as::<PlainService, F>(APP, future)
-    }
-}
 
 #[expect(private_bounds, reason = "all methods are private")]
 impl<C: Program> Runtime<C> {

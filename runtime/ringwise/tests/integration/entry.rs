@@ -3,7 +3,7 @@
 use ringwise::app::{App, Core};
 use ringwise::task::{cores, spawn_on};
 use ringwise::time::{Duration, Instant};
-use ringwise::{CoreId, Runtime, block_on, sleep, spawn, spawn_blocking};
+use ringwise::{Builder, CoreId, Runtime, block_on, sleep, spawn, spawn_blocking};
 use std::error::Error;
 use std::future::pending;
 use std::rc::Rc;
@@ -77,6 +77,40 @@ fn main_returns_a_boxed_error() {
         Err(Box::new(io::Error::other(number.to_string())))
     }
     assert_eq!(main().unwrap_err().to_string(), "7");
+}
+
+/// Returns the CPUs on which each core may run.
+async fn cpus_of_cores() -> Vec<Vec<usize>> {
+    let mut cpus = Vec::new();
+    for core in cores() {
+        cpus.push(spawn_on(core, async || reactor::allowed_cores()).await.unwrap());
+    }
+    cpus
+}
+
+#[test]
+fn pinned_cores_share_the_cpus_in_turn() {
+    #[ringwise::main(pinned, cores = reactor::allowed_cores().len() as u16 + 1)]
+    async fn main() -> Vec<Vec<usize>> {
+        cpus_of_cores().await
+    }
+    let cpus = reactor::allowed_cores();
+    assert_eq!(main(), Vec::from_iter(cpus.iter().chain(&cpus[..1]).map(|cpu| vec![*cpu])));
+}
+
+#[test]
+fn pinned_works_without_a_number_of_cores() {
+    #[ringwise::main(pinned)]
+    async fn main() -> usize {
+        reactor::allowed_cores().len()
+    }
+    assert_eq!(main(), if reactor::has_cpu_quota() { reactor::allowed_cores().len() } else { 1 });
+}
+
+#[test]
+fn builder_pins_only_on_request_and_needs_a_core() {
+    assert_eq!(Builder::new().cores(3).block_on(cpus_of_cores()), Ok(vec![reactor::allowed_cores(); 3]));
+    assert_eq!(Builder::new().cores(0).block_on(async {}).unwrap_err().status, 2);
 }
 
 #[test]

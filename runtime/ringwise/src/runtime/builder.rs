@@ -1,0 +1,85 @@
+//! Starts a runtime that runs only tasks, from synchronous code.
+
+use super::block_on::{PlainConfig, PlainService};
+use super::{APP, Runtime};
+use reactor::ExitError;
+use std::time::Duration;
+
+/// Starts a core for each CPU, runs a future on the calling thread, and returns its output. See the [guide](crate::guide::tasks).
+///
+/// The calling thread is core 0, so the future may borrow variables, and need not be `Send`. When it ends, the other tasks are dropped.
+/// The call then waits for blocking closures, and for at most 10 s for unsent output. It sets no panic hook, logger or signal handler.
+/// If the program requests a [graceful shutdown on signals](crate::signal::shutdown), and that cancels the future, the process dies.
+///
+/// ```
+/// let words = ["one", "two"];
+/// let count = ringwise::block_on(async { words.len() + ringwise::spawn(async { 1 }).await.unwrap() });
+/// assert_eq!(count, Ok(3));
+/// ```
+///
+/// # Errors
+/// Fails if the runtime cannot start or continue, or if the caller is a task.
+///
+/// # Panics
+/// Passes on a panic of the future.
+pub fn block_on<F: IntoFuture>(future: F) -> Result<F::Output, ExitError> {
+    Builder::new().block_on(future)
+}
+
+/// Chooses the cores of a runtime for [tasks](crate::guide::tasks). The defaults are those of [`block_on`](crate::block_on).
+///
+/// ```
+/// let runtime = ringwise::Builder::new().cores(4).pinned(true);
+/// assert_eq!(runtime.block_on(async { ringwise::task::cores().count() }), Ok(4));
+/// ```
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct Builder {
+    cores: Option<u16>,
+    is_pinned: bool,
+    shutdown_timeout: Option<Duration>,
+}
+
+impl Builder {
+    /// Returns the default settings: a core for each CPU, and no pinning.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the number of cores, which may exceed the number of CPUs. With 0, the start fails.
+    pub fn cores(self, count: u16) -> Self {
+        Self { cores: Some(count), ..self }
+    }
+
+    /// Pins the cores to the CPUs that the calling thread may use, in order. Further cores begin again at the first CPU, so four cores on
+    /// two CPUs share them in pairs. The threads and programs that a task starts inherit its CPU, but blocking closures do not.
+    ///
+    /// Unless you set the number of [cores](Self::cores), the pinning adapts as for a `Service`: a core is not pinned under a CPU quota, or
+    /// while other threads compete for its CPU.
+    pub fn pinned(self, is_pinned: bool) -> Self {
+        Self { is_pinned, ..self }
+    }
+
+    /// Sets how long the end of the runtime waits for unsent output and for writes to files. The default is 10 s.
+    pub fn shutdown_timeout(self, timeout: Duration) -> Self {
+        Self { shutdown_timeout: Some(timeout), ..self }
+    }
+
+    /// Like [`block_on`](crate::block_on), with these settings.
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot start or continue, or if the caller is a task.
+    pub fn block_on<F: IntoFuture>(self, future: F) -> Result<F::Output, ExitError> {
+        if self.cores == Some(0) {
+            return Err(ExitError::misuse("a runtime needs at least one core"));
+        }
+        let cpus = reactor::allowed_cores().into_iter().cycle().take(self.cores.map_or(0, usize::from));
+        let mut runtime = Runtime::new(PlainConfig::default()).cores(cpus);
+        runtime.pins_tasks = self.is_pinned;
+        runtime.settings.pinned = self.is_pinned;
+        if let Some(timeout) = self.shutdown_timeout {
+            runtime = runtime.shutdown_timeout(timeout);
+        }
+        runtime.block_on_as::<PlainService, F>(APP, future)
+    }
+}
