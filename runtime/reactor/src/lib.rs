@@ -43,6 +43,7 @@ mod hot_upgrade;
 mod io_uring;
 mod keepalive;
 mod lend;
+mod lend_job;
 mod lifecycle;
 mod limits;
 mod listeners;
@@ -81,6 +82,8 @@ pub use files::create_private_folder;
 pub use hot_upgrade::{PROTOCOL, UpgradeHandover};
 #[doc(hidden)]
 pub use lend::{Lent, consume_lent_bytes, lend, lend_bytes};
+#[doc(hidden)]
+pub use lend_job::{Job, lend_job};
 pub use lifecycle::fatal::{self, ExitError};
 #[doc(hidden)]
 pub use lifecycle::hangup::{end_on_hangup, set_hangup_blocked};

@@ -23,6 +23,7 @@ mod opening;
 pub(crate) mod parked;
 mod pool;
 mod process;
+pub(crate) mod remote;
 mod run_queue;
 #[cfg(not(feature = "http"))]
 pub(crate) mod service;

@@ -13,6 +13,9 @@ pub mod tasks {}
 #[cfg(feature = "tasks")]
 #[doc = page!("cooperation")]
 pub mod cooperation {}
+#[cfg(feature = "tasks")]
+#[doc = page!("background")]
+pub mod background {}
 #[cfg(feature = "http")]
 #[doc = page!("web")]
 ///

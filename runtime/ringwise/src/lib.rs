@@ -43,6 +43,7 @@
 //! |---|---|
 //! | tasks, timers, sockets, files, the thread pool and the shutdown | `executor` |
 //! | their public interface, with tokio's names | `task`, `time`, `net`, `fs`, `signal`, `sync` |
+//! | a runtime on background threads, for blocking clients | `background` |
 //! | `async` handlers and live responses | `app`, `app::service`, `app::live` |
 //! | serving an axum application | `axum` |
 //! | tables, transactions, migrations and backups | `app::data` |
@@ -60,6 +61,8 @@ struct Readme;
 pub mod app;
 #[cfg(feature = "axum")]
 pub mod axum;
+#[cfg(feature = "tasks")]
+pub mod background;
 mod durable_map;
 mod error;
 #[cfg(feature = "tasks")]

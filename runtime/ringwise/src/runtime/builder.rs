@@ -2,6 +2,7 @@
 
 use super::block_on::{PlainConfig, PlainService};
 use super::{APP, Runtime};
+use crate::background::Background;
 use reactor::ExitError;
 use std::time::Duration;
 
@@ -81,5 +82,13 @@ impl Builder {
             runtime = runtime.shutdown_timeout(timeout);
         }
         runtime.block_on_as::<PlainService, F>(APP, future)
+    }
+
+    /// Starts the cores on new threads, and returns once they run. See the [guide](crate::guide::background).
+    ///
+    /// # Errors
+    /// Fails if the runtime cannot start. Its threads have then ended.
+    pub fn start(self) -> Result<Background, ExitError> {
+        Background::start(|main| self.block_on(main))
     }
 }

@@ -1,5 +1,6 @@
 //! The library leaves the panics, signals and CPUs of a process to its program. Each test is a program that runs on both drivers.
 
+mod background;
 mod inheritance;
 mod main_task;
 mod panics;
@@ -35,7 +36,7 @@ macro_rules! cases {
 use cases;
 
 fn all_cases() -> impl Iterator<Item = Case> {
-    [inheritance::CASES, main_task::CASES, panics::CASES, shutdown::CASES, signals::CASES]
+    [background::CASES, inheritance::CASES, main_task::CASES, panics::CASES, shutdown::CASES, signals::CASES]
         .concat()
         .into_iter()
 }

@@ -97,3 +97,14 @@ async fn a_run_can_start_within_tokio() {
     });
     ended.unwrap();
 }
+
+#[tokio::test]
+async fn a_background_runtime_works_within_tokio() {
+    let runtime = ringwise::Builder::new().cores(2).start().unwrap();
+    for handle in runtime.handle().cores() {
+        assert_eq!(handle.call(async || 1).unwrap(), 1);
+        let task = handle.spawn(async || ringwise::sleep(Duration::from_millis(1)).await);
+        tokio::spawn(task).await.unwrap().unwrap();
+    }
+    runtime.shutdown().unwrap();
+}

@@ -26,6 +26,7 @@ const TABLE: &[Layers] = &[
             "net",
             "fs",
             "signal",
+            "background",
             "*",
             "app",
             "sim_http",

@@ -170,7 +170,7 @@ fn second_signal_kills_block_on() {
     });
 }
 
-struct WriteReports;
+pub(super) struct WriteReports;
 
 impl log::Log for WriteReports {
     fn enabled(&self, _: &log::Metadata<'_>) -> bool {
