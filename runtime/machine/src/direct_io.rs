@@ -1,10 +1,28 @@
 //! Lets a task move bulk data between its own buffers and the kernel, without the runtime's buffers in between.
 //!
-//! No call blocks, so the kernel never keeps a task's buffer, and a dropped future cannot leave a dangling one. Only real TCP connections
-//! without TLS offer this.
+//! No call blocks, so the kernel never keeps a task's buffer, and a dropped future cannot leave a dangling one. Only TCP connections
+//! without TLS offer this. The reactor and the simulator both implement it.
 
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
+
+/// Input counts as bulk data if this much arrives at once. It is the default size of a receive buffer.
+pub const BULK_BYTES_MIN: usize = 16 * 1024;
+
+/// Recognizes a bulk transfer. A receive of bulk data adds `WEIGHT` to a score, and any other receive subtracts 1. The transfer begins when
+/// the score reaches `SCORE_MAX`, and ends when it reaches 0.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BulkDetector<const WEIGHT: u8, const SCORE_MAX: u8>(u8);
+
+impl<const WEIGHT: u8, const SCORE_MAX: u8> BulkDetector<WEIGHT, SCORE_MAX> {
+    /// Returns whether a transfer is under way after this receive. `is_bulk` says whether one was before it.
+    #[inline]
+    pub fn count_receive(&mut self, bytes: usize, is_bulk: bool) -> bool {
+        self.0 =
+            if bytes >= BULK_BYTES_MIN { SCORE_MAX.min(self.0 + WEIGHT) } else { self.0.saturating_sub(1) };
+        self.0 == SCORE_MAX || (is_bulk && self.0 > 0)
+    }
+}
 
 /// Whether the runtime or the task reads the socket of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,7 +36,8 @@ pub enum ReadMode {
     Task,
 }
 
-/// The system calls on one socket. Receiving requires [`ReadMode::Task`], and sending requires that the runtime has no unsent output.
+/// The system calls on one socket. Receiving requires [`ReadMode::Task`], and sending requires that the runtime has no unsent output. A
+/// [`Report`] must follow before the event ends, and the socket must not be corked by then.
 pub trait DirectIo {
     fn receive(&self, into: &mut [u8]) -> io::Result<usize>;
 
@@ -34,7 +53,7 @@ pub trait DirectIo {
     /// socket.
     fn splice(&self, to: &dyn DirectIo, count_max: usize) -> Option<io::Result<Spliced>>;
 
-    /// Returns the descriptor in non-blocking mode, which splice(2) needs.
+    /// Returns the descriptor in non-blocking mode, which splice(2) needs, or `None` in a simulation.
     fn nonblocking(&self) -> Option<BorrowedFd<'_>>;
 }
 

@@ -91,7 +91,7 @@ pub trait Socket: Send + Sync {
     fn set_option(&self, option: SocketOption, value: u32) -> io::Result<()>;
     /// Returns `None` in a simulation.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
-    /// Returns `None` in a simulation.
+    /// Returns `None` if the socket has no direct calls.
     fn direct_io(&self) -> Option<&dyn DirectIo> {
         None
     }

@@ -9,6 +9,7 @@ mod methods;
 mod task_sockets;
 
 use crate::borrowed_output::BorrowedOutput;
+use crate::direct_socket::{Calls, DirectSocket};
 use crate::disk::Log;
 use crate::setup::Limits;
 use crate::timer_waker::WokenTimer;
@@ -16,6 +17,7 @@ use core::ops::Range;
 use core::time::Duration;
 use machine::address_race::AddressRace;
 use machine::buffer_budget::{Budget, Charge, SharedTotal};
+use machine::direct_io::ReadMode;
 use machine::file_io::{FileReply, FileRequest};
 use machine::forward::ForwardedCall;
 use machine::id::Key;
@@ -30,6 +32,7 @@ use machine::{
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 /// A serialized message in transit, with its attached blob.
@@ -120,6 +123,8 @@ pub(crate) enum Request {
     Close(ConnId, Option<Ends>, Vec<u8>),
     /// The output of a connection is sent before the end of the turn.
     Flush(ConnId),
+    /// A task has reported these calls on its socket, and who reads next.
+    DirectIo(Ends, ReadMode, Calls),
     /// The service has removed or restored the address of this node.
     NodeAddress(NodeId),
     Abort(Option<Ends>),
@@ -185,7 +190,7 @@ pub(crate) struct Conn {
     pub(crate) kept: Vec<u8>,
     pub(crate) need: usize,
     pub(crate) paused: bool,
-    /// The number of bytes that may still be delivered while the connection is paused.
+    /// The number of bytes that may still be delivered although the runtime has [stopped reading](Self::is_reading).
     pub(crate) slack: usize,
     /// Whether `kept` must be delivered again even if no new bytes arrive, for example after `resume`.
     pub(crate) again: bool,
@@ -198,6 +203,7 @@ pub(crate) struct Conn {
     pub(crate) sent_at: Option<Instant>,
     /// Whether the connection is listed in `SimContext::active`.
     pub(crate) active: bool,
+    /// Whether the runtime has just stopped reading, so that `slack` has yet to be chosen.
     pub(crate) just_paused: bool,
     /// The connection is on its way between two cores, and has no events on either.
     pub(crate) is_in_transfer: bool,
@@ -225,6 +231,11 @@ pub(crate) struct Conn {
     /// Whether a task waits until `pending` has moved to the wire, which stands for the kernel.
     pub(crate) awaits_flush: bool,
     pub(crate) flush_due: bool,
+    /// `None` unless the connection is a task's TCP stream without TLS.
+    pub(crate) direct: Option<Arc<DirectSocket>>,
+    pub(crate) read_mode: ReadMode,
+    /// Whether the next `on_writable` is due only when no output is left. This implies `was_high`.
+    pub(crate) awaits_drain: bool,
 }
 
 /// The connections that wait at the listener of a task.
@@ -236,6 +247,18 @@ pub(crate) struct Backlog {
 }
 
 impl Conn {
+    /// Returns whether the runtime reads the socket.
+    pub(crate) fn is_reading(&self) -> bool {
+        !self.paused && self.read_mode == ReadMode::Runtime
+    }
+
+    pub(crate) fn set_read_mode(&mut self, mode: ReadMode) {
+        assert!(!self.paused || mode == ReadMode::Runtime, "a task has taken over a paused connection");
+        self.just_paused |= self.is_reading() && mode != ReadMode::Runtime;
+        self.read_mode = mode;
+        self.direct.iter().for_each(|direct| direct.set_read_mode(mode));
+    }
+
     pub(crate) fn is_reset(&self) -> bool {
         matches!(self.reset, ResetState::Received | ResetState::Reported)
     }

@@ -18,6 +18,7 @@
 //! |---|---|
 //! | the settings of faults, and their injection | `setup`, `simulation` |
 //! | nodes with their own configuration, cores and clock rate | `simulation::node_settings`, `clock` |
+//! | the system calls that tasks make themselves for bulk data | `direct_socket` |
 //! | blocking work, files and UDP | `simulation::work`, `file_system`, `simulation::datagrams` |
 
 #![forbid(unsafe_code)]
@@ -27,6 +28,7 @@ mod children;
 mod clock;
 mod context;
 mod counts;
+mod direct_socket;
 mod disk;
 mod event_queue;
 mod file_system;

@@ -8,6 +8,10 @@ use machine::{
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+/// The window doubles while a task reads its own socket, as Linux enlarges the buffer for bulk data. It grows at least by this much, so that
+/// a peer can write as much to a busy task as when the runtime reads ahead.
+const WINDOW_GROWTH_MIN: usize = 128 * 1024;
+
 /// The owner of one end of a wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
@@ -66,12 +70,19 @@ pub(crate) struct Flow {
     /// The number of bytes that have reached the peer's kernel.
     pub(crate) taken: u64,
     pub(crate) last_at: Instant,
+    /// Whether the receiver is a task that has taken over its socket.
+    pub(crate) is_read_by_task: bool,
 }
 
 impl Flow {
     /// Returns the number of bytes that count against the receiver's window.
     pub(crate) fn in_window(&self) -> usize {
         self.in_flight_bytes + self.arrived.len()
+    }
+
+    /// Returns whether a receive would find bytes or the end of the input.
+    pub(crate) fn is_readable(&self) -> bool {
+        !self.arrived.is_empty() || self.fin_arrived
     }
 
     /// Returns the delivery progress of this direction. `unread` is the number of unread bytes in the other direction.
@@ -120,6 +131,13 @@ impl Wire {
             window,
             closing: [Closing::default(); 2],
         }
+    }
+
+    /// Returns how many further bytes from this side fit into the peer's window.
+    pub(crate) fn room(&self, side: usize) -> usize {
+        let flow = &self.flows[side];
+        let growth = if flow.is_read_by_task { self.window.max(WINDOW_GROWTH_MIN) } else { 0 };
+        (self.window + growth).saturating_sub(flow.in_window())
     }
 }
 

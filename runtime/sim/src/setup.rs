@@ -130,7 +130,7 @@ impl Default for Limits {
 pub struct Faults {
     /// The minimum and maximum one-way delay of a packet between hosts.
     pub delay: (Duration, Duration),
-    /// The probability that a packet or a read carries only a few of the available bytes. The remaining bytes follow later.
+    /// The probability that a packet, a read or a task's bulk write carries only some of the available bytes. The others follow later.
     pub cut: u64,
     /// The probability that a packet, and all packets after it, are delayed by up to `stall_max`.
     pub stall: u64,

@@ -3,12 +3,11 @@
 use super::connection::{Connection, Kind, Owner, Receive, ResetState, State, WriteHalf};
 use super::receive::Arrived;
 use super::splice;
-use super::streaming::BULK_BYTES_MIN;
 use crate::context::deliver;
 use crate::syscall::append_from;
 use crate::timers::clock;
 use crate::turn::Core;
-use machine::direct_io::{ReadMode, Spliced};
+use machine::direct_io::{BULK_BYTES_MIN, ReadMode, Spliced};
 use machine::task_sockets::SocketEvent;
 use machine::{ConnId, Event, Service};
 use std::io;

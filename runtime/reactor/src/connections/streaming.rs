@@ -3,16 +3,12 @@
 //! Short messages are cheapest with multishot receives into the pool. For bulk data, the core polls the socket and reads it into one large
 //! buffer. That buffer stays in the CPU's cache, a service can take it, and no input arrives after a pause.
 
-/// Input counts as bulk data if this much arrives at once. It is the default size of a buffer in the pool.
-pub(super) const BULK_BYTES_MIN: usize = 16 * 1024;
-/// A receive of bulk data adds this much to the score, and any other receive subtracts 1.
-const BULK_WEIGHT: u8 = 2;
-/// Streaming begins at this score, and ends at 0. Each change costs a few microseconds, so single large messages cause none.
-const SCORE_MAX: u8 = 6;
+use machine::direct_io::BulkDetector;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Streaming {
-    score: u8,
+    /// Each change costs a few microseconds, so streaming begins only after three large receives, and ends after six short ones.
+    detector: BulkDetector<2, 6>,
     pub(super) is_active: bool,
     /// Whether the latest bulk data was relayed within the kernel.
     pub(super) has_relayed: bool,
@@ -21,13 +17,7 @@ pub(super) struct Streaming {
 impl Streaming {
     #[inline]
     pub(super) fn count_receive(&mut self, bytes: usize) {
-        if bytes >= BULK_BYTES_MIN {
-            self.score = SCORE_MAX.min(self.score + BULK_WEIGHT);
-            self.is_active |= self.score == SCORE_MAX;
-        } else if self.score > 0 {
-            self.score -= 1;
-            self.is_active &= self.score > 0;
-        }
+        self.is_active = self.detector.count_receive(bytes, self.is_active);
     }
 }
 

@@ -2,6 +2,8 @@
 //! cores. The sizes vary, so streams keep changing between the runtime's buffers and direct calls. Freed buffers are
 //! [poisoned](crate::allocator).
 
+mod simulated;
+
 use crate::allocator::{POISON, empty_quarantine};
 use ringwise::app::{App, Core, ReadHalf, WriteHalf, copy_bidirectional};
 use ringwise::net::{TcpListener, TcpStream, UnixListener};
@@ -109,9 +111,9 @@ fn echo(stream: TcpStream, mut bytes_left: usize, mut rng: Rng) {
 
 async fn proxy(mut client: TcpStream, mut server: TcpStream, mut rng: Rng) {
     loop {
-        match timeout(Duration::from_millis(rng.below(10)), copy_bidirectional(&mut client, &mut server))
-            .await
-        {
+        // A relay that is always restarted would hide a lost wake-up.
+        let limit = if rng.below(20) == 0 { Duration::MAX } else { Duration::from_millis(rng.below(10)) };
+        match timeout(limit, copy_bidirectional(&mut client, &mut server)).await {
             Ok(Ok(_)) => return,
             Ok(Err(_)) => return client.abort(),
             Err(_) => {}
@@ -228,11 +230,6 @@ fn on_a_real_core() {
         runtime.block_on(run(seed, 4 << 20, seed % 4 == 3)).unwrap().unwrap();
         empty_quarantine();
     });
-}
-
-#[ringwise::test(seeds = 3, cores = 2)]
-async fn simulated() -> io::Result<()> {
-    run(Core::current().random(), 500_000, false).await
 }
 
 #[ringwise::test]

@@ -74,11 +74,13 @@ impl<M> SimContext<M> {
         self.after_output_shrinks(conn);
     }
 
-    fn after_output_shrinks(&mut self, conn: ConnId) {
+    pub(super) fn after_output_shrinks(&mut self, conn: ConnId) {
         self.recount(conn, false);
         let Some(found) = self.conns.get_mut(conn.0) else { return };
         let low = if found.is_throttled { THROTTLED_OUTPUT_MAX } else { self.limits.output_low };
-        if found.was_high && found.waiting < low {
+        let has_room = if found.awaits_drain { found.waiting == 0 } else { found.waiting < low };
+        if found.was_high && has_room {
+            found.awaits_drain = false;
             found.was_high = false;
             found.is_throttled = false;
             found.room_due = true;

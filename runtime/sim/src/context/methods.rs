@@ -8,6 +8,7 @@ use core::ops::{DerefMut, Range};
 use core::time::Duration;
 use machine::blob::BLOB_MIN;
 use machine::buffer_budget::Buffers as _;
+use machine::direct_io::ReadMode;
 use machine::file_io::FileRequest;
 use machine::forward::ForwardedCall;
 use machine::message::Message;
@@ -126,6 +127,7 @@ impl<M: Message> Context for SimContext<M> {
         if let Some(found) = self.conns.get_mut(conn.0)
             && !found.paused
         {
+            assert_eq!(found.read_mode, ReadMode::Runtime, "a socket that its task reads cannot be paused");
             found.paused = true;
             found.just_paused = true;
             self.activate(conn);
@@ -189,6 +191,8 @@ impl<M: Message> Context for SimContext<M> {
         let is_open = |found: &&mut Conn| found.open && found.gone.is_none();
         let Some(found) = self.conn(conn).filter(is_open) else { return Err(state) };
         found.is_in_transfer = true;
+        found.awaits_drain = false;
+        found.set_read_mode(ReadMode::Runtime);
         self.transfers.push((conn, to, state));
         Ok(())
     }

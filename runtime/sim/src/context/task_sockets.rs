@@ -1,6 +1,8 @@
 //! The streams and listeners of tasks. Socket options are checked and stored, but the simulated network ignores them.
 
 use super::{CoreReport, Request, ResetState, SimContext};
+use crate::direct_socket::DirectSocket;
+use machine::direct_io::{DirectIo, ReadMode, Report};
 use machine::task_sockets::{Socket, SocketEvent, SocketOption, TaskSockets, no_ip_address};
 use machine::{Address, ConnId, ListenerId, errno};
 use std::collections::BTreeMap;
@@ -38,7 +40,11 @@ impl<M> TaskSockets for SimContext<M> {
         if found.reset == ResetState::Fatal {
             found.reset = ResetState::Tolerated;
         }
-        Arc::new(SimSocket { addresses: found.addresses, options: Mutex::default() })
+        Arc::new(SimSocket {
+            addresses: found.addresses,
+            options: Mutex::default(),
+            direct: found.direct.clone(),
+        })
     }
 
     fn report_flush(&mut self, conn: ConnId) {
@@ -47,6 +53,31 @@ impl<M> TaskSockets for SimContext<M> {
             found.flush_due = false;
             self.dirty.push(conn);
         }
+    }
+
+    fn report_direct_io(&mut self, conn: ConnId, mode: ReadMode, report: Report) {
+        self.sent_bytes += u64::from(report.sent);
+        let Some(found) = self.conns.get_mut(conn.0) else { return };
+        let calls = found.direct.as_ref().expect("the socket has direct calls").take_calls(report);
+        found.set_read_mode(mode);
+        if report.sent > 0 {
+            found.sent_at = Some(self.now.at);
+        }
+        if let (Some(ends), None) = (found.ends, found.gone) {
+            self.requests.push(Request::DirectIo(ends, mode, calls));
+        }
+        if report.awaits_drain {
+            found.awaits_drain = true;
+            found.was_high = true;
+            self.after_output_shrinks(conn);
+        }
+        self.activate(conn);
+    }
+
+    fn is_flushed(&self, conn: ConnId) -> bool {
+        self.conns
+            .get(conn.0)
+            .is_some_and(|found| found.waiting == 0 && found.gone.is_none() && !found.is_reset())
     }
 
     fn send_and_reset(&mut self, conn: ConnId) {
@@ -80,6 +111,7 @@ impl<M> SimContext<M> {
 struct SimSocket {
     addresses: Option<(SocketAddr, SocketAddr)>,
     options: Mutex<BTreeMap<SocketOption, u32>>,
+    direct: Option<Arc<DirectSocket>>,
 }
 
 impl Socket for SimSocket {
@@ -116,5 +148,9 @@ impl Socket for SimSocket {
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         None
+    }
+
+    fn direct_io(&self) -> Option<&dyn DirectIo> {
+        Some(self.direct.as_deref()?)
     }
 }

@@ -5,13 +5,16 @@
 
 use super::Simulation;
 use crate::context::{CoreReport, Ends};
+use crate::direct_socket::DirectSocket;
 use crate::net::Owner;
+use machine::direct_io::ReadMode;
 use machine::id::Key;
 use machine::task_sockets::SocketEvent;
 use machine::{
     Blob, ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, NodeId, Opened, PipeKind, READ_SLACK,
     Service, StorageEvent,
 };
+use std::sync::Arc;
 
 /// The maximum number of bytes that a connection reads in one turn.
 const RECEIVE_MAX: u64 = 64 * 1024;
@@ -161,7 +164,13 @@ impl<S: Service> Simulation<S> {
                 Opened::Dialled => "on_open dialled",
                 Opened::Pipe(..) => "on_open pipe",
             };
+            self.prepare_direct_calls(node, core, conn);
             self.call(node, core, name, ids, |shard, out| shard.on_open(conn, how, out));
+            if let Some(found) =
+                self.core_mut(node, core).context.conn(conn).filter(|found| !found.is_task_stream)
+            {
+                found.direct = None;
+            }
         }
         if let Some(found) = self.core_mut(node, core).context.conn(conn)
             && core::mem::take(&mut found.room_due)
@@ -179,6 +188,7 @@ impl<S: Service> Simulation<S> {
                 shard.on_socket_event(SocketEvent::Flushed(vec![conn]), out)
             });
         }
+        self.serve_direct_input(node, core, conn);
         self.serve_reset(node, core, conn);
         self.serve_bytes(node, core, conn);
         self.serve_read_closed(node, core, conn);
@@ -191,6 +201,48 @@ impl<S: Service> Simulation<S> {
                 self.abort_end(ends.wire, ends.side, DisconnectReason::Reset);
             }
             self.call(node, core, close_step_name(why), ids, |shard, out| shard.on_close(conn, why, out));
+        }
+    }
+
+    /// Creates the socket that a task gets if it adopts a plain TCP connection in `on_open`.
+    fn prepare_direct_calls(&mut self, node: NodeId, core: CoreId, conn: ConnId) {
+        let context = &mut self.nodes[usize::from(node.0)].cores[core.index()].context;
+        let seed = context.seed.derive("socket", conn.to_bits());
+        let Some(found) = context.conn(conn) else { return };
+        if let (Some(ends), Some(_), None) = (found.ends, found.addresses, &found.tls_session)
+            && let Some(wire) = self.wires.get(ends.wire)
+        {
+            let direct = DirectSocket::new(seed.stream("cuts"), wire.room(ends.side));
+            if found.is_reset() {
+                direct.reset(found.os_error);
+            }
+            found.direct = Some(Arc::new(direct));
+        }
+    }
+
+    /// Shows new input to a task that reads its own socket, and reports `Readable` if the task waits for that.
+    fn serve_direct_input(&mut self, node: NodeId, core: CoreId, conn: ConnId) {
+        let context = &mut self.nodes[usize::from(node.0)].cores[core.index()].context;
+        let Some(direct) = context.conn(conn).and_then(|found| found.direct.clone()) else { return };
+        direct.set_cut_per_mille(if self.faults_stopped { 0 } else { self.setup.faults.cut });
+        let is_backlogged = context.is_backlogged();
+        let Some(found) = context.conn(conn).filter(|found| found.gone.is_none()) else { return };
+        let Some(flow) = found.ends.and_then(|ends| Some(&self.wires.get(ends.wire)?.flows[1 - ends.side]))
+        else {
+            return;
+        };
+        // The runtime first delivers what it has already received.
+        let is_due = flow.is_readable() && !is_backlogged && !found.just_paused && found.slack == 0;
+        match found.read_mode {
+            ReadMode::Task => direct.offer_input(flow),
+            ReadMode::WaitingTask if is_due => {
+                found.read_mode = ReadMode::Task;
+                direct.offer_input(flow);
+                self.call(node, core, "on_bytes readable", (conn.to_bits(), 0), |shard, out| {
+                    shard.on_socket_event(SocketEvent::Readable(conn), out)
+                });
+            }
+            ReadMode::WaitingTask | ReadMode::Runtime => {}
         }
     }
 
@@ -215,17 +267,18 @@ impl<S: Service> Simulation<S> {
             self.deliver_input(node, core, conn);
         }
         self.core_mut(node, core).context.recount(conn, taken > 0);
-        let left =
-            self.wires.get(ends.wire).is_some_and(|wire| !wire.flows[1 - ends.side].arrived.is_empty());
-        if let Some(found) = self.core_mut(node, core).context.conn(conn)
-            && left
-            && (!found.paused || found.slack > 0 || found.just_paused)
+        let context = &mut self.nodes[usize::from(node.0)].cores[core.index()].context;
+        let (Some(found), Some(wire)) = (context.conn(conn), self.wires.get(ends.wire)) else { return };
+        let flow = &wire.flows[1 - ends.side];
+        let may_read = found.is_reading() || found.slack > 0 || found.just_paused;
+        if (may_read && !flow.arrived.is_empty())
+            || (found.read_mode == ReadMode::WaitingTask && flow.is_readable())
         {
-            self.core_mut(node, core).context.activate(conn);
+            context.activate(conn);
         }
     }
 
-    /// Chooses the number of bytes that are still delivered although the service has paused the connection.
+    /// Chooses the number of bytes that are still delivered although the service has paused the connection, or a task has taken it over.
     fn draw_slack(&mut self, node: NodeId, core: CoreId, conn: ConnId, ends: Ends) {
         let has_slack = self.inject_fault(self.setup.faults.slack, "fault: slack after a pause");
         let arrived = self.wires.get(ends.wire).map_or(0, |wire| wire.flows[1 - ends.side].arrived.len());
@@ -246,13 +299,13 @@ impl<S: Service> Simulation<S> {
         let now = self.now_on(node).at;
         let found = &mut self.nodes[usize::from(node.0)].cores[core.index()];
         let Some(conn) = found.context.conn(conn) else { return 0 };
-        let limit = if conn.paused { conn.slack.min(limit as usize) } else { limit as usize };
+        let limit = if conn.is_reading() { limit as usize } else { conn.slack.min(limit as usize) };
         let Some(wire) = self.wires.get_mut(ends.wire) else { return 0 };
         let before = conn.kept.len();
         let taken = wire.flows[1 - ends.side].take(limit, &mut conn.kept);
         if taken > 0 {
             conn.received_at = now;
-            if conn.paused {
+            if !conn.is_reading() {
                 conn.slack -= taken;
             }
             self.trace.bytes(&conn.kept[before..]);
@@ -311,7 +364,7 @@ impl<S: Service> Simulation<S> {
             return;
         };
         // The end of the input is reported only after all input has been delivered.
-        if found.again && !found.paused {
+        if (found.again && !found.paused) || found.read_mode != ReadMode::Runtime {
             return;
         }
         let is_reported = found.read_closed_reported;

@@ -41,6 +41,7 @@ impl<S: Service> Simulation<S> {
         if let Some(found) = context.conn(conn).filter(|found| !found.is_reset()) {
             found.reset = ResetState::Received;
             found.os_error = Some(if follows_fin { errno::EPIPE.0 } else { errno::ECONNRESET.0 });
+            found.direct.iter().for_each(|direct| direct.reset(found.os_error));
         }
         context.dirty.push(conn);
         context.activate(conn);

@@ -98,6 +98,7 @@ impl<S: Service> Simulation<S> {
                 self.closed_by_service(Owner::Lingering(node, core, conn), ends, pending)
             }
             Request::Flush(conn) => self.flush_output(node, core, conn),
+            Request::DirectIo(ends, mode, calls) => self.apply_direct_calls(ends, mode, calls),
             Request::Reset(conn) => self.remove_and_reset(node, core, conn),
             Request::NodeAddress(other) => self.apply_node_address(node, other),
             Request::Abort(ends) => {

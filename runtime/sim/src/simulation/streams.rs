@@ -3,9 +3,11 @@
 
 use super::Simulation;
 use super::events::Event;
-use crate::context::Ends;
+use crate::context::{Conn, Ends};
+use crate::direct_socket::Calls;
 use crate::net::{Owner, Packet, move_front};
 use core::time::Duration;
+use machine::direct_io::ReadMode;
 use machine::id::Key;
 use machine::{Closing, DisconnectReason, Ending, Instant, NodeId, Service, closing};
 
@@ -23,49 +25,83 @@ impl<S: Service> Simulation<S> {
         (self.node(node).sent_packets, self.node(node).sent_bytes)
     }
 
-    /// Sends the bytes queued at this end, as far as the peer's window allows.
+    /// Sends the bytes queued at this end, as far as the peer's window allows. A task can fill the rest of the window directly.
     pub(super) fn pump(&mut self, key: Key, side: usize) {
-        loop {
-            let Some(wire) = self.wires.get(key) else { return };
-            let flow = &wire.flows[side];
-            if flow.fin_sent {
-                return;
-            }
-            if flow.waiting.is_empty() {
-                if flow.fin_wanted {
-                    self.send_packet(key, side, Packet::Fin);
-                }
-                return;
-            }
-            let room = wire.window.saturating_sub(flow.in_window());
-            let whole = room.min(flow.waiting.len()).min(PACKET_MAX);
-            let owner = wire.ends[side];
-            // The `reset` fault does not apply to the pipes of child processes.
-            let is_pipe = wire.ends.iter().any(|end| matches!(end, Owner::Child(..)));
-            if whole == 0 {
-                return;
-            }
-            let size = if self.inject_fault(self.setup.faults.cut, "fault: cut packet") {
-                self.rngs.network.between(1, whole.min(12) as u64) as usize
-            } else {
-                whole
-            };
-            if !is_pipe && self.inject_fault(self.setup.faults.reset, "fault: reset") {
-                return self.inject_reset(Ends { wire: key, side });
-            }
-            let Some(wire) = self.wires.get_mut(key) else { return };
-            let mut bytes = Vec::with_capacity(size);
-            move_front(&mut wire.flows[side].waiting, size, &mut bytes);
-            if self.read_files(owner, &mut bytes).is_err() {
-                self.report_disconnect(owner, DisconnectReason::Broken);
-                return self.abort_end(key, side, DisconnectReason::Reset);
-            }
-            if self.inject(self.setup.lies.wrong_byte, "lie: wrong byte") {
-                bytes[0] ^= 1;
-            }
-            self.send_packet(key, side, Packet::Bytes(bytes));
-            self.count_packet(owner, size);
+        while self.send_next_packet(Ends { wire: key, side }).is_some() {}
+        let Some(wire) = self.wires.get(key) else { return };
+        let room = wire.room(side);
+        if let Owner::Service(node, core, conn) = wire.ends[side]
+            && let Some(Conn { direct: Some(direct), .. }) = self.core_mut(node, core).context.conn(conn)
+        {
+            direct.set_send_room(room);
         }
+    }
+
+    /// Returns `None` if no further packet can follow now.
+    fn send_next_packet(&mut self, ends @ Ends { wire: key, side }: Ends) -> Option<()> {
+        let wire = self.wires.get(key).filter(|wire| !wire.flows[side].fin_sent)?;
+        let (owner, flow) = (wire.ends[side], &wire.flows[side]);
+        if flow.waiting.is_empty() && flow.fin_wanted {
+            self.send_packet(key, side, Packet::Fin);
+            return None;
+        }
+        let size = self.draw_packet_size(ends, wire.room(side).min(flow.waiting.len()))?;
+        let mut bytes = Vec::with_capacity(size);
+        move_front(&mut self.wires.get_mut(key)?.flows[side].waiting, size, &mut bytes);
+        if self.read_files(owner, &mut bytes).is_err() {
+            self.report_disconnect(owner, DisconnectReason::Broken);
+            self.abort_end(key, side, DisconnectReason::Reset);
+            return None;
+        }
+        self.send_bytes(ends, owner, bytes);
+        self.release_output(owner, size);
+        Some(())
+    }
+
+    /// Chooses how many of the `available` bytes the next packet carries. Returns `None` if there are none, or if it has injected a reset.
+    fn draw_packet_size(&mut self, ends: Ends, available: usize) -> Option<usize> {
+        let wire =
+            self.wires.get(ends.wire).filter(|wire| available > 0 && !wire.flows[ends.side].fin_sent)?;
+        // The `reset` fault does not apply to the pipes of child processes.
+        let is_pipe = wire.ends.iter().any(|end| matches!(end, Owner::Child(..)));
+        let size = if self.inject_fault(self.setup.faults.cut, "fault: cut packet") {
+            self.rngs.network.between(1, available.min(12) as u64) as usize
+        } else {
+            available.min(PACKET_MAX)
+        };
+        if !is_pipe && self.inject_fault(self.setup.faults.reset, "fault: reset") {
+            self.inject_reset(ends);
+            return None;
+        }
+        Some(size)
+    }
+
+    fn send_bytes(&mut self, ends: Ends, owner: Owner, mut bytes: Vec<u8>) {
+        if self.inject(self.setup.lies.wrong_byte, "lie: wrong byte") {
+            bytes[0] ^= 1;
+        }
+        if let Owner::Service(node, ..) = owner {
+            self.node_mut(node).sent_packets += 1;
+            self.node_mut(node).sent_bytes += bytes.len() as u64;
+        }
+        self.send_packet(ends.wire, ends.side, Packet::Bytes(bytes));
+    }
+
+    /// Applies a task's calls to the wire. As with a real socket, their bytes would overtake any output that the runtime still has.
+    pub(super) fn apply_direct_calls(&mut self, ends: Ends, mode: ReadMode, calls: Calls) {
+        self.counts.add(&calls.counts);
+        self.trace.bytes(&calls.sent);
+        let Some(wire) = self.wires.get_mut(ends.wire) else { return };
+        let (owner, input) = (wire.ends[ends.side], &mut wire.flows[1 - ends.side]);
+        input.arrived.drain(..calls.received);
+        input.is_read_by_task = mode != ReadMode::Runtime;
+        let mut rest = &calls.sent[..];
+        while let Some(size) = self.draw_packet_size(ends, rest.len()) {
+            self.send_bytes(ends, owner, rest[..size].to_vec());
+            rest = &rest[size..];
+        }
+        self.pump(ends.wire, ends.side);
+        self.pump(ends.wire, 1 - ends.side);
     }
 
     /// Completes the next packet of `owner` with the bytes that come from files.
@@ -77,12 +113,9 @@ impl<S: Service> Simulation<S> {
             .map_or(Ok(()), |found| found.borrowed.fill(found.taken, packet))
     }
 
-    fn count_packet(&mut self, owner: Owner, size: usize) {
+    /// Removes a packet's bytes from the output buffer of `owner`.
+    fn release_output(&mut self, owner: Owner, size: usize) {
         let Some((node, core, conn)) = owner.connection() else { return };
-        if matches!(owner, Owner::Service(..)) {
-            self.node_mut(node).sent_packets += 1;
-            self.node_mut(node).sent_bytes += size as u64;
-        }
         let now = self.now_on(node).at;
         let context = &mut self.core_mut(node, core).context;
         context.handed_over(conn, size, now);

@@ -23,6 +23,7 @@ impl<S: Service> Simulation<S> {
                 ConnId(self.core_mut(node, to).context.conns.insert(Conn { active: false, ..leaving }));
             if let Some(wire) = self.wires.get_mut(ends.wire) {
                 wire.ends[ends.side] = Owner::Service(node, to, conn);
+                wire.flows[1 - ends.side].is_read_by_task = false;
             }
             let message =
                 MessageBytes { parcel: Some(state), transferred: Some(conn), ..MessageBytes::default() };

@@ -150,6 +150,7 @@ impl Connection {
         if let Reading::Failed(failure) = self.reading {
             return Poll::Ready(Err(failure.into()));
         }
+        debug_assert!(!self.may_receive(), "no event would wake a reader that may still receive");
         if self.reading == Reading::Paused {
             self.reading = Reading::Resuming;
         }
@@ -321,6 +322,7 @@ impl Connection {
             self.reading = Reading::Open;
             cx.resume(id);
         }
+        debug_assert!(!self.has_changes(), "a stream with changes does not request this call again");
     }
 
     pub(super) fn on_open(&mut self, id: ConnId, cx: &mut impl Context) {

@@ -108,7 +108,8 @@ impl Sockets {
         if self.connections.len() <= id.index() {
             self.connections.resize(id.index() + 1, None);
         }
-        self.connections[id.index()] = Some(connection);
+        let previous = self.connections[id.index()].replace(connection);
+        debug_assert!(previous.is_none(), "two streams have the same connection");
     }
 
     fn remove(&mut self, connection: &SharedConnection) -> Option<ConnId> {

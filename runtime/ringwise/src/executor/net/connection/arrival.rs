@@ -5,6 +5,7 @@
 
 use super::{Connection, SharedConnection, UNREAD_HIGH, UNREAD_HIGH_AFTER_BLOCKED_FLUSH, wake};
 use crate::executor::entered::Entered;
+use machine::direct_io::ReadMode;
 use machine::{Blob, ConnId, Context, Input};
 use reactor::{consume_lent_bytes, lend_bytes};
 use std::cell::RefCell;
@@ -51,6 +52,11 @@ impl Recipient {
 impl Connection {
     #[inline]
     fn on_bytes(&mut self, id: ConnId, bytes: &[u8], is_alone: bool, cx: &mut impl Context) {
+        assert!(
+            self.direct.mode != ReadMode::Task,
+            "the runtime has received while the task may be receiving"
+        );
+        assert!(!self.has_lent_input, "lent input has outlived its event");
         let high = if self.has_blocked_flush { UNREAD_HIGH_AFTER_BLOCKED_FLUSH } else { UNREAD_HIGH };
         if self.reader.is_none() && self.input.bytes().len() >= high {
             self.pause(id, cx);
@@ -90,6 +96,7 @@ impl Connection {
         if !self.has_lent_input {
             return self.poll_input(count_max.min(1), waker).map_ok(|input| input.consume(count_max, read));
         }
+        debug_assert!(self.input.bytes().is_empty(), "lent input would overtake buffered input");
         let result;
         (result, self.has_lent_input) = consume_lent_bytes(count_max, read);
         Poll::Ready(Ok(result))

@@ -2,11 +2,14 @@
 //!
 //! Short messages are cheapest in the runtime's batches, which save system calls. For bulk data, the copies cost more. A stream therefore
 //! changes between the two ways, separately for each direction. Only the runtime reports the end of the input and errors.
+//!
+//! Bytes stay in order because only one side uses each direction at a time. The task receives only between `Readable` and its next change
+//! of the [`ReadMode`], and sends only while the kernel has all earlier output.
 
 use super::{CHUNK_MAX, Connection, Flush, Reading, Writing, length_of, register, wake};
 use crate::executor::net::output::Output;
 use crate::executor::net::spare;
-use machine::direct_io::{DirectIo, ReadMode, Report};
+use machine::direct_io::{BULK_BYTES_MIN, BulkDetector, DirectIo, ReadMode, Report};
 use machine::task_sockets::Socket;
 use machine::{ConnId, Context};
 use std::io::{self, ErrorKind, IoSlice};
@@ -15,10 +18,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Poll, Waker, ready};
 
-/// Input counts as bulk data if this much arrives at once. It is the default size of a receive buffer.
-const BULK_INPUT_MIN: usize = 16 * 1024;
-/// After this many shorter receives in a row, the runtime reads again. Single ones are common within a transfer.
-const SHORT_RECEIVES_MAX: u8 = 4;
 /// If a receive finds the socket empty, the task keeps up with its peer. For this many receives, it then assumes that no more input waits.
 const CAUTIOUS_RECEIVES: u8 = 16;
 /// A shorter read is served from the stream's buffer, because a system call costs more than the copy.
@@ -48,8 +47,8 @@ pub(super) struct Direct {
     pub(super) is_alone: bool,
     /// The number of full receives after which the task waits instead of trying another.
     cautious_receives: u8,
-    /// The number of receives since the last one with bulk data.
-    short_receives: u8,
+    /// The task takes over after one large receive. Short ones are common within a transfer, so it gives up only after four in a row.
+    detector: BulkDetector<4, 4>,
     /// The bytes that have been received since the runtime reported the socket as readable.
     burst: u32,
     report: Report,
@@ -68,14 +67,14 @@ impl Direct {
 
     /// Accounts for a receive of up to `wanted` bytes, and returns how many have arrived.
     fn after_receive(&mut self, result: io::Result<usize>, wanted: usize) -> usize {
+        assert!(self.mode == ReadMode::Task, "a task has received while the runtime may be receiving");
         let has_ended = matches!(result, Ok(0));
         let count = self.count_of(result);
         self.report.received += count as u32;
         self.burst += count as u32;
-        self.short_receives = if count >= BULK_INPUT_MIN { 0 } else { self.short_receives + 1 };
         self.cautious_receives =
             if count == 0 { CAUTIOUS_RECEIVES } else { self.cautious_receives.saturating_sub(1) };
-        if has_ended || self.short_receives == SHORT_RECEIVES_MAX {
+        if has_ended || !self.detector.count_receive(count, true) {
             self.mode = ReadMode::Runtime;
         } else if count < wanted || self.cautious_receives > 0 || self.burst as usize >= BURST_MAX {
             // The runtime withholds its report while too much is queued for another core or for the disk.
@@ -117,6 +116,7 @@ impl Connection {
 
     /// Returns 0 if the reader must wait for input as usual.
     pub(in crate::executor::net) fn read_directly(&mut self, into: &mut [u8]) -> usize {
+        assert!(!self.has_input(), "a direct read would overtake buffered input");
         self.direct.after_receive(calls(&self.socket).receive(into), into.len())
     }
 
@@ -150,6 +150,7 @@ impl Connection {
     }
 
     fn poll_send_bulk(&mut self, slices: &[IoSlice<'_>], waker: &Waker) -> Poll<Range<usize>> {
+        self.assert_drained();
         let room = BURST_MAX.saturating_sub(self.direct.report.sent as usize) / CHUNK_MAX * CHUNK_MAX;
         if room == 0 {
             return register(&mut self.writer, waker);
@@ -191,6 +192,14 @@ impl Connection {
     }
 
     #[inline]
+    fn assert_drained(&self) {
+        assert!(
+            self.flush == Flush::Complete && self.output.is_empty(),
+            "a direct send would overtake earlier output"
+        );
+    }
+
+    #[inline]
     fn uncork(&mut self) {
         if take(&mut self.direct.is_corked) {
             calls(&self.socket).set_corked(false);
@@ -213,6 +222,7 @@ impl Connection {
             to.direct.has_changed = true;
         }
         ready!(to.poll_writable(waker))?;
+        to.assert_drained();
         let Some(result) = calls(&self.socket).splice(calls(&to.socket), SPLICE_MAX) else {
             return Poll::Ready(Ok(0));
         };
@@ -222,7 +232,7 @@ impl Connection {
             spliced.received
         });
         // A short splice does not show that the socket is empty, because the pipe holds a limited number of fragments.
-        Poll::Ready(Ok(self.direct.after_receive(received, BULK_INPUT_MIN)))
+        Poll::Ready(Ok(self.direct.after_receive(received, BULK_BYTES_MIN)))
     }
 }
 
@@ -231,13 +241,13 @@ impl Connection {
     /// Lets the task take over the socket if it waits for bulk data, and not for room to write.
     #[inline]
     pub(super) fn notice_input(&mut self, id: ConnId, count: usize, cx: &mut impl Context) {
-        if count >= BULK_INPUT_MIN
+        if count >= BULK_BYTES_MIN
             && self.direct.is_possible
             && (self.reader.is_some() && self.reading == Reading::Open)
             && (self.writing != Writing::Blocked && self.flush != Flush::Requested)
+            && self.direct.detector.count_receive(count, false)
         {
             self.direct.mode = ReadMode::WaitingTask;
-            self.direct.short_receives = 0;
             self.report_direct_io(id, cx);
         }
     }
@@ -255,6 +265,7 @@ impl Connection {
     }
 
     pub(in crate::executor::net) fn on_readable(&mut self, id: ConnId, cx: &mut impl Context) {
+        assert!(self.direct.mode == ReadMode::WaitingTask, "the task has not asked for `Readable`");
         self.notice_drain(id, cx);
         self.direct.mode = ReadMode::Task;
         self.direct.burst = 0;
@@ -263,6 +274,11 @@ impl Connection {
 
     /// Passes the results of a poll to the runtime, and wakes a writer that has only yielded.
     pub(super) fn report_direct_io(&mut self, id: ConnId, cx: &mut impl Context) {
+        assert!(
+            self.direct.mode == ReadMode::Runtime
+                || !matches!(self.reading, Reading::Paused | Reading::Resuming),
+            "a paused connection cannot be read by its task"
+        );
         self.direct.has_changed = false;
         self.uncork();
         cx.task_sockets().report_direct_io(id, self.direct.mode, take(&mut self.direct.report));
