@@ -14,6 +14,7 @@ mod cooperation;
 mod engine;
 mod entered;
 pub(crate) mod fs;
+pub(crate) mod jobs;
 pub(crate) mod join_handle;
 mod local_core;
 pub(crate) mod main_task;
@@ -43,7 +44,7 @@ mod wait_list;
 
 pub(crate) use cooperation::{cooperate, poll_cooperatively};
 pub(crate) use engine::Executor;
-pub(crate) use local_core::{LocalCore, Operation};
+pub(crate) use local_core::{Job, LocalCore, Operation};
 pub(crate) use process::{Effect, Process};
 pub(crate) use setup::{Program, Setup};
 pub(crate) use sleep::{Timer, unless};

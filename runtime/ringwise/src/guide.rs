@@ -16,6 +16,9 @@ pub mod cooperation {}
 #[cfg(feature = "tasks")]
 #[doc = page!("background")]
 pub mod background {}
+#[cfg(feature = "shards")]
+#[doc = page!("shards")]
+pub mod shards {}
 #[cfg(feature = "http")]
 #[doc = page!("web")]
 ///

@@ -44,6 +44,7 @@
 //! | tasks, timers, sockets, files, the thread pool and the shutdown | `executor` |
 //! | their public interface, with tokio's names | `task`, `time`, `net`, `fs`, `signal`, `sync` |
 //! | a runtime on background threads, for blocking clients | `background` |
+//! | state on each core, and calls to it | `shards` |
 //! | `async` handlers and live responses | `app`, `app::service`, `app::live` |
 //! | serving an axum application | `axum` |
 //! | tables, transactions, migrations and backups | `app::data` |
@@ -80,6 +81,8 @@ pub mod net;
 #[cfg(feature = "raft")]
 pub mod raft;
 mod runtime;
+#[cfg(feature = "shards")]
+pub mod shards;
 #[cfg(feature = "tasks")]
 pub mod signal;
 #[cfg(feature = "http")]

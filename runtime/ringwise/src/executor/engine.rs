@@ -5,7 +5,8 @@ mod stopping;
 
 use super::budget::Budget;
 use super::fs::StartedRequests;
-use super::local_core::{Continuation, Job, LocalCore, Operation, Scope};
+use super::jobs::{JOB_BYTES, Jobs};
+use super::local_core::{Continuation, LocalCore, Operation, Scope};
 use super::net::{Sockets, TcpStream};
 use super::pool::Pool;
 use super::run_queue::Woken;
@@ -16,14 +17,12 @@ use super::tasks::Tasks;
 use super::udp::UdpSockets;
 use super::user::User;
 use machine::id::Key;
-use machine::{Context, Instant, Parcel, RuntimeRequests, TimerId, catch_panic};
+use machine::{Context, Instant, RuntimeRequests, TimerId, catch_panic};
 use std::time::Duration;
 
 /// When a turn has used its [`Budget`], a timer continues the remaining work after this delay. The delay must not be zero, because the timer
 /// would then fire in the same turn.
 const CONTINUE_DELAY: Duration = Duration::from_micros(1);
-/// For back-pressure between cores, a job counts as this many bytes. The true size of a closure's data is unknown.
-const JOB_BYTES: usize = 256;
 
 const WAKE_TIMER: TimerId = TimerId(0);
 const SHUTDOWN_TIMER: TimerId = TimerId(1);
@@ -38,8 +37,7 @@ pub(crate) struct Executor {
     files: StartedRequests,
     udp: UdpSockets,
     pool: Pool,
-    /// The number of jobs that this core has sent to others, and that they have not confirmed yet.
-    unconfirmed_jobs: usize,
+    jobs: Jobs,
     /// The time for which [`WAKE_TIMER`] is set.
     wake_at: Option<Instant>,
     /// Whether [`WAKE_TIMER`] has fired in this turn.
@@ -50,11 +48,6 @@ pub(crate) struct Executor {
     shutdown: Shutdown,
     /// A real core is entered for its whole life. This field is the last, because the destructors of the others may use the core.
     entered: Option<Scope>,
-}
-
-enum JobParcel {
-    Run(Job),
-    Confirm,
 }
 
 impl Executor {
@@ -75,7 +68,7 @@ impl Executor {
             files: StartedRequests::default(),
             udp: UdpSockets::default(),
             pool: Pool::default(),
-            unconfirmed_jobs: 0,
+            jobs: Jobs::default(),
             wake_at: None,
             is_wake_due: false,
             turn_began: None,
@@ -170,10 +163,7 @@ impl Executor {
         match operation {
             Operation::Spawn(task) => self.tasks.spawn(task),
             Operation::RunOn(to, job) if to == cx.core() => job(&self.core),
-            Operation::RunOn(to, job) => {
-                self.unconfirmed_jobs += 1;
-                cx.send_parcel(to, Parcel::new(JobParcel::Run(job), JOB_BYTES));
-            }
+            Operation::RunOn(to, job) => self.jobs.send(&self.core, to, job, JOB_BYTES, cx),
             Operation::Block(work, result) => self.pool.run(work, result, cx),
             Operation::QueueBlocking(work) => self.pool.queue(work, cx),
             Operation::Move(stream, to, serve) if to == cx.core() => self.continue_stream(stream, serve),
@@ -203,6 +193,11 @@ impl Executor {
 
 impl Drop for Executor {
     fn drop(&mut self) {
+        let _scope = self.enter();
         self.drop_tasks();
+        while let Some(attachment) = self.core.detach_last() {
+            let _ = catch_panic(|| drop(attachment));
+            self.drop_tasks();
+        }
     }
 }

@@ -131,7 +131,12 @@ impl<T> Completion<T> {
         self.shared.header().is_aborted.load(Ordering::Acquire)
     }
 
-    fn finish(&mut self, result: Result<T, JoinError>) {
+    /// Returns whether the handle has been dropped.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        matches!(*lock(self.shared.body()), Stage::Abandoned)
+    }
+
+    pub(crate) fn finish(&mut self, result: Result<T, JoinError>) {
         self.is_finished = true;
         let mut stage = lock(self.shared.body());
         if let Stage::Running(joiner) = &mut *stage {
@@ -225,7 +230,7 @@ pub(crate) async fn await_each<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
 }
 
 /// Like `catch_panic`, but keeps the payload.
-fn catch<R>(work: impl FnOnce() -> R) -> Result<R, JoinError> {
+pub(crate) fn catch<R>(work: impl FnOnce() -> R) -> Result<R, JoinError> {
     let caught =
         catch_panic(|| catch_unwind(AssertUnwindSafe(work))).expect("the inner call catches every panic");
     caught.map_err(|panic| JoinError { panic: Some(Mutex::new(panic)) })

@@ -43,7 +43,10 @@ pub(crate) enum Operation {
 }
 
 /// A closure that runs on another core. It must not panic.
-pub(super) type Job = Box<dyn FnOnce(&LocalCore) + Send>;
+pub(crate) type Job = Box<dyn FnOnce(&LocalCore) + Send>;
+
+/// Passes the jobs that have been collected during a turn to its second argument, each with its core and its size in bytes.
+type Collector = fn(&LocalCore, &mut dyn FnMut(CoreId, Job, usize));
 
 /// Creates the task that serves a stream after its move.
 pub(super) type Continuation = Box<dyn FnOnce(TcpStream) -> BoxFuture<()> + Send>;
@@ -73,6 +76,7 @@ pub(crate) struct Shared {
     pub(super) files: FileQueue,
     pub(super) udp: UdpQueue,
     pub(super) shutdown: Signal,
+    pub(super) collector: Cell<Option<Collector>>,
     shutdown_deadline: Cell<Instant>,
     operations: RefCell<VecDeque<Operation>>,
     /// The time of the current poll. A real core reads its clocks only on demand.
@@ -118,6 +122,13 @@ impl LocalCore {
         handle
     }
 
+    /// Starts a task for which a shutdown waits.
+    pub(crate) fn spawn_work<F: Future + 'static>(&self, future: F) -> JoinHandle<F::Output> {
+        let (completion, handle) = join_handle::channel();
+        self.queue(Operation::Spawn(Task { role: Role::Work, ..completion.into_task(future) }));
+        handle
+    }
+
     /// Starts a task without a handle. Its panic is only logged.
     pub(crate) fn start(&self, role: Role, name: Name, future: impl Future<Output = ()> + 'static) {
         self.queue(Operation::Spawn(Task::new(role, name, Box::pin(future))));
@@ -128,6 +139,11 @@ impl LocalCore {
     pub(crate) fn run_on(&self, core: CoreId, job: impl FnOnce(&Self) + Send + 'static) {
         self.assert_exists(core);
         self.queue(Operation::RunOn(core, Box::new(job)));
+    }
+
+    /// Calls `collector` once at the end of this turn, and sends its jobs to other cores. There is room for only one collector.
+    pub(crate) fn send_at_turn_end(&self, collector: Collector) {
+        assert!(self.collector.replace(Some(collector)).is_none(), "another collector is waiting");
     }
 
     /// Runs a closure on the thread pool, unless too much work is pending.
@@ -219,6 +235,7 @@ impl LocalCore {
             files: FileQueue::default(),
             udp: UdpQueue::default(),
             shutdown: Signal::default(),
+            collector: Cell::new(None),
             shutdown_deadline: Cell::default(),
             operations: RefCell::default(),
             now: Cell::new(Some(cx.clocks())),
@@ -239,6 +256,11 @@ impl LocalCore {
     #[inline]
     pub(super) fn next_operation(&self) -> Option<Operation> {
         self.operations.borrow_mut().pop_front()
+    }
+
+    /// Removes the latest attachment, which may need the earlier ones.
+    pub(super) fn detach_last(&self) -> Option<Rc<dyn Any>> {
+        self.attachments.borrow_mut().pop()
     }
 
     pub(super) fn begin_shutdown(&self, deadline: Instant) {

@@ -90,7 +90,7 @@ impl Service for TaskService {
 
     fn on_turn_end(&mut self, cx: &mut impl Context) {
         self.executor.expire_timers(&mut (), cx);
-        self.executor.end_turn();
+        self.executor.end_turn(cx);
     }
 
     fn on_work_done(&mut self, _: Ticket, result: Parcel, cx: &mut impl Context) {

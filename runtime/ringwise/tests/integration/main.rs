@@ -17,6 +17,8 @@ mod mistakes;
 #[cfg(feature = "http")]
 mod probes;
 mod replies;
+#[cfg(feature = "shards")]
+mod shards;
 mod signals;
 #[cfg(feature = "http")]
 mod spawning;

@@ -27,6 +27,7 @@ const TABLE: &[Layers] = &[
             "fs",
             "signal",
             "background",
+            "shards",
             "*",
             "app",
             "sim_http",

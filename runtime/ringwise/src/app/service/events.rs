@@ -187,7 +187,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             self.core.set_led_term(storage.led_term());
             self.advance(cx);
         }
-        self.executor.end_turn();
+        self.executor.end_turn(cx);
     }
 
     fn on_message(&mut self, from: Peer, message: &Archived<M>, cx: &mut impl Context<Message = M>) {

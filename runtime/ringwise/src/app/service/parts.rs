@@ -45,7 +45,9 @@ impl<T: Storage> User for Parts<T> {
     fn start_operation(&mut self, cx: &mut impl Context) {
         match self.core.next_operation().expect("the executor counts the app's operations") {
             Operation::Call(owner, job, result) => self.calls.start(owner, job, result, cx),
-            Operation::Fetch(request, response) => _ = self.client.send(*request, response, cx),
+            Operation::Fetch(request, response) => {
+                self.client.send(*request, response, cx);
+            }
             Operation::Respond(reply, route) => self.respond(reply, route, cx),
             Operation::EndResponse { id, is_complete } => {
                 self.live.end(id, is_complete, &mut self.server, cx)

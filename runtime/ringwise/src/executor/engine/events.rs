@@ -1,7 +1,8 @@
 //! Passes the events of a service to the parts of its executor. The events of streams go straight to `Executor::sockets`.
 
-use super::{Executor, JOB_BYTES, JobParcel, SHUTDOWN_TIMER, THREAD_TIMER, WAKE_TIMER};
+use super::{Executor, SHUTDOWN_TIMER, THREAD_TIMER, WAKE_TIMER};
 use crate::executor::budget::Budget;
+use crate::executor::jobs::JobParcel;
 use crate::executor::local_core::Continuation;
 use crate::executor::net::Moving;
 use crate::executor::setup::Setup;
@@ -53,13 +54,7 @@ impl Executor {
 
     fn on_job(&mut self, from: CoreId, job: JobParcel, cx: &mut impl Context) {
         self.shutdown.count_call();
-        match job {
-            JobParcel::Run(job) => {
-                job(&self.core);
-                cx.send_parcel(from, Parcel::new(JobParcel::Confirm, JOB_BYTES));
-            }
-            JobParcel::Confirm => self.unconfirmed_jobs -= 1,
-        }
+        self.jobs.receive(&self.core, from, job, cx);
     }
 
     pub(crate) fn on_transfer(&mut self, conn: Option<ConnId>, state: Parcel, cx: &mut impl Context) {
@@ -104,7 +99,10 @@ impl Executor {
 
     /// The service calls it last in its `on_turn_end`.
     #[inline]
-    pub(crate) fn end_turn(&mut self) {
+    pub(crate) fn end_turn(&mut self, cx: &mut impl Context) {
+        if let Some(collect) = self.core.collector.take() {
+            collect(&self.core, &mut |to, job, bytes| self.jobs.send(&self.core, to, job, bytes, cx));
+        }
         self.sockets.end_turn();
         self.turn_began = None;
         self.budget = Budget::FULL;

@@ -16,7 +16,7 @@ impl<U: User> Activity for Whole<'_, U> {
     }
 
     fn has_calls(&self) -> bool {
-        self.0.unconfirmed_jobs > 0 || self.1.has_calls()
+        !self.0.jobs.have_arrived() || self.0.core.collector.get().is_some() || self.1.has_calls()
     }
 
     fn begin_flush(&self) {
@@ -48,6 +48,7 @@ impl Executor {
         cx.set_timer_at(SHUTDOWN_TIMER, by);
         self.tasks.cancel_if(|role| role == Role::Background);
         self.core.begin_shutdown(by);
+        self.jobs.on_shutdown(&self.core, cx);
         self.tasks.requeue_woken();
         self.shutdown.begin(self.ready_tasks());
     }

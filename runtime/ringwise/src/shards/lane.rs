@@ -1,0 +1,95 @@
+//! The calls and replies between this core and one other.
+//!
+//! Only calls that have not started are bounded. The start of a call never waits for another call to end, so calls that wait for each
+//! other cannot deadlock on this bound.
+
+use super::call::Envelope;
+use crate::executor::jobs::JOB_BYTES;
+use std::collections::VecDeque;
+use std::mem;
+
+/// Further calls stay on the caller's core while this many bytes of calls have been sent, and are not known to have started.
+const UNSTARTED_BYTES_MAX: usize = 1 << 20;
+/// The starts of calls are reported together with other traffic. They cause a parcel of their own only from this many bytes on.
+const UNREPORTED_BYTES_MAX: usize = UNSTARTED_BYTES_MAX / 2;
+
+#[derive(Default)]
+pub(super) struct Lane {
+    next: Bundle,
+    unstarted_bytes: usize,
+    /// The calls that the bound holds back, in order.
+    held: VecDeque<Envelope>,
+    /// The length of `held` after the abandoned calls were last removed from it.
+    held_after_sweep: usize,
+}
+
+/// Everything that one core sends to another in a turn.
+#[derive(Default)]
+pub(super) struct Bundle {
+    pub(super) calls: Vec<Envelope>,
+    pub(super) replies: Vec<Envelope>,
+    /// The bytes of the receiver's calls that have started since the last bundle.
+    pub(super) started_bytes: usize,
+}
+
+impl Lane {
+    #[inline]
+    pub(super) fn push_call(&mut self, call: Envelope) {
+        if self.unstarted_bytes < UNSTARTED_BYTES_MAX {
+            self.unstarted_bytes += call.bytes;
+            self.next.calls.push(call);
+        } else {
+            self.held.push_back(call);
+        }
+    }
+
+    #[inline]
+    pub(super) fn push_reply(&mut self, reply: Envelope) {
+        self.next.replies.push(reply);
+    }
+
+    /// Records that a call from the other core has started here.
+    #[inline]
+    pub(super) fn count_start(&mut self, bytes: usize) {
+        self.next.started_bytes += bytes;
+    }
+
+    /// Lets held calls go, because calls of this core have started on the other core.
+    pub(super) fn on_started(&mut self, bytes: usize) {
+        self.unstarted_bytes -= bytes;
+        while let Some(call) = self.held.pop_front_if(|_| self.unstarted_bytes < UNSTARTED_BYTES_MAX) {
+            self.push_call(call);
+        }
+        self.held_after_sweep = self.held_after_sweep.min(self.held.len());
+    }
+
+    /// Removes the held calls that nobody awaits, whenever the queue has doubled. Calls that time out therefore cannot pile up while the
+    /// other core is stuck.
+    #[inline]
+    pub(super) fn take_abandoned(&mut self) -> VecDeque<Envelope> {
+        if self.held.len() <= 2 * self.held_after_sweep {
+            return VecDeque::new();
+        }
+        let abandoned;
+        (abandoned, self.held) = self.held.drain(..).partition(|call| call.content.is_abandoned());
+        self.held_after_sweep = self.held.len();
+        abandoned
+    }
+
+    #[inline]
+    pub(super) fn has_bundle(&self) -> bool {
+        let Bundle { calls, replies, started_bytes } = &self.next;
+        !calls.is_empty() || !replies.is_empty() || *started_bytes >= UNREPORTED_BYTES_MAX
+    }
+
+    pub(super) fn take_bundle(&mut self) -> Option<Bundle> {
+        self.has_bundle().then(|| mem::take(&mut self.next))
+    }
+}
+
+impl Bundle {
+    /// Returns its weight in the back-pressure between cores.
+    pub(super) fn bytes(&self) -> usize {
+        self.calls.iter().map(|call| call.bytes).sum::<usize>() + (1 + self.replies.len()) * JOB_BYTES
+    }
+}

@@ -1,0 +1,93 @@
+//! One core's part of each set of shards: the shards that it owns, and the count of the calls that it has made.
+
+use super::layout::{Layout, SetId};
+use crate::executor::oneshot::{self, Sender};
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+#[derive(Default)]
+pub(super) struct Members {
+    sets: RefCell<BTreeMap<SetId, Member>>,
+    /// The set whose call is being polled.
+    pub(super) running: Cell<Option<SetId>>,
+}
+
+#[derive(Default)]
+pub(super) struct Member {
+    /// The shards by their partitions.
+    shards: BTreeMap<usize, Rc<dyn Any>>,
+    made: u64,
+    unanswered: usize,
+    on_idle: Option<Sender<u64>>,
+}
+
+impl Members {
+    pub(super) fn add(&self, set: SetId) {
+        self.sets.borrow_mut().insert(set, Member::default());
+    }
+
+    /// The caller drops the shards, because their destructors may make calls.
+    pub(super) fn remove(&self, set: SetId) -> Option<Member> {
+        self.sets.borrow_mut().remove(&set)
+    }
+
+    /// Drops the shard if the set has been removed.
+    pub(super) fn add_shard(&self, set: SetId, partition: usize, shard: Rc<dyn Any>) {
+        self.with(set, |member| member.shards.insert(partition, shard.clone()));
+    }
+
+    #[inline]
+    pub(super) fn shard(&self, set: SetId, partition: usize) -> Option<Rc<dyn Any>> {
+        self.with(set, |member| member.shards.get(&partition).cloned())?
+    }
+
+    pub(super) fn take_shard(&self, set: SetId, partition: usize) -> Option<Rc<dyn Any>> {
+        self.with(set, |member| member.shards.remove(&partition))?
+    }
+
+    /// Counts a new call, or returns false if it must be refused. During a stop, only the set's own calls may make further calls.
+    #[inline]
+    pub(super) fn admit_call(&self, layout: &Layout) -> bool {
+        let is_open = !layout.is_stopping.load(Ordering::Relaxed) || self.running.get() == Some(layout.id);
+        let count = |member: &mut Member| {
+            member.made += 1;
+            member.unanswered += 1;
+        };
+        is_open && self.with(layout.id, count).is_some()
+    }
+
+    #[inline]
+    pub(super) fn count_answer(&self, set: SetId) {
+        self.with(set, |member| {
+            member.unanswered -= 1;
+            member.report_if_idle();
+        });
+    }
+
+    /// Waits until all calls of this core have been answered, and returns how many it has ever made.
+    pub(super) async fn wait_until_idle(&self, set: SetId) -> Option<u64> {
+        let (sender, made) = oneshot::channel();
+        self.with(set, |member| {
+            member.on_idle = Some(sender);
+            member.report_if_idle();
+        })?;
+        Some(made.await)
+    }
+
+    #[inline]
+    fn with<R>(&self, set: SetId, access: impl FnOnce(&mut Member) -> R) -> Option<R> {
+        self.sets.borrow_mut().get_mut(&set).map(access)
+    }
+}
+
+impl Member {
+    #[inline]
+    fn report_if_idle(&mut self) {
+        if let Some(waiter) = self.on_idle.take_if(|_| self.unanswered == 0) {
+            waiter.send(self.made);
+        }
+    }
+}
