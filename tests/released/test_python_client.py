@@ -67,7 +67,7 @@ def test_the_tests_of_the_release_pass(release, extent, tmp_path):
         text = git("show", f"{release}:{CLIENT}/tests/{name}")
         for old, new in edits.items():
             if old in text:
-                unused.remove(old)
+                unused.discard(old)
                 text = text.replace(old, new)
         (tmp_path / name).write_text(text)
     assert not unused
