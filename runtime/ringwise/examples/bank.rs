@@ -12,6 +12,7 @@
 //! The variable `RESTORE` names a backup with which to fill an empty directory.
 
 use ringwise::app::{App, Core, HttpError, Keys, Request, Response, Result, Table, Transaction};
+use ringwise::task::try_spawn_blocking;
 use ringwise::{ClusterKey, Runtime};
 use serde::{Deserialize, Serialize};
 use std::net::ToSocketAddrs;
@@ -58,9 +59,9 @@ async fn login(request: Request, core: Core) -> Result {
     }
     let hash = match PASSWORD_HASHES.get(&core, &name).await? {
         Some(hash) => {
-            core.blocking(move || bcrypt::verify(password, &hash).map(|ok| ok.then_some(hash))).await??
+            try_spawn_blocking(move || bcrypt::verify(password, &hash).map(|ok| ok.then_some(hash))).await??
         }
-        None => Some(core.blocking(|| bcrypt::hash(password, HASH_COST)).await??),
+        None => Some(try_spawn_blocking(|| bcrypt::hash(password, HASH_COST)).await??),
     };
     let token = core.token();
     core.transaction(move |tx| {

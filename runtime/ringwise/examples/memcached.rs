@@ -1,6 +1,8 @@
 //! A cache with memcached's text protocol, sharded across all cores: `memcached [ADDRESS]`. It has no eviction and no delayed flush.
 
-use ringwise::app::{App, Core, Reply, TcpStream};
+use ringwise::app::{App, Core, Reply};
+use ringwise::net::TcpStream;
+use ringwise::task::until_shutdown;
 use std::collections::HashMap;
 use std::io::{self, Error, ErrorKind};
 
@@ -78,7 +80,7 @@ async fn ask_owner(core: &Core<Shard>, words: &[&str], data: Vec<u8>) -> Reply<V
 }
 
 async fn serve(mut client: TcpStream, core: Core<Shard>) -> io::Result<()> {
-    while let Some(line) = core.until_shutdown(client.next_line(LINE_MAX)).await.unwrap_or(Ok(None))? {
+    while let Some(line) = until_shutdown(client.next_line(LINE_MAX)).await.unwrap_or(Ok(None))? {
         let mut words = Vec::from_iter(str::from_utf8(&line).map_err(Error::other)?.split_ascii_whitespace());
         let may_be_quiet = !matches!(words[..], ["get" | "gets" | "stats" | "version", ..]);
         let is_quiet = may_be_quiet && words.pop_if(|last| *last == "noreply").is_some();

@@ -17,13 +17,11 @@
 mod builder;
 mod calls;
 mod census;
-mod connecting;
 mod cookie;
 mod data;
 mod data_options;
 mod error;
 mod failures;
-mod file_system;
 mod files;
 mod group;
 mod handle;
@@ -32,6 +30,7 @@ mod hooks;
 mod live;
 mod main_task;
 mod next;
+mod released;
 mod request;
 mod response;
 mod route_path;
@@ -39,11 +38,7 @@ mod service;
 mod sharding;
 mod storage;
 mod task_options;
-mod waiting;
 
-pub use crate::executor::fs::File;
-pub use crate::executor::net::{ReadHalf, TcpListener, TcpStream, WriteHalf, copy_bidirectional};
-pub use crate::executor::udp::UdpSocket;
 pub use builder::App;
 pub use cookie::Cookie;
 #[cfg(feature = "raft")]
@@ -53,9 +48,10 @@ pub use error::HttpError;
 pub use group::Group;
 pub use handle::Core;
 pub use live::{BodyWriter, Events, Message, Socket};
-#[doc(inline)]
-pub use machine::file_io::OpenMode;
 pub use next::Next;
+pub use released::{
+    File, JoinHandle, OpenMode, ReadHalf, TcpListener, TcpStream, UdpSocket, WriteHalf, copy_bidirectional,
+};
 pub use request::{FormPart, Request};
 pub use response::Response;
 pub use service::AppService;
@@ -63,7 +59,6 @@ pub use sharding::Reply;
 pub use storage::Mode;
 #[cfg(feature = "raft")]
 pub use storage::{ArchivedNodeMessage, NodeMessage};
-pub use waiting::JoinHandle;
 #[doc(no_inline)]
 pub use web::client::ClientRequest;
 

@@ -12,7 +12,7 @@ mod worker;
 
 pub use application::Application;
 
-use crate::app::{self, Core};
+use crate::executor::LocalCore;
 use crate::net::{TcpListener, ToSocketAddrs};
 use crate::signal;
 use std::future::pending;
@@ -72,8 +72,7 @@ impl<'a, A: Application> Serve<'a, A> {
     }
 
     async fn run(self) -> io::Result<()> {
-        let core = Core::current();
-        let mut signal = std::pin::pin!(core.until_shutdown(self.signal));
+        let mut signal = std::pin::pin!(crate::task::until_shutdown(self.signal));
         // The signal is polled first, so that it has installed its handlers before a client can connect.
         let listeners = tokio::select! {
             biased;
@@ -86,7 +85,7 @@ impl<'a, A: Application> Serve<'a, A> {
             signal.await;
             drop(accepting);
             // If the runtime begins its shutdown only now, it must still wait for this task.
-            core.local.shutdown_began().await;
+            LocalCore::current().shutdown_began().await;
             pending().await
         };
         tokio::select! {
@@ -98,12 +97,12 @@ impl<'a, A: Application> Serve<'a, A> {
 }
 
 /// Adds a listener at `0.0.0.0` to a listener at `[::]`, which serves both IP versions with tokio.
-async fn with_ipv4(listener: TcpListener) -> io::Result<Vec<app::TcpListener>> {
+async fn with_ipv4(listener: TcpListener) -> io::Result<Vec<TcpListener>> {
     let address = listener.local_addr()?;
-    let mut listeners = vec![listener.0];
+    let mut listeners = vec![listener];
     if address.ip() == Ipv6Addr::UNSPECIFIED {
         match TcpListener::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()))).await {
-            Ok(listener) => listeners.push(listener.0),
+            Ok(listener) => listeners.push(listener),
             Err(error) => log::warn!("the server at {address} serves only IPv6: {error}"),
         }
     }

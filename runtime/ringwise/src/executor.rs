@@ -7,7 +7,7 @@
 //! The executor knows nothing of HTTP or tables. A service that adds such things is its [`User`].
 
 // Some parts have only the app as their user.
-#![cfg_attr(not(feature = "http"), allow(dead_code, unused_imports, unreachable_pub))]
+#![cfg_attr(not(feature = "http"), allow(dead_code, unused_imports))]
 
 mod budget;
 mod cooperation;
@@ -20,7 +20,6 @@ mod local_core;
 pub(crate) mod main_task;
 pub(crate) mod net;
 pub(crate) mod oneshot;
-mod opening;
 pub(crate) mod parked;
 mod pool;
 mod process;
@@ -50,3 +49,8 @@ pub(crate) use setup::{Program, Setup};
 pub(crate) use sleep::{Timer, unless};
 pub(crate) use task::{BoxFuture, Name, Role, Task, log_failure};
 pub(crate) use user::User;
+
+/// Returns the error of a socket or a file that has outlived its runtime.
+fn runtime_ended() -> std::io::Error {
+    std::io::Error::other("the runtime that opened this socket or file has ended")
+}

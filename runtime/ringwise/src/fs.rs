@@ -1,20 +1,24 @@
 //! [Files and directories](crate::guide::files_and_udp), with the names and signatures of `tokio::fs` and the errors of `std::fs`.
 //!
-//! In a simulation, these functions use the simulated disk. None of them syncs, so a power cut can undo their changes. The futures of the
+//! In a simulation, these functions use the simulated disk. A power cut can undo their changes until those are synced. The futures of the
 //! free functions are `Send`. If you drop one, its operation is either withdrawn or completed. They panic outside a task.
 
 mod file;
 mod metadata;
+mod open_options;
+mod positional;
 mod read_dir;
 mod request;
 mod traits;
 
-pub use file::{File, OpenOptions};
+pub use file::File;
 pub use metadata::{FileType, Metadata, metadata, symlink_metadata, try_exists};
+pub use open_options::OpenOptions;
 pub use read_dir::{DirEntry, ReadDir, read_dir};
 
-use machine::file_io::{FileReply, PathChange, PathQuery};
-use request::{change, query};
+use crate::executor::fs::Descriptor;
+use machine::file_io::{FileReply, OpenFlags, PathChange, PathQuery};
+use request::{change, in_task, query};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
@@ -44,9 +48,23 @@ pub async fn create_dir(path: impl AsRef<Path>) -> io::Result<()> {
     change(path.as_ref(), PathChange::CreateDirectory).await
 }
 
-/// Creates a directory and its ancestors, unless they exist. [`Core::create_dir_all`](crate::app::Core::create_dir_all) also syncs them.
+/// Creates a directory and its ancestors, unless they exist.
 pub async fn create_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
     change(path.as_ref(), PathChange::CreateDirectories { is_durable: false }).await
+}
+
+/// Like [`create_dir_all`], and makes the directory and its ancestors durable.
+pub async fn create_dir_all_synced(path: impl AsRef<Path>) -> io::Result<()> {
+    change(directory(path.as_ref()), PathChange::CreateDirectories { is_durable: true }).await
+}
+
+/// Makes the names in a directory durable, after files were created, renamed or removed. After a rename between two directories, sync
+/// the destination and then the source.
+pub async fn sync_dir(path: impl AsRef<Path>) -> io::Result<()> {
+    // With a trailing slash, only a directory can be opened.
+    let path = directory(path.as_ref()).join("");
+    let flags = OpenFlags { read: true, ..OpenFlags::default() };
+    in_task(async move { Descriptor::open(&path, flags).await?.sync(false).await }).await
 }
 
 /// Removes the name of a file. An open [`File`] keeps working.
@@ -62,4 +80,9 @@ pub async fn remove_dir(path: impl AsRef<Path>) -> io::Result<()> {
 /// Removes a directory with all its contents. It does not follow symbolic links.
 pub async fn remove_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
     change(path.as_ref(), PathChange::RemoveRecursively).await
+}
+
+/// `Path::parent` returns an empty path for a file in the working directory.
+pub(crate) fn directory(path: &Path) -> &Path {
+    if path.as_os_str().is_empty() { Path::new(".") } else { path }
 }

@@ -1,6 +1,7 @@
 //! Sockets with the signatures of `tokio::net`. The [guide](crate::guide::streams) explains their behaviour.
 //!
-//! A socket stays on the core that has opened it, so it is not `Send`. Opening one outside a task panics.
+//! A socket stays on the core that has opened it, so it is not `Send`. Opening one outside a task panics. Once its runtime has
+//! ended, a socket fails instead of waiting.
 //!
 //! ```no_run
 //! use ringwise::net::TcpListener;
@@ -20,10 +21,11 @@ mod streams;
 mod udp;
 
 #[doc(inline)]
-pub use crate::executor::net::{TcpStream, UnixStream};
+pub use crate::executor::net::{TcpListener, TcpStream, UnixStream, copy_bidirectional};
+#[doc(inline)]
+pub use crate::executor::udp::UdpSocket;
 pub use address::{ToSocketAddrs, lookup_host};
-pub use streams::{TcpListener, UnixListener};
-pub use udp::UdpSocket;
+pub use streams::UnixListener;
 
 /// The halves of a [`TcpStream`].
 pub mod tcp {

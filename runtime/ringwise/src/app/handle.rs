@@ -2,14 +2,13 @@
 
 use super::census::Census;
 use super::error::HttpError;
-use super::failures::log_task_error;
 use super::response::Response;
 use super::storage::{Access, AnyValue, Outcome};
 use crate::executor::join_handle::await_each;
 use crate::executor::oneshot::{self, Sender};
-use crate::executor::{self, LocalCore, Name, Role};
+use crate::executor::{self, LocalCore};
 use machine::message::Batch;
-use machine::{Context, CoreId, Instant, NodeId, Rng, ShardInfo, WallTime, WorkError};
+use machine::{CoreId, Instant, NodeId, ShardInfo, WallTime};
 use state::ring::Ring;
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -64,9 +63,9 @@ pub(super) struct Reply {
     pub(super) result: Result<Response, HttpError>,
 }
 
-/// A handler's access to its core: the core's state `S`, the other cores, the thread pool, other servers and the time.
+/// A handler's access to its core: the core's state `S`, the other cores, other servers and the time.
 ///
-/// Clones are cheap, and refer to the same core. Calls, blocking work and HTTP requests start even if their futures are not awaited yet, so
+/// Clones are cheap, and refer to the same core. Calls and HTTP requests start even if their futures are not awaited yet, so
 /// a handler can start several and then await them one after another. Dropping such a future does not cancel the operation. The `async`
 /// methods start only when they are awaited.
 pub struct Core<S = ()> {
@@ -77,7 +76,6 @@ pub struct Core<S = ()> {
 
 struct Shared {
     state: RefCell<Box<dyn Any>>,
-    rng: RefCell<Rng>,
     operations: RefCell<VecDeque<Operation>>,
     ring: OnceCell<Ring>,
     data: DataInfo,
@@ -128,13 +126,6 @@ impl<S: 'static> Core<S> {
         self.local.now().wall
     }
 
-    /// Returns 64 pseudo-random bits, which a simulation derives from its seed. They are predictable from earlier
-    /// results, so use [`token`](Self::token) for secrets.
-    #[must_use]
-    pub fn random(&self) -> u64 {
-        self.app.rng.borrow_mut().next_u64()
-    }
-
     /// Returns 32 hexadecimal digits that nobody can guess, for a session or an API key. They come from the operating
     /// system, except in a simulation, which derives them from its seed.
     ///
@@ -144,7 +135,7 @@ impl<S: 'static> Core<S> {
     pub fn token(&self) -> String {
         let mut bytes = [0; 16];
         if self.local.is_simulated {
-            self.app.rng.borrow_mut().fill(&mut bytes);
+            self.local.rng.borrow_mut().fill(&mut bytes);
         } else {
             getrandom::fill(&mut bytes).expect("the operating system provides no random numbers");
         }
@@ -186,18 +177,6 @@ impl<S: 'static> Core<S> {
         await_each(self.local.shard.all_cores().map(|core| self.call(core, access.clone())).collect())
     }
 
-    /// Runs a closure on the thread pool, where it may [block](crate::guide::blocking) or compute for a long time.
-    ///
-    /// # Errors
-    /// Fails if too much work is pending, or if the closure panics.
-    pub fn blocking<R, F>(&self, work: F) -> impl Future<Output = Result<R, WorkError>> + use<S, R, F>
-    where
-        F: FnOnce() -> R + Send + 'static,
-        R: Send + 'static,
-    {
-        self.local.try_blocking(work)
-    }
-
     /// Sends an HTTP request through this core's [pool of connections](crate::guide::outgoing).
     ///
     /// # Errors
@@ -210,17 +189,6 @@ impl<S: 'static> Core<S> {
         let (sender, response) = oneshot::channel();
         self.queue(Operation::Fetch(Box::new(request), sender));
         response
-    }
-
-    /// Runs a task on this core. The task keeps running after the handler has responded. If it returns an error, the error is logged.
-    ///
-    /// After SIGTERM, the task is allowed to run until the [shutdown timeout](crate::Runtime::shutdown_timeout). Tasks are not persisted,
-    /// so an unfinished task is lost if the process crashes.
-    pub fn spawn(&self, task: impl Future<Output = Result<(), HttpError>> + 'static) {
-        let task = Box::pin(task);
-        self.local.start(Role::Work, Name::SPAWNED, async {
-            task.await.unwrap_or_else(|error| log_task_error(&Name::SPAWNED, &error));
-        });
     }
 
     /// Runs a job whose result is an `R`.
@@ -281,10 +249,9 @@ impl<S: 'static> Core<S> {
 
 /// The methods that `AppService` calls. Handlers do not use them.
 impl<S: 'static> Core<S> {
-    pub(super) fn new(local: LocalCore, data: DataInfo, cx: &impl Context) -> Self {
+    pub(super) fn new(local: LocalCore, data: DataInfo) -> Self {
         let app = Rc::new(Shared {
             state: RefCell::new(Box::new(())),
-            rng: RefCell::new(cx.seed().stream("handlers")),
             operations: RefCell::default(),
             ring: OnceCell::new(),
             data,

@@ -3,7 +3,7 @@
 use super::builder::App;
 use super::error::HttpError;
 use super::handle::Core;
-use super::waiting::JoinHandle;
+use super::released::JoinHandle;
 use crate::executor::{Name, Operation, Role, main_task};
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ impl<S: 'static> App<S> {
     /// exits with its message and status 3, and a simulation fails.
     ///
     /// SIGTERM and Ctrl-C cancel the task, and the process dies of that signal after its graceful shutdown. The task may finish instead if
-    /// it uses [`Core::until_shutdown`], or if the program [handles the signal](crate::signal).
+    /// it uses [`until_shutdown`](crate::task::until_shutdown), or if the program [handles the signal](crate::signal).
     pub fn main(
         mut self,
         task: impl AsyncFn(Core<S>) -> Result<(), HttpError> + Send + Sync + 'static,

@@ -2,8 +2,8 @@
 
 use super::failures::log_stream_result;
 use super::handle::{Core, Job};
-use crate::executor::Operation;
-use crate::executor::net::TcpStream;
+use crate::executor::{Name, Operation, Role, Task};
+use crate::net::TcpStream;
 use machine::message::Batch;
 use machine::{Archived, CoreId, Message};
 use std::marker::PhantomData;
@@ -63,11 +63,8 @@ impl<S: 'static> Core<S> {
         )
     }
 
-    /// Moves a stream to a core, with its TLS state, its unread input and its unsent output. `serve` continues there as a new task, like
-    /// the handler of [`App::accept`](super::App::accept). It runs even if the connection fails on the way.
-    ///
-    /// # Panics
-    /// Panics if there is no such core.
+    /// Like [`TcpStream::move_to`], but `serve` gets the state of that core, and is treated like a handler
+    /// of [`App::accept`](crate::app::App::accept).
     pub fn move_stream(
         &self,
         stream: TcpStream,
@@ -76,7 +73,8 @@ impl<S: 'static> Core<S> {
     ) {
         self.local.assert_exists(core);
         let serve = async |stream| log_stream_result(serve(stream, Core::current().cast()).await);
-        self.local.queue(Operation::Move(stream, core, Box::new(|stream| Box::pin(serve(stream)))));
+        let task = |stream| Task::new(Role::Work, Name::STREAM, Box::pin(serve(stream)));
+        self.local.queue(Operation::Move(stream, core, Box::new(task)));
     }
 }
 

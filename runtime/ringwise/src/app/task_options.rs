@@ -11,7 +11,7 @@ impl<S: 'static> App<S> {
     /// Listens at an [address](Self::listen) on every core, and runs `handler` as a task for each connection.
     ///
     /// An error or a panic ends only that task, and is logged unless it means that a peer has disconnected. A shutdown waits for these
-    /// tasks until its timeout; see [`Core::until_shutdown`].
+    /// tasks until its timeout; see [`until_shutdown`](crate::task::until_shutdown).
     pub fn accept(
         self,
         address: impl ToString,

@@ -5,7 +5,7 @@
 //! HTTP needs no lock and no further copy. At any other time, the transport uses a bounded channel for each direction, which a task
 //! relays to the stream.
 
-use crate::app::{ReadHalf, TcpStream, WriteHalf};
+use crate::executor::net::{ReadHalf, TcpStream, WriteHalf};
 use crate::executor::{LocalCore, Name, Role};
 use futures_util::FutureExt;
 use std::cell::RefCell;

@@ -3,8 +3,9 @@
 use super::application::Factory;
 use super::connection::Protocols;
 use super::task_group::TaskGroup;
-use crate::app::{self, Core};
-use crate::task::{JoinHandle, spawn, spawn_on};
+use crate::app::Core;
+use crate::net::TcpListener;
+use crate::task::{JoinHandle, spawn, spawn_on, until_shutdown, yield_now};
 use crate::time;
 use machine::Address;
 use std::convert::Infallible;
@@ -35,7 +36,7 @@ struct Worker<F> {
 
 impl Workers {
     pub(super) fn start(
-        listeners: Vec<app::TcpListener>,
+        listeners: Vec<TcpListener>,
         factory: impl Factory,
         head_timeout: Duration,
     ) -> (Self, Accepting) {
@@ -50,7 +51,7 @@ impl Workers {
         for listener in listeners {
             for core in shard.all_cores().filter(|core| *core != shard.core) {
                 let worker = new_worker();
-                let address = listener.local_address().clone();
+                let address = listener.address().clone();
                 tasks.push(spawn_on(core, || worker.join(address)));
             }
             tasks.push(spawn(new_worker().run(listener)));
@@ -82,17 +83,16 @@ impl Drop for Workers {
 impl<F: Factory> Worker<F> {
     /// Shares the connections of another core's listener.
     async fn join(self, address: Address) -> io::Result<()> {
-        let core = Core::current();
-        let Some(listener) = core.until_shutdown(core.listen(address)).await else { return Ok(()) };
+        let Some(listener) = until_shutdown(TcpListener::open(address, false)).await else { return Ok(()) };
         self.run(listener?).await
     }
 
-    async fn run(self, listener: app::TcpListener) -> io::Result<()> {
+    async fn run(self, listener: TcpListener) -> io::Result<()> {
         let core = Core::current();
         let (tasks, _cancel_on_drop) = TaskGroup::new();
         let protocols = Protocols::new(tasks.clone(), self.head_timeout);
         let stop = async {
-            core.until_shutdown(self.stop_accepting).await;
+            until_shutdown(self.stop_accepting).await;
             time::sleep(HANDOVER_DELAY).await;
         };
         let serve = async {
@@ -103,7 +103,7 @@ impl<F: Factory> Worker<F> {
                 () = stop => {}
             }
             // The core closes the listener meanwhile, so that the port is free when the server returns.
-            core.yield_now().await;
+            yield_now().await;
             tasks.drain().await;
         };
         tokio::select! {
@@ -115,14 +115,10 @@ impl<F: Factory> Worker<F> {
     }
 }
 
-async fn accept(
-    mut listener: app::TcpListener,
-    mut factory: impl Factory,
-    protocols: Rc<Protocols>,
-) -> Infallible {
+async fn accept(listener: TcpListener, mut factory: impl Factory, protocols: Rc<Protocols>) -> Infallible {
     loop {
-        let stream = listener.accept().await;
-        let Address::Ip(client) = stream.peer_address() else { continue };
+        // After an error, the runtime delays the next attempt.
+        let Ok((stream, client)) = listener.accept().await else { continue };
         let Ok(()) = poll_fn(|cx| factory.poll_ready(cx)).await;
         let Ok(routes) = factory.call(client).await;
         protocols.spawn(stream, routes);

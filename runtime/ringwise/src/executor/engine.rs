@@ -6,13 +6,13 @@ mod stopping;
 use super::budget::Budget;
 use super::fs::StartedRequests;
 use super::jobs::{JOB_BYTES, Jobs};
-use super::local_core::{Continuation, LocalCore, Operation, Scope};
-use super::net::{Sockets, TcpStream};
+use super::local_core::{LocalCore, Operation, Scope};
+use super::net::Sockets;
 use super::pool::Pool;
 use super::run_queue::Woken;
 use super::setup::Setup;
 use super::shutdown::Shutdown;
-use super::task::{Name, Role, Task};
+use super::task::{Role, Task};
 use super::tasks::Tasks;
 use super::udp::UdpSockets;
 use super::user::User;
@@ -166,7 +166,7 @@ impl Executor {
             Operation::RunOn(to, job) => self.jobs.send(&self.core, to, job, JOB_BYTES, cx),
             Operation::Block(work, result) => self.pool.run(work, result, cx),
             Operation::QueueBlocking(work) => self.pool.queue(work, cx),
-            Operation::Move(stream, to, serve) if to == cx.core() => self.continue_stream(stream, serve),
+            Operation::Move(stream, to, serve) if to == cx.core() => self.tasks.spawn(serve(stream)),
             Operation::Move(stream, to, serve) => {
                 self.shutdown.count_sent_task();
                 self.sockets.send(&stream, to, serve, cx);
@@ -177,10 +177,6 @@ impl Executor {
             Operation::Fail(why) => cx.fail(&why),
             Operation::User => user.start_operation(cx),
         }
-    }
-
-    fn continue_stream(&mut self, stream: TcpStream, serve: Continuation) {
-        self.tasks.spawn(Task::new(Role::Work, Name::STREAM, serve(stream)));
     }
 
     /// Drops the tasks while their destructors can still use the core. Operations may refer to the core, and would otherwise leak it.
@@ -199,5 +195,9 @@ impl Drop for Executor {
             let _ = catch_panic(|| drop(attachment));
             self.drop_tasks();
         }
+        // Handles may outlive the runtime. From now on, their operations fail.
+        self.sockets.end();
+        self.udp.end();
+        self.core.files.end();
     }
 }

@@ -1,8 +1,9 @@
 //! Files for tasks. A task queues its requests, and the service starts them at the end of the event.
 
 mod background_writes;
-mod file;
+mod descriptor;
 mod requests;
 
-pub use file::File;
-pub(super) use requests::{FileQueue, StartedRequests};
+pub(crate) use descriptor::Descriptor;
+pub(crate) use requests::FileQueue;
+pub(super) use requests::StartedRequests;

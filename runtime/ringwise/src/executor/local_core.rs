@@ -11,14 +11,16 @@ use super::process::Process;
 use super::run_queue::RunQueue;
 use super::shutdown_watchers::ShutdownWatchers;
 use super::signal::Signal;
-use super::task::{BoxFuture, Name, Role, Task};
+use super::task::{Name, Role, Task};
 use super::timers::Timers;
 use super::udp::UdpQueue;
-use machine::{ConnId, Context, CoreId, Instant, Now, ShardInfo, WorkError};
+use machine::{ConnId, Context, CoreId, Instant, Now, Rng, ShardInfo, Ticket, WorkError};
 use reactor::clock;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::io;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::task::Waker;
 
@@ -49,7 +51,7 @@ pub(crate) type Job = Box<dyn FnOnce(&LocalCore) + Send>;
 type Collector = fn(&LocalCore, &mut dyn FnMut(CoreId, Job, usize));
 
 /// Creates the task that serves a stream after its move.
-pub(super) type Continuation = Box<dyn FnOnce(TcpStream) -> BoxFuture<()> + Send>;
+pub(super) type Continuation = Box<dyn FnOnce(TcpStream) -> Task + Send>;
 
 /// Makes a core the target of this thread's free functions, such as `spawn`.
 pub(crate) struct Scope(
@@ -69,11 +71,12 @@ pub(crate) struct Shared {
     pub(crate) is_simulated: bool,
     pub(crate) process: Process,
     pub(crate) shutdown_watchers: ShutdownWatchers,
+    pub(crate) rng: RefCell<Rng>,
     pub(super) run_queue: Rc<RunQueue>,
     pub(super) cooperation: Cooperation,
     pub(super) timers: Timers,
     pub(super) sockets: Requests,
-    pub(super) files: FileQueue,
+    pub(crate) files: FileQueue,
     pub(super) udp: UdpQueue,
     pub(super) shutdown: Signal,
     pub(super) collector: Cell<Option<Collector>>,
@@ -165,6 +168,11 @@ impl LocalCore {
         })));
     }
 
+    /// Returns the addresses of a host name, IPv4 first.
+    pub(crate) async fn resolve(&self, host: Box<str>) -> io::Result<Vec<IpAddr>> {
+        self.sockets.resolve(Ticket(self.next_serial()), host).await
+    }
+
     /// Returns a waker that causes a call of [`User::on_connection_woken`](super::User::on_connection_woken) each time that it is woken.
     pub(crate) fn connection_waker(&self, conn: ConnId) -> Waker {
         self.run_queue.connection_waker(conn)
@@ -228,6 +236,7 @@ impl LocalCore {
             is_simulated: process.is_none(),
             process: process.unwrap_or_else(|| Process::simulated(cx.core())),
             shutdown_watchers: ShutdownWatchers::default(),
+            rng: RefCell::new(cx.seed().stream("handlers")),
             run_queue: RunQueue::new(waker),
             cooperation: Cooperation::default(),
             timers: Timers::new(cx.now()),

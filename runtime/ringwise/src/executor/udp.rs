@@ -4,5 +4,4 @@ mod socket;
 mod sockets;
 
 pub use socket::UdpSocket;
-pub(crate) use socket::udp_address;
 pub(super) use sockets::{UdpQueue, UdpSockets};

@@ -1,13 +1,15 @@
-//! A file with a cursor, on top of the positional [`app::File`].
+//! An open file, and its cursor.
 //!
 //! `poll_write` must report at once how many bytes it takes, because its next call may bring other bytes. It therefore copies them, and a
 //! task writes them in the background. All other operations first wait for that task.
 
 use super::metadata::Metadata;
-use crate::executor::{self, LocalCore};
+use super::open_options::OpenOptions;
+use super::positional::{check_range, write_blob};
+use crate::executor::fs::Descriptor;
 use crate::logger::report_failure;
 use machine::errno::{EINVAL, ESPIPE};
-use machine::file_io::OpenFlags;
+use machine::file_io::{FileAccess, OpenFlags};
 use std::cell::{Cell, RefCell};
 use std::io::{self, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -19,13 +21,14 @@ use std::{fmt, future};
 type Pending<T> = Option<Pin<Box<dyn Future<Output = io::Result<T>>>>>;
 
 /// An open file with a cursor. It implements `AsyncRead`, `AsyncWrite` and `AsyncSeek` of futures-io and, with the feature `tokio`, of
-/// tokio. It belongs to its core, so it is not `Send`. [`app::File`] reads and writes at offsets instead.
+/// tokio. It belongs to its core, so it is not `Send`. Methods such as [`read_at`](Self::read_at) take an offset instead.
+/// Dropping the file closes it without a sync. Once its runtime has ended, its operations fail.
 ///
-/// A write accepts up to 256 KiB and completes in the background, even if the file is dropped or the main task ends. The next write, flush
+/// A write at the cursor accepts up to 256 KiB and completes in the background, even if the file is dropped or the main task ends. The next write, flush
 /// or sync returns its error; if there is no such call, the error is logged. Each read and write enters the kernel, so buffer
 /// small ones. A FIFO or a character device has no cursor, so a seek fails with ESPIPE.
 pub struct File {
-    shared: Rc<Shared>,
+    pub(super) shared: Rc<Shared>,
     /// The bytes at the cursor, which advances only when the caller takes them.
     reading: RefCell<Pending<Vec<u8>>>,
     /// The task that waits for `reading`.
@@ -35,20 +38,16 @@ pub struct File {
     seek_target: SeekFrom,
 }
 
-struct Shared {
-    file: executor::fs::File,
+pub(super) struct Shared {
+    pub(super) file: Descriptor,
     path: PathBuf,
     is_appending: bool,
-    has_offsets: bool,
-    is_writing: Cell<bool>,
+    pub(super) has_offsets: bool,
+    pub(super) is_writing: Cell<bool>,
     /// `None` stands for the end of the file, after an append.
     cursor: Cell<Option<u64>>,
     write_error: Cell<Option<io::Error>>,
 }
-
-/// The options with which a [`File`] is opened. They have the same meanings as in `std::fs::OpenOptions`.
-#[derive(Clone, Debug, Default)]
-pub struct OpenOptions(OpenFlags);
 
 impl File {
     /// Opens a file for reading, or a directory for [`sync_all`](Self::sync_all).
@@ -82,17 +81,44 @@ impl File {
     pub async fn set_len(&self, length: u64) -> io::Result<()> {
         self.shared.position().await?;
         self.discard_read();
-        self.shared.file.set_length(length).await
+        check_range(length, 0)?;
+        self.shared.file.access(FileAccess::SetLength(length)).await.map(drop)
     }
 
-    /// Flushes the file, and makes its contents durable, like [`app::File::sync_data`].
+    /// Flushes the file, and makes its contents durable, including the completed writes at offsets (`fdatasync`). Its name needs
+    /// [`sync_dir`](super::sync_dir).
+    ///
+    /// # Errors
+    /// After an error, the unsynced writes may be lost, so all further syncs of this `File` fail too. Open the file again, and repeat
+    /// those writes.
     pub async fn sync_data(&self) -> io::Result<()> {
-        self.shared.flushed().await?.sync_data().await
+        self.shared.flushed().await?.sync(true).await
     }
 
     /// Like [`sync_data`](Self::sync_data), but includes the metadata. For a directory, it makes the names in it durable.
     pub async fn sync_all(&self) -> io::Result<()> {
-        self.shared.flushed().await?.sync_all().await
+        self.shared.flushed().await?.sync(false).await
+    }
+
+    pub(crate) async fn open_with(path: &Path, flags: OpenFlags) -> io::Result<Self> {
+        let file = Descriptor::open(path, flags).await?;
+        let shared = Rc::new(Shared {
+            has_offsets: file.has_offsets().await?,
+            file,
+            is_writing: Cell::new(false),
+            path: path.into(),
+            is_appending: flags.append,
+            cursor: Cell::new(Some(0)),
+            write_error: Cell::new(None),
+        });
+        Ok(Self {
+            shared,
+            reading: RefCell::new(None),
+            reader: Cell::new(None),
+            flushing: None,
+            seeking: None,
+            seek_target: SeekFrom::Start(0),
+        })
     }
 
     /// Reads from the page cache, unless another operation is unfinished. After `None`, the caller must use `poll_read_bytes`.
@@ -133,19 +159,19 @@ impl File {
     pub(super) fn poll_write_bytes(&mut self, bytes: &[u8], cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         ready!(self.poll_pending_seek(cx))?;
         ready!(self.poll_written(cx))?;
-        let length = bytes.len().min(executor::fs::File::REQUEST_BYTES_MAX);
+        let length = bytes.len().min(Descriptor::REQUEST_BYTES_MAX);
         if length > 0 {
             self.discard_read();
             let shared = self.shared.clone();
             shared.is_writing.set(true);
-            LocalCore::current()
-                .write_in_background(&shared.file, shared.clone().write(bytes[..length].to_vec()));
+            shared.file.write_in_background(shared.clone().write(bytes[..length].to_vec()));
             self.flushing = Some(Box::pin(async move { shared.flushed().await.map(drop) }));
         }
         Poll::Ready(Ok(length))
     }
 
     pub(super) fn poll_written(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.shared.file.check_runtime()?;
         poll_pending(&mut self.flushing, cx)
     }
 
@@ -159,7 +185,7 @@ impl File {
     }
 
     /// Makes the reader start again, unless the file cannot return the same bytes twice.
-    fn discard_read(&self) {
+    pub(super) fn discard_read(&self) {
         if self.shared.has_offsets {
             self.reading.take();
             if let Some(reader) = self.reader.take() {
@@ -170,6 +196,7 @@ impl File {
 
     /// Completes any unfinished seek, and returns the last known position.
     pub(super) fn poll_pending_seek(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<u64>> {
+        self.shared.file.check_runtime()?;
         poll_pending(&mut self.seeking, cx).map_ok(|()| self.shared.cursor.get().unwrap_or(0))
     }
 }
@@ -183,8 +210,11 @@ fn poll_pending(pending: &mut Pending<()>, cx: &mut Context<'_>) -> Poll<io::Res
 }
 
 impl Shared {
-    async fn flushed(&self) -> io::Result<&executor::fs::File> {
-        self.file.wait_for_background_write().await;
+    pub(super) async fn flushed(&self) -> io::Result<&Descriptor> {
+        if self.is_writing.get() {
+            self.file.wait_for_background_write().await;
+        }
+        self.file.check_runtime()?;
         self.write_error.take().map_or(Ok(&self.file), Err)
     }
 
@@ -193,7 +223,7 @@ impl Shared {
         self.file.wait_for_background_write().await;
         let position = match self.cursor.get() {
             Some(position) => position,
-            None => self.file.length().await?,
+            None => self.file.status().await?.length,
         };
         self.cursor.set(Some(position));
         Ok(position)
@@ -208,8 +238,9 @@ impl Shared {
     async fn write(self: Rc<Self>, bytes: Vec<u8>) {
         // An append ignores its offset.
         let offset = self.cursor.get().unwrap_or(0);
-        match self.file.write_owned_at(bytes, offset).await {
-            Ok(bytes) => self.cursor.set((!self.is_appending).then_some(offset + bytes.len() as u64)),
+        let end = offset + bytes.len() as u64;
+        match write_blob(&self.file, &bytes.into(), offset).await {
+            Ok(()) => self.cursor.set((!self.is_appending).then_some(end)),
             Err(error) => self.write_error.set(Some(error)),
         }
         self.is_writing.set(false);
@@ -223,7 +254,7 @@ impl Shared {
         let position = match to {
             SeekFrom::Start(position) => Some(position),
             SeekFrom::Current(distance) => self.position().await?.checked_add_signed(distance),
-            SeekFrom::End(distance) => self.file.length().await?.checked_add_signed(distance),
+            SeekFrom::End(distance) => self.file.status().await?.length.checked_add_signed(distance),
         };
         let position = position.filter(|position| i64::try_from(*position).is_ok()).ok_or(EINVAL)?;
         self.cursor.set(Some(position));
@@ -248,71 +279,5 @@ impl Drop for Shared {
 impl fmt::Debug for File {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("File").field(&self.shared.path).finish()
-    }
-}
-
-impl OpenOptions {
-    /// Returns options that are all off.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Allows reads.
-    pub fn read(&mut self, read: bool) -> &mut Self {
-        self.0.read = read;
-        self
-    }
-
-    /// Allows writes.
-    pub fn write(&mut self, write: bool) -> &mut Self {
-        self.0.write = write;
-        self
-    }
-
-    /// Allows writes, which always go to the end of the file, even if it has other writers (`O_APPEND`).
-    pub fn append(&mut self, append: bool) -> &mut Self {
-        self.0.append = append;
-        self
-    }
-
-    /// Empties an existing file.
-    pub fn truncate(&mut self, truncate: bool) -> &mut Self {
-        self.0.truncate = truncate;
-        self
-    }
-
-    /// Creates the file if it is missing.
-    pub fn create(&mut self, create: bool) -> &mut Self {
-        self.0.create = create;
-        self
-    }
-
-    /// Creates the file, and fails with `AlreadyExists` if the name is taken.
-    pub fn create_new(&mut self, create_new: bool) -> &mut Self {
-        self.0.create_new = create_new;
-        self
-    }
-
-    /// Opens a file. Fails with `InvalidInput` if the options contradict each other.
-    pub async fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
-        let file = LocalCore::current().open_file(path.as_ref(), self.0).await?;
-        let shared = Rc::new(Shared {
-            has_offsets: file.has_offsets().await?,
-            file,
-            is_writing: Cell::new(false),
-            path: path.as_ref().into(),
-            is_appending: self.0.append,
-            cursor: Cell::new(Some(0)),
-            write_error: Cell::new(None),
-        });
-        Ok(File {
-            shared,
-            reading: RefCell::new(None),
-            reader: Cell::new(None),
-            flushing: None,
-            seeking: None,
-            seek_target: SeekFrom::Start(0),
-        })
     }
 }

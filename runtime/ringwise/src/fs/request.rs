@@ -1,4 +1,4 @@
-//! Makes the requests that take a path. Each runs in its own task, so that the caller holds no `Core` and its future stays `Send`.
+//! Makes the requests that take a path. Each runs in its own task, so that the caller holds no handle of its core, and its future stays `Send`.
 
 use crate::executor::LocalCore;
 use crate::task::{JoinHandle, spawn};
@@ -7,7 +7,7 @@ use std::io;
 use std::path::Path;
 
 /// A guard that aborts the task on drop, which withdraws a request that has not started.
-struct Request(JoinHandle<io::Result<FileReply>>);
+struct Request<T>(JoinHandle<T>);
 
 pub(super) async fn query(path: &Path, query: PathQuery) -> io::Result<FileReply> {
     execute(FileRequest::Query(path.into(), query)).await
@@ -18,11 +18,20 @@ pub(super) async fn change(path: &Path, change: PathChange) -> io::Result<()> {
 }
 
 async fn execute(request: FileRequest) -> io::Result<FileReply> {
-    let mut request = Request(spawn(async { LocalCore::current().request_path(request).await }));
-    (&mut request.0).await?
+    in_task(async { LocalCore::current().files.execute_on_path(request).await }).await
 }
 
-impl Drop for Request {
+pub(super) fn in_task<T: Send + 'static>(
+    requests: impl Future<Output = io::Result<T>> + 'static,
+) -> impl Future<Output = io::Result<T>> + Send {
+    let mut request = Request(spawn(requests));
+    async move {
+        let Request(handle) = { &mut request };
+        handle.await?
+    }
+}
+
+impl<T> Drop for Request<T> {
     fn drop(&mut self) {
         self.0.abort();
     }

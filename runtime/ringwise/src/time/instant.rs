@@ -57,6 +57,13 @@ impl Instant {
     }
 }
 
+/// Converts to the time of the runtime, as for the deadline of a [`Dial`](crate::Dial).
+impl From<Instant> for machine::Instant {
+    fn from(instant: Instant) -> Self {
+        instant.to_core()
+    }
+}
+
 impl From<std::time::Instant> for Instant {
     fn from(instant: std::time::Instant) -> Self {
         Self(instant)

@@ -15,6 +15,10 @@ mod fs;
 mod http_client;
 mod mistakes;
 #[cfg(feature = "http")]
+mod names;
+#[cfg(feature = "http")]
+mod outlived;
+#[cfg(feature = "http")]
 mod probes;
 mod replies;
 #[cfg(feature = "shards")]

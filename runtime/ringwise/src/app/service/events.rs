@@ -43,7 +43,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         app.link_nodes(cx);
         let executor = Executor::new(&app.settings.executor, cx);
         let _scope = executor.enter();
-        let core = Core::new(executor.core().clone(), app.data_info(), cx);
+        let core = Core::new(executor.core().clone(), app.data_info());
         let service = Self {
             app: app.clone().with_preparation(&core),
             hooks: Hooks::new(app, &core),

@@ -65,7 +65,7 @@ impl Executor {
     fn serve_moved(&mut self, conn: Option<ConnId>, moving: Moving<Continuation>, cx: &mut impl Context) {
         self.shutdown.count_received_task();
         let (stream, serve) = self.sockets.receive(conn, moving, cx);
-        self.continue_stream(stream, serve);
+        self.spawn(serve(stream));
     }
 
     /// Handles a timer of the executor, so that the service need not advance. Returns false for any other timer.

@@ -19,7 +19,7 @@ struct Write {
 }
 
 /// A guard that ends its write on drop.
-pub(in crate::executor) struct BackgroundWrite(Rc<BackgroundWrites>, FileId);
+pub(super) struct BackgroundWrite(Rc<BackgroundWrites>, FileId);
 
 impl BackgroundWrites {
     pub(super) fn begin(self: &Rc<Self>, file: FileId, is_to_regular_file: bool) -> BackgroundWrite {

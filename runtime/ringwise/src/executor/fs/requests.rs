@@ -2,6 +2,7 @@
 
 use super::background_writes::BackgroundWrites;
 use crate::executor::oneshot::{self, Sender};
+use crate::executor::runtime_ended;
 use crate::executor::signal::Signal;
 use crate::executor::wait_list::WaitList;
 use machine::errno::{EIO, Errno};
@@ -21,7 +22,7 @@ const CACHED_READ_BYTES_MIN: usize = 8 * 1024;
 type ReplySender = Sender<io::Result<FileReply>>;
 
 #[derive(Clone, Default)]
-pub(in crate::executor) struct FileQueue(Rc<Requests>);
+pub(crate) struct FileQueue(Rc<Requests>);
 
 #[derive(Default)]
 struct Requests {
@@ -29,6 +30,7 @@ struct Requests {
     in_flight: RefCell<BTreeMap<Ticket, InFlight>>,
     background_writes: Rc<BackgroundWrites>,
     burst_bytes: Cell<usize>,
+    has_ended: Cell<bool>,
 }
 
 struct Waiting {
@@ -67,7 +69,7 @@ pub(in crate::executor) struct StartedRequests {
 }
 
 impl FileQueue {
-    pub(in crate::executor) async fn execute_on_path(&self, request: FileRequest) -> io::Result<FileReply> {
+    pub(crate) async fn execute_on_path(&self, request: FileRequest) -> io::Result<FileReply> {
         self.execute(request, Rc::default()).await
     }
 
@@ -84,6 +86,22 @@ impl FileQueue {
         self.0.background_writes.wait_for_regular_files().await;
     }
 
+    /// Fails all current and later requests.
+    pub(in crate::executor) fn end(&self) {
+        self.0.has_ended.set(true);
+        while let Some(request) = self.0.waiting.pop() {
+            request.reply.send(Err(runtime_ended()));
+        }
+        for request in self.0.in_flight.take().into_values() {
+            request.reply.send(Err(runtime_ended()));
+            request.replied.raise();
+        }
+    }
+
+    pub(super) fn check_runtime(&self) -> io::Result<()> {
+        if self.0.has_ended.get() { Err(runtime_ended()) } else { Ok(()) }
+    }
+
     pub(super) fn background_writes(&self) -> &Rc<BackgroundWrites> {
         &self.0.background_writes
     }
@@ -95,7 +113,9 @@ impl FileQueue {
     /// Returns whether a read may bypass the queue.
     pub(super) fn allows_cached_read(&self, file: FileId) -> bool {
         let must_precede = |other: &InFlight| other.file == Some(file) && other.is_abandoned_change();
-        !self.is_burst_over() && !self.0.in_flight.borrow().values().any(must_precede)
+        !self.is_burst_over()
+            && !self.0.has_ended.get()
+            && !self.0.in_flight.borrow().values().any(must_precede)
     }
 
     pub(super) fn count_cached_read(&self, count: usize) {
@@ -117,6 +137,7 @@ impl FileQueue {
         if has_path {
             self.wait_for_background_writes().await;
         }
+        self.check_runtime()?;
         let (reply, replied) = oneshot::channel();
         let _place = self.0.waiting.push_guarded(Waiting { request, reply, target });
         replied.await

@@ -2,13 +2,13 @@
 
 use super::requests::{Backlog, Request, Requests, SharedBacklog};
 use super::stream::TcpStream;
-use crate::executor::oneshot;
+use crate::executor::{LocalCore, oneshot, runtime_ended};
 use machine::Address;
 use machine::task_sockets::Binding;
 use std::{fmt, io};
 
-/// A TCP or Unix listener from [`Core::listen`](crate::app::Core::listen). Connections wait in the kernel's backlog until a task accepts
-/// them. Dropping the listener resets those connections, and frees the port.
+/// A TCP listener of one core. Connections wait in the kernel's backlog until a task accepts them. Dropping the listener resets those
+/// connections, and frees the port.
 pub struct TcpListener {
     backlog: SharedBacklog,
     binding: Binding,
@@ -16,11 +16,25 @@ pub struct TcpListener {
 }
 
 impl TcpListener {
-    pub(in crate::executor) async fn bind(
-        at: Address,
-        is_tls: bool,
-        requests: &Requests,
-    ) -> io::Result<Self> {
+    /// Listens at an IP address. Within the library, the address may also be that of a Unix socket.
+    pub(crate) async fn open(address: Address, is_tls: bool) -> io::Result<Self> {
+        let core = LocalCore::current();
+        let bind = || Self::bind_once(address.clone(), is_tls, &core.sockets);
+        match (bind().await, &address) {
+            // The io_uring of a killed process keeps its listeners for a moment after the process has exited.
+            (Err(error), &Address::Ip(at))
+                if error.kind() == io::ErrorKind::AddrInUse && !core.is_simulated =>
+            {
+                core.try_blocking(move || reactor::wait_for_dead_listeners(at.port()))
+                    .await
+                    .map_err(|_| error)?;
+                bind().await
+            }
+            (result, _) => result,
+        }
+    }
+
+    async fn bind_once(at: Address, is_tls: bool, requests: &Requests) -> io::Result<Self> {
         let (sender, bound) = oneshot::channel();
         let backlog =
             SharedBacklog::new(Backlog { is_tls, bound: Some(sender).into(), ..Backlog::default() });
@@ -33,27 +47,17 @@ impl TcpListener {
         Ok(listener)
     }
 
-    /// Returns the bound address. If port 0 was requested, it has the assigned port.
-    #[must_use]
-    pub fn local_address(&self) -> &Address {
+    pub(crate) fn address(&self) -> &Address {
         &self.binding.address
     }
 
-    /// Waits for the next connection. Dropping the future loses none. It also waits while the process has no free descriptor.
-    ///
-    /// A shutdown closes the port, and the future then stays pending; see [`Core::until_shutdown`](crate::app::Core::until_shutdown).
-    pub async fn accept(&mut self) -> TcpStream {
-        loop {
-            // After an error, the runtime delays the next attempt.
-            if let Ok(stream) = self.try_accept().await {
-                return stream;
-            }
-        }
+    pub(crate) fn has_outlived_runtime(&self) -> bool {
+        self.backlog.changed.is_raised()
     }
 
-    /// Like [`accept`](Self::accept), but returns errors. Several tasks may wait at once.
-    pub(crate) async fn try_accept(&self) -> io::Result<TcpStream> {
-        loop {
+    /// Waits for the next connection. Several tasks may wait at once.
+    pub(crate) async fn next_stream(&self) -> io::Result<TcpStream> {
+        while !self.has_outlived_runtime() {
             let next = self.backlog.accepted.borrow_mut().pop_front();
             if let Some(result) = next {
                 self.requests.accept_ahead(&self.backlog);
@@ -62,6 +66,7 @@ impl TcpListener {
             self.requests.accept(&self.backlog);
             self.backlog.changed.wait().await;
         }
+        Err(runtime_ended())
     }
 }
 
@@ -73,6 +78,6 @@ impl Drop for TcpListener {
 
 impl fmt::Debug for TcpListener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("TcpListener").field(self.local_address()).finish()
+        f.debug_tuple("TcpListener").field(self.address()).finish()
     }
 }

@@ -2,6 +2,7 @@
 
 use super::connection::SharedConnection;
 use crate::executor::oneshot::{self, Sender};
+use crate::executor::runtime_ended;
 use crate::executor::signal::Signal;
 use machine::task_sockets::Binding;
 use machine::{Address, Dial, ListenerId, Ticket};
@@ -37,7 +38,16 @@ pub(super) struct Backlog {
     pub(super) accepted: RefCell<VecDeque<io::Result<SharedConnection>>>,
     /// Whether a request to accept is in progress.
     pub(super) is_accepting: Cell<bool>,
+    /// Wakes the tasks that accept. It stays raised once the runtime has ended.
     pub(super) changed: Signal,
+}
+
+impl Backlog {
+    pub(super) fn end(&self) {
+        self.bound.take().into_iter().for_each(|bound| bound.send(Err(runtime_ended())));
+        self.accepted.take();
+        self.changed.raise();
+    }
 }
 
 #[derive(Clone, Default)]

@@ -6,6 +6,7 @@ use super::requests::{Request, Requests, SharedBacklog};
 use super::stream::TcpStream;
 use crate::executor::oneshot::Sender;
 use crate::executor::run_queue::RunQueue;
+use crate::executor::runtime_ended;
 use machine::task_sockets::{Binding, SocketEvent};
 use machine::{
     Address, ConnId, Context, CoreId, DisconnectReason, ListenerId, Listening, Parcel, Ticket, errno,
@@ -132,6 +133,15 @@ impl Sockets {
             self.close(connection, cx);
             connection.borrow_mut().on_close(Failure::Os(errno::EPIPE.0));
         }
+    }
+
+    /// Fails all current and later operations of the streams and listeners.
+    pub(in crate::executor) fn end(&mut self) {
+        for connection in self.connections.drain(..).flatten() {
+            connection.borrow_mut().on_close(Failure::Os(errno::EPIPE.0));
+        }
+        self.listeners.values().for_each(|backlog| backlog.end());
+        std::mem::take(&mut self.lookups).into_values().for_each(|lookup| lookup.send(Err(runtime_ended())));
     }
 
     #[inline]

@@ -3,6 +3,7 @@
 use super::connection::{CHUNK_MAX, Connection, SharedConnection};
 use super::input::Unread;
 use super::requests::{Request, Requests};
+use crate::executor::LocalCore;
 use crate::executor::run_queue::yield_once;
 use machine::task_sockets::Socket;
 use machine::{Address, Blob, Dial, TlsSession};
@@ -56,7 +57,10 @@ impl TcpStream {
         Self(Owner { connection, requests: requests.clone(), socket: OnceCell::new() })
     }
 
-    pub(in crate::executor) async fn dial(dial: Dial, requests: &Requests) -> io::Result<Self> {
+    /// Like [`connect`](Self::connect), with a choice of the local address, the name in the certificate, and the deadline. To compute
+    /// the deadline, convert a [`time::Instant`](crate::time::Instant) with `into`.
+    pub async fn dial(dial: Dial) -> io::Result<Self> {
+        let requests = &LocalCore::current().sockets;
         let stream = Self::new(Rc::new(RefCell::new(Connection::new(dial.to.clone()))), requests);
         requests.push(Request::Dial(stream.0.connection.clone(), dial.into()));
         match poll_fn(|cx| stream.0.poll_writable(cx)).await {
@@ -95,6 +99,12 @@ impl TcpStream {
 
     pub(crate) fn into_unix(self) -> UnixStream {
         UnixStream(self.0)
+    }
+}
+
+impl UnixStream {
+    pub(crate) fn into_stream(self) -> TcpStream {
+        TcpStream(self.0)
     }
 }
 
@@ -161,7 +171,7 @@ macro_rules! reading {
             /// Waits for input, and returns all that has arrived, or `None` at the end of the input.
             ///
             /// [Bulk data](crate::guide::streams#bulk-data) is not copied, and can go to another stream, a file or another core. The blob
-            /// counts towards the [buffer budget](crate::app::App::buffer_budget) until it is dropped or this stream is closed.
+            /// counts towards the [buffer budget](crate::guide::streams#bulk-data) until it is dropped or this stream is closed.
             pub fn read_owned(&mut self) -> impl Future<Output = io::Result<Option<Blob>>> + Unpin {
                 poll_fn(|cx| self.0.change(|connection| connection.poll_blob(cx.waker())))
             }

@@ -1,16 +1,17 @@
 //! A bound UDP socket.
 
 use super::sockets::{Request, Shared, UdpQueue};
-use crate::executor::oneshot;
-use machine::udp::{Datagram, UdpAddresses, UdpId, UdpOptions, UdpRequest, payload_bytes_max};
+use crate::executor::{LocalCore, oneshot, runtime_ended};
+use machine::udp::{Datagram, UdpAddresses, UdpId, UdpOptions, UdpRequest};
 use std::cell::Cell;
 use std::fmt;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-/// A [UDP socket](crate::guide::files_and_udp#udp), from [`Core::bind_udp`](crate::app::Core::bind_udp). The tasks of a core can share it
-/// in an `Rc`. Dropping it closes it.
+/// A [UDP socket](crate::guide::files_and_udp#udp). The tasks of a core can share it in an `Rc` or an `Arc`.
+///
+/// Dropping it closes it. The same core can then bind its port at once, and other threads can after the core's next turn.
 pub struct UdpSocket {
     id: UdpId,
     address: SocketAddr,
@@ -20,12 +21,9 @@ pub struct UdpSocket {
 }
 
 impl UdpSocket {
-    pub(in crate::executor) async fn bind(
-        id: UdpId,
-        at: SocketAddr,
-        is_shared: bool,
-        queue: &UdpQueue,
-    ) -> io::Result<Self> {
+    pub(crate) async fn open(at: SocketAddr, is_shared: bool) -> io::Result<Self> {
+        let core = LocalCore::current();
+        let (id, queue) = (UdpId(core.next_serial()), &core.udp);
         let options = Cell::new(UdpOptions::DEFAULT);
         let mut socket = Self { id, address: at, options, shared: Rc::default(), queue: queue.clone() };
         let (sender, bound) = oneshot::channel();
@@ -35,30 +33,8 @@ impl UdpSocket {
         Ok(socket)
     }
 
-    /// Returns the bound address, with the port that was assigned for port 0.
-    #[must_use]
-    pub fn local_address(&self) -> SocketAddr {
-        self.address
-    }
-
-    /// Waits until the kernel has accepted a datagram, and returns its length. If you drop the future, the datagram may still be sent.
-    ///
-    /// # Errors
-    /// Fails with `InvalidInput` for port 0, for an address of the other IP version, and for more than 65,507 bytes (IPv6: 65,527). Fails
-    /// if there is no route. A datagram that nobody receives causes no error.
-    pub async fn send_to(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize> {
-        if to.is_ipv4() != self.address.is_ipv4() {
-            return Err(invalid(format!("cannot send from {} to {to}", self.address)));
-        }
-        let bytes_max = payload_bytes_max(to);
-        if bytes.len() > bytes_max {
-            return Err(invalid(format!("a datagram holds at most {bytes_max} bytes")));
-        }
-        self.send_datagram(bytes, to).await
-    }
-
-    /// Like `send_to`, but all errors are those of the kernel.
     pub(crate) async fn send_datagram(&self, bytes: &[u8], to: SocketAddr) -> io::Result<usize> {
+        self.check_runtime()?;
         if let Some(error) = self.shared.take_error() {
             return Err(error);
         }
@@ -72,6 +48,7 @@ impl UdpSocket {
     /// Dropping the future loses no datagram.
     pub async fn recv_from(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         loop {
+            self.check_runtime()?;
             let next = self.shared.received.borrow_mut().pop_front();
             if let Some(Datagram { peer, bytes }) = next.transpose()? {
                 let length = bytes.len().min(buffer.len());
@@ -86,6 +63,7 @@ impl UdpSocket {
     }
 
     pub(crate) async fn connect_to(&self, peer: SocketAddr) -> io::Result<()> {
+        self.check_runtime()?;
         let (sender, connected) = oneshot::channel();
         self.shared.connecting.borrow_mut().push_back(sender);
         self.queue.push(self.id, Request::Forward(UdpRequest::Connect(peer)));
@@ -100,9 +78,15 @@ impl UdpSocket {
         self.options.get()
     }
 
-    pub(crate) fn set_options(&self, options: UdpOptions) {
+    pub(crate) fn set_options(&self, options: UdpOptions) -> io::Result<()> {
+        self.check_runtime()?;
         self.options.set(options);
         self.queue.push(self.id, Request::Forward(UdpRequest::SetOptions(options)));
+        Ok(())
+    }
+
+    fn check_runtime(&self) -> io::Result<()> {
+        if self.shared.arrival.is_raised() { Err(runtime_ended()) } else { Ok(()) }
     }
 }
 
@@ -116,14 +100,4 @@ impl fmt::Debug for UdpSocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("UdpSocket").field(&self.address).finish()
     }
-}
-
-pub(crate) fn udp_address(text: &str) -> io::Result<SocketAddr> {
-    text.replacen("localhost:", "127.0.0.1:", 1).parse().map_err(|_| {
-        invalid(format!("cannot bind `{text}`: write an IP address and a port, such as 127.0.0.1:5353"))
-    })
-}
-
-fn invalid(message: String) -> io::Error {
-    io::Error::new(ErrorKind::InvalidInput, message)
 }

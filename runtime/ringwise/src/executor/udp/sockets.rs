@@ -1,6 +1,7 @@
 //! Passes the requests of a core's UDP sockets to the runtime, and its events to their tasks.
 
 use crate::executor::oneshot::Sender;
+use crate::executor::runtime_ended;
 use crate::executor::signal::Signal;
 use crate::executor::wait_list::WaitList;
 use machine::udp::{Datagram, UdpAddresses, UdpEvent, UdpId, UdpOptions, UdpRequest};
@@ -21,6 +22,7 @@ pub(super) struct Shared {
     /// The rest of the last batch. The next one is requested only when a task finds this empty.
     pub(super) received: RefCell<VecDeque<io::Result<Datagram>>>,
     pub(super) is_receiving: Cell<bool>,
+    /// Wakes the tasks that receive. It stays raised once the runtime has ended.
     pub(super) arrival: Signal,
     pub(super) unsent: WaitList<(Datagram, Sender<io::Result<()>>)>,
     sending: RefCell<Option<Sender<io::Result<()>>>>,
@@ -75,6 +77,17 @@ impl UdpSockets {
                 self.0.remove(&id);
                 cx.runtime_requests().udp_request(id, UdpRequest::Close);
             }
+        }
+    }
+
+    /// Fails all current and later operations of the sockets.
+    pub(in crate::executor) fn end(&self) {
+        for socket in self.0.values() {
+            socket.bound.take().into_iter().for_each(|bound| bound.send(Err(runtime_ended())));
+            let unsent = std::iter::from_fn(|| socket.unsent.pop()).map(|(_, result)| result);
+            let waiting = unsent.chain(socket.sending.take()).chain(socket.connecting.take());
+            waiting.for_each(|result| result.send(Err(runtime_ended())));
+            socket.arrival.raise();
         }
     }
 

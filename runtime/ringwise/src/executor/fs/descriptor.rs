@@ -1,0 +1,118 @@
+//! The single reads, writes and syncs of an open file.
+
+use super::requests::{FileQueue, Target};
+use crate::executor::run_queue::yield_once;
+use crate::executor::{LocalCore, Name, Role};
+use machine::file_io::{
+    CachedReads, FileAccess, FileId, FileKind, FileReply, FileRequest, FileStatus, OpenFlags,
+};
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// An open file without a cursor or a buffer. Dropping it closes it after its requests.
+pub(crate) struct Descriptor {
+    id: FileId,
+    kind: FileKind,
+    cached_reads: Option<Arc<dyn CachedReads>>,
+    target: Rc<Target>,
+    queue: FileQueue,
+}
+
+impl Descriptor {
+    /// A longer read or write takes several requests, so that its copies do not stall the core.
+    pub(crate) const REQUEST_BYTES_MAX: usize = 256 * 1024;
+
+    pub(crate) async fn open(path: &Path, flags: OpenFlags) -> io::Result<Self> {
+        let core = LocalCore::current();
+        let (id, queue) = (FileId(core.next_serial()), &core.files);
+        let target = queue.new_target(id);
+        let reply = queue.execute(FileRequest::Open(id, path.into(), flags), target.clone()).await?;
+        let FileReply::Opened(kind, cached_reads) = reply else {
+            panic!("the reply does not match its request")
+        };
+        Ok(Self { id, kind, cached_reads, target, queue: queue.clone() })
+    }
+
+    /// Appends the result of one read to `buffer`. That is nothing at the end of the file.
+    pub(crate) async fn read_part(
+        &self,
+        mut buffer: Vec<u8>,
+        offset: u64,
+        length_max: usize,
+    ) -> io::Result<Vec<u8>> {
+        self.yield_after_burst().await;
+        match self
+            .with_cache(|reads| reads.append(&mut buffer, length_max.min(Self::REQUEST_BYTES_MAX), offset))
+        {
+            Some(_) => Ok(buffer),
+            None => self.request_part(buffer, offset, length_max).await,
+        }
+    }
+
+    /// Reads once from the page cache. Returns `None` if the caller must use [`read_part`](Self::read_part).
+    pub(crate) fn read_cached(&self, into: &mut [u8], offset: u64) -> Option<usize> {
+        let length = into.len().min(Self::REQUEST_BYTES_MAX);
+        self.with_cache(|reads| reads.read(&mut into[..length], offset))
+    }
+
+    fn with_cache(&self, read: impl FnOnce(&dyn CachedReads) -> Option<usize>) -> Option<usize> {
+        let reads = self.cached_reads.as_deref().filter(|_| self.queue.allows_cached_read(self.id))?;
+        read(reads).inspect(|count| self.queue.count_cached_read(*count))
+    }
+
+    pub(crate) async fn yield_after_burst(&self) {
+        if self.queue.is_burst_over() {
+            yield_once().await;
+            self.queue.begin_burst();
+        }
+    }
+
+    pub(crate) async fn request_part(
+        &self,
+        buffer: Vec<u8>,
+        offset: u64,
+        length_max: usize,
+    ) -> io::Result<Vec<u8>> {
+        let length = length_max.min(Self::REQUEST_BYTES_MAX);
+        self.access(FileAccess::Read { offset, length, buffer }).await.map(FileReply::into_bytes)
+    }
+
+    /// Returns whether this is a regular file or a block device.
+    pub(crate) async fn has_offsets(&self) -> io::Result<bool> {
+        const S_IFMT: u32 = 0o170_000;
+        const S_IFBLK: u32 = 0o060_000;
+        Ok(self.kind == FileKind::Regular || self.status().await?.mode & S_IFMT == S_IFBLK)
+    }
+
+    pub(crate) async fn status(&self) -> io::Result<FileStatus> {
+        self.access(FileAccess::Status).await.map(FileReply::into_status)
+    }
+
+    /// Runs a write that outlives its caller. The shutdown and the calls that take a path wait for it.
+    pub(crate) fn write_in_background(&self, write: impl Future<Output = ()> + 'static) {
+        let guard = self.queue.background_writes().begin(self.id, self.kind == FileKind::Regular);
+        LocalCore::current().start(Role::FileWrite, Name::Fixed("a write to a file"), async {
+            write.await;
+            drop(guard);
+        });
+    }
+
+    pub(crate) async fn wait_for_background_write(&self) {
+        self.queue.background_writes().wait_for_file(self.id).await;
+    }
+
+    pub(crate) async fn sync(&self, is_data: bool) -> io::Result<()> {
+        self.access(FileAccess::Sync { is_data }).await?;
+        self.queue.confirm_sync(&self.target).await
+    }
+
+    pub(crate) async fn access(&self, access: FileAccess) -> io::Result<FileReply> {
+        self.queue.execute(FileRequest::Access(self.id, access), self.target.clone()).await
+    }
+
+    pub(crate) fn check_runtime(&self) -> io::Result<()> {
+        self.queue.check_runtime()
+    }
+}

@@ -1,0 +1,59 @@
+//! The ways in which a file can be opened.
+
+use super::file::File;
+use machine::file_io::OpenFlags;
+use std::io;
+use std::path::Path;
+
+/// The options with which a [`File`] is opened. They have the same meanings as in `std::fs::OpenOptions`.
+#[derive(Clone, Debug, Default)]
+pub struct OpenOptions(OpenFlags);
+
+impl OpenOptions {
+    /// Returns options that are all off.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Allows reads.
+    pub fn read(&mut self, read: bool) -> &mut Self {
+        self.0.read = read;
+        self
+    }
+
+    /// Allows writes.
+    pub fn write(&mut self, write: bool) -> &mut Self {
+        self.0.write = write;
+        self
+    }
+
+    /// Allows writes, which always go to the end of the file, even if it has other writers (`O_APPEND`).
+    pub fn append(&mut self, append: bool) -> &mut Self {
+        self.0.append = append;
+        self
+    }
+
+    /// Empties an existing file.
+    pub fn truncate(&mut self, truncate: bool) -> &mut Self {
+        self.0.truncate = truncate;
+        self
+    }
+
+    /// Creates the file if it is missing.
+    pub fn create(&mut self, create: bool) -> &mut Self {
+        self.0.create = create;
+        self
+    }
+
+    /// Creates the file, and fails with `AlreadyExists` if the name is taken.
+    pub fn create_new(&mut self, create_new: bool) -> &mut Self {
+        self.0.create_new = create_new;
+        self
+    }
+
+    /// Opens a file. Fails with `InvalidInput` if the options contradict each other.
+    pub async fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
+        File::open_with(path.as_ref(), self.0).await
+    }
+}
