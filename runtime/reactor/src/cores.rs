@@ -9,6 +9,8 @@ pub(crate) mod coalescing;
 pub(crate) mod contention;
 pub(crate) mod cpu_time;
 pub(crate) mod executor;
+#[cfg(feature = "glommio")]
+mod glommio_executor;
 pub(crate) mod pinning;
 pub(crate) mod sleep;
 mod wakeup;

@@ -21,7 +21,7 @@ use wire::advice::option_or_api;
 /// The oldest kernel with everything that the io_uring driver uses: multishot receive (6.0), DEFER_TASKRUN (6.1).
 pub const KERNEL_MIN: (u32, u32) = (6, 1);
 
-/// An executor does not start if the limit on locked memory is below this many bytes.
+/// A glommio executor does not start if the limit on locked memory is below this many bytes.
 pub const MEMLOCK_A_CORE: u64 = 512 * 1024;
 
 /// The resources that a program needs.

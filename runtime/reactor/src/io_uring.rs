@@ -16,7 +16,6 @@ mod request;
 use ::io_uring::types::Timespec;
 use ::io_uring::{IoUring, cqueue, opcode, squeue, types};
 pub(crate) use buffers::ReceiveBuffers;
-use buffers::map;
 pub(crate) use request::{Completion, Op, Tag};
 use std::collections::VecDeque;
 use std::io;
@@ -372,10 +371,11 @@ impl Uring {
     }
 
     /// Checks that this user can currently lock `bytes` more bytes. Fails with ENOMEM otherwise.
+    #[cfg(feature = "glommio")]
     pub(crate) fn may_lock(&self, bytes: usize) -> io::Result<()> {
         // A huge page would count as locked in full. A shared mapping uses small pages, so only the requested size
         // counts.
-        let at = map(bytes, libc::MAP_SHARED | libc::MAP_POPULATE)?;
+        let at = buffers::map(bytes, libc::MAP_SHARED | libc::MAP_POPULATE)?;
         let buffer = libc::iovec { iov_base: at.cast(), iov_len: bytes };
         let submitter = self.uring.submitter();
         // SAFETY: the mapping has this length, is registered only during this call, and is not used by any request.

@@ -7,7 +7,7 @@
 //! service made. All code is generic over the service. Cores send each other batches of messages over flume channels.
 //!
 //! The event loop is the only task of the core's glommio executor, and does not use glommio's sockets or files. Where io_uring is
-//! unavailable, the loop runs on epoll, without an executor.
+//! unavailable, the loop runs on epoll, without an executor. Without the default feature `glommio`, it has no executor on io_uring either.
 //!
 //! | topic | module |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Unpins helper threads from the CPU of the core that spawned them.
+//! Reads and sets the CPU affinity of threads, and unpins helper threads from the CPU of the core that spawned them.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -28,15 +28,36 @@ impl Drop for UnpinnedThread {
 /// that CPU.
 pub fn unpin_this_thread() {
     let main = unpinned().first().copied().unwrap_or_else(|| std::process::id().cast_signed());
-    affinity(main).iter().for_each(set_affinity);
+    if let Some(allowed) = affinity(main) {
+        set_affinity(&allowed);
+    }
 }
 
 /// Calls `work`, and then restores this thread's affinity.
 pub(crate) fn keeping_affinity<T>(work: impl FnOnce() -> T) -> T {
     let before = affinity(0);
     let result = work();
-    before.iter().for_each(set_affinity);
+    if let Some(allowed) = before {
+        set_affinity(&allowed);
+    }
     result
+}
+
+/// Returns the CPUs on which a thread may run, in ascending order, or none if the kernel refuses. The id 0 means this thread.
+pub(crate) fn cpus_of(thread: libc::pid_t) -> Vec<usize> {
+    let Some(allowed) = affinity(thread) else { return Vec::new() };
+    // SAFETY: the index is within the set.
+    (0..libc::CPU_SETSIZE as usize).filter(|cpu| unsafe { libc::CPU_ISSET(*cpu, &allowed) }).collect()
+}
+
+/// Restricts this thread to `cpu`, which must be below `CPU_SETSIZE`. Returns whether the kernel agreed.
+pub(crate) fn pin_to(cpu: usize) -> bool {
+    // SAFETY: an all-zero `cpu_set_t` is a valid empty set, and `CPU_SET` checks the index.
+    unsafe {
+        let mut only: libc::cpu_set_t = std::mem::zeroed();
+        libc::CPU_SET(cpu, &mut only);
+        set_affinity(&only)
+    }
 }
 
 fn unpinned() -> MutexGuard<'static, Vec<libc::pid_t>> {
@@ -52,7 +73,7 @@ fn affinity(thread: libc::pid_t) -> Option<libc::cpu_set_t> {
     }
 }
 
-fn set_affinity(allowed: &libc::cpu_set_t) {
+fn set_affinity(allowed: &libc::cpu_set_t) -> bool {
     // SAFETY: the call is given the size of the set, and only reads it.
-    unsafe { libc::sched_setaffinity(0, size_of_val(allowed), allowed) };
+    unsafe { libc::sched_setaffinity(0, size_of_val(allowed), allowed) == 0 }
 }

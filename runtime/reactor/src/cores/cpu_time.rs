@@ -1,5 +1,6 @@
 //! The CPU time of a core, and the idle time of the machine's CPUs. A service can use them to decide how many cores it keeps active.
 
+use crate::unpin::cpus_of;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 use std::time::Duration;
@@ -16,14 +17,9 @@ pub(crate) fn of_this_thread() -> Duration {
 
 /// Returns the sum of the idle times of the CPUs on which the main thread may run. The main thread is never pinned.
 pub(crate) fn idle() -> Option<Duration> {
-    // SAFETY: an all-zero set is valid and empty.
-    let mut allowed: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: the set is valid for writes of its size.
-    let result = unsafe { libc::sched_getaffinity(libc::getpid(), size_of_val(&allowed), &raw mut allowed) };
-    // SAFETY: the index is within the set.
-    let is_allowed = |cpu| cpu < libc::CPU_SETSIZE as usize && unsafe { libc::CPU_ISSET(cpu, &allowed) };
-    let file = File::open("/proc/stat").ok().filter(|_| result == 0)?;
-    sum_idle(BufReader::new(file).lines().map_while(Result::ok), is_allowed)
+    let allowed = cpus_of(std::process::id().cast_signed());
+    let file = File::open("/proc/stat").ok()?;
+    sum_idle(BufReader::new(file).lines().map_while(Result::ok), |cpu| allowed.contains(&cpu))
 }
 
 /// Adds up the columns `idle` and `iowait`. Returns `None` if they are all zero, as they are in some sandboxes.

@@ -7,16 +7,15 @@
 //! limit is reached.
 
 use super::caller::{Caller, Join};
+#[cfg(feature = "glommio")]
+use super::glommio_executor::{self, EXECUTOR_PAGES};
 use super::pinning::pin_this_thread;
 use crate::driver::{Driver, Ring};
 use crate::epoll::Epoll;
 use crate::io_uring::{MAPPING_BYTES, ReceiveBuffers, Uring};
 use crate::limits::Limits;
 use crate::syscall::page_bytes;
-use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
-use std::collections::BTreeSet;
 use std::io;
-use std::os::fd::RawFd;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::pin::pin;
@@ -24,20 +23,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// The number of submission entries in each of an executor's three rings. They fill one page, which is the minimum allocation.
-const EXECUTOR_ENTRIES: usize = 64;
-/// The buffer memory that an executor registers for file I/O. This is the minimum that it accepts.
-const EXECUTOR_FILE_MEMORY: usize = 64 * 1024;
-/// The executor's preemption interval. It is long, because with a short interval an executor can park while a task is
-/// runnable (measured).
-const PREEMPT: Duration = Duration::from_secs(10);
-
-/// The pages that an executor's three rings lock.
-const EXECUTOR_PAGES: usize = 3 * 2;
-/// The pages of locked memory that must be available before an executor is created. The first executor of a process creates an
-/// extra ring to probe the kernel's features. If creating that ring fails for lack of memory, glommio permanently
-/// treats the features as missing.
-const EXECUTOR_PAGES_AT_FIRST: usize = EXECUTOR_PAGES + 2;
+#[cfg(not(feature = "glommio"))]
+const EXECUTOR_PAGES: usize = 0;
 
 /// If the limit on locked memory is reached, setup retries for this long, because another process may be about to
 /// release some.
@@ -61,7 +48,8 @@ pub(crate) struct Executor {
     ring: Ring,
     buffers: ReceiveBuffers,
     /// glommio needs io_uring, so a core with epoll has no executor.
-    local: Option<LocalExecutor>,
+    #[cfg(feature = "glommio")]
+    local: Option<glommio::LocalExecutor>,
 }
 
 /// Why a core cannot be set up.
@@ -81,15 +69,6 @@ impl From<io::Error> for Refusal {
     }
 }
 
-impl From<GlommioError<()>> for Refusal {
-    fn from(error: GlommioError<()>) -> Self {
-        match error {
-            GlommioError::IoError(error) => error.into(),
-            other => Self::Other(other.to_string()),
-        }
-    }
-}
-
 impl Executor {
     /// Creates the resources for the calling thread, and pins the thread to the CPU `core` unless that is `None`.
     pub(crate) fn new(core: Option<usize>, limits: &Limits, driver: Driver) -> Result<Self, Refusal> {
@@ -98,20 +77,30 @@ impl Executor {
         core.map_or(Ok(()), pin_this_thread).map_err(Refusal::Other)?;
         let buffers = ReceiveBuffers::new(limits.buffers, limits.buffer_bytes)
             .map_err(|error| Refusal::Other(format!("cannot allocate receive buffers: {error}")))?;
-        if driver == Driver::Epoll {
-            return Ok(Self { ring: Ring::Epoll(Epoll::new()?.into()), buffers, local: None });
-        }
         let until = Instant::now() + RETRY_FOR;
-        let ring = retry(until, || Ok(Uring::new()?))?;
-        retry(until, || Ok(buffers.register(&ring)?))?;
-        retry(until, || Ok(ring.may_lock(EXECUTOR_PAGES_AT_FIRST * page_bytes())?))?;
-        let local = retry(until, local_executor)?;
-        Ok(Self { ring: Ring::Uring(ring), buffers, local: Some(local) })
+        let ring = match driver {
+            Driver::Epoll => Ring::Epoll(Epoll::new()?.into()),
+            Driver::Uring => {
+                let ring = retry(until, || Ok(Uring::new()?))?;
+                retry(until, || Ok(buffers.register(&ring)?))?;
+                Ring::Uring(ring)
+            }
+        };
+        Ok(Self {
+            #[cfg(feature = "glommio")]
+            local: match &ring {
+                Ring::Epoll(_) => None,
+                Ring::Uring(ring) => Some(retry(until, || Ok(glommio_executor::create(ring)?))?),
+            },
+            ring,
+            buffers,
+        })
     }
 
     /// Runs the core's only task to its end.
     pub(crate) fn run<Task: Future>(self, task: impl FnOnce(Ring, ReceiveBuffers) -> Task) -> Task::Output {
         let task = task(self.ring, self.buffers);
+        #[cfg(feature = "glommio")]
         if let Some(local) = self.local {
             return local.run(task);
         }
@@ -130,35 +119,6 @@ fn retry<T>(until: Instant, attempt: impl Fn() -> Result<T, Refusal>) -> Result<
             outcome => return outcome,
         }
     }
-}
-
-/// Creates a glommio executor. Only one thread may call this at a time, because this function finds the executor's
-/// descriptors by comparing the open descriptors before and after the executor is created.
-fn local_executor() -> Result<LocalExecutor, Refusal> {
-    let before = open_descriptors();
-    let executor = LocalExecutorBuilder::new(Placement::Unbound)
-        .ring_depth(EXECUTOR_ENTRIES)
-        .io_memory(EXECUTOR_FILE_MEMORY)
-        .preempt_timer(PREEMPT)
-        .make()?;
-    open_descriptors().difference(&before).for_each(|fd| unregister_buffers(*fd));
-    Ok(executor)
-}
-
-/// Unregisters an executor's file buffers, which we never use. The kernel counts them as locked memory once for each of
-/// the executor's three rings. That is 192 KiB in total, or more if the allocator has placed them in huge pages, which
-/// count in full.
-fn unregister_buffers(fd: RawFd) {
-    const UNREGISTER_BUFFERS: libc::c_uint = 1;
-    // SAFETY: no memory is passed. If `fd` is not a ring or has no registered buffers, the call fails without effect.
-    unsafe { libc::syscall(libc::SYS_io_uring_register, fd, UNREGISTER_BUFFERS, std::ptr::null::<u8>(), 0) };
-}
-
-/// Returns this process's open descriptors, or an empty set if /proc is unavailable. In that case the executor's
-/// buffers stay registered, so more memory stays locked.
-fn open_descriptors() -> BTreeSet<RawFd> {
-    let entries = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
 /// Serialises core setup among the threads of this process and the processes of this user. During its setup, a core

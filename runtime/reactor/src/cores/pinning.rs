@@ -5,26 +5,19 @@ use super::ceiling::Ceiling;
 use super::cgroup::ContainerLimits;
 use crate::config::RuntimeConfig;
 use crate::lifecycle::fatal::ExitError;
-use core_affinity::CoreId;
+use crate::unpin::{cpus_of, pin_to};
 use wire::advice::names_options;
 
 /// Returns the CPUs that this process may run on, as numbered by the kernel.
 #[must_use]
 pub fn allowed_cores() -> Vec<usize> {
-    test_cpus().map_or_else(real_cpus, |count| (0..count).collect())
+    test_cpus().map_or_else(|| cpus_of(0), |count| (0..count).collect())
 }
 
 /// Returns the number of CPUs that a test pretends to have. The threads of those CPUs share the real ones.
 fn test_cpus() -> Option<usize> {
     let count = std::env::var("RINGWISE_TEST_CPUS").ok()?.parse().ok()?;
     (1..=libc::CPU_SETSIZE as usize).contains(&count).then_some(count)
-}
-
-fn real_cpus() -> Vec<usize> {
-    let mut cores: Vec<usize> =
-        core_affinity::get_core_ids().unwrap_or_default().into_iter().map(|core| core.id).collect();
-    cores.sort_unstable();
-    cores
 }
 
 /// Returns the cores that are used when none are configured. Under a CPU quota the threads are not pinned, so only the
@@ -75,7 +68,7 @@ fn advice_for(count: usize, allowed: &[usize]) -> String {
 }
 
 pub(crate) fn pin_this_thread(core: usize) -> Result<(), String> {
-    let is_pinned = test_cpus().is_some() || core_affinity::set_for_current(CoreId { id: core });
+    let is_pinned = test_cpus().is_some() || pin_to(core);
     is_pinned.then_some(()).ok_or_else(|| format!("cannot pin a thread to core {core}"))
 }
 
@@ -146,6 +139,15 @@ impl<C> RuntimeConfig<C> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pinned_thread_has_only_its_cpu() {
+        let allowed = cpus_of(0);
+        assert!(allowed.len() >= std::thread::available_parallelism().unwrap().get());
+        for cpu in allowed {
+            assert!(crate::unpin::keeping_affinity(|| pin_to(cpu) && cpus_of(0) == [cpu]), "{cpu}");
+        }
+    }
 
     #[test]
     fn quota_limits_the_number_of_cores() {

@@ -10,12 +10,11 @@
 //!
 //! This loop is the only task that the glommio executor runs, so the task rarely needs to yield. After a plain yield,
 //! glommio has been seen to put the thread to sleep even though the task was runnable. The task therefore always yields
-//! by waiting for a timer. With epoll there is no executor, and the task never yields.
+//! by waiting for a timer. With epoll, or without the feature `glommio`, there is no executor, and the task never yields.
 
 use super::contention::Contention;
 use crate::timers::clock;
 use crate::turn::Core;
-use glommio::timer::Timer;
 use machine::Service;
 use std::time::Duration;
 
@@ -55,9 +54,10 @@ pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration, mut cont
             let (read_at, total_delay) = core.cx.stall_detector.run_delay();
             contention.update(read_at, total_delay);
         }
-        if now.since(yielded_at) > EXECUTOR_EVERY && !core.cx.ring.is_epoll() {
+        if cfg!(feature = "glommio") && now.since(yielded_at) > EXECUTOR_EVERY && !core.cx.ring.is_epoll() {
             // Wait for a timer, because a plain yield might park the executor.
-            Timer::new(Duration::from_micros(1)).await;
+            #[cfg(feature = "glommio")]
+            glommio::timer::Timer::new(Duration::from_micros(1)).await;
             yielded_at = clock::instant();
         }
         if core.cx.lifecycle.is_stopping() || !core.is_quiet() || now.since(busy_at) < spin {

@@ -35,7 +35,7 @@ impl CoreSetup {
         let Self { wanted, made, refusal } = self;
         let (found, fix) = match (refusal, limit) {
             (None, _) => (format!("enough for {made} cores"), None),
-            (Some(_), Some(limit)) if limit < MEMLOCK_A_CORE => {
+            (Some(_), Some(limit)) if cfg!(feature = "glommio") && limit < MEMLOCK_A_CORE => {
                 let found =
                     format!("limit {} KiB, at least {} KiB needed", limit / 1024, MEMLOCK_A_CORE / 1024);
                 (found, Some(raise(DEFAULT_MEMLOCK)))
@@ -92,6 +92,12 @@ mod tests {
         check(0, Refusal::LockedMemory, None, "after setting up 0 of 64", "free");
         let why = || Refusal::Other("Too many open files".into());
         check(9, why(), usual, "9 of 64 cores can be set up: Too many open files", "dmesg");
-        check(0, why(), Some(64 << 10), "64 KiB, at least 512 KiB", "--memlock=8388608:8388608");
+        let low = Some(64 << 10);
+        if cfg!(feature = "glommio") {
+            check(0, why(), low, "64 KiB, at least 512 KiB", "--memlock=8388608:8388608");
+        } else {
+            check(0, why(), low, "Too many open files", "dmesg");
+            check(0, Refusal::LockedMemory, low, "64 KiB are enough for 0 of 64", "--memlock=");
+        }
     }
 }
