@@ -16,6 +16,7 @@ mod programs;
 mod python;
 mod released;
 mod selection;
+mod small_build;
 mod test_run;
 mod tool;
 
@@ -39,6 +40,7 @@ const PARTS: &[(&[Tier], Part)] = &[
     (&[Ci, System, All], Part::new("clippy", Compiler, |root, _| clippy::main_workspace(root))),
     (&[Ci, System, All], Part::new("tool lints", Compiler, |root, _| clippy::other_workspaces(root))),
     (&[Ci, System, All], Part::new("probes on tokio", Compiler, |root, _| probes_on_tokio(root))),
+    (&[Ci, System, All], Part::new("small build", Compiler, |root, _| small_build::check(root))),
     (&[System, All], Part::new("ecosystem", Compiler, ecosystem)),
     (&[All], Part::new("sanitizer", Compiler, |root, _| sanitizer(root))),
     (&[All], Part::new("new system", Compiler, |root, _| new_system::check(root))),

@@ -25,6 +25,7 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
     in_copy(&["fmt", "--package", "tally", "--package", "ringwise-tally", "--check"])?;
     in_copy(&["test", "--quiet", "--package", "tally"])?;
     in_copy(&["check", "--quiet", "--workspace", "--bin", "tally"])?;
+    super::small_build::has_glommio(&copy, "ringwise-tally")?;
     crate::tidy::report(&copy)?;
     std::fs::remove_dir_all(&copy).map_err(|error| format!("{}: {error}", copy.display()))
 }
