@@ -8,6 +8,7 @@ pub struct Errno(pub i32);
 pub const ENOENT: Errno = Errno(2);
 pub const EIO: Errno = Errno(5);
 pub const EBADF: Errno = Errno(9);
+pub const EAGAIN: Errno = Errno(11);
 pub const EACCES: Errno = Errno(13);
 pub const EBUSY: Errno = Errno(16);
 pub const EEXIST: Errno = Errno(17);

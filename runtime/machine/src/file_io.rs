@@ -3,8 +3,13 @@
 //! Every request has exactly one reply. Requests that are in flight together take effect in any order. The caller bounds their number
 //! and size, and uses a file only after it has been opened and before it closes it.
 
+mod aligned_blocks;
+
+pub use aligned_blocks::{AlignedBlocks, BLOCK};
+
 use crate::blob::Blob;
 use core::fmt::Debug;
+use core::ops::Range;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,6 +47,8 @@ pub struct OpenFlags {
     pub create_new: bool,
     /// Refuses directories, FIFOs and devices.
     pub regular_only: bool,
+    /// Bypasses the page cache (`O_DIRECT`). The file then needs [`FileAccess::Blocks`] for its reads and writes.
+    pub direct: bool,
 }
 
 impl OpenFlags {
@@ -55,6 +62,7 @@ impl OpenFlags {
             create: matches!(mode, OpenMode::Create | OpenMode::Truncate),
             create_new: mode == OpenMode::CreateNew,
             regular_only: true,
+            direct: false,
         }
     }
 
@@ -74,7 +82,7 @@ impl OpenFlags {
 pub enum FileRequest {
     Open(FileId, PathBuf, OpenFlags),
     Access(FileId, FileAccess),
-    /// Does nothing if the file could not be opened.
+    /// Does nothing if the file could not be opened. It releases the lock before any later request takes effect.
     Close(FileId),
     Query(PathBuf, PathQuery),
     Change(PathBuf, PathChange),
@@ -93,11 +101,36 @@ pub enum FileAccess {
         offset: u64,
         bytes: Blob,
     },
+    /// Writes at most [`PARTS_MAX`] parts together.
+    WriteParts {
+        offset: u64,
+        parts: Vec<Blob>,
+    },
+    /// Reads or writes a range of `buffer`, which the reply returns.
+    Blocks {
+        is_write: bool,
+        offset: u64,
+        buffer: AlignedBlocks,
+        range: Range<usize>,
+    },
     Sync {
         is_data: bool,
     },
     Status,
     SetLength(u64),
+    /// Reserves disk space for this many bytes from the start, without changing the length.
+    Allocate(u64),
+    /// Replaces the lock of this open file, or fails with EAGAIN and leaves none, as flock(2) does.
+    TryLock(Option<FileLock>),
+}
+
+/// The number of parts that Linux accepts in one write (`IOV_MAX`).
+pub const PARTS_MAX: usize = 1024;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileLock {
+    Shared,
+    Exclusive,
 }
 
 #[derive(Debug)]
@@ -159,6 +192,8 @@ pub enum FileReply {
     Opened(FileKind, Option<Arc<dyn CachedReads>>),
     Written(usize),
     Bytes(Vec<u8>),
+    /// The buffer, and the number of bytes that were read or written.
+    Blocks(AlignedBlocks, usize),
     Status(Box<FileStatus>),
     Listing(Vec<(OsString, FileKind)>),
 }
@@ -174,6 +209,12 @@ impl FileReply {
     pub fn into_bytes(self) -> Vec<u8> {
         let Self::Bytes(bytes) = self else { panic!("the reply does not match its request") };
         bytes
+    }
+
+    #[must_use]
+    pub fn into_blocks(self) -> (AlignedBlocks, usize) {
+        let Self::Blocks(buffer, count) = self else { panic!("the reply does not match its request") };
+        (buffer, count)
     }
 
     #[must_use]

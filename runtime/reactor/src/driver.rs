@@ -117,6 +117,7 @@ impl Ring {
         read_word(fd: RawFd, into: *mut u64, tag: Tag);
         read_at(fd: RawFd, into: *mut u8, len: usize, offset: u64, tag: Tag);
         write_at(fd: RawFd, bytes: &[u8], offset: u64, is_synced: bool, tag: Tag);
+        write_parts_at(fd: RawFd, parts: &[libc::iovec], offset: u64, is_append: bool, tag: Tag);
         send(fd: RawFd, bytes: &[u8], tag: Tag);
     }
 

@@ -187,6 +187,24 @@ impl Epoll {
         self.disk.start(tag, move || Operation::Write { fd, offset, bytes, is_synced }.perform());
     }
 
+    /// # Safety
+    /// See [`Uring::write_parts_at`](crate::io_uring::Uring::write_parts_at).
+    pub(crate) unsafe fn write_parts_at(
+        &mut self,
+        fd: RawFd,
+        parts: &[libc::iovec],
+        offset: u64,
+        _is_append: bool,
+        tag: Tag,
+    ) {
+        let (address, count) = (parts.as_ptr().expose_provenance(), parts.len() as libc::c_int);
+        self.disk.start(tag, move || {
+            let parts = std::ptr::with_exposed_provenance(address);
+            // SAFETY: the caller keeps the parts and their bytes until the completion.
+            result_or_errno(unsafe { libc::pwritev(fd, parts, count, offset.cast_signed()) })
+        });
+    }
+
     pub(crate) fn sync(&mut self, fd: RawFd, is_data: bool, tag: Tag) {
         self.disk.start(tag, move || Operation::Sync { fd, is_data }.perform());
     }

@@ -10,7 +10,7 @@ mod requests;
 
 use crate::io_uring::{Op, Tag};
 use known_paths::KnownPaths;
-use machine::file_io::FileId;
+use machine::file_io::{AlignedBlocks, FileId};
 use machine::{Blob, Slab, Ticket};
 use open_file::OpenFile;
 use std::collections::BTreeMap;
@@ -48,6 +48,11 @@ enum Memory {
     Write {
         _bytes: Blob,
     },
+    Parts {
+        _parts: Vec<Blob>,
+        _vectors: Vec<libc::iovec>,
+    },
+    Blocks(AlignedBlocks),
 }
 
 impl Files {

@@ -236,6 +236,24 @@ impl Uring {
         self.push(write.build(), tag);
     }
 
+    /// Writes several parts to a file together. An append goes straight to a thread of the kernel. XFS and Btrfs would otherwise write
+    /// as much as they can without waiting, and another append could precede the rest.
+    ///
+    /// # Safety
+    /// `parts` and their bytes must stay valid and unchanged until the completion, even if the ring is dropped.
+    pub(crate) unsafe fn write_parts_at(
+        &mut self,
+        fd: RawFd,
+        parts: &[libc::iovec],
+        offset: u64,
+        is_append: bool,
+        tag: Tag,
+    ) {
+        let write = opcode::Writev::new(types::Fd(fd), parts.as_ptr(), parts.len() as u32).offset(offset);
+        let flags = if is_append { squeue::Flags::ASYNC } else { squeue::Flags::empty() };
+        self.push(write.build().flags(flags), tag);
+    }
+
     /// Submits an `fsync`, or an `fdatasync` if `is_data` is set.
     pub(crate) fn sync(&mut self, fd: RawFd, is_data: bool, tag: Tag) {
         let flags = if is_data { types::FsyncFlags::DATASYNC } else { types::FsyncFlags::empty() };

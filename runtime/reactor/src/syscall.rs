@@ -78,3 +78,9 @@ impl FileSystem {
         }
     }
 }
+
+/// Reserves disk space for the first bytes of a file, with a mode of fallocate(2).
+pub(crate) fn allocate(file: &impl AsRawFd, mode: libc::c_int, bytes: u64) -> io::Result<()> {
+    // SAFETY: the descriptor is open, and the other arguments are integers.
+    check(unsafe { libc::fallocate(file.as_raw_fd(), mode, 0, bytes.cast_signed()) }).map(drop)
+}

@@ -12,10 +12,10 @@
 //! called *groups* ([`group_commit`]), and clients wait for these writes. The second queue prepares spares and writes
 //! snapshots ([`background_tasks`]). Beside these queues, the core writes the log's [`watermark`].
 
-mod aligned_blocks;
 mod background_tasks;
 pub mod calls;
 mod current_segment;
+mod direct_writes;
 mod directory;
 mod disk_format;
 mod disk_io;

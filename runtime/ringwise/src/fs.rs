@@ -3,7 +3,9 @@
 //! In a simulation, these functions use the simulated disk. A power cut can undo their changes until those are synced. The futures of the
 //! free functions are `Send`. If you drop one, its operation is either withdrawn or completed. They panic outside a task.
 
+mod aligned;
 mod file;
+mod locks;
 mod metadata;
 mod open_options;
 mod positional;
@@ -11,16 +13,34 @@ mod read_dir;
 mod request;
 mod traits;
 
+pub use aligned::AlignedBuffer;
 pub use file::File;
 pub use metadata::{FileType, Metadata, metadata, symlink_metadata, try_exists};
 pub use open_options::OpenOptions;
 pub use read_dir::{DirEntry, ReadDir, read_dir};
 
+use crate::executor::LocalCore;
 use crate::executor::fs::Descriptor;
 use machine::file_io::{FileReply, OpenFlags, PathChange, PathQuery};
 use request::{change, in_task, query};
 use std::io::{self, ErrorKind};
 use std::path::Path;
+
+/// With epoll, each request in flight takes a thread.
+const IN_FLIGHT_MAX: usize = 1024;
+
+/// Sets how many requests for files the calling core keeps in flight. The default is 64, and further requests wait in order.
+///
+/// # Panics
+/// Panics unless the count is from 1 to 1,024.
+#[track_caller]
+pub fn set_requests_in_flight(count: usize) {
+    assert!(
+        (1..=IN_FLIGHT_MAX).contains(&count),
+        "a core can have 1 to {IN_FLIGHT_MAX} requests in flight, not {count}"
+    );
+    LocalCore::current().files.set_in_flight_max(count);
+}
 
 /// Reads a whole file into memory.
 pub async fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {

@@ -5,10 +5,10 @@ mod names;
 mod tree;
 
 use contents::Contents;
-use machine::errno::{EBADF, EEXIST, EINVAL, EISDIR};
+use machine::errno::{EAGAIN, EBADF, EEXIST, EINVAL, EISDIR};
 use machine::file_io::{
-    FileAccess, FileId, FileKind, FileReply, FileRequest, FileStatus, OpenFlags, OpenMode, PathChange,
-    PathQuery,
+    BLOCK, FileAccess, FileId, FileKind, FileLock, FileReply, FileRequest, FileStatus, OpenFlags, OpenMode,
+    PathChange, PathQuery,
 };
 use machine::{CoreId, Rng, WallTime};
 use names::Names;
@@ -29,6 +29,7 @@ pub(crate) struct FileSystem {
     names: Names,
     files: BTreeMap<Inode, Contents>,
     open: BTreeMap<(CoreId, FileId), (Entry, OpenFlags)>,
+    locks: BTreeMap<(CoreId, FileId), (Entry, FileLock)>,
 }
 
 impl FileSystem {
@@ -45,6 +46,7 @@ impl FileSystem {
                 self.open.insert((core, id), (entry, flags));
                 return Ok(FileReply::Opened(kind_of(entry), None));
             }
+            FileRequest::Access(id, FileAccess::TryLock(lock)) => self.try_lock(core, id, lock)?,
             FileRequest::Access(id, access) => return self.access(self.open[&(core, id)], access, time),
             FileRequest::Close(id) => _ = self.open.remove(&(core, id)),
             FileRequest::Query(path, query) => return self.query(&path, query, rng),
@@ -74,6 +76,7 @@ impl FileSystem {
         match entry {
             _ if flags.create_new => return Err(EEXIST.into()),
             Entry::Directory(_) if is_writable || flags.regular_only => return Err(EISDIR.into()),
+            Entry::Directory(_) if flags.direct => return Err(EINVAL.into()),
             Entry::File(inode) if flags.truncate => self.contents(inode).set_length(0, time),
             Entry::File(_) | Entry::Directory(_) => {}
         }
@@ -93,10 +96,25 @@ impl FileSystem {
                 buffer.extend(self.contents(inode).read(offset, length));
                 return Ok(FileReply::Bytes(buffer));
             }
-            (FileAccess::Write { offset, bytes }, Entry::File(inode)) if is_writable => {
-                let contents = self.contents(inode);
-                contents.write(if flags.append { contents.length() } else { offset }, &bytes, time);
-                return Ok(FileReply::Written(bytes.len()));
+            (FileAccess::Write { offset, bytes }, _) => {
+                return self.write_at(entry, flags, offset, &bytes, time).map(FileReply::Written);
+            }
+            (FileAccess::WriteParts { offset, parts }, _) => {
+                let bytes = Vec::from_iter(parts.iter().map(|part| &part[..])).concat();
+                return self.write_at(entry, flags, offset, &bytes, time).map(FileReply::Written);
+            }
+            (FileAccess::Blocks { is_write: true, offset, buffer, range }, _) => {
+                let count = self.write_at(entry, flags, offset, &buffer.bytes()[range], time)?;
+                return Ok(FileReply::Blocks(buffer, count));
+            }
+            (FileAccess::Blocks { offset, mut buffer, range, .. }, Entry::File(inode)) if flags.read => {
+                check_alignment(flags, offset, range.len())?;
+                let bytes = self.contents(inode).read(offset, range.len());
+                buffer.bytes_mut()[range][..bytes.len()].copy_from_slice(&bytes);
+                return Ok(FileReply::Blocks(buffer, bytes.len()));
+            }
+            (FileAccess::Allocate(length), Entry::File(inode)) if is_writable => {
+                self.contents(inode).reserve(length)
             }
             (FileAccess::SetLength(length), Entry::File(inode)) if is_writable => {
                 self.contents(inode).set_length(length, time);
@@ -106,11 +124,69 @@ impl FileSystem {
                 self.names.sync(|(directory, _)| *directory == inode);
                 self.free_unreachable();
             }
-            (FileAccess::Read { .. }, Entry::Directory(_)) => return Err(EISDIR.into()),
-            (FileAccess::Read { .. } | FileAccess::Write { .. }, _) => return Err(EBADF.into()),
+            (FileAccess::Read { .. } | FileAccess::Blocks { .. }, Entry::Directory(_)) => {
+                return Err(EISDIR.into());
+            }
+            (FileAccess::Read { .. } | FileAccess::Blocks { .. } | FileAccess::Allocate(_), _) => {
+                return Err(EBADF.into());
+            }
             (FileAccess::SetLength(_), _) => return Err(EINVAL.into()),
+            (FileAccess::TryLock(_), _) => unreachable!("`execute` handles locks"),
         }
         Ok(FileReply::Done)
+    }
+
+    fn write_at(
+        &mut self,
+        entry: Entry,
+        flags: OpenFlags,
+        offset: u64,
+        bytes: &[u8],
+        time: WallTime,
+    ) -> io::Result<usize> {
+        let contents = self.contents(entry.file().filter(|_| flags.write || flags.append).ok_or(EBADF)?);
+        let offset = if flags.append { contents.length() } else { offset };
+        check_alignment(flags, offset, bytes.len())?;
+        contents.write(offset, bytes, time);
+        Ok(bytes.len())
+    }
+
+    pub(crate) fn reserved_bytes(&self, core: CoreId, id: FileId) -> u64 {
+        self.open[&(core, id)].0.file().map_or(0, |inode| self.files[&inode].reserved())
+    }
+
+    /// Returns whether a write of this length stays within the space that its file has reserved.
+    pub(crate) fn is_reserved(&self, core: CoreId, request: &FileRequest, length: usize) -> bool {
+        let FileRequest::Access(
+            id,
+            FileAccess::Write { offset, .. }
+            | FileAccess::WriteParts { offset, .. }
+            | FileAccess::Blocks { offset, .. },
+        ) = *request
+        else {
+            return false;
+        };
+        let offset = match self.open[&(core, id)] {
+            (Entry::File(inode), flags) if flags.append => self.files[&inode].length(),
+            _ => offset,
+        };
+        offset + length as u64 <= self.reserved_bytes(core, id)
+    }
+
+    pub(crate) fn unlock(&mut self, core: CoreId, id: FileId) {
+        self.locks.remove(&(core, id));
+    }
+
+    fn try_lock(&mut self, core: CoreId, id: FileId, lock: Option<FileLock>) -> io::Result<()> {
+        self.unlock(core, id);
+        let Some(lock) = lock else { return Ok(()) };
+        let (entry, _) = self.open[&(core, id)];
+        let mut others = self.locks.values().filter(|(locked, _)| *locked == entry);
+        if others.any(|(_, held)| [*held, lock].contains(&FileLock::Exclusive)) {
+            return Err(EAGAIN.into());
+        }
+        self.locks.insert((core, id), (entry, lock));
+        Ok(())
     }
 
     fn query(&self, path: &Path, query: PathQuery, rng: &mut Rng) -> io::Result<FileReply> {
@@ -211,6 +287,7 @@ impl FileSystem {
     /// Closes all files. Unsynced changes outlive the process, until the machine loses power.
     pub(crate) fn end_process(&mut self, is_power_cut: bool, rng: &mut Rng) {
         self.open.clear();
+        self.locks.clear();
         if is_power_cut {
             self.names.cut_power(rng);
             self.free_unreachable();
@@ -231,4 +308,10 @@ impl FileSystem {
 
 fn kind_of(entry: Entry) -> FileKind {
     if entry.is_directory() { FileKind::Directory } else { FileKind::Regular }
+}
+
+/// The simulated disk has the largest blocks that are common, so a program that passes here also works with smaller ones.
+fn check_alignment(flags: OpenFlags, offset: u64, length: usize) -> io::Result<()> {
+    let is_aligned = offset.is_multiple_of(BLOCK as u64) && length.is_multiple_of(BLOCK);
+    if flags.direct && !is_aligned { Err(EINVAL.into()) } else { Ok(()) }
 }

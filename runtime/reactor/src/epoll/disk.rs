@@ -9,7 +9,7 @@ use std::io::{self, Write as _};
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
 
-/// A core has at most three operations of its log in flight, and 64 of its tasks. On up to 61 cores, no operation waits for another.
+/// A core has at most three operations of its log in flight, and by default 64 of its tasks. On up to 61 cores, no operation waits for another.
 const THREADS_MAX: usize = 4096;
 
 static POOL: ThreadPool = ThreadPool::new("disk", THREADS_MAX, 256 << 10);

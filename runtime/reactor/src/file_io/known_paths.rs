@@ -52,7 +52,8 @@ impl KnownPaths {
         let volume = *self.volumes.get(path.as_os_str())?;
         let file = open_cached(path)?;
         let found = file.metadata().ok().filter(|found| found.is_file() && found.dev() == volume.device)?;
-        let mut opened = OpenFile::new(file, found.file_type(), Some(volume), true);
+        let flags = OpenFlags { read: true, ..OpenFlags::default() };
+        let mut opened = OpenFile::new(file, found.file_type(), Some(volume), flags);
         opened.is_nonblocking = true.into();
         if found.len() <= CONTENTS_MAX {
             opened.short_until = now + STAYS_SHORT_FOR;

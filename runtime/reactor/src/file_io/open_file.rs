@@ -1,8 +1,8 @@
 //! An open file, and the calls on it that cannot wait for a disk.
 
-use crate::syscall::{FileSystem, append_from};
+use crate::syscall::{FileSystem, append_from, check};
 use machine::Instant;
-use machine::file_io::CachedReads;
+use machine::file_io::{CachedReads, FileLock, OpenFlags};
 use std::fs::{File, FileType};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -32,6 +32,10 @@ pub(crate) struct OpenFile {
     /// `None` unless this is a regular file on a local file system.
     pub(super) volume: Option<Volume>,
     pub(super) is_read_only: bool,
+    pub(super) is_appending: bool,
+    pub(super) is_direct: bool,
+    /// Whether the service has ever asked for a lock.
+    pub(super) may_be_locked: AtomicBool,
     /// Whether the descriptor still has `O_NONBLOCK`, which only opening needs.
     pub(super) is_nonblocking: AtomicBool,
     /// Until this time, the file is assumed to be so short that even freeing its blocks is quick.
@@ -41,12 +45,15 @@ pub(crate) struct OpenFile {
 }
 
 impl OpenFile {
-    pub(super) fn new(file: File, kind: FileType, volume: Option<Volume>, is_read_only: bool) -> Self {
+    pub(super) fn new(file: File, kind: FileType, volume: Option<Volume>, flags: OpenFlags) -> Self {
         Self {
             file,
             kind,
             volume,
-            is_read_only,
+            is_read_only: flags.is_read_only(),
+            is_appending: flags.append,
+            is_direct: flags.direct,
+            may_be_locked: false.into(),
             is_nonblocking: false.into(),
             short_until: Instant::ZERO,
             lacks_cached_reads: false.into(),
@@ -58,6 +65,17 @@ impl OpenFile {
         self.volume.is_some()
             && self.is_read_only
             && (now < self.short_until || self.file.metadata().is_ok_and(|found| found.nlink() > 0))
+    }
+
+    /// Never waits for another holder, but may wait for the server of a network file system.
+    pub(super) fn try_lock(&self, lock: Option<FileLock>) -> io::Result<()> {
+        let operation = match lock {
+            Some(FileLock::Shared) => libc::LOCK_SH,
+            Some(FileLock::Exclusive) => libc::LOCK_EX,
+            None => libc::LOCK_UN,
+        };
+        // SAFETY: the descriptor is open, and no memory is passed.
+        check(unsafe { libc::flock(self.file.as_raw_fd(), operation | libc::LOCK_NB) }).map(drop)
     }
 
     /// Returns the flags with which a read cannot wait.

@@ -10,6 +10,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 pub(super) fn open(path: &Path, flags: OpenFlags) -> io::Result<OpenFile> {
+    let direct = if flags.direct { libc::O_DIRECT } else { 0 };
     let file = File::options()
         .read(flags.read)
         .write(flags.write)
@@ -18,7 +19,7 @@ pub(super) fn open(path: &Path, flags: OpenFlags) -> io::Result<OpenFile> {
         .create(flags.create)
         .create_new(flags.create_new)
         // Without O_NONBLOCK, opening a FIFO waits for its other end.
-        .custom_flags(libc::O_NOCTTY | if flags.regular_only { libc::O_NONBLOCK } else { 0 })
+        .custom_flags(libc::O_NOCTTY | direct | if flags.regular_only { libc::O_NONBLOCK } else { 0 })
         .open(path)?;
     let found = file.metadata()?;
     let kind = found.file_type();
@@ -29,10 +30,10 @@ pub(super) fn open(path: &Path, flags: OpenFlags) -> io::Result<OpenFile> {
         if !kind.is_file() {
             return Err(io::Error::new(ErrorKind::InvalidInput, "not a regular file"));
         }
-        set_status_flags(&file, if flags.append { libc::O_APPEND } else { 0 })?;
+        set_status_flags(&file, direct | if flags.append { libc::O_APPEND } else { 0 })?;
     }
     let volume = kind.is_file().then(|| Volume::of(&file, found.dev())).flatten();
-    Ok(OpenFile::new(file, kind, volume, flags.is_read_only()))
+    Ok(OpenFile::new(file, kind, volume, flags))
 }
 
 /// Replaces `O_NONBLOCK`, with which io_uring may fail instead of waiting for the disk.

@@ -4,9 +4,10 @@ use super::open_file::OpenFile;
 use super::{Memory, known_paths, paths};
 use crate::context::{CoreContext, PendingEvent};
 use crate::lifecycle::commands::{CoreCommand, FileOutcome};
+use crate::syscall::allocate;
 use crate::thread_pool::SYSTEM_CALLS;
-use machine::Ticket;
 use machine::file_io::{CachedReads, FileAccess, FileId, FileReply, FileRequest, PathChange, PathQuery};
+use machine::{Blob, Ticket};
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileTypeExt;
@@ -23,6 +24,7 @@ impl<M> CoreContext<M> {
         match request {
             FileRequest::Open(id, path, flags) => {
                 if flags.is_read_only()
+                    && !flags.direct
                     && let Some((file, _)) = self.files.known_paths.open(&path, self.now.at)
                 {
                     let reply = self.add_file(id, file);
@@ -39,6 +41,10 @@ impl<M> CoreContext<M> {
             FileRequest::Access(id, access) => self.access_file(ticket, id, access),
             FileRequest::Close(id) => {
                 let file = self.files.open.remove(&id);
+                // The thread that closes the file could be overtaken by a request for its lock.
+                if let Some(file) = file.as_ref().filter(|file| file.may_be_locked.load(Ordering::Relaxed)) {
+                    let _ = file.try_lock(None);
+                }
                 if file.as_ref().is_none_or(|file| file.closes_quickly(self.now.at)) {
                     return self.pending.push_back(PendingEvent::File(ticket, Ok(FileReply::Done)));
                 }
@@ -94,7 +100,7 @@ impl<M> CoreContext<M> {
 
     fn add_file(&mut self, id: FileId, file: OpenFile) -> FileReply {
         let file = Arc::new(file);
-        let reads = file.volume.map(|_| file.clone() as Arc<dyn CachedReads>);
+        let reads = file.volume.filter(|_| !file.is_direct).map(|_| file.clone() as Arc<dyn CachedReads>);
         let reply = FileReply::Opened(paths::kind_of(file.kind), reads);
         self.files.open.insert(id, file);
         reply
@@ -105,6 +111,14 @@ impl<M> CoreContext<M> {
         let fd = open.file.as_raw_fd();
         // A request for a FIFO or a terminal might never complete. In the ring, it would keep the core from exiting.
         let has_offsets = open.kind.is_file() || open.kind.is_block_device();
+        if matches!(access, FileAccess::Read { .. } | FileAccess::Blocks { .. })
+            && open.is_nonblocking.load(Ordering::Relaxed)
+        {
+            open.is_nonblocking.store(false, Ordering::Relaxed);
+            if let Err(error) = paths::set_status_flags(&open.file, 0) {
+                return self.file_call_returned(ticket, Err(error));
+            }
+        }
         match access {
             FileAccess::Read { length, mut buffer, .. } if !has_offsets => {
                 self.reply_from_thread(ticket, move || {
@@ -119,16 +133,27 @@ impl<M> CoreContext<M> {
                 (&open.file).write_all(&bytes).map(|()| FileReply::Written(bytes.len()))
             }),
             FileAccess::Read { offset, length, mut buffer } => {
-                if open.is_nonblocking.swap(false, Ordering::Relaxed)
-                    && let Err(error) = paths::set_status_flags(&open.file, 0)
-                {
-                    return self.file_call_returned(ticket, Err(error));
-                }
                 buffer.reserve(length);
                 let into = buffer.spare_capacity_mut().as_mut_ptr().cast();
                 let tag = self.files.hold(ticket, open, Memory::Read(buffer));
                 // SAFETY: `length` bytes are reserved. `Files` holds the buffer until the completion, and leaks it if dropped earlier.
                 unsafe { self.ring.read_at(fd, into, length, offset, tag) };
+            }
+            FileAccess::Write { offset, bytes } if open.is_appending => {
+                self.write_file_parts(ticket, open, offset, vec![bytes])
+            }
+            FileAccess::WriteParts { offset, parts } => self.write_file_parts(ticket, open, offset, parts),
+            FileAccess::Blocks { is_write, offset, mut buffer, range } => {
+                let part = &raw mut buffer.bytes_mut()[range];
+                let tag = self.files.hold(ticket, open, Memory::Blocks(buffer));
+                // SAFETY: `Files` holds the buffer until the completion, and leaks it if dropped earlier.
+                unsafe {
+                    if is_write {
+                        self.ring.write_at(fd, &*part, offset, false, tag);
+                    } else {
+                        self.ring.read_at(fd, part.cast(), part.len(), offset, tag);
+                    }
+                }
             }
             FileAccess::Write { offset, bytes } => {
                 let tag = self.files.hold(ticket, open, Memory::Write { _bytes: bytes.clone() });
@@ -146,7 +171,25 @@ impl<M> CoreContext<M> {
                 }
             },
             FileAccess::SetLength(length) => self.change_on_thread(ticket, move || open.file.set_len(length)),
+            FileAccess::Allocate(length) => self.change_on_thread(ticket, move || {
+                retry_interrupted(|| allocate(&open.file, libc::FALLOC_FL_KEEP_SIZE, length))
+            }),
+            FileAccess::TryLock(lock) => {
+                open.may_be_locked.store(true, Ordering::Relaxed);
+                self.change_on_thread(ticket, move || open.try_lock(lock));
+            }
         }
+    }
+
+    fn write_file_parts(&mut self, ticket: Ticket, open: Arc<OpenFile>, offset: u64, parts: Vec<Blob>) {
+        let (fd, is_append) = (open.file.as_raw_fd(), open.is_appending);
+        let vector =
+            |part: &Blob| libc::iovec { iov_base: part.as_ptr().cast_mut().cast(), iov_len: part.len() };
+        let vectors = Vec::from_iter(parts.iter().map(vector));
+        let list = &raw const vectors[..];
+        let tag = self.files.hold(ticket, open, Memory::Parts { _parts: parts, _vectors: vectors });
+        // SAFETY: `Files` holds the list and its bytes until the completion, and leaks them if dropped earlier.
+        unsafe { self.ring.write_parts_at(fd, &*list, offset, is_append, tag) };
     }
 
     pub(crate) fn file_request_completed(&mut self, index: u32, result: i32) {
@@ -163,7 +206,10 @@ impl<M> CoreContext<M> {
                 unsafe { buffer.set_len(buffer.len() + count) };
                 Ok(FileReply::Bytes(buffer))
             }
-            (Ok(count), Memory::Write { .. } | Memory::None) => Ok(FileReply::Written(count)),
+            (Ok(count), Memory::Blocks(buffer)) => Ok(FileReply::Blocks(buffer, count)),
+            (Ok(count), Memory::Write { .. } | Memory::Parts { .. } | Memory::None) => {
+                Ok(FileReply::Written(count))
+            }
             (Err(_), _) => Err(io::Error::from_raw_os_error(-result)),
         };
         self.pending.push_back(PendingEvent::File(request.ticket, reply));
@@ -225,7 +271,7 @@ impl<M> CoreContext<M> {
     }
 }
 
-fn retry_interrupted(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
+fn retry_interrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match call() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -2,12 +2,12 @@
 //! of zeros that takes over when the current segment (log file) is full. The second is to write snapshots. This work has its own
 //! queue, so writes of log records are never queued behind it.
 
-use super::aligned_blocks::{AlignedBlocks, BLOCK};
 use super::calls::Call;
 use super::directory::{LogDirectory, LogFile, Preparation};
 use super::disk_format::FileKind;
 use super::operation::{DiskError, Operation, WRITE_MAX, check_sync, check_write, file_error};
 use super::snapshot::Snapshot;
+use machine::file_io::{AlignedBlocks, BLOCK};
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::AsRawFd;

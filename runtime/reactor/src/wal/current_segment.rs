@@ -5,10 +5,10 @@
 //! A failed write may corrupt the block, including records that were already durable. All records that overlap the last
 //! block are therefore kept in memory, so that they can be rewritten to another segment.
 
-use super::aligned_blocks::BLOCK;
 use super::directory::LogFile;
 use super::disk_format::{HEADER, Header, PREFIX, record_at};
 use super::recovery::FoundSegment;
+use machine::file_io::BLOCK;
 
 /// Records up to this size are kept in memory while they overlap the last block. If a longer record would overlap the
 /// last block, its group is padded to the end of that block instead. The next group then starts in a new block, so no

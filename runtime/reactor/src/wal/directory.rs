@@ -10,8 +10,8 @@
 //! belongs in the log. The directory therefore does not change when a spare becomes a segment, or when an obsolete segment is reused as a
 //! spare. If the name mattered, each such change would need a sequence of renames and syncs that survives a power cut at every step.
 
-use super::aligned_blocks::{BLOCK, supports_direct_writes};
 use super::calls::{Call, Calls};
+use super::direct_writes::supports_direct_writes;
 use super::disk_format::{FileKind, HEADER, Header, watermarked};
 use super::errors::unusable;
 use super::file_names::{segment_name, segment_names, serial_of, snapshot_name};
@@ -19,8 +19,9 @@ use super::operation::{DiskError, file_error};
 use super::recovery::Source;
 use crate::files::{create_private_folder, private_file, retry_lock};
 use crate::lifecycle::fatal::ExitError;
-use crate::syscall::FileSystem;
+use crate::syscall::{FileSystem, allocate};
 use crate::thread_pool::SYSTEM_CALLS;
+use machine::file_io::BLOCK;
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -77,8 +78,7 @@ impl LogFile {
     /// Extends an empty file without writing it, if its disk can do that about as quickly as creating the file.
     pub(super) fn try_allocate(&mut self, bytes: u64) {
         if FileSystem::of(&self.descriptor) == FileSystem::LocalDisk
-            // SAFETY: the descriptor is open, and the other arguments are integers.
-            && unsafe { libc::fallocate(self.descriptor.as_raw_fd(), 0, 0, bytes.cast_signed()) } == 0
+            && allocate(&self.descriptor, 0, bytes).is_ok()
         {
             self.prewritten = bytes;
         }

@@ -14,7 +14,6 @@
 mod page_cache;
 mod pending;
 
-use super::aligned_blocks::{AlignedBlocks, BLOCK};
 use super::calls::Call;
 use super::current_segment::KEPT_RECORD_MAX;
 use super::directory::{LogDirectory, LogFile};
@@ -22,6 +21,7 @@ use super::disk_format::{self, FileKind, HEADER, Kind, PREFIX, write_checksums};
 use super::file_names::serial_of;
 use super::operation::{DiskError, Operation, WRITE_MAX, check_sync, check_write};
 use super::segments::Segments;
+use machine::file_io::{AlignedBlocks, BLOCK};
 use machine::{LogPosition, StorageEvent};
 use page_cache::{Cached, Mode};
 use pending::Pending;

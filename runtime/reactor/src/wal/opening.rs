@@ -1,6 +1,5 @@
 //! Prepares a recovered log for appending.
 
-use super::aligned_blocks::BLOCK;
 use super::background_tasks::{BackgroundTasks, Outcome};
 use super::current_segment::CurrentSegment;
 use super::directory::{LogDirectory, LogFile, Preparation, Segment};
@@ -14,6 +13,7 @@ use super::space::Space;
 use super::watermark_writer::WatermarkWriter;
 use super::{Log, Replayed, WalOptions, calls};
 use crate::lifecycle::fatal::ExitError;
+use machine::file_io::BLOCK;
 use machine::{Recovered, ShardInfo};
 use std::fs::File;
 use std::io;

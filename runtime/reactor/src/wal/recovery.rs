@@ -2,7 +2,6 @@
 //! *torn tail*: an incomplete last write, which is normal after a power cut. If a later record or the [watermark](super::watermark)
 //! shows that it was durable, the log is damaged and recovery fails, after it has delivered everything before the damage.
 
-use super::aligned_blocks::BLOCK;
 use super::disk_format::{
     self, FileKind, HEADER, Header, Kind, NAME_MAX, NOTICE, PREFIX, Prefix, ReadHeader,
 };
@@ -10,6 +9,7 @@ use super::errors::{LogError, damaged, unreadable, unusable};
 use super::file_names::{segment_names, serial_of, snapshot_name};
 use super::record_reader::{READ_AHEAD, RecordReader};
 use super::watermark::Watermark;
+use machine::file_io::BLOCK;
 use machine::{Recovered, ShardInfo};
 use std::fs::File;
 use std::io;

@@ -4,7 +4,6 @@ mod events;
 mod stopping;
 
 use super::budget::Budget;
-use super::fs::StartedRequests;
 use super::jobs::{JOB_BYTES, Jobs};
 use super::local_core::{LocalCore, Operation, Scope};
 use super::net::Sockets;
@@ -34,7 +33,6 @@ pub(crate) struct Executor {
     core: LocalCore,
     tasks: Tasks,
     pub(crate) sockets: Sockets,
-    files: StartedRequests,
     udp: UdpSockets,
     pool: Pool,
     jobs: Jobs,
@@ -65,7 +63,6 @@ impl Executor {
                 core.run_queue.clone(),
                 setup.buffer_budget.is_some(),
             ),
-            files: StartedRequests::default(),
             udp: UdpSockets::default(),
             pool: Pool::default(),
             jobs: Jobs::default(),
@@ -110,7 +107,7 @@ impl Executor {
             self.budget.count_step(cx.now() - began);
         }
         self.sockets.execute_requests(cx);
-        self.files.start_waiting(&self.core.files, cx);
+        self.core.files.start_waiting(cx);
         self.udp.start_waiting(&self.core.udp, cx);
         let has_more = !self.budget.has_polls();
         let wake_at = if has_more { Some(cx.now() + CONTINUE_DELAY) } else { self.core.timers.earliest() };

@@ -3,7 +3,7 @@
 mod background_writes;
 mod descriptor;
 mod requests;
+mod shared_syncs;
 
 pub(crate) use descriptor::Descriptor;
 pub(crate) use requests::FileQueue;
-pub(super) use requests::StartedRequests;

@@ -11,7 +11,7 @@ use crate::logger::report_failure;
 use machine::errno::{EINVAL, ESPIPE};
 use machine::file_io::{FileAccess, OpenFlags};
 use std::cell::{Cell, RefCell};
-use std::io::{self, SeekFrom};
+use std::io::{self, IoSlice, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -24,7 +24,8 @@ type Pending<T> = Option<Pin<Box<dyn Future<Output = io::Result<T>>>>>;
 /// tokio. It belongs to its core, so it is not `Send`. Methods such as [`read_at`](Self::read_at) take an offset instead.
 /// Dropping the file closes it without a sync. Once its runtime has ended, its operations fail.
 ///
-/// A write at the cursor accepts up to 256 KiB and completes in the background, even if the file is dropped or the main task ends. The next write, flush
+/// A write at the cursor accepts up to 256 KiB, or 2 MiB for an [append](OpenOptions::append). It
+/// completes in the background, even if the file is dropped or the main task ends. The next write, flush
 /// or sync returns its error; if there is no such call, the error is logged. Each read and write enters the kernel, so buffer
 /// small ones. A FIFO or a character device has no cursor, so a seek fails with ESPIPE.
 pub struct File {
@@ -41,7 +42,6 @@ pub struct File {
 pub(super) struct Shared {
     pub(super) file: Descriptor,
     path: PathBuf,
-    is_appending: bool,
     pub(super) has_offsets: bool,
     pub(super) is_writing: Cell<bool>,
     /// `None` stands for the end of the file, after an append.
@@ -85,8 +85,20 @@ impl File {
         self.shared.file.access(FileAccess::SetLength(length)).await.map(drop)
     }
 
+    /// Reserves disk space for the first `length` bytes (`fallocate`), so that writes there neither fragment the file nor find the disk
+    /// full. The length does not change; call [`set_len`](Self::set_len) afterwards if it should. Truncating releases the space.
+    ///
+    /// # Errors
+    /// Fails with `StorageFull`, or with `Unsupported` on a file system that cannot reserve space.
+    pub async fn preallocate(&self, length: u64) -> io::Result<()> {
+        let file = self.for_writing(length, 0).await?;
+        if length == 0 { Ok(()) } else { file.access(FileAccess::Allocate(length)).await.map(drop) }
+    }
+
     /// Flushes the file, and makes its contents durable, including the completed writes at offsets (`fdatasync`). Its name needs
     /// [`sync_dir`](super::sync_dir).
+    ///
+    /// Tasks that sync this `File` at the same time share one system call, which begins after all of them have asked for it.
     ///
     /// # Errors
     /// After an error, the unsynced writes may be lost, so all further syncs of this `File` fail too. Open the file again, and repeat
@@ -107,7 +119,6 @@ impl File {
             file,
             is_writing: Cell::new(false),
             path: path.into(),
-            is_appending: flags.append,
             cursor: Cell::new(Some(0)),
             write_error: Cell::new(None),
         });
@@ -156,15 +167,24 @@ impl File {
         Poll::Ready(Ok(bytes))
     }
 
-    pub(super) fn poll_write_bytes(&mut self, bytes: &[u8], cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_write_slices(
+        &mut self,
+        slices: &[IoSlice<'_>],
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
         ready!(self.poll_pending_seek(cx))?;
         ready!(self.poll_written(cx))?;
-        let length = bytes.len().min(Descriptor::REQUEST_BYTES_MAX);
+        let length =
+            slices.iter().map(|slice| slice.len()).sum::<usize>().min(self.shared.file.write_bytes_max());
         if length > 0 {
+            let mut bytes = Vec::with_capacity(length);
+            for slice in slices {
+                bytes.extend_from_slice(&slice[..slice.len().min(length - bytes.len())]);
+            }
             self.discard_read();
             let shared = self.shared.clone();
             shared.is_writing.set(true);
-            shared.file.write_in_background(shared.clone().write(bytes[..length].to_vec()));
+            shared.file.write_in_background(shared.clone().write(bytes));
             self.flushing = Some(Box::pin(async move { shared.flushed().await.map(drop) }));
         }
         Poll::Ready(Ok(length))
@@ -240,7 +260,7 @@ impl Shared {
         let offset = self.cursor.get().unwrap_or(0);
         let end = offset + bytes.len() as u64;
         match write_blob(&self.file, &bytes.into(), offset).await {
-            Ok(()) => self.cursor.set((!self.is_appending).then_some(end)),
+            Ok(()) => self.cursor.set((!self.file.flags.append).then_some(end)),
             Err(error) => self.write_error.set(Some(error)),
         }
         self.is_writing.set(false);

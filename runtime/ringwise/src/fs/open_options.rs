@@ -28,7 +28,8 @@ impl OpenOptions {
         self
     }
 
-    /// Allows writes, which always go to the end of the file, even if it has other writers (`O_APPEND`).
+    /// Allows writes, which always go to the end of the file, even if it has other writers (`O_APPEND`). An append of up to 2 MiB is
+    /// one write, so other appends cannot tear it.
     pub fn append(&mut self, append: bool) -> &mut Self {
         self.0.append = append;
         self
@@ -49,6 +50,13 @@ impl OpenOptions {
     /// Creates the file, and fails with `AlreadyExists` if the name is taken.
     pub fn create_new(&mut self, create_new: bool) -> &mut Self {
         self.0.create_new = create_new;
+        self
+    }
+
+    /// Bypasses the page cache (`O_DIRECT`). Use [`File::read_aligned_at`] and [`File::write_aligned_at`], because the other reads and
+    /// writes then fail with `InvalidInput`. So does opening, on a file system without direct I/O. Writes still need a sync.
+    pub fn direct(&mut self, direct: bool) -> &mut Self {
+        self.0.direct = direct;
         self
     }
 

@@ -4,7 +4,7 @@ use super::file::File;
 use crate::executor::fs::Descriptor;
 use machine::Blob;
 use machine::errno::{EINVAL, ESPIPE};
-use machine::file_io::FileAccess;
+use machine::file_io::{FileAccess, PARTS_MAX};
 use std::io::{self, ErrorKind};
 
 /// Reads and writes at offsets. They take `&self`, so the tasks of a core can share the file in an `Rc`.
@@ -61,13 +61,14 @@ impl File {
         Ok(())
     }
 
-    /// Writes all bytes at an offset. A gap after the old end of the file reads as zeros.
+    /// Writes all bytes at an offset. A gap after the old end of the file reads as zeros. As on Linux, a file that
+    /// [appends](super::OpenOptions::append) ignores the offset.
     ///
     /// # Errors
     /// After an error, such as `StorageFull`, a part of the bytes may have been written.
     pub async fn write_all_at(&self, bytes: &[u8], mut offset: u64) -> io::Result<()> {
         check_range(offset, bytes.len())?;
-        for part in bytes.chunks(Descriptor::REQUEST_BYTES_MAX) {
+        for part in bytes.chunks(self.shared.file.write_bytes_max()) {
             self.write_owned_at(part.to_vec(), offset).await?;
             offset += part.len() as u64;
         }
@@ -80,6 +81,34 @@ impl File {
         let blob: Blob = bytes.into();
         let file = self.for_writing(offset, blob.len()).await?;
         write_blob(file, &blob, offset).await.map(|()| blob)
+    }
+
+    /// Like [`write_owned_at`](Self::write_owned_at), for parts that follow each other, such as the header and the body of a record. Up
+    /// to 2 MiB take one write. The parts are copied only if there are more than 1,024.
+    pub async fn write_vectored_at(
+        &self,
+        parts: impl IntoIterator<Item: Into<Blob>>,
+        mut offset: u64,
+    ) -> io::Result<()> {
+        let parts: Vec<Blob> = parts.into_iter().map(Into::into).collect();
+        let length = parts.iter().map(|part| part.len()).sum();
+        let file = self.for_writing(offset, length).await?;
+        let mut written = 0;
+        if (1..=Descriptor::APPEND_BYTES_MAX).contains(&length) {
+            let parts = match parts.len() {
+                ..=PARTS_MAX => parts.clone(),
+                _ => vec![Vec::from_iter(parts.iter().map(|part| &part[..])).concat().into()],
+            };
+            written = file.access(FileAccess::WriteParts { offset, parts }).await?.into_written();
+        }
+        for part in parts {
+            if written < part.len() {
+                write_blob(file, &part.slice(written..part.len()), offset + written as u64).await?;
+            }
+            written = written.saturating_sub(part.len());
+            offset += part.len() as u64;
+        }
+        Ok(())
     }
 
     /// Checks a range, and waits for the last write at the cursor.
@@ -107,7 +136,7 @@ pub(super) async fn write_blob(file: &Descriptor, blob: &Blob, offset: u64) -> i
     check_range(offset, blob.len())?;
     let mut written = 0;
     while written < blob.len() {
-        let bytes = blob.slice(written..blob.len().min(written + Descriptor::REQUEST_BYTES_MAX));
+        let bytes = blob.slice(written..blob.len().min(written + file.write_bytes_max()));
         match file.access(FileAccess::Write { offset: offset + written as u64, bytes }).await?.into_written()
         {
             0 => return Err(ErrorKind::WriteZero.into()),

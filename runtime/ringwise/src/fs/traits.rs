@@ -1,7 +1,7 @@
 //! The I/O traits of futures-io and tokio for [`File`]. Closing only flushes; the file stays open until it is dropped.
 
 use super::file::File;
-use std::io::{Result, SeekFrom};
+use std::io::{IoSlice, Result, SeekFrom};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -19,7 +19,15 @@ impl futures_io::AsyncRead for File {
 
 impl futures_io::AsyncWrite for File {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
-        self.poll_write_bytes(bytes, cx)
+        self.poll_write_slices(&[IoSlice::new(bytes)], cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<Result<usize>> {
+        self.poll_write_slices(slices, cx)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
@@ -59,11 +67,23 @@ impl tokio::io::AsyncRead for File {
 #[cfg(feature = "tokio")]
 impl tokio::io::AsyncWrite for File {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
-        self.poll_write_bytes(bytes, cx)
+        self.poll_write_slices(&[IoSlice::new(bytes)], cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<Result<usize>> {
+        self.poll_write_slices(slices, cx)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
         self.poll_written(cx)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {

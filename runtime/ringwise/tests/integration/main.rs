@@ -27,6 +27,8 @@ mod signals;
 #[cfg(feature = "http")]
 mod spawning;
 #[cfg(feature = "http")]
+mod storage;
+#[cfg(feature = "http")]
 mod sync;
 #[cfg(feature = "http")]
 mod transfers;

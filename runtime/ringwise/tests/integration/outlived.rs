@@ -1,7 +1,7 @@
 //! Handles that have outlived their runtime. Each operation is polled once, so one that would wait fails its test.
 
 use ringwise::app::Core;
-use ringwise::fs::{self, File};
+use ringwise::fs::{self, AlignedBuffer, File};
 use ringwise::net::{TcpListener, TcpStream, UdpSocket, UnixListener, UnixStream, copy_bidirectional};
 use ringwise::task::{cores, spawn_on};
 use ringwise::time::{Duration, Instant};
@@ -154,6 +154,12 @@ fn file_fails_and_stays_unchanged() {
         assert_fails(file.read_owned_at(Vec::new(), 1, 0));
         assert_fails(file.write_all_at(b"new", 0));
         assert_fails(file.write_owned_at(b"new".to_vec(), 0));
+        assert_fails(file.write_vectored_at([b"new".to_vec()], 0));
+        assert_fails(file.read_aligned_at(AlignedBuffer::zeroed(1), 0));
+        assert_fails(file.write_aligned_at(AlignedBuffer::zeroed(1), 0));
+        assert_fails(file.preallocate(1));
+        assert_fails(file.lock());
+        assert_fails(file.unlock());
         assert_fails(file.set_len(0));
         assert_fails(file.metadata());
         assert_fails(file.sync_data());

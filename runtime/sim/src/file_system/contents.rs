@@ -20,6 +20,8 @@ pub(super) struct Contents {
 #[derive(Clone, Debug, Default)]
 struct Image {
     length: u64,
+    /// Disk space is reserved for this many bytes from the start.
+    reserved: u64,
     modified: WallTime,
     sectors: BTreeMap<u64, Vec<u8>>,
 }
@@ -31,6 +33,7 @@ enum Change {
     /// The new length of an append can reach the disk without its data.
     Extend(u64),
     SetLength(u64),
+    Reserve(u64),
 }
 
 impl Contents {
@@ -48,7 +51,15 @@ impl Contents {
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
-        self.current.sectors.len() as u64 * SECTOR
+        self.reserved().max(self.current.sectors.len() as u64 * SECTOR)
+    }
+
+    pub(super) fn reserved(&self) -> u64 {
+        self.current.reserved
+    }
+
+    pub(super) fn reserve(&mut self, length: u64) {
+        self.change(Change::Reserve(length), self.modified());
     }
 
     pub(super) fn read(&self, offset: u64, length_max: usize) -> Vec<u8> {
@@ -111,7 +122,11 @@ impl Image {
                 self.length = self.length.max(number * SECTOR + bytes.len() as u64);
             }
             Change::Extend(length) => self.length = self.length.max(length),
+            Change::Reserve(length) => self.reserved = self.reserved.max(length),
             Change::SetLength(length) => {
+                if length <= self.length {
+                    self.reserved = self.reserved.min(length);
+                }
                 self.length = length;
                 drop(self.sectors.split_off(&length.div_ceil(SECTOR)));
                 if let Some(last) = self.sectors.get_mut(&(length / SECTOR)) {

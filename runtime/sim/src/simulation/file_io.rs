@@ -41,6 +41,9 @@ impl<S: Service> Simulation<S> {
         ticket: Ticket,
         request: FileRequest,
     ) {
+        if let FileRequest::Close(id) = request {
+            self.node_mut(node).files.unlock(core, id);
+        }
         let mut duration = Duration::from_nanos(self.rngs.disk.between(DURATION.0, DURATION.1));
         duration += self.draw_disk_delay(node);
         self.schedule_on(node, self.time + duration, NodeEvent::File(core, ticket, Box::new(request)));
@@ -60,7 +63,7 @@ impl<S: Service> Simulation<S> {
                 NodeEvent::File(core, ticket, Box::new(request)),
             );
         }
-        if let Some(bytes) = written_bytes(&request) {
+        for bytes in written_parts(&request) {
             self.trace.bytes(bytes);
         }
         let time = self.now_on(node).wall;
@@ -74,18 +77,26 @@ impl<S: Service> Simulation<S> {
         self.wake_soon(node, core);
     }
 
-    /// A failed disk refuses writes and syncs, and a full disk refuses writes. An injected failure affects only this request,
+    /// A failed disk refuses writes and syncs, and a full disk refuses writes that need new space. An injected failure affects only this request,
     /// because a failed log would end an app before its task sees the error.
     fn check_disk(&mut self, node: NodeId, core: CoreId, request: &FileRequest) -> io::Result<()> {
-        let is_write = written_bytes(request).is_some_and(|bytes| !bytes.is_empty());
-        if !is_write && !matches!(request, FileRequest::Access(_, FileAccess::Sync { .. })) {
+        if let FileRequest::Access(id, FileAccess::Allocate(length)) = *request {
+            let added = length.saturating_sub(self.node(node).files.reserved_bytes(core, id));
+            let fits = self.used_bytes(node) + added <= self.setup.limits.disk_max && !self.is_full(node);
+            return if fits || added == 0 { Ok(()) } else { Err(ENOSPC.into()) };
+        }
+        let length: usize = written_parts(request).iter().map(|part| part.len()).sum();
+        if length == 0 && !matches!(request, FileRequest::Access(_, FileAccess::Sync { .. })) {
             return Ok(());
         }
         if self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed")
             || self.core_mut(node, core).context.log.failed
         {
             Err(EIO.into())
-        } else if is_write && self.is_full(node) {
+        } else if length > 0
+            && self.is_full(node)
+            && !self.node(node).files.is_reserved(core, request, length)
+        {
             Err(ENOSPC.into())
         } else {
             Ok(())
@@ -93,10 +104,16 @@ impl<S: Service> Simulation<S> {
     }
 }
 
-fn written_bytes(request: &FileRequest) -> Option<&[u8]> {
+fn written_parts(request: &FileRequest) -> Vec<&[u8]> {
     match request {
-        FileRequest::Access(_, FileAccess::Write { bytes, .. }) => Some(bytes),
-        FileRequest::Change(_, PathChange::Write(bytes)) => Some(bytes),
-        _ => None,
+        FileRequest::Access(_, FileAccess::Write { bytes, .. }) => vec![bytes],
+        FileRequest::Access(_, FileAccess::WriteParts { parts, .. }) => {
+            parts.iter().map(|part| &part[..]).collect()
+        }
+        FileRequest::Access(_, FileAccess::Blocks { is_write: true, buffer, range, .. }) => {
+            vec![&buffer.bytes()[range.clone()]]
+        }
+        FileRequest::Change(_, PathChange::Write(bytes)) => vec![bytes],
+        _ => Vec::new(),
     }
 }

@@ -75,7 +75,7 @@ impl<S: Service> Simulation<S> {
         found.disk_full || is_injected || self.used_bytes(node) > self.setup.limits.disk_max
     }
 
-    fn used_bytes(&self, node: NodeId) -> u64 {
+    pub(super) fn used_bytes(&self, node: NodeId) -> u64 {
         let found = self.node(node);
         let logs = found.cores.iter().map(|core| core.context.log.bytes());
         logs.chain(found.blobs.values().map(|blob| blob.len() as u64)).sum::<u64>() + found.files.used_bytes()

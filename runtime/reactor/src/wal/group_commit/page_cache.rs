@@ -7,11 +7,11 @@
 //! the end of the last segment. Notices and the watermark cover only synced records, so recovery accepts any subset of the cached pages.
 
 use super::{GroupCommit, Health, Step};
-use crate::wal::aligned_blocks::AlignedBlocks;
 use crate::wal::calls::Call;
 use crate::wal::directory::LogDirectory;
 use crate::wal::disk_format::write_checksums;
 use crate::wal::operation::WRITE_MAX;
+use machine::file_io::AlignedBlocks;
 use std::os::unix::fs::FileExt;
 
 /// Cached records are synced at the log's next tick, or as soon as they reach this size. It is the smallest backlog at which a core stops

@@ -1,8 +1,8 @@
 //! The records that wait for the next group. They are stored at the offset within a block that they will have in the file, so their buffer
 //! can become the group, and a record is copied only once on its way to the disk.
 
-use crate::wal::aligned_blocks::{AlignedBlocks, BLOCK};
 use crate::wal::disk_format::{Kind, prefix};
+use machine::file_io::{AlignedBlocks, BLOCK};
 
 /// Records whose checksums are not filled in.
 #[derive(Debug, Default)]

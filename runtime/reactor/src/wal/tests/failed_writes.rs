@@ -1,10 +1,10 @@
 //! Tests with a disk whose writes and syncs occasionally fail and corrupt their target blocks, including durable
 //! records. Every acknowledged record must be recovered, however often the log is reopened.
 
-use super::aligned_blocks::AlignedBlocks;
 use super::current_segment::KEPT_RECORD_MAX;
 use super::power_cuts::{found, numbered};
 use super::*;
+use machine::file_io::AlignedBlocks;
 use machine::{Rng, Seed};
 use std::os::unix::fs::FileExt;
 

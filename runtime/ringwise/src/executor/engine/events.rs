@@ -113,7 +113,7 @@ impl Executor {
     }
 
     pub(crate) fn on_file_reply(&mut self, ticket: Ticket, reply: io::Result<FileReply>) {
-        self.files.on_reply(&self.core.files, ticket, reply);
+        self.core.files.on_reply(ticket, reply);
     }
 
     pub(crate) fn on_udp_event(&mut self, socket: UdpId, event: UdpEvent, cx: &mut impl Context) {

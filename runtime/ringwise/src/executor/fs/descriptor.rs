@@ -3,6 +3,7 @@
 use super::requests::{FileQueue, Target};
 use crate::executor::run_queue::yield_once;
 use crate::executor::{LocalCore, Name, Role};
+use machine::errno::EINVAL;
 use machine::file_io::{
     CachedReads, FileAccess, FileId, FileKind, FileReply, FileRequest, FileStatus, OpenFlags,
 };
@@ -15,6 +16,7 @@ use std::sync::Arc;
 pub(crate) struct Descriptor {
     id: FileId,
     kind: FileKind,
+    pub(crate) flags: OpenFlags,
     cached_reads: Option<Arc<dyn CachedReads>>,
     target: Rc<Target>,
     queue: FileQueue,
@@ -23,6 +25,12 @@ pub(crate) struct Descriptor {
 impl Descriptor {
     /// A longer read or write takes several requests, so that its copies do not stall the core.
     pub(crate) const REQUEST_BYTES_MAX: usize = 256 * 1024;
+    /// An append of this size is one write, as with tokio, so that no other append can come between its parts.
+    pub(crate) const APPEND_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+    pub(crate) fn write_bytes_max(&self) -> usize {
+        if self.flags.append { Self::APPEND_BYTES_MAX } else { Self::REQUEST_BYTES_MAX }
+    }
 
     pub(crate) async fn open(path: &Path, flags: OpenFlags) -> io::Result<Self> {
         let core = LocalCore::current();
@@ -32,7 +40,7 @@ impl Descriptor {
         let FileReply::Opened(kind, cached_reads) = reply else {
             panic!("the reply does not match its request")
         };
-        Ok(Self { id, kind, cached_reads, target, queue: queue.clone() })
+        Ok(Self { id, kind, flags, cached_reads, target, queue: queue.clone() })
     }
 
     /// Appends the result of one read to `buffer`. That is nothing at the end of the file.
@@ -104,11 +112,19 @@ impl Descriptor {
     }
 
     pub(crate) async fn sync(&self, is_data: bool) -> io::Result<()> {
-        self.access(FileAccess::Sync { is_data }).await?;
-        self.queue.confirm_sync(&self.target).await
+        self.queue.sync(&self.target, is_data).await
     }
 
     pub(crate) async fn access(&self, access: FileAccess) -> io::Result<FileReply> {
+        // Linux would accept these buffers if they happened to be aligned.
+        if self.flags.direct
+            && matches!(
+                access,
+                FileAccess::Read { .. } | FileAccess::Write { .. } | FileAccess::WriteParts { .. }
+            )
+        {
+            return Err(EINVAL.into());
+        }
         self.queue.execute(FileRequest::Access(self.id, access), self.target.clone()).await
     }
 

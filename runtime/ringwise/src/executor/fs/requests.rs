@@ -1,20 +1,20 @@
 //! The requests for files of one core, from the task that queues them to their replies.
 
 use super::background_writes::BackgroundWrites;
+use super::shared_syncs::SharedSyncs;
 use crate::executor::oneshot::{self, Sender};
 use crate::executor::runtime_ended;
 use crate::executor::signal::Signal;
 use crate::executor::wait_list::WaitList;
 use machine::errno::{EIO, Errno};
 use machine::file_io::{FileAccess, FileId, FileReply, FileRequest};
-use machine::{Context, RuntimeRequests, Ticket};
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use machine::{Context, RuntimeRequests, Slab, Ticket};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::rc::Rc;
 
 /// Further requests of a core wait in their futures. This bounds the buffers and threads that a slow disk can occupy.
-const IN_FLIGHT_MAX: usize = 64;
+const DEFAULT_IN_FLIGHT_MAX: usize = 64;
 /// A task yields when its core has read this many bytes from the page cache. A short read counts as [`CACHED_READ_BYTES_MIN`].
 const BURST_BYTES_MAX: usize = 512 * 1024;
 const CACHED_READ_BYTES_MIN: usize = 8 * 1024;
@@ -27,7 +27,11 @@ pub(crate) struct FileQueue(Rc<Requests>);
 #[derive(Default)]
 struct Requests {
     waiting: WaitList<Waiting>,
-    in_flight: RefCell<BTreeMap<Ticket, InFlight>>,
+    /// A ticket is an index of this slab.
+    in_flight: RefCell<Slab<InFlight>>,
+    in_flight_max: Cell<Option<usize>>,
+    /// The number of requests in flight with [`Effect::Change`].
+    changes: Cell<usize>,
     background_writes: Rc<BackgroundWrites>,
     burst_bytes: Cell<usize>,
     has_ended: Cell<bool>,
@@ -41,9 +45,10 @@ struct Waiting {
 
 struct InFlight {
     effect: Effect,
-    file: Option<FileId>,
+    target: Rc<Target>,
     reply: ReplySender,
-    replied: Rc<Signal>,
+    /// Is created when another request must wait for this one.
+    replied: OnceCell<Rc<Signal>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,14 +63,7 @@ enum Effect {
 pub(super) struct Target {
     /// `None` for a request that needs no open file.
     file: Option<(FileId, FileQueue)>,
-    sync_failure: Cell<Option<Errno>>,
-}
-
-/// The service's part of the requests.
-#[derive(Default)]
-pub(in crate::executor) struct StartedRequests {
-    targets: BTreeMap<Ticket, Rc<Target>>,
-    last_ticket: u64,
+    syncs: RefCell<SharedSyncs>,
 }
 
 impl FileQueue {
@@ -89,13 +87,22 @@ impl FileQueue {
     /// Fails all current and later requests.
     pub(in crate::executor) fn end(&self) {
         self.0.has_ended.set(true);
+        let fail = |reply: ReplySender, target: &Target| {
+            reply.send(Err(runtime_ended()));
+            target.syncs.borrow_mut().end(Err(EIO));
+        };
+        let mut in_flight = self.0.in_flight.take();
+        for request in in_flight.keys().into_iter().filter_map(|key| in_flight.remove(key)) {
+            fail(request.reply, &request.target);
+            request.replied.get().into_iter().for_each(|replied| replied.raise());
+        }
         while let Some(request) = self.0.waiting.pop() {
-            request.reply.send(Err(runtime_ended()));
+            fail(request.reply, &request.target);
         }
-        for request in self.0.in_flight.take().into_values() {
-            request.reply.send(Err(runtime_ended()));
-            request.replied.raise();
-        }
+    }
+
+    pub(crate) fn set_in_flight_max(&self, count: usize) {
+        self.0.in_flight_max.set(Some(count));
     }
 
     pub(super) fn check_runtime(&self) -> io::Result<()> {
@@ -107,15 +114,12 @@ impl FileQueue {
     }
 
     pub(super) fn new_target(&self, id: FileId) -> Rc<Target> {
-        Rc::new(Target { file: Some((id, self.clone())), sync_failure: Cell::new(None) })
+        Rc::new(Target { file: Some((id, self.clone())), syncs: RefCell::default() })
     }
 
     /// Returns whether a read may bypass the queue.
     pub(super) fn allows_cached_read(&self, file: FileId) -> bool {
-        let must_precede = |other: &InFlight| other.file == Some(file) && other.is_abandoned_change();
-        !self.is_burst_over()
-            && !self.0.has_ended.get()
-            && !self.0.in_flight.borrow().values().any(must_precede)
+        !self.is_burst_over() && !self.0.has_ended.get() && self.abandoned_changes(Some(file)).is_empty()
     }
 
     pub(super) fn count_cached_read(&self, count: usize) {
@@ -131,10 +135,12 @@ impl FileQueue {
     }
 
     pub(super) async fn execute(&self, request: FileRequest, target: Rc<Target>) -> io::Result<FileReply> {
-        // A change whose future was dropped must not undo a later one. A path can lead to any file.
-        let has_path = !matches!(request, FileRequest::Access(..));
-        self.wait_for(|other| other.is_abandoned_change() && (has_path || other.file == target.id())).await;
-        if has_path {
+        // A path can lead to any file.
+        let file = target.id().filter(|_| matches!(request, FileRequest::Access(..)));
+        for replied in self.abandoned_changes(file) {
+            replied.wait().await;
+        }
+        if file.is_none() {
             self.wait_for_background_writes().await;
         }
         self.check_runtime()?;
@@ -143,32 +149,86 @@ impl FileQueue {
         replied.await
     }
 
-    /// Checks a sync that has succeeded. Linux reports a lost write to only one sync of a descriptor, which may be an earlier or a
-    /// concurrent one.
-    pub(super) async fn confirm_sync(&self, target: &Target) -> io::Result<()> {
-        self.wait_for(|other| other.effect == Effect::Sync && other.file == target.id()).await;
-        target.sync_failure.get().map_or(Ok(()), |errno| Err(errno.into()))
-    }
-
-    /// Waits for the matching requests that are in flight now. Later requests cannot prolong the wait.
-    async fn wait_for(&self, matches: impl Fn(&InFlight) -> bool) {
-        let signals: Vec<_> = self
-            .0
-            .in_flight
-            .borrow()
-            .values()
-            .filter(|other| matches(other))
-            .map(|other| other.replied.clone())
-            .collect();
-        for replied in signals {
+    pub(super) async fn sync(&self, target: &Rc<Target>, is_data: bool) -> io::Result<()> {
+        for replied in self.abandoned_changes(target.id()) {
             replied.wait().await;
         }
+        self.check_runtime()?;
+        let (result, is_first) = target.syncs.borrow_mut().join(is_data)?;
+        if is_first {
+            self.queue_sync(target.clone());
+        }
+        Ok(result.await?)
+    }
+
+    /// The request is not withdrawn with any future, because several tasks may wait for it.
+    fn queue_sync(&self, target: Rc<Target>) {
+        let file = target.id().expect("only an open file is synced");
+        let request = FileRequest::Access(file, FileAccess::Sync { is_data: true });
+        self.0.waiting.push(Waiting { request, reply: oneshot::channel().0, target });
+    }
+
+    /// Returns the ends of the changes in flight whose futures were dropped, for one file or for all. They must not undo a later change.
+    fn abandoned_changes(&self, file: Option<FileId>) -> Vec<Rc<Signal>> {
+        if self.0.changes.get() == 0 {
+            return Vec::new();
+        }
+        let in_flight = self.0.in_flight.borrow();
+        in_flight
+            .iter()
+            .filter(|(_, other)| other.effect == Effect::Change && !other.reply.is_awaited())
+            .filter(|(_, other)| file.is_none() || other.target.id() == file)
+            .map(|(_, other)| other.replied.get_or_init(Rc::default).clone())
+            .collect()
     }
 }
 
-impl InFlight {
-    fn is_abandoned_change(&self) -> bool {
-        self.effect == Effect::Change && !self.reply.is_awaited()
+/// The methods for the executor.
+impl FileQueue {
+    #[inline]
+    pub(in crate::executor) fn start_waiting(&self, cx: &mut impl Context) {
+        while !self.0.waiting.is_empty()
+            && self.0.in_flight.borrow().len() < self.0.in_flight_max.get().unwrap_or(DEFAULT_IN_FLIGHT_MAX)
+            && let Some(waiting) = self.0.waiting.pop()
+        {
+            self.start(waiting, cx);
+        }
+    }
+
+    fn start(&self, Waiting { mut request, reply, target }: Waiting, cx: &mut impl Context) {
+        if let FileRequest::Access(_, FileAccess::Sync { is_data }) = &mut request {
+            *is_data = target.syncs.borrow_mut().begin();
+        }
+        let effect = Effect::of(&request);
+        self.0.changes.update(|count| count + usize::from(effect == Effect::Change));
+        let key = self.0.in_flight.borrow_mut().insert(InFlight {
+            effect,
+            target,
+            reply,
+            replied: OnceCell::new(),
+        });
+        cx.runtime_requests().file_request(Ticket(key.index.into()), request);
+    }
+
+    pub(in crate::executor) fn on_reply(&self, ticket: Ticket, reply: io::Result<FileReply>) {
+        let mut in_flight = self.0.in_flight.borrow_mut();
+        let key = in_flight.key_at(ticket.0 as u32).expect("a request has one reply");
+        if matches!(reply, Ok(FileReply::MayBlock)) {
+            // The request changes no stored data, so later requests need not wait for it.
+            return in_flight.get(key).expect("the key is current").replied.get_or_init(Rc::default).raise();
+        }
+        let request = in_flight.remove(key).expect("the key is current");
+        drop(in_flight);
+        self.0.changes.update(|count| count - usize::from(request.effect == Effect::Change));
+        if request.effect == Effect::Sync {
+            let result = reply.map(drop).map_err(|error| error.raw_os_error().map_or(EIO, Errno));
+            if request.target.syncs.borrow_mut().end(result) {
+                self.queue_sync(request.target.clone());
+            }
+            return;
+        }
+        request.reply.send(reply);
+        request.replied.get().into_iter().for_each(|replied| replied.raise());
     }
 }
 
@@ -177,9 +237,20 @@ impl Effect {
         match request {
             FileRequest::Access(_, FileAccess::Sync { .. }) => Self::Sync,
             FileRequest::Open(_, _, flags) if flags.changes_file() => Self::Change,
-            FileRequest::Access(_, FileAccess::Write { .. } | FileAccess::SetLength(_))
+            FileRequest::Access(
+                _,
+                FileAccess::Write { .. }
+                | FileAccess::WriteParts { .. }
+                | FileAccess::Blocks { is_write: true, .. }
+                | FileAccess::SetLength(_)
+                | FileAccess::Allocate(_)
+                | FileAccess::TryLock(_),
+            )
             | FileRequest::Change(..) => Self::Change,
-            FileRequest::Access(_, FileAccess::Read { .. } | FileAccess::Status)
+            FileRequest::Access(
+                _,
+                FileAccess::Read { .. } | FileAccess::Blocks { is_write: false, .. } | FileAccess::Status,
+            )
             | FileRequest::Open(..)
             | FileRequest::Query(..)
             | FileRequest::Close(_) => Self::None,
@@ -199,42 +270,5 @@ impl Drop for Target {
             let (reply, _) = oneshot::channel();
             queue.0.waiting.push(Waiting { request: FileRequest::Close(*id), reply, target: Rc::default() });
         }
-    }
-}
-
-impl StartedRequests {
-    #[inline]
-    pub(in crate::executor) fn start_waiting(&mut self, queue: &FileQueue, cx: &mut impl Context) {
-        while !queue.0.waiting.is_empty()
-            && self.targets.len() < IN_FLIGHT_MAX
-            && let Some(Waiting { request, reply, target }) = queue.0.waiting.pop()
-        {
-            self.last_ticket += 1;
-            let ticket = Ticket(self.last_ticket);
-            let started =
-                InFlight { effect: Effect::of(&request), file: target.id(), reply, replied: Rc::default() };
-            queue.0.in_flight.borrow_mut().insert(ticket, started);
-            self.targets.insert(ticket, target);
-            cx.runtime_requests().file_request(ticket, request);
-        }
-    }
-
-    pub(in crate::executor) fn on_reply(
-        &mut self,
-        queue: &FileQueue,
-        ticket: Ticket,
-        reply: io::Result<FileReply>,
-    ) {
-        if matches!(reply, Ok(FileReply::MayBlock)) {
-            // The request changes no stored data, so later requests need not wait for it.
-            return queue.0.in_flight.borrow()[&ticket].replied.raise();
-        }
-        let target = self.targets.remove(&ticket).expect("a request has one reply");
-        let request = queue.0.in_flight.borrow_mut().remove(&ticket).expect("the request has started");
-        if let (Effect::Sync, Err(error)) = (request.effect, &reply) {
-            target.sync_failure.set(Some(error.raw_os_error().map_or(EIO, Errno)));
-        }
-        request.reply.send(reply);
-        request.replied.raise();
     }
 }
