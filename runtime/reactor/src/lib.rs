@@ -115,7 +115,7 @@ pub use timers::clock;
 #[doc(hidden)]
 pub use unpin::unpin_this_thread;
 #[doc(hidden)]
-pub use waker_cell::{WakeHeader, WakerCell};
+pub use waker_cell::{HeaderWaker, WakeHeader, WakerCell};
 pub use wal::WalOptions;
 #[doc(hidden)]
 pub use wal::errors::{LogDamage, LogError, set_recovery_advice};

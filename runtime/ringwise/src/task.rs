@@ -3,10 +3,12 @@
 //! The functions panic on a thread that is not a core.
 
 use crate::executor::LocalCore;
+pub use crate::executor::group::Group;
 pub use crate::executor::join_handle::{JoinError, JoinHandle};
-use crate::executor::{Name, Operation, Role, join_handle, unless};
+use crate::executor::{Name, Operation, Role, join_handle, unless, yield_once};
 use crate::time::{Duration, sleep};
 use machine::{CoreId, WorkError};
+use std::panic::Location;
 use std::pin::pin;
 
 /// Runs a task on this core. The task stays there, so it need not be `Send`. It does not delay the end of the program, unless it
@@ -26,8 +28,11 @@ where
     F: Future<Output: Send> + 'static,
 {
     let (completion, handle) = join_handle::channel();
-    LocalCore::current()
-        .run_on(core, |there| there.queue(Operation::Spawn(completion.into_task(async { start().await }))));
+    let place = Location::caller();
+    LocalCore::current().run_on(core, move |there| {
+        let task = completion.into_task(async { start().await });
+        there.queue(Operation::Spawn(task.named(Name::SpawnedAt(place))));
+    });
     handle
 }
 
@@ -106,5 +111,6 @@ pub async fn until_shutdown<F: IntoFuture>(future: F) -> Option<F::Output> {
 
 /// Lets the other tasks, the sockets and the timers of this core run.
 pub async fn yield_now() {
-    sleep(Duration::ZERO).await;
+    // A group runs only briefly in each turn anyway, and would lose its share if its tasks slept.
+    if LocalCore::current().group().is_some() { yield_once().await } else { sleep(Duration::ZERO).await }
 }

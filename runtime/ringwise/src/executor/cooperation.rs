@@ -1,6 +1,7 @@
 //! Makes a task yield whose channels and locks are always ready. It would otherwise never return to the executor.
 
 use super::local_core::LocalCore;
+use super::scheduler::SLICE_NANOS;
 use machine::Instant;
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 /// The maximum number of operations that complete in one poll. tokio has the same limit.
 const OPERATIONS_MAX: u32 = 128;
-/// A task that computes between its operations yields earlier, this long after the first one.
+/// A task that computes between its operations yields earlier, this long after the first one. In a group, the limit is one slice.
 const TIME_MAX: Duration = Duration::from_micros(100);
 
 /// The operations that have completed in the current poll.
@@ -27,16 +28,18 @@ impl Cooperation {
     }
 
     /// Once this is true, it stays true for the rest of the poll. Otherwise, another branch of a `select!` could continue the loop.
-    fn must_yield(&self, now: impl FnOnce() -> Instant) -> bool {
+    fn must_yield(&self, core: &LocalCore) -> bool {
         let operations = self.operations.get();
+        let time_max =
+            if core.group.borrow().is_some() { Duration::from_nanos(SLICE_NANOS) } else { TIME_MAX };
         // The clock is read only at powers of two, because that takes about as long as an operation.
         operations >= OPERATIONS_MAX
-            || operations.is_power_of_two() && now() - self.first_at.get() >= TIME_MAX
+            || operations.is_power_of_two() && core.read_clock() - self.first_at.get() >= time_max
     }
 
-    fn count(&self, now: impl FnOnce() -> Instant) {
+    fn count(&self, core: &LocalCore) {
         if self.operations.replace(self.operations.get() + 1) == 0 {
-            self.first_at.set(now());
+            self.first_at.set(core.read_clock());
         }
     }
 }
@@ -47,13 +50,13 @@ pub(crate) fn poll_cooperatively<T>(
     poll: impl FnOnce(&mut Context<'_>) -> Poll<T>,
 ) -> Poll<T> {
     let Some(core) = LocalCore::try_current() else { return poll(cx) };
-    if core.cooperation.must_yield(|| core.read_clock()) {
+    if core.cooperation.must_yield(&core) {
         cx.waker().wake_by_ref();
         return Poll::Pending;
     }
     let result = poll(cx);
     if result.is_ready() {
-        core.cooperation.count(|| core.read_clock());
+        core.cooperation.count(&core);
     }
     result
 }

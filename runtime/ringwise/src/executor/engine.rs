@@ -1,6 +1,7 @@
 //! The loop that polls the tasks of a core after each [event](events), and starts their operations.
 
 mod events;
+mod rounds;
 mod stopping;
 
 use super::budget::Budget;
@@ -9,6 +10,7 @@ use super::local_core::{LocalCore, Operation, Scope};
 use super::net::Sockets;
 use super::pool::Pool;
 use super::run_queue::Woken;
+use super::scheduler::Scheduler;
 use super::setup::Setup;
 use super::shutdown::Shutdown;
 use super::task::{Role, Task};
@@ -43,6 +45,10 @@ pub(crate) struct Executor {
     /// The time of this turn's first event.
     turn_began: Option<Instant>,
     budget: Budget,
+    scheduler: Scheduler,
+    /// The number of polls so far, and its value at the end of the last turn.
+    polls: u64,
+    polls_before_turn: u64,
     shutdown: Shutdown,
     /// A real core is entered for its whole life. This field is the last, because the destructors of the others may use the core.
     entered: Option<Scope>,
@@ -70,6 +76,9 @@ impl Executor {
             is_wake_due: false,
             turn_began: None,
             budget: Budget::FULL,
+            scheduler: Scheduler::default(),
+            polls: 0,
+            polls_before_turn: 0,
             shutdown: Shutdown::new(core.process.board().clone()),
             entered: (!core.is_simulated).then(|| core.enter()),
             core,
@@ -99,24 +108,35 @@ impl Executor {
     /// Continues all work that an event has made possible.
     pub(crate) fn advance(&mut self, user: &mut impl User, cx: &mut impl Context) {
         let _scope = self.enter();
-        let began = cx.now();
-        self.turn_began.get_or_insert(began);
+        self.turn_began.get_or_insert(cx.now());
         self.core.set_time(cx.clocks());
         self.budget.begin_event();
-        while self.budget.has_steps() && self.step(user, cx) {
-            self.budget.count_step(cx.now() - began);
-        }
+        self.run_steps(user, cx);
         self.sockets.execute_requests(cx);
         self.core.files.start_waiting(cx);
         self.udp.start_waiting(&self.core.udp, cx);
-        let has_more = !self.budget.has_polls();
-        let wake_at = if has_more { Some(cx.now() + CONTINUE_DELAY) } else { self.core.timers.earliest() };
+        let wake_at = if self.schedule_groups() {
+            // Groups run only when the timer fires, so frequent events must not postpone it.
+            let soon = cx.now() + CONTINUE_DELAY;
+            Some(self.wake_at.map_or(soon, |wake_at| wake_at.min(soon)))
+        } else if self.budget.has_polls() {
+            self.core.timers.earliest()
+        } else {
+            Some(cx.now() + CONTINUE_DELAY)
+        };
         if wake_at != self.wake_at {
             self.wake_at = wake_at;
             cx.set_timer_at(WAKE_TIMER, wake_at);
         }
         if self.shutdown.is_under_way() && self.budget.has_steps() {
             self.advance_shutdown(user, cx);
+        }
+    }
+
+    fn run_steps(&mut self, user: &mut impl User, cx: &mut impl Context) {
+        let began = cx.now();
+        while self.budget.has_steps() && self.step(user, cx) {
+            self.budget.count_step(cx.now() - began);
         }
     }
 
@@ -128,7 +148,10 @@ impl Executor {
             self.start_operation(operation, user, cx);
         } else if !user.step(cx) {
             match self.budget.has_polls().then(|| self.core.run_queue.pop()).flatten() {
-                Some(Woken::Task(task)) => self.poll(task, cx),
+                Some(Woken::Task(task) | Woken::Grouped(task)) => {
+                    self.budget.count_poll();
+                    self.poll(task, cx);
+                }
                 Some(Woken::Buffers(conn)) => self.sockets.recount(conn, cx),
                 Some(Woken::Connection(conn)) => user.on_connection_woken(conn, cx),
                 None => return false,
@@ -138,7 +161,7 @@ impl Executor {
     }
 
     fn poll(&mut self, task: Key, cx: &mut impl Context) {
-        self.budget.count_poll();
+        self.polls += 1;
         self.shutdown.count_poll();
         self.core.shutdown_watchers.current.set(Some(task));
         let has_ended = self.tasks.poll(task, |name| cx.runtime_requests().end_event_part(name));

@@ -2,6 +2,7 @@
 //!
 //! A task with a handle takes two allocations: one for its future, and one that its waker and its handle share.
 
+use super::run_queue::Inbox;
 use super::task::{Header, Name, Role, Task};
 use machine::catch_panic;
 use reactor::{WakeHeader, WakerCell};
@@ -9,7 +10,7 @@ use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 use std::{fmt, io, mem};
 
@@ -50,8 +51,16 @@ pub struct JoinError {
 
 #[inline]
 pub(crate) fn channel<T>() -> (Completion<T>, JoinHandle<T>) {
-    let shared = WakerCell::new(Header::new(), Mutex::new(Stage::Running(None)));
-    (Completion { shared: shared.clone(), is_finished: false }, JoinHandle(shared))
+    let [shared, handle] = Shared::new(Header::new(None), Mutex::new(Stage::Running(None)));
+    (Completion { shared, is_finished: false }, JoinHandle(handle))
+}
+
+/// Returns a local task for the core with this inbox, and its handle. It is cheaper than [`channel`] and [`Completion::into_task`].
+#[track_caller]
+#[inline]
+pub(super) fn task<F: Future + 'static>(future: F, inbox: Arc<Inbox>) -> (Task, JoinHandle<F::Output>) {
+    let [shared, waker, handle] = Shared::new(Header::new(Some(inbox)), Mutex::new(Stage::Running(None)));
+    (Completion { shared, is_finished: false }.into_task_with(waker, future), JoinHandle(handle))
 }
 
 impl<T> JoinHandle<T> {
@@ -73,26 +82,37 @@ impl<T> JoinHandle<T> {
             Stage::Running(_) | Stage::Abandoned => None,
         }
     }
+
+    /// Needs no lock once the task and its wakers are gone.
+    #[inline]
+    fn with_stage<R>(&mut self, access: impl FnOnce(&mut Stage<T>) -> R) -> R {
+        match self.0.body_mut() {
+            Some(stage) => access(stage.get_mut().unwrap_or_else(PoisonError::into_inner)),
+            None => access(&mut lock(self.0.body())),
+        }
+    }
 }
 
 impl<T> Future for JoinHandle<T> {
     type Output = Result<T, JoinError>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match &mut *lock(self.0.body()) {
-            Stage::Running(Some(joiner)) => joiner.clone_from(cx.waker()),
-            Stage::Running(joiner) => *joiner = Some(cx.waker().clone()),
-            Stage::Finished(result) => return result.take().map_or(Poll::Pending, Poll::Ready),
-            Stage::Abandoned => unreachable!("the handle still exists"),
-        }
-        Poll::Pending
+        self.get_mut().with_stage(|stage| {
+            match stage {
+                Stage::Running(Some(joiner)) => joiner.clone_from(cx.waker()),
+                Stage::Running(joiner) => *joiner = Some(cx.waker().clone()),
+                Stage::Finished(result) => return result.take().map_or(Poll::Pending, Poll::Ready),
+                Stage::Abandoned => unreachable!("the handle still exists"),
+            }
+            Poll::Pending
+        })
     }
 }
 
 impl<T> Drop for JoinHandle<T> {
     fn drop(&mut self) {
         // The result is dropped after the lock has been released.
-        let _stage = mem::replace(&mut *lock(self.0.body()), Stage::Abandoned);
+        let _stage = self.with_stage(|stage| mem::replace(stage, Stage::Abandoned));
     }
 }
 
@@ -106,13 +126,24 @@ impl<T> fmt::Debug for JoinHandle<T> {
 
 impl<T> Completion<T> {
     /// Returns the local task that runs a future for this handle.
+    #[track_caller]
     #[inline]
     pub(crate) fn into_task(self, future: impl Future<Output = T> + 'static) -> Task
     where
         T: 'static,
     {
-        let (header, waker) = (self.shared.share_header(), self.shared.waker());
-        Task { role: Role::Local, name: Name::SPAWNED, future: Box::pin(self.run(future)), header, waker }
+        let waker = self.shared.clone();
+        self.into_task_with(waker, future)
+    }
+
+    #[track_caller]
+    #[inline]
+    fn into_task_with(self, waker: Shared<T>, future: impl Future<Output = T> + 'static) -> Task
+    where
+        T: 'static,
+    {
+        let future = Box::pin(self.run(future));
+        Task { role: Role::Local, name: Name::of_caller(), group: None, future, waker: waker.into_waker() }
     }
 
     /// Like [`into_task`](Self::into_task), for a future that another task polls. An abort does not wake that task.

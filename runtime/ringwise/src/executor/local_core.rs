@@ -3,6 +3,7 @@
 use super::cooperation::Cooperation;
 use super::entered::Entered;
 use super::fs::FileQueue;
+use super::group::Group;
 use super::join_handle::{self, Completion, JoinHandle};
 use super::net::{Requests, TcpStream};
 use super::oneshot;
@@ -74,6 +75,8 @@ pub(crate) struct Shared {
     pub(crate) rng: RefCell<Rng>,
     pub(super) run_queue: Rc<RunQueue>,
     pub(super) cooperation: Cooperation,
+    /// The group of the task that is being polled.
+    pub(super) group: RefCell<Option<Group>>,
     pub(super) timers: Timers,
     pub(super) sockets: Requests,
     pub(crate) files: FileQueue,
@@ -117,24 +120,36 @@ impl LocalCore {
         self.operations.borrow_mut().push_back(operation);
     }
 
-    /// Starts a local task.
+    #[inline]
+    pub(crate) fn group(&self) -> Option<Group> {
+        self.group.borrow().clone()
+    }
+
+    /// Starts a local task in the group of the current one.
+    #[track_caller]
     #[inline]
     pub(crate) fn spawn<F: Future + 'static>(&self, future: F) -> JoinHandle<F::Output> {
-        let (completion, handle) = join_handle::channel();
-        self.queue(Operation::Spawn(completion.into_task(future)));
+        let (task, handle) = join_handle::task(future, self.run_queue.inbox.clone());
+        self.queue(Operation::Spawn(task.in_group(self.group())));
         handle
     }
 
     /// Starts a task for which a shutdown waits.
+    #[track_caller]
     pub(crate) fn spawn_work<F: Future + 'static>(&self, future: F) -> JoinHandle<F::Output> {
         let (completion, handle) = join_handle::channel();
         self.queue(Operation::Spawn(Task { role: Role::Work, ..completion.into_task(future) }));
         handle
     }
 
-    /// Starts a task without a handle. Its panic is only logged.
+    /// Starts a task without a handle, outside of any group. Its panic is only logged.
     pub(crate) fn start(&self, role: Role, name: Name, future: impl Future<Output = ()> + 'static) {
         self.queue(Operation::Spawn(Task::new(role, name, Box::pin(future))));
+    }
+
+    /// Like [`start`](Self::start), in the group of the current task.
+    pub(crate) fn start_child(&self, role: Role, name: Name, future: impl Future<Output = ()> + 'static) {
+        self.queue(Operation::Spawn(Task::new(role, name, Box::pin(future)).in_group(self.group())));
     }
 
     /// Calls a closure on any core, without waiting for it. The closure must not panic.
@@ -239,6 +254,7 @@ impl LocalCore {
             rng: RefCell::new(cx.seed().stream("handlers")),
             run_queue: RunQueue::new(waker),
             cooperation: Cooperation::default(),
+            group: RefCell::new(None),
             timers: Timers::new(cx.now()),
             sockets: Requests::default(),
             files: FileQueue::default(),

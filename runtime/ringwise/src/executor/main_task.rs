@@ -35,7 +35,8 @@ pub(crate) fn spawn<T: 'static>(core: &LocalCore, main: impl Future<Output = T> 
     let (sender, ended) = oneshot::channel();
     let board = core.process.board().clone();
     core.process.begin_main();
-    let handle = core.spawn(async move {
+    let (completion, handle) = join_handle::channel();
+    let task = completion.into_task(async move {
         let mut main = pin!(main);
         // The task must not take the streams that the shutdown has closed for the end of its input.
         let output =
@@ -43,6 +44,7 @@ pub(crate) fn spawn<T: 'static>(core: &LocalCore, main: impl Future<Output = T> 
         sender.send(());
         output
     });
+    core.queue(Operation::Spawn(task.named(Name::Fixed("the main task"))));
     // A program that handles the signal probably passes it on to its main task, so the shutdown waits for that task.
     core.start(Role::Local, Name::SPAWNED, async move {
         let core = LocalCore::current();

@@ -21,6 +21,8 @@ thread_local! {
 #[derive(Clone, Copy)]
 pub(super) enum Woken {
     Task(Key),
+    /// A task that belongs to a group.
+    Grouped(Key),
     /// A task has work for this connection of the executor's user.
     Connection(ConnId),
     /// A blob that counted towards the buffers of this stream has been dropped.
@@ -29,6 +31,9 @@ pub(super) enum Woken {
 
 pub(super) struct RunQueue {
     woken: RefCell<VecDeque<Woken>>,
+    /// The tasks of groups, which bypass `woken` on their way to the scheduler.
+    grouped: RefCell<VecDeque<Key>>,
+    ignores_groups: Cell<bool>,
     /// The number of wake-ups with priority since the last denial.
     prioritized: Cell<u32>,
     pub(super) inbox: Arc<Inbox>,
@@ -51,7 +56,13 @@ struct ConnectionWaker {
 impl RunQueue {
     pub(super) fn new(core: Waker) -> Rc<Self> {
         let inbox = Inbox { woken: Mutex::default(), has_woken: AtomicBool::new(false), core };
-        Rc::new(Self { woken: RefCell::default(), prioritized: Cell::new(0), inbox: Arc::new(inbox) })
+        Rc::new(Self {
+            woken: RefCell::default(),
+            grouped: RefCell::default(),
+            ignores_groups: Cell::new(false),
+            prioritized: Cell::new(0),
+            inbox: Arc::new(inbox),
+        })
     }
 
     /// Lets this thread's wake-ups bypass the inbox. They do not wake the core, so it must check the queue before it sleeps.
@@ -67,7 +78,30 @@ impl RunQueue {
     #[inline]
     pub(super) fn push(&self, entry: Woken) {
         self.empty_inbox();
-        self.woken.borrow_mut().push_back(entry);
+        self.append(entry);
+    }
+
+    #[inline]
+    fn append(&self, entry: Woken) {
+        match entry {
+            Woken::Grouped(task) if !self.ignores_groups.get() => self.grouped.borrow_mut().push_back(task),
+            _ => self.woken.borrow_mut().push_back(entry),
+        }
+    }
+
+    /// From now on, [`pop`](Self::pop) returns the woken tasks of groups too.
+    pub(super) fn ignore_groups(&self) {
+        self.ignores_groups.set(true);
+        self.grouped.take();
+    }
+
+    #[inline]
+    pub(super) fn has_grouped(&self) -> bool {
+        !self.grouped.borrow().is_empty()
+    }
+
+    pub(super) fn pop_grouped(&self) -> Option<Key> {
+        self.grouped.borrow_mut().pop_front()
     }
 
     /// Moves the tasks that `wake` queues to the front.
@@ -97,10 +131,15 @@ impl RunQueue {
     #[inline]
     fn empty_inbox(&self) {
         if self.inbox.has_woken.load(Ordering::Acquire) {
-            let mut arrived = self.inbox.lock();
-            self.woken.borrow_mut().extend(arrived.drain(..));
-            self.inbox.has_woken.store(false, Ordering::Release);
+            self.take_arrivals();
         }
+    }
+
+    #[inline(never)]
+    fn take_arrivals(&self) {
+        let mut arrived = self.inbox.lock();
+        arrived.drain(..).for_each(|entry| self.append(entry));
+        self.inbox.has_woken.store(false, Ordering::Release);
     }
 }
 
@@ -111,7 +150,7 @@ impl Wake for ConnectionWaker {
 }
 
 /// Moves the current task to the end of its queue.
-pub(super) async fn yield_once() {
+pub(crate) async fn yield_once() {
     let mut has_yielded = false;
     poll_fn(|cx| {
         if std::mem::replace(&mut has_yielded, true) {

@@ -1,24 +1,25 @@
 //! A task: its future, its waker, its part in a shutdown, and the name under which the log reports it.
 
+use super::group::Group;
 use super::run_queue::{Inbox, Woken};
 use machine::id::Key;
-use reactor::{WakeHeader, WakerCell};
+use reactor::{HeaderWaker, WakeHeader, WakerCell};
 use std::fmt::{self, Display};
+use std::panic::Location;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::Waker;
 
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
 pub(crate) struct Task {
     pub(super) role: Role,
     pub(super) name: Name,
+    pub(super) group: Option<Group>,
     pub(super) future: BoxFuture<()>,
-    pub(super) header: Arc<dyn AsRef<Header>>,
-    /// Refers to `header`. It is kept, so that a poll changes no reference count.
-    pub(super) waker: Waker,
+    /// It is kept, so that a poll changes no reference count.
+    pub(super) waker: HeaderWaker<Header>,
 }
 
 /// How a shutdown treats a task.
@@ -40,26 +41,48 @@ pub(crate) enum Role {
 pub(crate) enum Name {
     Fixed(&'static str),
     Shared(Rc<str>),
+    /// The place in the program at which the task was spawned.
+    SpawnedAt(&'static Location<'static>),
 }
 
 /// The part of a task that any thread may use.
 pub(super) struct Header {
-    /// The queue of the task's core, and the task's key there. It is set before the first poll.
-    pub(super) place: OnceLock<(Arc<Inbox>, Key)>,
+    inbox: Home,
+    /// The task's key on its core. Like `is_grouped`, it is set before the first poll, which publishes both through `is_queued`.
+    key: AtomicU64,
+    is_grouped: AtomicBool,
     pub(super) is_queued: AtomicBool,
     pub(super) is_aborted: AtomicBool,
+}
+
+/// The inbox of a task's core. Setting a `OnceLock` takes two atomic instructions, so it is used only if necessary.
+enum Home {
+    Known(Arc<Inbox>),
+    Later(OnceLock<Arc<Inbox>>),
 }
 
 impl Task {
     /// Creates a task without a handle. Its panic is only logged.
     pub(crate) fn new(role: Role, name: Name, future: BoxFuture<()>) -> Self {
-        let cell = WakerCell::new(Header::new(), ());
-        Self { role, name, future, header: cell.share_header(), waker: cell.waker() }
+        let [cell] = WakerCell::new(Header::new(None), ());
+        Self { role, name, group: None, future, waker: cell.into_waker() }
+    }
+
+    #[inline]
+    pub(crate) fn named(mut self, name: Name) -> Self {
+        self.name = name;
+        self
+    }
+
+    #[inline]
+    pub(super) fn in_group(mut self, group: Option<Group>) -> Self {
+        self.group = group;
+        self
     }
 
     #[inline]
     pub(super) fn header(&self) -> &Header {
-        (*self.header).as_ref()
+        self.waker.header()
     }
 }
 
@@ -67,22 +90,52 @@ impl Name {
     pub(crate) const BACKGROUND: Self = Self::Fixed("a background task");
     pub(crate) const SPAWNED: Self = Self::Fixed("a spawned task");
     pub(crate) const STREAM: Self = Self::Fixed("the handler of a stream");
+
+    #[track_caller]
+    #[inline]
+    pub(crate) fn of_caller() -> Self {
+        Self::SpawnedAt(Location::caller())
+    }
 }
 
 impl Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Fixed(name) => name,
-            Self::Shared(name) => name,
-        })
+        match self {
+            Self::Fixed(name) => f.write_str(name),
+            Self::Shared(name) => f.write_str(name),
+            Self::SpawnedAt(place) => write!(f, "the task spawned at {place}"),
+        }
     }
 }
 
 impl Header {
     /// A new task counts as queued, because its first poll needs no wake-up.
     #[inline]
-    pub(super) const fn new() -> Self {
-        Self { place: OnceLock::new(), is_queued: AtomicBool::new(true), is_aborted: AtomicBool::new(false) }
+    pub(super) fn new(inbox: Option<Arc<Inbox>>) -> Self {
+        Self {
+            inbox: inbox.map_or(Home::Later(OnceLock::new()), Home::Known),
+            key: AtomicU64::new(0),
+            is_grouped: AtomicBool::new(false),
+            is_queued: AtomicBool::new(true),
+            is_aborted: AtomicBool::new(false),
+        }
+    }
+
+    /// Records where the task runs, and returns its entry for the queue.
+    #[inline]
+    pub(super) fn place(&self, inbox: &Arc<Inbox>, key: Key, is_grouped: bool) -> Woken {
+        if let Home::Later(home) = &self.inbox {
+            assert!(home.set(inbox.clone()).is_ok(), "a task is spawned only once");
+        }
+        self.key.store(key.to_bits(), Ordering::Relaxed);
+        self.is_grouped.store(is_grouped, Ordering::Relaxed);
+        self.entry()
+    }
+
+    #[inline]
+    fn entry(&self) -> Woken {
+        let key = Key::from_bits(self.key.load(Ordering::Relaxed));
+        if self.is_grouped.load(Ordering::Relaxed) { Woken::Grouped(key) } else { Woken::Task(key) }
     }
 }
 
@@ -90,8 +143,11 @@ impl WakeHeader for Header {
     #[inline]
     fn wake(&self) {
         if !self.is_queued.swap(true, Ordering::AcqRel) {
-            let (inbox, key) = self.place.get().expect("only a task that has been polled is not queued");
-            inbox.wake(Woken::Task(*key));
+            let inbox = match &self.inbox {
+                Home::Known(inbox) => inbox,
+                Home::Later(home) => home.get().expect("only a task that has been polled is not queued"),
+            };
+            inbox.wake(self.entry());
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The tasks of one core. They are polled during the service's events, in the order in which they were woken. This order makes them as
 //! deterministic in a simulation as any other service.
 
+use super::group::Group;
 use super::run_queue::{RunQueue, Woken};
 use super::task::{Name, Role, Task, log_failure};
 use machine::id::Key;
@@ -34,9 +35,13 @@ impl Tasks {
     #[inline]
     pub(super) fn spawn(&mut self, task: Task) {
         self.unfinished += usize::from(task.role == Role::Work);
-        let place = (self.queue.inbox.clone(), self.tasks.next_key());
-        assert!(task.header().place.set(place).is_ok(), "a task is spawned only once");
-        self.queue.push(Woken::Task(self.tasks.insert(task)));
+        let entry = task.header().place(&self.queue.inbox, self.tasks.next_key(), task.group.is_some());
+        self.tasks.insert(task);
+        self.queue.push(entry);
+    }
+
+    pub(super) fn group(&self, key: Key) -> Option<&Group> {
+        self.tasks.get(key)?.group.as_ref()
     }
 
     pub(super) fn count(&self, role: Role) -> usize {
@@ -77,7 +82,7 @@ impl Tasks {
     pub(super) fn poll(&mut self, key: Key, polled: impl FnOnce(&Name)) -> bool {
         let Some(task) = self.tasks.get_mut(key) else { return false };
         task.header().is_queued.swap(false, Ordering::AcqRel);
-        let poll = catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(&task.waker)));
+        let poll = catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(task.waker.waker())));
         polled(&task.name);
         if let Err(panic) = &poll {
             log_failure(&task.name, format_args!("it panicked: {panic}"));
@@ -88,10 +93,10 @@ impl Tasks {
     /// Drops a task, and returns whether it was work.
     #[inline]
     pub(super) fn remove(&mut self, key: Key) -> bool {
-        let task = self.tasks.remove(key);
-        let was_work = task.as_ref().is_some_and(|task| task.role == Role::Work);
+        let was_work = self.role(key) == Some(Role::Work);
         self.unfinished -= usize::from(was_work);
         self.finished += u64::from(was_work);
+        self.tasks.remove(key);
         was_work
     }
 }

@@ -12,6 +12,8 @@ mod entry;
 #[cfg(feature = "http")]
 mod fs;
 #[cfg(feature = "http")]
+mod groups;
+#[cfg(feature = "http")]
 mod http_client;
 mod mistakes;
 #[cfg(feature = "http")]

@@ -1,6 +1,7 @@
 //! The library leaves the panics, signals and CPUs of a process to its program. Each test is a program that runs on both drivers.
 
 mod background;
+mod groups;
 mod inheritance;
 mod main_task;
 mod panics;
@@ -36,9 +37,17 @@ macro_rules! cases {
 use cases;
 
 fn all_cases() -> impl Iterator<Item = Case> {
-    [background::CASES, inheritance::CASES, main_task::CASES, panics::CASES, shutdown::CASES, signals::CASES]
-        .concat()
-        .into_iter()
+    [
+        background::CASES,
+        groups::CASES,
+        inheritance::CASES,
+        main_task::CASES,
+        panics::CASES,
+        shutdown::CASES,
+        signals::CASES,
+    ]
+    .concat()
+    .into_iter()
 }
 
 pub(crate) fn trials() -> impl Iterator<Item = Trial> {

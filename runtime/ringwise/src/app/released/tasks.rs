@@ -41,14 +41,16 @@ impl<T> fmt::Debug for JoinHandle<T> {
 /// The older forms of [`task`] and [`time`](crate::time).
 impl<S: 'static> Core<S> {
     /// Like [`task::spawn`] with [`task::delay_shutdown`]. If the task returns an error, the error is logged.
+    #[track_caller]
     pub fn spawn(&self, task: impl Future<Output = Result<(), HttpError>> + 'static) {
         let task = Box::pin(task);
-        self.local.start(Role::Work, Name::SPAWNED, async {
+        self.local.start_child(Role::Work, Name::of_caller(), async {
             task.await.unwrap_or_else(|error| log_task_error(&Name::SPAWNED, &error));
         });
     }
 
     /// See [`task::spawn`].
+    #[track_caller]
     pub fn spawn_local<T: 'static>(&self, task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
         JoinHandle(self.local.spawn(task))
     }

@@ -85,13 +85,16 @@ impl Executor {
         true
     }
 
-    /// Runs the tasks whose deadlines have passed. The service calls it first in its `on_turn_end`.
+    /// Runs the tasks whose deadlines have passed, and then those of groups. The service calls it first in its `on_turn_end`.
     pub(crate) fn expire_timers(&mut self, user: &mut impl User, cx: &mut impl Context) {
         let _scope = self.enter();
         let has_expired = self.turn_began.is_some_and(|began| self.core.timers.expire(began));
         if std::mem::take(&mut self.is_wake_due) {
             self.wake_at = None;
             self.advance(user, cx);
+            if self.scheduler.has_tasks() {
+                self.run_groups(user, cx);
+            }
         } else if has_expired {
             self.advance(user, cx);
         }
@@ -106,6 +109,7 @@ impl Executor {
         self.sockets.end_turn();
         self.turn_began = None;
         self.budget = Budget::FULL;
+        self.polls_before_turn = self.polls;
     }
 
     pub(crate) fn on_work_done(&mut self, result: Parcel, cx: &mut impl Context) {

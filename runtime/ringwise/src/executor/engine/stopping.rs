@@ -2,6 +2,7 @@
 
 use super::{Executor, SHUTDOWN_TIMER};
 use crate::executor::join_handle::Completion;
+use crate::executor::scheduler::Scheduler;
 use crate::executor::shutdown::Activity;
 use crate::executor::task::Role;
 use crate::executor::user::User;
@@ -49,6 +50,9 @@ impl Executor {
         self.tasks.cancel_if(|role| role == Role::Background);
         self.core.begin_shutdown(by);
         self.jobs.on_shutdown(&self.core, cx);
+        // The shutdown counts polls to know that every woken task has run, so it needs them all in one queue.
+        self.core.run_queue.ignore_groups();
+        self.scheduler = Scheduler::default();
         self.tasks.requeue_woken();
         self.shutdown.begin(self.ready_tasks());
     }

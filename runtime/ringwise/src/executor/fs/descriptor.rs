@@ -101,7 +101,7 @@ impl Descriptor {
     /// Runs a write that outlives its caller. The shutdown and the calls that take a path wait for it.
     pub(crate) fn write_in_background(&self, write: impl Future<Output = ()> + 'static) {
         let guard = self.queue.background_writes().begin(self.id, self.kind == FileKind::Regular);
-        LocalCore::current().start(Role::FileWrite, Name::Fixed("a write to a file"), async {
+        LocalCore::current().start_child(Role::FileWrite, Name::Fixed("a write to a file"), async {
             write.await;
             drop(guard);
         });

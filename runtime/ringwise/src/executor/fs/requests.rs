@@ -2,6 +2,7 @@
 
 use super::background_writes::BackgroundWrites;
 use super::shared_syncs::SharedSyncs;
+use crate::executor::group::admit_disk_request;
 use crate::executor::oneshot::{self, Sender};
 use crate::executor::runtime_ended;
 use crate::executor::signal::Signal;
@@ -12,6 +13,7 @@ use machine::{Context, RuntimeRequests, Slab, Ticket};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::rc::Rc;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Further requests of a core wait in their futures. This bounds the buffers and threads that a slow disk can occupy.
 const DEFAULT_IN_FLIGHT_MAX: usize = 64;
@@ -41,6 +43,8 @@ struct Waiting {
     request: FileRequest,
     reply: ReplySender,
     target: Rc<Target>,
+    /// Counts the request towards the limit of its task's group.
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 struct InFlight {
@@ -49,6 +53,7 @@ struct InFlight {
     reply: ReplySender,
     /// Is created when another request must wait for this one.
     replied: OnceCell<Rc<Signal>>,
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -143,9 +148,10 @@ impl FileQueue {
         if file.is_none() {
             self.wait_for_background_writes().await;
         }
+        let permit = admit_disk_request().await;
         self.check_runtime()?;
         let (reply, replied) = oneshot::channel();
-        let _place = self.0.waiting.push_guarded(Waiting { request, reply, target });
+        let _place = self.0.waiting.push_guarded(Waiting { request, reply, target, permit });
         replied.await
     }
 
@@ -153,6 +159,8 @@ impl FileQueue {
         for replied in self.abandoned_changes(target.id()) {
             replied.wait().await;
         }
+        // The request may be shared with other groups, so the permit stays with this call.
+        let _permit = admit_disk_request().await;
         self.check_runtime()?;
         let (result, is_first) = target.syncs.borrow_mut().join(is_data)?;
         if is_first {
@@ -165,7 +173,7 @@ impl FileQueue {
     fn queue_sync(&self, target: Rc<Target>) {
         let file = target.id().expect("only an open file is synced");
         let request = FileRequest::Access(file, FileAccess::Sync { is_data: true });
-        self.0.waiting.push(Waiting { request, reply: oneshot::channel().0, target });
+        self.0.waiting.push(Waiting { request, reply: oneshot::channel().0, target, permit: None });
     }
 
     /// Returns the ends of the changes in flight whose futures were dropped, for one file or for all. They must not undo a later change.
@@ -195,7 +203,7 @@ impl FileQueue {
         }
     }
 
-    fn start(&self, Waiting { mut request, reply, target }: Waiting, cx: &mut impl Context) {
+    fn start(&self, Waiting { mut request, reply, target, permit }: Waiting, cx: &mut impl Context) {
         if let FileRequest::Access(_, FileAccess::Sync { is_data }) = &mut request {
             *is_data = target.syncs.borrow_mut().begin();
         }
@@ -206,6 +214,7 @@ impl FileQueue {
             target,
             reply,
             replied: OnceCell::new(),
+            permit,
         });
         cx.runtime_requests().file_request(Ticket(key.index.into()), request);
     }
@@ -215,7 +224,9 @@ impl FileQueue {
         let key = in_flight.key_at(ticket.0 as u32).expect("a request has one reply");
         if matches!(reply, Ok(FileReply::MayBlock)) {
             // The request changes no stored data, so later requests need not wait for it.
-            return in_flight.get(key).expect("the key is current").replied.get_or_init(Rc::default).raise();
+            let request = in_flight.get_mut(key).expect("the key is current");
+            request.permit = None;
+            return request.replied.get_or_init(Rc::default).raise();
         }
         let request = in_flight.remove(key).expect("the key is current");
         drop(in_flight);
@@ -268,7 +279,12 @@ impl Drop for Target {
     fn drop(&mut self) {
         if let Some((id, queue)) = &self.file {
             let (reply, _) = oneshot::channel();
-            queue.0.waiting.push(Waiting { request: FileRequest::Close(*id), reply, target: Rc::default() });
+            queue.0.waiting.push(Waiting {
+                request: FileRequest::Close(*id),
+                reply,
+                target: Rc::default(),
+                permit: None,
+            });
         }
     }
 }

@@ -1,0 +1,90 @@
+//! Programs with groups of tasks, and the reports of their stalls.
+
+use super::End::Status;
+use super::{raise, runtime};
+use ringwise::app::{App, Core};
+use ringwise::task::{Group, spawn, spawn_on, yield_now};
+use ringwise::{CoreId, sleep};
+use signal_hook::consts::SIGTERM;
+use std::future::pending;
+use std::sync::Mutex;
+use std::time::Duration;
+
+super::cases! {
+    stall_names_the_place_of_spawn => Status(0), "";
+    stall_names_the_place_of_spawn_on => Status(0), "";
+    stall_names_the_place_of_a_spawn_in_a_group => Status(0), "";
+    task_of_a_group_cleans_up_beside_a_busy_foreground => Status(0), "cleaned up\n";
+}
+
+static STALLS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+struct Recorder;
+
+impl log::Log for Recorder {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        STALLS
+            .lock()
+            .unwrap()
+            .extend(Some(record.args().to_string()).filter(|line| line.contains("stalled")));
+    }
+
+    fn flush(&self) {}
+}
+
+const THRESHOLD: Duration = Duration::from_millis(500);
+
+async fn stall() {
+    // A stall during the start of a core is not reported.
+    sleep(Duration::from_millis(1)).await;
+    std::thread::sleep(2 * THRESHOLD);
+}
+
+fn check_stall(line: u32, start: fn() -> ringwise::task::JoinHandle<()>) {
+    log::set_logger(&Recorder).unwrap();
+    log::set_max_level(log::LevelFilter::Warn);
+    let runtime = runtime(App::new()).with(|settings| settings.stall_threshold = THRESHOLD);
+    runtime.block_on(async { start().await.unwrap() }).unwrap();
+    let expected = format!("stalled in the task spawned at {}:{line}:", file!());
+    let stalls = STALLS.lock().unwrap();
+    assert!(stalls.iter().any(|stall| stall.contains(&expected)), "{stalls:?}");
+}
+
+fn stall_names_the_place_of_spawn() {
+    check_stall(line!(), || spawn(stall()));
+}
+
+fn stall_names_the_place_of_spawn_on() {
+    check_stall(line!(), || spawn_on(CoreId(1), stall));
+}
+
+fn stall_names_the_place_of_a_spawn_in_a_group() {
+    check_stall(line!(), || Group::new(10).spawn(stall()));
+}
+
+fn task_of_a_group_cleans_up_beside_a_busy_foreground() {
+    let app = App::new().background(async |_| {
+        spawn(async {
+            loop {
+                yield_now().await;
+            }
+        });
+        Group::new(1).spawn(async {
+            // The group is then in debt for a hundred times as long.
+            std::thread::sleep(Duration::from_millis(5));
+            Core::current()
+                .until_shutdown(async {
+                    raise(SIGTERM);
+                    pending::<()>().await;
+                })
+                .await;
+            println!("cleaned up");
+        });
+        Ok(())
+    });
+    runtime(app).serve().unwrap();
+}
