@@ -20,8 +20,8 @@ pub use open_options::OpenOptions;
 pub use read_dir::{DirEntry, ReadDir, read_dir};
 
 use crate::executor::LocalCore;
-use crate::executor::fs::Descriptor;
 use machine::file_io::{FileReply, OpenFlags, PathChange, PathQuery};
+pub(crate) use request::open_descriptor;
 use request::{change, in_task, query};
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -84,7 +84,7 @@ pub async fn sync_dir(path: impl AsRef<Path>) -> io::Result<()> {
     // With a trailing slash, only a directory can be opened.
     let path = directory(path.as_ref()).join("");
     let flags = OpenFlags { read: true, ..OpenFlags::default() };
-    in_task(async move { Descriptor::open(&path, flags).await?.sync(false).await }).await
+    in_task(async move { open_descriptor(&path, flags).await?.sync(false).await }).await
 }
 
 /// Removes the name of a file. An open [`File`] keeps working.

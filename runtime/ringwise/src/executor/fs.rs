@@ -5,5 +5,5 @@ mod descriptor;
 mod requests;
 mod shared_syncs;
 
-pub(crate) use descriptor::Descriptor;
+pub(crate) use descriptor::{Descriptor, check_range};
 pub(crate) use requests::FileQueue;

@@ -78,9 +78,9 @@ pub(crate) struct Shared {
     /// The group of the task that is being polled.
     pub(super) group: RefCell<Option<Group>>,
     pub(super) timers: Timers,
-    pub(super) sockets: Requests,
+    pub(crate) sockets: Requests,
     pub(crate) files: FileQueue,
-    pub(super) udp: UdpQueue,
+    pub(crate) udp: UdpQueue,
     pub(super) shutdown: Signal,
     pub(super) collector: Cell<Option<Collector>>,
     shutdown_deadline: Cell<Instant>,

@@ -4,9 +4,9 @@
 //! task writes them in the background. All other operations first wait for that task.
 
 use super::metadata::Metadata;
-use super::open_options::OpenOptions;
-use super::positional::{check_range, write_blob};
-use crate::executor::fs::Descriptor;
+use super::request::open_descriptor;
+use crate::executor::fs::{Descriptor, check_range};
+use crate::executor::{LocalCore, Name, Role};
 use crate::logger::report_failure;
 use machine::errno::{EINVAL, ESPIPE};
 use machine::file_io::{FileAccess, OpenFlags};
@@ -24,7 +24,7 @@ type Pending<T> = Option<Pin<Box<dyn Future<Output = io::Result<T>>>>>;
 /// tokio. It belongs to its core, so it is not `Send`. Methods such as [`read_at`](Self::read_at) take an offset instead.
 /// Dropping the file closes it without a sync. Once its runtime has ended, its operations fail.
 ///
-/// A write at the cursor accepts up to 256 KiB, or 2 MiB for an [append](OpenOptions::append). It
+/// A write at the cursor accepts up to 256 KiB, or 2 MiB for an [append](super::OpenOptions::append). It
 /// completes in the background, even if the file is dropped or the main task ends. The next write, flush
 /// or sync returns its error; if there is no such call, the error is logged. Each read and write enters the kernel, so buffer
 /// small ones. A FIFO or a character device has no cursor, so a seek fails with ESPIPE.
@@ -50,27 +50,6 @@ pub(super) struct Shared {
 }
 
 impl File {
-    /// Opens a file for reading, or a directory for [`sync_all`](Self::sync_all).
-    pub async fn open(path: impl AsRef<Path>) -> io::Result<Self> {
-        Self::options().read(true).open(path).await
-    }
-
-    /// Creates or empties a file, and opens it for writing.
-    pub async fn create(path: impl AsRef<Path>) -> io::Result<Self> {
-        Self::options().write(true).create(true).truncate(true).open(path).await
-    }
-
-    /// Creates a file for reading and writing. Fails with `AlreadyExists` if the name is taken.
-    pub async fn create_new(path: impl AsRef<Path>) -> io::Result<Self> {
-        Self::options().read(true).write(true).create_new(true).open(path).await
-    }
-
-    /// Returns [`OpenOptions::new`].
-    #[must_use]
-    pub fn options() -> OpenOptions {
-        OpenOptions::new()
-    }
-
     /// Returns the metadata, including the effect of all earlier writes.
     pub async fn metadata(&self) -> io::Result<Metadata> {
         self.shared.file.wait_for_background_write().await;
@@ -113,7 +92,7 @@ impl File {
     }
 
     pub(crate) async fn open_with(path: &Path, flags: OpenFlags) -> io::Result<Self> {
-        let file = Descriptor::open(path, flags).await?;
+        let file = open_descriptor(path, flags).await?;
         let shared = Rc::new(Shared {
             has_offsets: file.has_offsets().await?,
             file,
@@ -184,7 +163,11 @@ impl File {
             self.discard_read();
             let shared = self.shared.clone();
             shared.is_writing.set(true);
-            shared.file.write_in_background(shared.clone().write(bytes));
+            let (guard, writer) = (shared.file.begin_background_write(), shared.clone());
+            LocalCore::current().start_child(Role::FileWrite, Name::Fixed("a write to a file"), async move {
+                writer.write(bytes).await;
+                drop(guard);
+            });
             self.flushing = Some(Box::pin(async move { shared.flushed().await.map(drop) }));
         }
         Poll::Ready(Ok(length))
@@ -259,7 +242,7 @@ impl Shared {
         // An append ignores its offset.
         let offset = self.cursor.get().unwrap_or(0);
         let end = offset + bytes.len() as u64;
-        match write_blob(&self.file, &bytes.into(), offset).await {
+        match self.file.write_blob(&bytes.into(), offset).await {
             Ok(()) => self.cursor.set((!self.file.flags.append).then_some(end)),
             Err(error) => self.write_error.set(Some(error)),
         }

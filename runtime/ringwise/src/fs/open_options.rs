@@ -9,6 +9,29 @@ use std::path::Path;
 #[derive(Clone, Debug, Default)]
 pub struct OpenOptions(OpenFlags);
 
+impl File {
+    /// Opens a file for reading, or a directory for [`sync_all`](Self::sync_all).
+    pub async fn open(path: impl AsRef<Path>) -> io::Result<Self> {
+        Self::options().read(true).open(path).await
+    }
+
+    /// Creates or empties a file, and opens it for writing.
+    pub async fn create(path: impl AsRef<Path>) -> io::Result<Self> {
+        Self::options().write(true).create(true).truncate(true).open(path).await
+    }
+
+    /// Creates a file for reading and writing. Fails with `AlreadyExists` if the name is taken.
+    pub async fn create_new(path: impl AsRef<Path>) -> io::Result<Self> {
+        Self::options().read(true).write(true).create_new(true).open(path).await
+    }
+
+    /// Returns [`OpenOptions::new`].
+    #[must_use]
+    pub fn options() -> OpenOptions {
+        OpenOptions::new()
+    }
+}
+
 impl OpenOptions {
     /// Returns options that are all off.
     #[must_use]

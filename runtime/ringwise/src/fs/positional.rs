@@ -1,9 +1,9 @@
 //! The reads and writes of a [`File`] that take an offset. They neither use nor move its cursor.
 
 use super::file::File;
-use crate::executor::fs::Descriptor;
+use crate::executor::fs::{Descriptor, check_range};
 use machine::Blob;
-use machine::errno::{EINVAL, ESPIPE};
+use machine::errno::ESPIPE;
 use machine::file_io::{FileAccess, PARTS_MAX};
 use std::io::{self, ErrorKind};
 
@@ -80,7 +80,7 @@ impl File {
     pub async fn write_owned_at(&self, bytes: impl Into<Blob>, offset: u64) -> io::Result<Blob> {
         let blob: Blob = bytes.into();
         let file = self.for_writing(offset, blob.len()).await?;
-        write_blob(file, &blob, offset).await.map(|()| blob)
+        file.write_blob(&blob, offset).await.map(|()| blob)
     }
 
     /// Like [`write_owned_at`](Self::write_owned_at), for parts that follow each other, such as the header and the body of a record. Up
@@ -103,7 +103,7 @@ impl File {
         }
         for part in parts {
             if written < part.len() {
-                write_blob(file, &part.slice(written..part.len()), offset + written as u64).await?;
+                file.write_blob(&part.slice(written..part.len()), offset + written as u64).await?;
             }
             written = written.saturating_sub(part.len());
             offset += part.len() as u64;
@@ -128,28 +128,5 @@ impl File {
         self.for_reading(offset, length).await?;
         self.discard_read();
         self.shared.flushed().await
-    }
-}
-
-/// Writes all bytes, and copies none.
-pub(super) async fn write_blob(file: &Descriptor, blob: &Blob, offset: u64) -> io::Result<()> {
-    check_range(offset, blob.len())?;
-    let mut written = 0;
-    while written < blob.len() {
-        let bytes = blob.slice(written..blob.len().min(written + file.write_bytes_max()));
-        match file.access(FileAccess::Write { offset: offset + written as u64, bytes }).await?.into_written()
-        {
-            0 => return Err(ErrorKind::WriteZero.into()),
-            count => written += count,
-        }
-    }
-    Ok(())
-}
-
-/// The kernel's offsets are signed, and it would take -1 for the position of the descriptor.
-pub(super) fn check_range(offset: u64, length: usize) -> io::Result<()> {
-    match i64::try_from(offset.saturating_add(length as u64)) {
-        Ok(_) => Ok(()),
-        Err(_) => Err(EINVAL.into()),
     }
 }

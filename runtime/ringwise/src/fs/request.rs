@@ -1,13 +1,20 @@
 //! Makes the requests that take a path. Each runs in its own task, so that the caller holds no handle of its core, and its future stays `Send`.
 
 use crate::executor::LocalCore;
+use crate::executor::fs::Descriptor;
 use crate::task::{JoinHandle, spawn};
-use machine::file_io::{FileReply, FileRequest, PathChange, PathQuery};
+use machine::file_io::{FileId, FileReply, FileRequest, OpenFlags, PathChange, PathQuery};
 use std::io;
 use std::path::Path;
 
 /// A guard that aborts the task on drop, which withdraws a request that has not started.
 struct Request<T>(JoinHandle<T>);
+
+/// Unlike the other functions, this one runs in the calling task, because its result is not `Send`.
+pub(crate) async fn open_descriptor(path: &Path, flags: OpenFlags) -> io::Result<Descriptor> {
+    let core = LocalCore::current();
+    Descriptor::open(FileId(core.next_serial()), path, flags, &core.files).await
+}
 
 pub(super) async fn query(path: &Path, query: PathQuery) -> io::Result<FileReply> {
     execute(FileRequest::Query(path.into(), query)).await

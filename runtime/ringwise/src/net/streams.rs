@@ -47,6 +47,24 @@ impl TcpListener {
         let Address::Ip(address) = self.address() else { unreachable!("an IP address was bound") };
         Ok(*address)
     }
+
+    /// Listens at an IP address. Within the library, the address may also be that of a Unix socket.
+    pub(crate) async fn open(address: Address, is_tls: bool) -> io::Result<Self> {
+        let core = LocalCore::current();
+        let bind = || Self::bind_once(address.clone(), is_tls, &core.sockets);
+        match (bind().await, &address) {
+            // The io_uring of a killed process keeps its listeners for a moment after the process has exited.
+            (Err(error), &Address::Ip(at))
+                if error.kind() == io::ErrorKind::AddrInUse && !core.is_simulated =>
+            {
+                core.try_blocking(move || reactor::wait_for_dead_listeners(at.port()))
+                    .await
+                    .map_err(|_| error)?;
+                bind().await
+            }
+            (result, _) => result,
+        }
+    }
 }
 
 impl TcpStream {
@@ -61,6 +79,12 @@ impl TcpStream {
     /// Like [`connect`](Self::connect), with TLS. The server's certificate must name the host. This needs the feature `tls`.
     pub async fn connect_tls(address: impl ToSocketAddrs) -> io::Result<Self> {
         try_each(address.to_addresses()?, async |to| Self::open(to, true).await).await
+    }
+
+    /// Like [`connect`](Self::connect), with a choice of the local address, the name in the certificate, and the deadline. To compute
+    /// the deadline, convert a [`time::Instant`](crate::time::Instant) with `into`.
+    pub async fn dial(dial: Dial) -> io::Result<Self> {
+        Self::dial_through(dial, &LocalCore::current().sockets).await
     }
 
     /// Moves the stream to a core, with its TLS state, its unread input and its unsent output. `serve` continues there as a new task, as

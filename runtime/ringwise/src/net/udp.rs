@@ -1,9 +1,10 @@
 //! The methods of a UDP socket, with tokio's signatures and the kernel's errors.
 
 use super::address::{ToSocketAddrs, lookup_host, try_each};
+use crate::executor::LocalCore;
 use crate::executor::udp::UdpSocket;
 use machine::errno::{EDESTADDRREQ, EINVAL, ENOTCONN};
-use machine::udp::UdpOptions;
+use machine::udp::{UdpId, UdpOptions};
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroU8;
@@ -70,5 +71,10 @@ impl UdpSocket {
     pub fn set_ttl(&self, ttl: u32) -> io::Result<()> {
         let ttl = u8::try_from(ttl).ok().and_then(NonZeroU8::new).ok_or(EINVAL)?;
         self.set_options(UdpOptions { ttl, ..self.options() })
+    }
+
+    pub(crate) async fn open(at: SocketAddr, is_shared: bool) -> io::Result<Self> {
+        let core = LocalCore::current();
+        Self::bind_through(UdpId(core.next_serial()), at, is_shared, &core.udp).await
     }
 }

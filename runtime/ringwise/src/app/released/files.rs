@@ -2,7 +2,6 @@
 
 use crate::app::Core;
 use crate::executor::LocalCore;
-use crate::executor::fs::Descriptor;
 use crate::fs;
 use machine::Blob;
 use machine::errno::EIO;
@@ -88,7 +87,7 @@ impl<S: 'static> Core<S> {
 
     /// See [`fs::read`].
     pub async fn read_file(&self, path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
-        let file = Descriptor::open(path.as_ref(), OpenFlags::of_mode(OpenMode::Read)).await?;
+        let file = fs::open_descriptor(path.as_ref(), OpenFlags::of_mode(OpenMode::Read)).await?;
         let mut bytes = Vec::new();
         loop {
             let length = bytes.len();

@@ -2,12 +2,12 @@
 
 use super::requests::{FileQueue, Target};
 use crate::executor::run_queue::yield_once;
-use crate::executor::{LocalCore, Name, Role};
+use machine::Blob;
 use machine::errno::EINVAL;
 use machine::file_io::{
     CachedReads, FileAccess, FileId, FileKind, FileReply, FileRequest, FileStatus, OpenFlags,
 };
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -32,9 +32,12 @@ impl Descriptor {
         if self.flags.append { Self::APPEND_BYTES_MAX } else { Self::REQUEST_BYTES_MAX }
     }
 
-    pub(crate) async fn open(path: &Path, flags: OpenFlags) -> io::Result<Self> {
-        let core = LocalCore::current();
-        let (id, queue) = (FileId(core.next_serial()), &core.files);
+    pub(crate) async fn open(
+        id: FileId,
+        path: &Path,
+        flags: OpenFlags,
+        queue: &FileQueue,
+    ) -> io::Result<Self> {
         let target = queue.new_target(id);
         let reply = queue.execute(FileRequest::Open(id, path.into(), flags), target.clone()).await?;
         let FileReply::Opened(kind, cached_reads) = reply else {
@@ -98,17 +101,31 @@ impl Descriptor {
         self.access(FileAccess::Status).await.map(FileReply::into_status)
     }
 
-    /// Runs a write that outlives its caller. The shutdown and the calls that take a path wait for it.
-    pub(crate) fn write_in_background(&self, write: impl Future<Output = ()> + 'static) {
-        let guard = self.queue.background_writes().begin(self.id, self.kind == FileKind::Regular);
-        LocalCore::current().start_child(Role::FileWrite, Name::Fixed("a write to a file"), async {
-            write.await;
-            drop(guard);
-        });
+    /// The shutdown and the calls that take a path wait until the result is dropped.
+    pub(crate) fn begin_background_write(&self) -> impl Drop + use<> {
+        self.queue.background_writes().begin(self.id, self.kind == FileKind::Regular)
     }
 
     pub(crate) async fn wait_for_background_write(&self) {
         self.queue.background_writes().wait_for_file(self.id).await;
+    }
+
+    /// Writes all bytes, and copies none.
+    pub(crate) async fn write_blob(&self, blob: &Blob, offset: u64) -> io::Result<()> {
+        check_range(offset, blob.len())?;
+        let mut written = 0;
+        while written < blob.len() {
+            let bytes = blob.slice(written..blob.len().min(written + self.write_bytes_max()));
+            match self
+                .access(FileAccess::Write { offset: offset + written as u64, bytes })
+                .await?
+                .into_written()
+            {
+                0 => return Err(ErrorKind::WriteZero.into()),
+                count => written += count,
+            }
+        }
+        Ok(())
     }
 
     pub(crate) async fn sync(&self, is_data: bool) -> io::Result<()> {
@@ -130,5 +147,13 @@ impl Descriptor {
 
     pub(crate) fn check_runtime(&self) -> io::Result<()> {
         self.queue.check_runtime()
+    }
+}
+
+/// The kernel's offsets are signed, and it would take -1 for the position of the descriptor.
+pub(crate) fn check_range(offset: u64, length: usize) -> io::Result<()> {
+    match i64::try_from(offset.saturating_add(length as u64)) {
+        Ok(_) => Ok(()),
+        Err(_) => Err(EINVAL.into()),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::requests::{Backlog, Request, Requests, SharedBacklog};
 use super::stream::TcpStream;
-use crate::executor::{LocalCore, oneshot, runtime_ended};
+use crate::executor::{oneshot, runtime_ended};
 use machine::Address;
 use machine::task_sockets::Binding;
 use std::{fmt, io};
@@ -16,25 +16,7 @@ pub struct TcpListener {
 }
 
 impl TcpListener {
-    /// Listens at an IP address. Within the library, the address may also be that of a Unix socket.
-    pub(crate) async fn open(address: Address, is_tls: bool) -> io::Result<Self> {
-        let core = LocalCore::current();
-        let bind = || Self::bind_once(address.clone(), is_tls, &core.sockets);
-        match (bind().await, &address) {
-            // The io_uring of a killed process keeps its listeners for a moment after the process has exited.
-            (Err(error), &Address::Ip(at))
-                if error.kind() == io::ErrorKind::AddrInUse && !core.is_simulated =>
-            {
-                core.try_blocking(move || reactor::wait_for_dead_listeners(at.port()))
-                    .await
-                    .map_err(|_| error)?;
-                bind().await
-            }
-            (result, _) => result,
-        }
-    }
-
-    async fn bind_once(at: Address, is_tls: bool, requests: &Requests) -> io::Result<Self> {
+    pub(crate) async fn bind_once(at: Address, is_tls: bool, requests: &Requests) -> io::Result<Self> {
         let (sender, bound) = oneshot::channel();
         let backlog =
             SharedBacklog::new(Backlog { is_tls, bound: Some(sender).into(), ..Backlog::default() });

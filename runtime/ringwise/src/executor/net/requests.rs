@@ -51,7 +51,7 @@ impl Backlog {
 }
 
 #[derive(Clone, Default)]
-pub(in crate::executor) struct Requests(Rc<RefCell<VecDeque<Request>>>);
+pub(crate) struct Requests(Rc<RefCell<VecDeque<Request>>>);
 
 impl Requests {
     /// Requests a connection, unless a request is in progress.

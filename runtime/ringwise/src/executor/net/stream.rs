@@ -3,7 +3,6 @@
 use super::connection::{CHUNK_MAX, Connection, SharedConnection};
 use super::input::Unread;
 use super::requests::{Request, Requests};
-use crate::executor::LocalCore;
 use crate::executor::run_queue::yield_once;
 use machine::task_sockets::Socket;
 use machine::{Address, Blob, Dial, TlsSession};
@@ -57,10 +56,7 @@ impl TcpStream {
         Self(Owner { connection, requests: requests.clone(), socket: OnceCell::new() })
     }
 
-    /// Like [`connect`](Self::connect), with a choice of the local address, the name in the certificate, and the deadline. To compute
-    /// the deadline, convert a [`time::Instant`](crate::time::Instant) with `into`.
-    pub async fn dial(dial: Dial) -> io::Result<Self> {
-        let requests = &LocalCore::current().sockets;
+    pub(crate) async fn dial_through(dial: Dial, requests: &Requests) -> io::Result<Self> {
         let stream = Self::new(Rc::new(RefCell::new(Connection::new(dial.to.clone()))), requests);
         requests.push(Request::Dial(stream.0.connection.clone(), dial.into()));
         match poll_fn(|cx| stream.0.poll_writable(cx)).await {

@@ -1,7 +1,7 @@
 //! A bound UDP socket.
 
 use super::sockets::{Request, Shared, UdpQueue};
-use crate::executor::{LocalCore, oneshot, runtime_ended};
+use crate::executor::{oneshot, runtime_ended};
 use machine::udp::{Datagram, UdpAddresses, UdpId, UdpOptions, UdpRequest};
 use std::cell::Cell;
 use std::fmt;
@@ -21,9 +21,12 @@ pub struct UdpSocket {
 }
 
 impl UdpSocket {
-    pub(crate) async fn open(at: SocketAddr, is_shared: bool) -> io::Result<Self> {
-        let core = LocalCore::current();
-        let (id, queue) = (UdpId(core.next_serial()), &core.udp);
+    pub(crate) async fn bind_through(
+        id: UdpId,
+        at: SocketAddr,
+        is_shared: bool,
+        queue: &UdpQueue,
+    ) -> io::Result<Self> {
         let options = Cell::new(UdpOptions::DEFAULT);
         let mut socket = Self { id, address: at, options, shared: Rc::default(), queue: queue.clone() };
         let (sender, bound) = oneshot::channel();

@@ -41,7 +41,7 @@ pub(super) enum Request {
 }
 
 #[derive(Clone, Default)]
-pub(in crate::executor) struct UdpQueue(Rc<RefCell<VecDeque<(UdpId, Request)>>>);
+pub(crate) struct UdpQueue(Rc<RefCell<VecDeque<(UdpId, Request)>>>);
 
 impl UdpQueue {
     pub(super) fn push(&self, id: UdpId, request: Request) {
