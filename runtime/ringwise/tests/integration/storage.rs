@@ -212,6 +212,24 @@ async fn one_request_in_flight_keeps_the_order() -> io::Result<()> {
     Ok(())
 }
 
+#[ringwise::test(seeds = 10)]
+async fn dropped_writes_are_withdrawn_from_any_place_in_the_queue() -> io::Result<()> {
+    fs::set_requests_in_flight(1);
+    let file = Rc::new(File::create("log").await?);
+    file.set_len(100).await?;
+    let write = |file: Rc<File>, index| spawn(async move { file.write_all_at(&[1], index).await });
+    let writes = Vec::from_iter((0..100).map(|index| write(file.clone(), index)));
+    yield_now().await;
+    // The first write has already started.
+    let kept = Vec::from_iter((0..100).map(|index| u8::from(index == 0 || random().is_multiple_of(4))));
+    writes.iter().zip(&kept).filter(|(_, kept)| **kept == 0).for_each(|(write, _)| write.abort());
+    for write in writes {
+        write.await.unwrap_or(Ok(()))?;
+    }
+    assert_eq!(fs::read("log").await?, kept);
+    Ok(())
+}
+
 fn simulate(seed: u64, task: impl AsyncFn() -> io::Result<()> + Send + Sync + 'static) -> Sim {
     Sim::new(seed, Setup::new(App::new().main(async move |_| Ok(task().await?))).cores(1))
 }
