@@ -25,8 +25,8 @@ impl TcpListener {
         try_each(lookup_host(address).await?, async |at| Self::open(Address::Ip(at), false).await).await
     }
 
-    /// Like [`bind`](Self::bind), but clients must use [TLS](crate::guide::tls). `Runtime::tls` sets the certificate. The listener starts
-    /// handshakes without being asked, until 16 completed connections wait for its task.
+    /// Like [`bind`](Self::bind), but clients must use TLS. `Builder::tls` or `Runtime::tls` sets the certificate. The listener
+    /// starts handshakes without being asked, until 16 completed connections wait for its task.
     pub async fn bind_tls(address: impl ToSocketAddrs) -> io::Result<Self> {
         try_each(lookup_host(address).await?, async |at| Self::open(Address::Ip(at), true).await).await
     }

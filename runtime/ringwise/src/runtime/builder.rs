@@ -39,6 +39,8 @@ pub struct Builder {
     cores: Option<u16>,
     is_pinned: bool,
     shutdown_timeout: Option<Duration>,
+    #[cfg(feature = "tls")]
+    tls: Option<tls::TlsConfig>,
 }
 
 impl Builder {
@@ -66,6 +68,13 @@ impl Builder {
         Self { shutdown_timeout: Some(timeout), ..self }
     }
 
+    /// Sets the certificates of [`bind_tls`](crate::net::TcpListener::bind_tls) and [`connect_tls`](crate::net::TcpStream::connect_tls),
+    /// like [`Runtime::tls`].
+    #[cfg(feature = "tls")]
+    pub fn tls(self, config: tls::TlsConfig) -> Self {
+        Self { tls: Some(config), ..self }
+    }
+
     /// Like [`block_on`](crate::block_on), with these settings.
     ///
     /// # Errors
@@ -80,6 +89,10 @@ impl Builder {
         runtime.settings.pinned = self.is_pinned;
         if let Some(timeout) = self.shutdown_timeout {
             runtime = runtime.shutdown_timeout(timeout);
+        }
+        #[cfg(feature = "tls")]
+        if let Some(config) = self.tls {
+            runtime = runtime.tls(config);
         }
         runtime.block_on_as::<PlainService, F>(APP, future)
     }

@@ -233,8 +233,20 @@ fn tls_stream_checks_the_name_connects_before_the_accept_and_moves() {
         );
         let mut tls = ringwise::TlsConfig::with_certificate(&certificate, key);
         tls.dial.as_mut().unwrap().ca = Some(certificate.into());
+        ringwise::Builder::new().tls(tls.clone()).block_on(connect_without_an_app()).unwrap().unwrap();
         Runtime::new(app).tls(tls)
     });
+}
+
+#[cfg(feature = "tls")]
+async fn connect_without_an_app() -> std::io::Result<()> {
+    let listener = ringwise::net::TcpListener::bind_tls("127.0.0.1:0").await?;
+    let tls = Some(ringwise::Tls { server_name: "echo".into() });
+    let by = (ringwise::time::Instant::now() + 60 * SECOND).into();
+    let _client =
+        TcpStream::dial(ringwise::Dial { to: listener.local_addr()?.into(), from: None, tls, by }).await?;
+    assert!(listener.accept().await?.0.tls_session().is_some());
+    Ok(())
 }
 
 #[test]
