@@ -183,7 +183,7 @@ impl Executor {
         match operation {
             Operation::Spawn(task) => self.tasks.spawn(task),
             Operation::RunOn(to, job) if to == cx.core() => job(&self.core),
-            Operation::RunOn(to, job) => self.jobs.send(&self.core, to, job, JOB_BYTES, cx),
+            Operation::RunOn(to, job) => self.jobs.send(to, job, JOB_BYTES, cx),
             Operation::Block(work, result) => self.pool.run(work, result, cx),
             Operation::QueueBlocking(work) => self.pool.queue(work, cx),
             Operation::Move(stream, to, serve) if to == cx.core() => self.tasks.spawn(serve(stream)),

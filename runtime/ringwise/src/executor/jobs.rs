@@ -1,7 +1,7 @@
 //! The closures that the executors of different cores send to each other.
 //!
-//! A shutdown must wait for the jobs that are on their way, so their receivers confirm them. At other times, a confirmation would only
-//! wake the sender in vain. Parcels stay in order, so one confirmed job at the start of the shutdown covers all earlier ones.
+//! A shutdown must wait for the jobs that are on their way. It therefore sends a *probe* after them, which the receiver confirms. Parcels
+//! stay in order, so a confirmed probe covers all earlier jobs.
 
 use super::local_core::{Job, LocalCore};
 use machine::{Context, CoreId, Parcel};
@@ -11,28 +11,21 @@ pub(crate) const JOB_BYTES: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Jobs {
-    has_sent: bool,
-    unconfirmed: usize,
+    /// Whether a job has been sent since the last probes.
+    has_unprobed: bool,
+    unconfirmed_probes: usize,
 }
 
 pub(super) enum JobParcel {
-    Run { job: Job, needs_confirmation: bool },
+    Run(Job),
+    Probe,
     Confirm,
 }
 
 impl Jobs {
-    pub(super) fn send(
-        &mut self,
-        from: &LocalCore,
-        to: CoreId,
-        job: Job,
-        bytes: usize,
-        cx: &mut impl Context,
-    ) {
-        let needs_confirmation = from.is_shutting_down();
-        self.has_sent = true;
-        self.unconfirmed += usize::from(needs_confirmation);
-        cx.send_parcel(to, Parcel::new(JobParcel::Run { job, needs_confirmation }, bytes));
+    pub(super) fn send(&mut self, to: CoreId, job: Job, bytes: usize, cx: &mut impl Context) {
+        self.has_unprobed = true;
+        cx.send_parcel(to, Parcel::new(JobParcel::Run(job), bytes));
     }
 
     pub(super) fn receive(
@@ -43,26 +36,27 @@ impl Jobs {
         cx: &mut impl Context,
     ) {
         match parcel {
-            JobParcel::Run { job, needs_confirmation } => {
-                job(core);
-                if needs_confirmation {
-                    cx.send_parcel(from, Parcel::new(JobParcel::Confirm, JOB_BYTES));
-                }
-            }
-            JobParcel::Confirm => self.unconfirmed -= 1,
+            JobParcel::Run(job) => job(core),
+            JobParcel::Probe => cx.send_parcel(from, Parcel::new(JobParcel::Confirm, JOB_BYTES)),
+            JobParcel::Confirm => self.unconfirmed_probes -= 1,
         }
     }
 
-    pub(super) fn on_shutdown(&mut self, core: &LocalCore, cx: &mut impl Context) {
-        if self.has_sent {
-            for to in core.shard.all_cores().filter(|to| *to != core.shard.core) {
-                self.send(core, to, Box::new(|_| {}), JOB_BYTES, cx);
-            }
-        }
+    pub(super) fn has_unprobed(&self) -> bool {
+        self.has_unprobed
     }
 
-    /// Returns whether all jobs have arrived. It is meaningful only during a shutdown.
-    pub(super) fn have_arrived(&self) -> bool {
-        self.unconfirmed == 0
+    pub(super) fn is_probing(&self) -> bool {
+        self.unconfirmed_probes > 0
+    }
+
+    /// Sends a probe to each other core.
+    pub(super) fn probe(&mut self, cx: &mut impl Context) {
+        self.has_unprobed = false;
+        let shard = cx.shard();
+        for to in shard.all_cores().filter(|to| *to != shard.core) {
+            self.unconfirmed_probes += 1;
+            cx.send_parcel(to, Parcel::new(JobParcel::Probe, JOB_BYTES));
+        }
     }
 }

@@ -22,6 +22,9 @@ const EXTRA_POLLS: usize = 256;
 /// After the last work, a core erases the other reports at most this often. Tasks that keep calling each other delay the shutdown no
 /// further.
 const ERASURES_MAX: u32 = 32;
+/// In each phase after the last work, a core [probes](super::jobs) for its jobs at most this often. Under a steady load, some job is
+/// always on its way.
+const PROBES_MAX: u32 = 32;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Phase {
@@ -87,6 +90,7 @@ pub(super) struct Shutdown {
     has_run: Cell<bool>,
     polls_owed: Cell<usize>,
     erasures_left: Cell<u32>,
+    probes_left: Cell<u32>,
     /// The number of tasks that this core has sent to other cores, less those that it has received.
     tasks_sent: Cell<i64>,
 }
@@ -134,6 +138,16 @@ impl Shutdown {
     pub(super) fn count_work(&self, ready_tasks: usize) {
         self.has_worked.set(true);
         self.polls_owed.set(ready_tasks + EXTRA_POLLS);
+        self.probes_left.set(PROBES_MAX);
+    }
+
+    #[inline]
+    pub(super) fn may_probe(&self) -> bool {
+        self.is_under_way() && self.probes_left.get() > 0
+    }
+
+    pub(super) fn count_probe(&self) {
+        self.probes_left.update(|left| left - 1);
     }
 
     #[inline]
@@ -160,8 +174,11 @@ impl Shutdown {
     /// Reports as far as the core's activity allows, and returns whether all cores are quiet. Call it after each event of a shutdown.
     pub(super) fn advance(&self, activity: &impl Activity, cx: &mut impl Context) -> bool {
         let has_work = activity.has_work();
-        if self.was_working.replace(has_work) && has_work {
-            return false;
+        match (self.was_working.replace(has_work), has_work) {
+            (true, true) => return false,
+            // The last jobs of this work need a probe, even if it was no task.
+            (true, false) => self.probes_left.set(PROBES_MAX),
+            (false, _) => {}
         }
         self.has_worked.update(|has_worked| has_worked || has_work);
         // The activity is checked under the lock. Otherwise another core could wake a task and report between the answer and our report.
@@ -181,12 +198,16 @@ impl Shutdown {
 
     fn follow(&self, reports: &Reports, activity: &impl Activity) {
         let phase = if self.has_worked.get() { Phase::Draining } else { reports.phase };
-        if self.phase.replace(phase) != phase && phase == Phase::Flushing {
-            activity.begin_flush();
+        if self.phase.replace(phase) != phase {
+            self.probes_left.set(PROBES_MAX);
+            if phase == Phase::Flushing {
+                activity.begin_flush();
+            }
         }
         if self.generation.replace(reports.generation) != reports.generation {
             self.polls_owed.set(activity.ready_tasks() + EXTRA_POLLS);
             self.erasures_left.set(ERASURES_MAX);
+            self.probes_left.set(PROBES_MAX);
         }
     }
 

@@ -104,7 +104,11 @@ impl Executor {
     #[inline]
     pub(crate) fn end_turn(&mut self, cx: &mut impl Context) {
         if let Some(collect) = self.core.collector.take() {
-            collect(&self.core, &mut |to, job, bytes| self.jobs.send(&self.core, to, job, bytes, cx));
+            collect(&self.core, &mut |to, job, bytes| self.jobs.send(to, job, bytes, cx));
+        }
+        if self.shutdown.may_probe() && self.jobs.has_unprobed() && !self.jobs.is_probing() {
+            self.shutdown.count_probe();
+            self.jobs.probe(cx);
         }
         self.sockets.end_turn();
         self.turn_began = None;

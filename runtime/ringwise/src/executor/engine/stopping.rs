@@ -17,7 +17,9 @@ impl<U: User> Activity for Whole<'_, U> {
     }
 
     fn has_calls(&self) -> bool {
-        !self.0.jobs.have_arrived() || self.0.core.collector.get().is_some() || self.1.has_calls()
+        let Executor { jobs, core, shutdown, .. } = self.0;
+        let will_probe = shutdown.may_probe() && (jobs.has_unprobed() || core.collector.get().is_some());
+        will_probe || jobs.is_probing() || self.1.has_calls()
     }
 
     fn begin_flush(&self) {
@@ -49,7 +51,6 @@ impl Executor {
         cx.set_timer_at(SHUTDOWN_TIMER, by);
         self.tasks.cancel_if(|role| role == Role::Background);
         self.core.begin_shutdown(by);
-        self.jobs.on_shutdown(&self.core, cx);
         // The shutdown counts polls to know that every woken task has run, so it needs them all in one queue.
         self.core.run_queue.ignore_groups();
         self.scheduler = Scheduler::default();
