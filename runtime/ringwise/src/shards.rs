@@ -74,6 +74,7 @@ impl<T: 'static> Sharded<T> {
     ///
     /// # Errors
     /// Returns the error of the closure. Fails with `NotConnected`, without running it, if the shards are stopping or have stopped.
+    /// A call that the end of the runtime cancels fails in the same way, but may have run in part.
     ///
     /// # Panics
     /// The future passes on a panic of the closure. The shard keeps serving other calls.

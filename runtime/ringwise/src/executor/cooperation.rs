@@ -16,14 +16,14 @@ const TIME_MAX: Duration = Duration::from_micros(100);
 
 /// The operations that have completed in the current poll.
 #[derive(Default)]
-pub(super) struct Cooperation {
+pub(crate) struct Cooperation {
     operations: Cell<u32>,
     first_at: Cell<Instant>,
 }
 
 impl Cooperation {
     #[inline]
-    pub(super) fn begin_poll(&self) {
+    pub(crate) fn begin_poll(&self) {
         self.operations.set(0);
     }
 

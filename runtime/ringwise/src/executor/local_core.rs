@@ -74,7 +74,7 @@ pub(crate) struct Shared {
     pub(crate) shutdown_watchers: ShutdownWatchers,
     pub(crate) rng: RefCell<Rng>,
     pub(super) run_queue: Rc<RunQueue>,
-    pub(super) cooperation: Cooperation,
+    pub(crate) cooperation: Cooperation,
     /// The group of the task that is being polled.
     pub(super) group: RefCell<Option<Group>>,
     pub(super) timers: Timers,

@@ -33,7 +33,7 @@ pub(crate) enum Role {
     Background,
     /// The background write of a file. It is never cancelled, and the file queue decides whether a shutdown waits for it.
     FileWrite,
-    /// Like `Local`, but the task is dropped just before the streams close, so its destructor can still write.
+    /// Like `Local`, but the task outlives the main task. It is dropped just before the streams close, so its destructor can still write.
     Relay,
 }
 

@@ -43,6 +43,9 @@ struct Typed<T, F, R> {
     shard_type: PhantomData<fn(T)>,
 }
 
+/// The reply to a call that was dropped while it ran. Its caller has already learned that from the dropped completion.
+pub(super) struct Cancelled;
+
 pub(super) fn new<T: 'static, R: Send + 'static>(
     set: SetId,
     partition: usize,
@@ -79,6 +82,18 @@ where
 
     fn is_abandoned(&self) -> bool {
         self.completion.is_abandoned()
+    }
+}
+
+impl Content for Cancelled {
+    fn start(self: Box<Self>, _: Rc<dyn Any>) -> BoxFuture<Box<dyn Content>> {
+        unreachable!("a reply is not started")
+    }
+
+    fn finish(self: Box<Self>) {}
+
+    fn is_abandoned(&self) -> bool {
+        true
     }
 }
 

@@ -3,7 +3,7 @@
 //! The calls and replies of a turn travel to each core as one job. A task, the *dispatcher*, starts the arrived calls in order and polls
 //! each once. Most calls end there. Only a call that has to wait becomes a task of its own.
 
-use super::call::{Content, Envelope};
+use super::call::{Cancelled, Content, Envelope};
 use super::lane::{Bundle, Lane};
 use super::layout::SetId;
 use super::members::Members;
@@ -35,6 +35,16 @@ pub(super) struct Hub {
     has_dispatcher: Cell<bool>,
     /// Whether the executor will call [`send_bundles`] at the end of this turn.
     will_send: Cell<bool>,
+}
+
+/// Answers a call that has had to wait, even if its task is cancelled. A stop would otherwise wait for that call forever.
+struct ReplyOnDrop {
+    hub: Rc<Hub>,
+    caller: CoreId,
+    set: SetId,
+    partition: usize,
+    bytes: usize,
+    content: Option<Box<dyn Content>>,
 }
 
 impl Hub {
@@ -79,7 +89,8 @@ impl Hub {
 
     fn receive(&self, core: &LocalCore, from: CoreId, Bundle { calls, replies, started_bytes }: Bundle) {
         if !calls.is_empty() && !self.has_dispatcher.replace(true) {
-            core.start(Role::Local, CALL, dispatch());
+            // Destructors may still make calls after the end of the main task has cancelled the local tasks.
+            core.start(Role::Relay, CALL, dispatch());
         }
         self.arrived.borrow_mut().extend(calls.into_iter().map(|call| (from, call)));
         replies.into_iter().for_each(|reply| self.finish(reply));
@@ -101,14 +112,16 @@ impl Hub {
         };
         let mut future = call.content.start(shard);
         let Envelope { set, partition, bytes, .. } = call;
+        // If the calls shared one limit, a free mutex would make a call yield to later ones.
+        core.cooperation.begin_poll();
         // A call that waits gets a real waker from the first poll of its task.
         if let Poll::Ready(content) = self.poll(set, &mut future, &mut Context::from_waker(Waker::noop())) {
             return self.reply(core, caller, Envelope { set, partition, bytes, content });
         }
-        let hub = self.clone();
+        let mut reply = ReplyOnDrop { hub: self.clone(), caller, set, partition, bytes, content: None };
         core.start(Role::Local, CALL, async move {
-            let content = poll_fn(|cx| hub.poll(set, &mut future, cx)).await;
-            hub.reply(&LocalCore::current(), caller, Envelope { set, partition, bytes, content });
+            reply.content = Some(poll_fn(|cx| reply.hub.poll(set, &mut future, cx)).await);
+            drop(reply);
         });
     }
 
@@ -133,6 +146,14 @@ impl Hub {
         } else {
             self.change_lane(core, caller, |lane| lane.push_reply(reply));
         }
+    }
+}
+
+impl Drop for ReplyOnDrop {
+    fn drop(&mut self) {
+        let Self { caller, set, partition, bytes, .. } = *self;
+        let content = self.content.take().unwrap_or_else(|| Box::new(Cancelled));
+        self.hub.reply(&LocalCore::current(), caller, Envelope { set, partition, bytes, content });
     }
 }
 

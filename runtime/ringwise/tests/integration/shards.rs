@@ -1,11 +1,11 @@
 //! Tests `Sharded` in the simulator and on real cores.
 
-use ringwise::app::Core;
+use ringwise::app::{App, AppService, Core};
 use ringwise::shards::{Call, Sharded};
-use ringwise::sim::Faults;
+use ringwise::sim::{self, Faults, Simulation};
 use ringwise::task::{cores, spawn, spawn_on, yield_now};
 use ringwise::time::{Duration, sleep, timeout};
-use ringwise::{CoreId, block_on};
+use ringwise::{CoreId, NodeId, block_on};
 use std::cell::{Cell, RefCell};
 use std::future::pending;
 use std::io::{self, ErrorKind};
@@ -111,6 +111,22 @@ everywhere! {
             for (number, call) in calls.into_iter().enumerate() {
                 assert_eq!(call.await?, number);
             }
+        }
+        Ok(())
+    }
+
+    async fn a_free_mutex_does_not_let_later_calls_overtake() {
+        let shards = Sharded::start(1, async |_| Ok((ringwise::sync::Mutex::new(()), Cell::new(0)))).await?;
+        let calls: Vec<_> = (0..1000)
+            .map(|number| shards.call_partition(0, async move |(mutex, next)| {
+                if number % 2 == 0 {
+                    drop(mutex.lock().await);
+                }
+                Ok(next.replace(next.get() + 1))
+            }))
+            .collect();
+        for (number, call) in calls.into_iter().enumerate() {
+            assert_eq!(call.await?, number);
         }
         Ok(())
     }
@@ -324,6 +340,60 @@ fn the_end_of_main_waits_for_a_dropped_stop() {
     };
     block_on(main).unwrap();
     assert_eq!(*finished.lock().unwrap(), 4);
+}
+
+#[test]
+fn a_destructor_can_stop_shards_whose_calls_the_end_of_main_has_cancelled() {
+    struct StopsOnDrop(Sharded<Cell<usize>>, Arc<AtomicUsize>);
+    impl Drop for StopsOnDrop {
+        fn drop(&mut self) {
+            let finished = self.1.clone();
+            drop(self.0.stop(async move |_| Ok(_ = finished.fetch_add(1, Ordering::SeqCst))));
+        }
+    }
+    for is_busy in [false, true] {
+        let finished = Arc::new(AtomicUsize::new(0));
+        let main = async {
+            let shards = counters(1).await.unwrap();
+            let guard = StopsOnDrop(shards.clone(), finished.clone());
+            spawn(async move {
+                if is_busy {
+                    loop {
+                        guard.0.call_partition(0, async |_| Ok(())).await.unwrap();
+                    }
+                }
+                guard.0.call_partition(0, async |_| pending::<io::Result<()>>().await).await.unwrap();
+                drop(guard);
+            });
+            sleep(Duration::from_millis(5)).await;
+        };
+        ringwise::Builder::new().cores(1).block_on(main).unwrap();
+        assert_eq!(finished.load(Ordering::SeqCst), 1);
+    }
+}
+
+#[test]
+fn tasks_that_keep_calling_do_not_make_a_shutdown_time_out() {
+    let app = App::new().background(async |_| {
+        let shards = Sharded::start_on_each_core(async |_| Ok(())).await?;
+        for core in cores() {
+            for partition in 0..shards.partitions() {
+                let shards = shards.clone();
+                spawn_on(core, async move || {
+                    while partition != core.index()
+                        && shards.call_partition(partition, async |()| Ok(())).await.is_ok()
+                    {
+                    }
+                });
+            }
+        }
+        Ok(())
+    });
+    sim::seeds(2).cores(8).run(app, |sim: &mut Simulation<AppService>| {
+        sim.run_for(Duration::from_millis(5));
+        sim.drain(NodeId(0));
+        assert!(sim.run_within(Duration::from_millis(100), |sim| sim.drained(NodeId(0))));
+    });
 }
 
 #[test]
