@@ -1,5 +1,7 @@
 //! Tests `Sharded` in the simulator and on real cores.
 
+#![expect(clippy::unit_arg, reason = "`Ok(change())` keeps the closure of a call on one line")]
+
 use ringwise::app::{App, AppService, Core};
 use ringwise::shards::{Call, Sharded};
 use ringwise::sim::{self, Faults, Simulation};
