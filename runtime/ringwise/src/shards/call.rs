@@ -36,7 +36,7 @@ pub(super) trait Content: Send {
     fn is_abandoned(&self) -> bool;
 }
 
-struct Typed<T, F, R> {
+struct Invocation<T, F, R> {
     body: Option<F>,
     result: Option<Result<io::Result<R>, JoinError>>,
     completion: Completion<io::Result<R>>,
@@ -53,11 +53,12 @@ pub(super) fn new<T: 'static, R: Send + 'static>(
     body: impl AsyncFnOnce(&T) -> io::Result<R> + Send + 'static,
 ) -> (Envelope, Call<R>) {
     let (completion, handle) = join_handle::channel();
-    let content = Box::new(Typed { body: Some(body), result: None, completion, shard_type: PhantomData });
+    let content =
+        Box::new(Invocation { body: Some(body), result: None, completion, shard_type: PhantomData });
     (Envelope { set, partition, bytes, content }, Call(handle))
 }
 
-impl<T: 'static, F, R: Send + 'static> Content for Typed<T, F, R>
+impl<T: 'static, F, R: Send + 'static> Content for Invocation<T, F, R>
 where
     F: AsyncFnOnce(&T) -> io::Result<R> + Send + 'static,
 {
