@@ -98,7 +98,7 @@ pub use message::{Archived, FromArchived, Message};
 pub use metrics::Metrics;
 pub use names::distinct_addresses;
 #[doc(hidden)]
-pub use panics::{catch_panic, is_catching_panics};
+pub use panics::{catch_panic, is_catching_panics, record_caught_panic, take_caught_panic};
 pub use parcel::Parcel;
 #[doc(hidden)]
 pub use released::*;

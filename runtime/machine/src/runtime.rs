@@ -78,4 +78,12 @@ pub trait RuntimeStatus {
     /// Returns the total time for which the CPUs that the process may use have been idle, or `None` if it is unknown. The resolution is
     /// 10 ms. This method reads a file of the kernel, which takes tens of microseconds.
     fn idle_cpu_time(self) -> Option<Duration>;
+
+    /// Returns whether a simulation asks the service to choose randomly wherever it promises no order.
+    fn varies_order(self) -> bool
+    where
+        Self: Sized,
+    {
+        false
+    }
 }

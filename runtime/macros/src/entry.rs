@@ -5,6 +5,9 @@
 use proc_macro::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
 
 const SUPPORT: &str = "::ringwise::macro_support";
+const SIMULATION_OPTIONS: [&str; 7] =
+    ["cores", "seeds", "faults", "timeout", "fail_on_panics", "vary_order", "check_determinism"];
+const SIMULATION_ADVICE: &str = "the options are `cores`, `seeds`, `faults`, `timeout`, `fail_on_panics`, `vary_order` and `check_determinism`";
 
 /// A message for the user, and the code that it refers to.
 type Mistake = (Span, String);
@@ -30,16 +33,25 @@ pub(crate) fn main(options: TokenStream, item: TokenStream) -> Result<TokenStrea
 pub(crate) fn test(options: TokenStream, item: TokenStream) -> Result<TokenStream, Mistake> {
     let options = Options::parse(options)?;
     let function = Function::parse(item)?;
-    options.allow(
-        &["cores", "seeds", "faults", "timeout"],
-        "the options are `cores`, `seeds`, `faults` and `timeout`",
-    )?;
+    options.allow(&SIMULATION_OPTIONS, SIMULATION_ADVICE)?;
     let function = if let Some(seeds) = options.get("seeds") {
-        simulated(seeds, &options, function)
+        simulated(&format!("{SUPPORT}::simulate"), call("::ringwise::sim::seeds", seeds), &options, function)
     } else {
         options.allow(&["cores"], "it needs `seeds`, which selects the simulator")?;
         on_real_cores("test", ".cores(1)", &options, function)
     };
+    Ok(TokenStream::from_iter([code("#[::core::prelude::v1::test]"), function]))
+}
+
+pub(crate) fn simulation(options: TokenStream, item: TokenStream) -> Result<TokenStream, Mistake> {
+    let options = Options::parse(options)?;
+    options.allow(&SIMULATION_OPTIONS, SIMULATION_ADVICE)?;
+    let function =
+        Function::parse_with(item, true, "expected an `async fn` with the parameter `world: World`")?;
+    let seeds =
+        options.get("seeds").ok_or((Span::call_site(), "expected the option `seeds = 100`".into()))?;
+    let function =
+        simulated("::ringwise::world::run", call("::ringwise::world::seeds", seeds), &options, function);
     Ok(TokenStream::from_iter([code("#[::core::prelude::v1::test]"), function]))
 }
 
@@ -58,18 +70,26 @@ fn on_real_cores(runner: &str, defaults: &str, options: &Options, function: Func
 }
 
 /// Each option calls the method of `sim::Runs` that has its name.
-fn simulated(seeds: TokenStream, options: &Options, function: Function) -> TokenStream {
-    let mut arguments = call("::ringwise::sim::seeds", seeds);
+fn simulated(runner: &str, runs: TokenStream, options: &Options, function: Function) -> TokenStream {
+    let mut arguments = runs;
     arguments.extend(code(&format!(".timeout({SUPPORT}::SIMULATION_TIMEOUT)")));
     for (name, value) in options.0.iter().filter(|(name, _)| name.to_string() != "seeds") {
         arguments.extend(call(&format!(".{name}"), value.clone()));
     }
     arguments.extend(code(&format!(", {}", function.name)));
-    Function { output: TokenStream::new(), ..function }.wrap(call(&format!("{SUPPORT}::simulate"), arguments))
+    Function { output: TokenStream::new(), ..function }.wrap(call(runner, arguments))
 }
 
 impl Function {
     fn parse(item: TokenStream) -> Result<Self, Mistake> {
+        Self::parse_with(
+            item,
+            false,
+            "expected an `async fn` without parameters; elsewhere, call `ringwise::block_on`",
+        )
+    }
+
+    fn parse_with(item: TokenStream, has_parameters: bool, advice: &str) -> Result<Self, Mistake> {
         let tokens = Vec::from_iter(item);
         let start = tokens
             .iter()
@@ -77,7 +97,7 @@ impl Function {
         let (head, inner) = tokens.split_at(start.unwrap_or(tokens.len()));
         match inner {
             [_, _, TokenTree::Ident(name), TokenTree::Group(parameters), output @ .., _]
-                if parameters.stream().is_empty() =>
+                if parameters.stream().is_empty() != has_parameters =>
             {
                 Ok(Self {
                     head: stream(head),
@@ -86,10 +106,7 @@ impl Function {
                     inner: stream(inner),
                 })
             }
-            _ => Err((
-                Span::call_site(),
-                "expected an `async fn` without parameters; elsewhere, call `ringwise::block_on`".into(),
-            )),
+            _ => Err((Span::call_site(), advice.into())),
         }
     }
 

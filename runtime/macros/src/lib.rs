@@ -1,4 +1,4 @@
-//! The attributes `#[ringwise::main]`, `#[ringwise::test]` and `#[ringwise::message]`.
+//! The attributes `#[ringwise::main]`, `#[ringwise::test]`, `#[ringwise::simulation]` and `#[ringwise::message]`.
 #![forbid(unsafe_code)]
 
 mod entry;
@@ -27,9 +27,26 @@ pub fn main(options: TokenStream, item: TokenStream) -> TokenStream {
 /// | `seeds = 100` | Runs the test in the simulator, once for each seed. A failure prints the command that repeats it |
 /// | `faults = Faults::rough()` | The faults that the simulator injects. By default there are none |
 /// | `timeout = Duration::from_secs(60)` | The limit on virtual time. The default is 30 days |
+/// | `fail_on_panics = true`, `vary_order = true`, `check_determinism = true` | The checks that `#[ringwise::simulation]` makes by default |
 #[proc_macro_attribute]
 pub fn test(options: TokenStream, item: TokenStream) -> TokenStream {
     entry::test(options, item).unwrap_or_else(entry::compile_error)
+}
+
+/// Runs an `async fn` with the parameter `world: ringwise::world::World` as a test of a whole simulated system, once for each seed.
+///
+/// | option | effect |
+/// |---|---|
+/// | `seeds = 100` | The number of runs. A failure prints the command that repeats its run |
+/// | `cores = 4` | The number of cores of each node. The default is 1 |
+/// | `faults = Faults::rough()` | The faults that the simulator injects. By default there are none |
+/// | `timeout = Duration::from_secs(60)` | The limit on virtual time. The default is 30 days |
+/// | `fail_on_panics = false` | Lets tasks panic, as they may on real cores |
+/// | `vary_order = false` | Runs ready tasks in the order in which they were woken, instead of a random one |
+/// | `check_determinism = false` | Does not run the first seed a second time |
+#[proc_macro_attribute]
+pub fn simulation(options: TokenStream, item: TokenStream) -> TokenStream {
+    entry::simulation(options, item).unwrap_or_else(entry::compile_error)
 }
 
 /// Marks a struct or an enum as a message between the cores of a service. If the message contains other types that you

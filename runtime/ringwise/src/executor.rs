@@ -12,7 +12,7 @@
 mod budget;
 mod cooperation;
 mod engine;
-mod entered;
+pub(crate) mod entered;
 pub(crate) mod fs;
 pub(crate) mod group;
 pub(crate) mod jobs;

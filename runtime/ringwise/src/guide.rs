@@ -79,6 +79,9 @@ pub mod outgoing {}
 #[cfg(feature = "tls")]
 #[doc = page!("tls")]
 pub mod tls {}
+#[cfg(feature = "test")]
+#[doc = page!("testing")]
+pub mod testing {}
 #[doc = page!("simulation")]
 pub mod simulation {}
 #[doc = page!("deploying")]

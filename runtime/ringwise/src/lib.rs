@@ -51,6 +51,7 @@
 //! | tables, transactions, migrations and backups | `app::data` |
 //! | storing tables on one node or in a cluster | `app::storage` |
 //! | a durable map, and a replicated state machine | `durable_map`, `raft` |
+//! | simulated tests of whole systems | `world` |
 //! | HTTP in simulated tests | `sim_http` |
 #![forbid(unsafe_code)]
 
@@ -95,6 +96,8 @@ pub mod task;
 #[cfg(feature = "tasks")]
 pub mod time;
 pub mod types;
+#[cfg(feature = "test")]
+pub mod world;
 
 pub use durable_map::{DurableMap, StoreError};
 pub use error::{Error, Result};
@@ -118,7 +121,7 @@ pub use ringwise_macros::main;
 pub use ringwise_macros::message;
 #[cfg(feature = "test")]
 #[doc(inline)]
-pub use ringwise_macros::test;
+pub use ringwise_macros::{simulation, test};
 pub use rkyv;
 #[cfg(feature = "tasks")]
 pub use runtime::builder::{Builder, block_on};

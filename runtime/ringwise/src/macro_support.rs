@@ -3,6 +3,7 @@
 use crate::executor::{LocalCore, Program};
 use crate::runtime::block_on::{PlainConfig, PlainService};
 use crate::runtime::builder::Builder;
+use crate::task::JoinHandle;
 use reactor::fatal;
 use sim::{Runs, Simulation};
 use std::panic::resume_unwind;
@@ -14,7 +15,7 @@ use std::time::Duration;
 pub const SIMULATION_TIMEOUT: Duration = Duration::from_hours(30 * 24);
 
 /// The limit on the events of one seed. A stuck test with a fast timer would need hours to reach its timeout.
-const EVENTS_MAX: u32 = 10_000_000;
+pub(crate) const EVENTS_MAX: u32 = 10_000_000;
 
 /// Runs `main`, and exits if the runtime fails.
 pub fn main<F: Future>(runtime: Builder, main: F) -> F::Output {
@@ -38,7 +39,7 @@ pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn()
             core.process.keep_default_actions();
             let handle = core.spawn(async move {
                 LocalCore::current().process.begin_main();
-                test().await.report()
+                test().await.report() == ExitCode::SUCCESS
             });
             sender.send(handle).expect("the receiver outlives the simulations");
         })
@@ -48,19 +49,22 @@ pub fn simulate<F: Future<Output: Termination> + 'static>(runs: Runs, test: fn()
         let timeout = sim.patience();
         let mut events = 0..EVENTS_MAX;
         sim.run_within(timeout, |_| handle.is_finished() || events.next().is_none());
-        let limit = if events.is_empty() {
-            format!("{EVENTS_MAX} events")
-        } else {
-            format!("{timeout:?} of virtual time")
-        };
-        assert!(
-            handle.is_finished(),
-            "the test did not end within {limit}. It is stuck, or it waits for a real thread"
-        );
-        match handle.take_result().expect("the test has ended") {
-            Ok(status) => assert!(status == ExitCode::SUCCESS, "the test returned an error"),
-            Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-            Err(_) => panic!("the test was cancelled, because its node was killed"),
-        }
+        assert!(handle.is_finished(), "{}", stuck_message(!events.is_empty(), timeout));
+        check_outcome(&handle);
     });
+}
+
+pub(crate) fn stuck_message(has_timed_out: bool, timeout: Duration) -> String {
+    let limit =
+        if has_timed_out { format!("{timeout:?} of virtual time") } else { format!("{EVENTS_MAX} events") };
+    format!("the test did not end within {limit}. It is stuck, or it waits for a real thread")
+}
+
+/// Panics unless the task of a simulated test, which has ended, has returned true.
+pub(crate) fn check_outcome(test: &JoinHandle<bool>) {
+    match test.take_result().expect("the test has ended") {
+        Ok(has_succeeded) => assert!(has_succeeded, "the test returned an error"),
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        Err(_) => panic!("the test was cancelled, because its node was killed"),
+    }
 }

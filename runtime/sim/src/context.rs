@@ -11,7 +11,7 @@ mod task_sockets;
 use crate::borrowed_output::BorrowedOutput;
 use crate::direct_socket::{Calls, DirectSocket};
 use crate::disk::Log;
-use crate::setup::Limits;
+use crate::setup::{Checks, Limits};
 use crate::timer_waker::WokenTimer;
 use core::ops::Range;
 use core::time::Duration;
@@ -104,6 +104,8 @@ pub(crate) enum Request {
     Dial(ConnId, Dial),
     CloseListener(ListenerId),
     ShutDown,
+    /// Adds the name of a part of the event, such as a task, to the trace.
+    TracePart(String),
     Listen {
         listener: ListenerId,
         at: Address,
@@ -270,6 +272,7 @@ pub(crate) struct ProcessState {
     pub(crate) generation: u64,
     pub(crate) buffered_bytes: SharedTotal,
     pub(crate) woken_timers: Sender<WokenTimer>,
+    pub(crate) checks: Checks,
 }
 
 /// One core's pending requests, and the state from which it answers the service's queries.

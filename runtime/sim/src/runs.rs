@@ -1,15 +1,21 @@
 //! Runs one test for many seeds. This is the usual entry point for simulation tests.
 
+use crate::seeds::is_single_seed;
+use crate::setup::Checks;
 use crate::{Faults, Setup, Simulation, for_seeds};
 use core::time::Duration;
 use machine::Service;
+
+const CAUSES_OF_NONDETERMINISM: &str = "The usual causes are the order of a `HashMap` or a `HashSet`, the clocks of `std::time`, random \
+    numbers that do not come from the seed, `tokio::select!` without `biased`, real threads, and a `static` or `thread_local!` value that \
+    outlives a run.";
 
 /// Prepares a test run for the seeds `0..count`. By default, the simulation has one node, one core and no faults.
 ///
 /// `RINGWISE_SEED` selects a single seed and `RINGWISE_SEEDS` selects a different range. See [`for_seeds`].
 #[must_use]
 pub fn seeds(count: u64) -> Runs {
-    Runs { count, setup: Setup::new(()).all_logs(), starts_nodes: true }
+    Runs { count, setup: Setup::new(()).all_logs(), starts_nodes: true, checks: Checks::default() }
 }
 
 /// A builder that configures the simulation in which a test runs, once for each seed. Created by [`seeds()`].
@@ -18,6 +24,7 @@ pub struct Runs {
     count: u64,
     setup: Setup<()>,
     starts_nodes: bool,
+    checks: Checks,
 }
 
 impl Runs {
@@ -52,6 +59,27 @@ impl Runs {
         Self { setup: Setup { patience: timeout, ..self.setup }, ..self }
     }
 
+    /// Makes every panic in a task, a handler or a blocking closure fail the test. By default, such a panic is handled as on real cores:
+    /// it is logged, or passed to the task's handle.
+    #[must_use]
+    pub fn fail_on_panics(self, fails_on_panics: bool) -> Self {
+        Self { checks: Checks { fails_on_panics, ..self.checks }, ..self }
+    }
+
+    /// Makes the seed choose which of a core's ready tasks runs next. By default, they run in the order in which they were woken, which the
+    /// runtime does not promise.
+    #[must_use]
+    pub fn vary_order(self, varies_order: bool) -> Self {
+        Self { checks: Checks { varies_order, ..self.checks }, ..self }
+    }
+
+    /// Runs the first seed twice, and fails the test with the first step that differs. A seed can repeat a failure only if none does. A
+    /// seed that `RINGWISE_SEED` selects runs only once.
+    #[must_use]
+    pub fn check_determinism(self, keeps_steps: bool) -> Self {
+        Self { checks: Checks { keeps_steps, ..self.checks }, ..self }
+    }
+
     /// Runs the test once for each seed.
     ///
     /// # Panics
@@ -60,11 +88,26 @@ impl Runs {
     where
         S::Config: Clone,
     {
-        for_seeds(self.count, |seed| {
+        let mut run = |seed, checks| {
             let setup = self.setup.clone().with_config(config.clone());
-            let mut simulation = Simulation::create(seed, setup, self.starts_nodes);
+            let mut simulation = Simulation::<S>::create(seed, setup, checks, self.starts_nodes);
             simulation.is_strict = false;
             test(&mut simulation);
+            let names: Vec<String> = simulation.node_names().into_iter().map(String::from).collect();
+            (core::mem::take(&mut simulation.trace), names)
+        };
+        let mut checks = self.checks;
+        for_seeds(self.count, |seed| {
+            let (first, names) = run(seed, checks);
+            if checks.keeps_steps && !is_single_seed() {
+                let names = Vec::from_iter(names.iter().map(String::as_str));
+                if let Some(difference) = first.first_difference(&run(seed, checks).0, &names) {
+                    panic!(
+                        "the test is not deterministic: two runs of seed {seed} differ. {difference}{CAUSES_OF_NONDETERMINISM}"
+                    );
+                }
+            }
+            checks.keeps_steps = false;
         });
     }
 }

@@ -303,3 +303,19 @@ impl BrokenGuarantees {
         Self::default()
     }
 }
+
+/// The optional checks of [`Runs`](crate::Runs). They are not in [`Setup`], because a released struct cannot gain fields.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Checks {
+    pub(crate) fails_on_panics: bool,
+    pub(crate) varies_order: bool,
+    /// Whether the trace keeps all steps, so that two runs can be compared.
+    pub(crate) keeps_steps: bool,
+}
+
+impl Checks {
+    /// Naming each poll takes time, so only the strict tests do it.
+    pub(crate) fn traces_tasks(self) -> bool {
+        self.fails_on_panics || self.varies_order
+    }
+}

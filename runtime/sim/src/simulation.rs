@@ -40,7 +40,7 @@ use crate::file_system::FileSystem;
 use crate::link::Links;
 use crate::net::Wire;
 use crate::server::Server;
-use crate::setup::Setup;
+use crate::setup::{Checks, Setup};
 use crate::timer_waker::WokenTimer;
 use crate::trace::{Step, Trace};
 use crate::udp::UdpSockets;
@@ -82,7 +82,7 @@ pub struct Simulation<S: Service> {
     work_duration: RangeInclusive<Duration>,
     /// The probabilities that a datagram is lost and that it is duplicated.
     datagram_faults: (u64, u64),
-    trace: Trace,
+    pub(crate) trace: Trace,
     counts: Counts,
     rngs: RandomStreams,
     faults_stopped: bool,
@@ -94,6 +94,7 @@ pub struct Simulation<S: Service> {
     failures: Option<Vec<(NodeId, String)>>,
     /// Whether the test fails when a service breaks a rule that the reactor does not enforce, such as `FANOUT_MAX`.
     pub(crate) is_strict: bool,
+    checks: Checks,
 }
 
 /// The independent random streams derived from the seed.
@@ -121,6 +122,10 @@ impl RandomStreams {
 
 /// One node, whose process can be killed and whose machine can lose power.
 struct Node<S: Service> {
+    /// Its name in reports and certificates.
+    name: Box<str>,
+    /// Whether random faults leave its process and its clock alone.
+    is_spared: bool,
     alive: bool,
     /// The number of times the node has started. Events that were scheduled before the latest start are ignored.
     generation: u64,
@@ -202,17 +207,19 @@ impl<S: Service> Simulation<S> {
     /// appends a record after `DiskFull`.
     #[must_use]
     pub fn new(seed: u64, setup: Setup<S::Config>) -> Self {
-        Self::create(seed, setup, true)
+        Self::create(seed, setup, Checks::default(), true)
     }
 
     /// Like [`new`](Self::new), but no node runs until the test starts it with [`restart`](Self::restart). Neither random
     /// faults nor [`stop_faults`](Self::stop_faults) start a node for the first time.
     #[must_use]
     pub fn stopped(seed: u64, setup: Setup<S::Config>) -> Self {
-        Self::create(seed, setup, false)
+        Self::create(seed, setup, Checks::default(), false)
     }
 
-    pub(crate) fn create(seed: u64, setup: Setup<S::Config>, starts_nodes: bool) -> Self {
+    pub(crate) fn create(seed: u64, setup: Setup<S::Config>, checks: Checks, starts_nodes: bool) -> Self {
+        // An earlier run on this thread may have caught a panic.
+        let _ = machine::take_caught_panic();
         assert!(setup.nodes > 0 && setup.cores > 0, "a simulation needs at least one node and one core");
         let mut simulation = Self {
             seed,
@@ -230,7 +237,7 @@ impl<S: Service> Simulation<S> {
             scripts: None,
             work_duration: WORK_DURATION,
             datagram_faults: (setup.faults.lose_dial, setup.faults.lose_dial),
-            trace: Trace::default(),
+            trace: Trace::new(checks),
             counts: Counts::new(),
             rngs: RandomStreams::new(seed),
             faults_stopped: false,
@@ -238,6 +245,7 @@ impl<S: Service> Simulation<S> {
             requests_snapshots: true,
             failures: None,
             is_strict: true,
+            checks,
             setup,
         };
         for node in 0..simulation.setup.nodes {
@@ -299,12 +307,19 @@ impl<S: Service> Simulation<S> {
         self.trace.hash
     }
 
-    /// Returns a report with the seed, the time and the last twenty steps.
+    /// Returns a report with the seed, the time and the last steps.
     #[must_use]
     pub fn report(&self) -> String {
         let Trace { hash, steps, .. } = self.trace;
-        let (seed, time, last) = (self.seed, self.time, self.trace.text());
+        let (seed, time, last) = (self.seed, self.time, self.trace.text(&self.node_names()));
         format!("seed {seed} at {time:?}, {steps} steps, trace {hash:016x}; the last steps:\n{last}")
+    }
+
+    /// Returns the name of each node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn node_names(&self) -> Vec<&str> {
+        self.nodes.iter().map(|node| &*node.name).collect()
     }
 
     /// Shuts the first node down, as SIGTERM does, and waits until it has ended.

@@ -1,12 +1,21 @@
 //! The trace of a run, which is a sequence of steps such as delivered events and actions of clients. All steps are hashed so that two runs
 //! can be compared, and the last steps are kept for failure reports. Steps are only formatted when a report is requested.
 
-use core::fmt::Write as _;
+use crate::setup::Checks;
 use machine::{CoreId, Instant, NodeId};
 use std::collections::VecDeque;
 
-/// The number of steps shown in a failure report.
-const KEPT: usize = 20;
+/// The number of steps shown in a failure report, without and with the polls of tasks.
+const SHOWN: usize = 20;
+const SHOWN_WITH_TASKS: usize = 40;
+/// Two runs are compared step by step up to this length, which takes about 100 MB. After that, only their last steps and hashes are.
+const COMPARED_MAX: usize = 500_000;
+/// A report of a difference shows this many of the steps before it.
+const STEPS_BEFORE_DIFFERENCE: usize = 5;
+
+/// The steps that concern a whole node, whose `who` is that node. For a link, `detail` is the other node.
+const NODE_STEPS: [&str; 5] = ["power cut", "kill", "restart", "pause", "wall clock moved"];
+const LINK_STEPS: [&str; 2] = ["link cut", "link cut one way"];
 
 /// One step.
 #[derive(Clone, Copy, Debug)]
@@ -18,16 +27,42 @@ pub(crate) struct Step {
     pub(crate) detail: u64,
 }
 
+#[derive(Debug)]
+struct Entry {
+    step: Step,
+    /// The name of a part of an event, such as a task.
+    part: Option<String>,
+    /// The hash up to this step, which covers the bytes of the steps before it.
+    hash: u64,
+}
+
 /// The running hash and the last steps.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
     pub(crate) hash: u64,
     pub(crate) steps: u64,
-    last: VecDeque<Step>,
+    last: VecDeque<Entry>,
+    shown: usize,
+    /// The steps that have left `last`, if the run will be compared.
+    earlier: Option<Vec<Entry>>,
 }
 
 impl Trace {
+    pub(crate) fn new(checks: Checks) -> Self {
+        let shown = if checks.traces_tasks() { SHOWN_WITH_TASKS } else { SHOWN };
+        Self { shown, earlier: checks.keeps_steps.then(Vec::new), ..Self::default() }
+    }
+
     pub(crate) fn step(&mut self, step: Step) {
+        self.push(step, None);
+    }
+
+    pub(crate) fn part(&mut self, at: Instant, place: (NodeId, CoreId), name: String) {
+        self.bytes(name.as_bytes());
+        self.push(Step { at, place: Some(place), what: "runs", who: 0, detail: 0 }, Some(name));
+    }
+
+    fn push(&mut self, step: Step, part: Option<String>) {
         self.steps += 1;
         self.mix(step.at.nanos());
         if let Some((node, core)) = step.place {
@@ -36,10 +71,13 @@ impl Trace {
         self.bytes(step.what.as_bytes());
         self.mix(step.who);
         self.mix(step.detail);
-        if self.last.len() == KEPT {
-            self.last.pop_front();
+        if self.last.len() == self.shown {
+            let oldest = self.last.pop_front();
+            if let Some(earlier) = self.earlier.as_mut().filter(|earlier| earlier.len() < COMPARED_MAX) {
+                earlier.extend(oldest);
+            }
         }
-        self.last.push_back(step);
+        self.last.push_back(Entry { step, part, hash: self.hash });
     }
 
     /// Adds bytes to the hash.
@@ -56,16 +94,48 @@ impl Trace {
         self.hash = (self.hash ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
     }
 
-    pub(crate) fn text(&self) -> String {
-        let mut text = String::new();
-        for step in &self.last {
-            let _ = write!(text, "  {:?} ", step.at);
-            let _ = match step.place {
-                Some((node, core)) => write!(text, "node {} core {} ", node.0, core.0),
-                None => write!(text, "world "),
-            };
-            let _ = writeln!(text, "{} {:#x} {}", step.what, step.who, step.detail);
+    /// `names` has the name of each node.
+    pub(crate) fn text(&self, names: &[&str]) -> String {
+        self.last.iter().map(|entry| entry.line(names)).collect()
+    }
+
+    /// Describes the first step in which a second run has differed from this one, if there is any.
+    pub(crate) fn first_difference(&self, second: &Self, names: &[&str]) -> Option<String> {
+        if self.hash == second.hash {
+            return None;
         }
-        text
+        let [first, second] =
+            [self, second].map(|run| Vec::from_iter(run.earlier.iter().flatten().chain(&run.last)));
+        let common = first.iter().zip(&second).take_while(|(one, other)| one.hash == other.hash).count();
+        let before = &first[common.saturating_sub(STEPS_BEFORE_DIFFERENCE)..common];
+        let before: String = before.iter().map(|entry| entry.line(names)).collect();
+        let [one, other] = [first, second]
+            .map(|run| run.get(common).map_or("  the end\n".into(), |entry| entry.line(names)));
+        Some(if one == other {
+            format!("The last of these steps has sent, received or written different bytes:\n{before}")
+        } else {
+            format!(
+                "After these steps:\n{before}the first run continued with\n{one}and the second with\n{other}"
+            )
+        })
+    }
+}
+
+impl Entry {
+    fn line(&self, names: &[&str]) -> String {
+        let Step { at, place, what, who, detail } = self.step;
+        let name = |node: u64| names.get(node as usize).copied().unwrap_or("another node");
+        let text = match (place, &self.part) {
+            (Some((node, core)), Some(part)) => {
+                format!("{} core {} {what} {part}", name(node.0.into()), core.0)
+            }
+            (Some((node, core)), None) => {
+                format!("{} core {} {what} {who:#x} {detail}", name(node.0.into()), core.0)
+            }
+            (None, _) if NODE_STEPS.contains(&what) => format!("world {what} {} {detail}", name(who)),
+            (None, _) if LINK_STEPS.contains(&what) => format!("world {what} {} {}", name(who), name(detail)),
+            (None, _) => format!("world {what} {who:#x} {detail}"),
+        };
+        format!("  {at:?} {text}\n")
     }
 }

@@ -47,6 +47,11 @@ impl<S: 'static, M: Mode> AppService<S, M> {
         self.core.state(access)
     }
 
+    #[cfg(feature = "test")]
+    pub(crate) fn executor(&self) -> &Executor {
+        &self.executor
+    }
+
     fn spawn(&mut self, role: Role, name: Name, future: BoxFuture<()>) {
         self.executor.spawn(Task::new(role, name, future));
     }

@@ -100,6 +100,11 @@ impl Executor {
         self.tasks.spawn(task);
     }
 
+    #[cfg(feature = "test")]
+    pub(crate) fn task_names(&self) -> impl Iterator<Item = String> {
+        self.tasks.names().map(ToString::to_string)
+    }
+
     /// Returns the number of running tasks that delay a shutdown.
     pub(crate) fn unfinished(&self) -> usize {
         self.tasks.unfinished()

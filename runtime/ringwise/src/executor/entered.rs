@@ -6,13 +6,13 @@ use std::thread::LocalKey;
 type Variable<T> = LocalKey<RefCell<Option<T>>>;
 
 /// A guard that restores the variable's previous value on drop.
-pub(super) struct Entered<T: 'static> {
+pub(crate) struct Entered<T: 'static> {
     variable: &'static Variable<T>,
     previous: Option<T>,
 }
 
 impl<T> Entered<T> {
-    pub(super) fn new(variable: &'static Variable<T>, value: T) -> Self {
+    pub(crate) fn new(variable: &'static Variable<T>, value: T) -> Self {
         Self { variable, previous: variable.replace(Some(value)) }
     }
 }

@@ -4,7 +4,7 @@
 
 use super::run_queue::Inbox;
 use super::task::{Header, Name, Role, Task};
-use machine::catch_panic;
+use machine::{catch_panic, record_caught_panic};
 use reactor::{WakeHeader, WakerCell};
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -264,7 +264,9 @@ pub(crate) async fn await_each<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
 pub(crate) fn catch<R>(work: impl FnOnce() -> R) -> Result<R, JoinError> {
     let caught =
         catch_panic(|| catch_unwind(AssertUnwindSafe(work))).expect("the inner call catches every panic");
-    caught.map_err(|panic| JoinError { panic: Some(Mutex::new(panic)) })
+    caught
+        .inspect_err(|panic| _ = record_caught_panic(&**panic))
+        .map_err(|panic| JoinError { panic: Some(Mutex::new(panic)) })
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

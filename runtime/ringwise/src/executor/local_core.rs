@@ -15,7 +15,7 @@ use super::signal::Signal;
 use super::task::{Name, Role, Task};
 use super::timers::Timers;
 use super::udp::UdpQueue;
-use machine::{ConnId, Context, CoreId, Instant, Now, Rng, ShardInfo, Ticket, WorkError};
+use machine::{ConnId, Context, CoreId, Instant, Now, Rng, RuntimeStatus, ShardInfo, Ticket, WorkError};
 use reactor::clock;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -252,7 +252,10 @@ impl LocalCore {
             process: process.unwrap_or_else(|| Process::simulated(cx.core())),
             shutdown_watchers: ShutdownWatchers::default(),
             rng: RefCell::new(cx.seed().stream("handlers")),
-            run_queue: RunQueue::new(waker),
+            run_queue: RunQueue::new(
+                waker,
+                cx.runtime_status().varies_order().then(|| cx.seed().stream("order")),
+            ),
             cooperation: Cooperation::default(),
             group: RefCell::new(None),
             timers: Timers::new(cx.now()),

@@ -20,15 +20,18 @@ pub(crate) fn set<F: Future<Output = ()> + 'static>(setup: &mut Setup, main: F, 
     setup.first_task = Some(Arc::new(move || {
         let main = parked.take().and_then(|main| main.downcast::<F>().ok());
         let main = Box::into_pin(main.expect("core 0 runs on the thread that has parked the future"));
-        Box::pin(async move {
-            let core = LocalCore::current();
-            let _ = spawn(&core, main).await;
-            if is_alone {
-                end_local_tasks(&core).await;
-            }
-            core.queue(Operation::ShutDown);
-        })
+        Box::pin(run(main, is_alone))
     }));
+}
+
+/// Runs a main task, and then shuts the cores down. See [`set`] for `is_alone`.
+pub(crate) async fn run(main: impl Future<Output = ()> + 'static, is_alone: bool) {
+    let core = LocalCore::current();
+    let _ = spawn(&core, main).await;
+    if is_alone {
+        end_local_tasks(&core).await;
+    }
+    core.queue(Operation::ShutDown);
 }
 
 pub(crate) fn spawn<T: 'static>(core: &LocalCore, main: impl Future<Output = T> + 'static) -> JoinHandle<T> {
@@ -46,7 +49,7 @@ pub(crate) fn spawn<T: 'static>(core: &LocalCore, main: impl Future<Output = T> 
     });
     core.queue(Operation::Spawn(task.named(Name::Fixed("the main task"))));
     // A program that handles the signal probably passes it on to its main task, so the shutdown waits for that task.
-    core.start(Role::Local, Name::SPAWNED, async move {
+    core.start(Role::Local, Name::Fixed("the runtime's wait for a shutdown"), async move {
         let core = LocalCore::current();
         core.wait_for_shutdown().await;
         if core.process.handles_termination() {

@@ -1,8 +1,8 @@
 //! The queue of a core's woken tasks. A wake-up on the same core takes no lock. Other threads and cores use the queue's inbox.
 
 use super::entered::Entered;
-use machine::ConnId;
 use machine::id::Key;
+use machine::{ConnId, Rng};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -36,6 +36,8 @@ pub(super) struct RunQueue {
     ignores_groups: Cell<bool>,
     /// The number of wake-ups with priority since the last denial.
     prioritized: Cell<u32>,
+    /// Chooses the next task in a simulation that varies their order.
+    shuffler: RefCell<Option<Rng>>,
     pub(super) inbox: Arc<Inbox>,
 }
 
@@ -54,13 +56,14 @@ struct ConnectionWaker {
 }
 
 impl RunQueue {
-    pub(super) fn new(core: Waker) -> Rc<Self> {
+    pub(super) fn new(core: Waker, shuffler: Option<Rng>) -> Rc<Self> {
         let inbox = Inbox { woken: Mutex::default(), has_woken: AtomicBool::new(false), core };
         Rc::new(Self {
             woken: RefCell::default(),
             grouped: RefCell::default(),
             ignores_groups: Cell::new(false),
             prioritized: Cell::new(0),
+            shuffler: RefCell::new(shuffler),
             inbox: Arc::new(inbox),
         })
     }
@@ -101,7 +104,7 @@ impl RunQueue {
     }
 
     pub(super) fn pop_grouped(&self) -> Option<Key> {
-        self.grouped.borrow_mut().pop_front()
+        self.take_next(&mut self.grouped.borrow_mut())
     }
 
     /// Moves the tasks that `wake` queues to the front.
@@ -120,7 +123,17 @@ impl RunQueue {
     #[inline]
     pub(super) fn pop(&self) -> Option<Woken> {
         self.empty_inbox();
-        self.woken.borrow_mut().pop_front()
+        self.take_next(&mut self.woken.borrow_mut())
+    }
+
+    #[inline]
+    fn take_next<T>(&self, queue: &mut VecDeque<T>) -> Option<T> {
+        if queue.len() > 1
+            && let Some(rng) = &mut *self.shuffler.borrow_mut()
+        {
+            return queue.swap_remove_front(rng.below(queue.len() as u64) as usize);
+        }
+        queue.pop_front()
     }
 
     #[inline]

@@ -44,6 +44,11 @@ impl Tasks {
         self.tasks.get(key)?.group.as_ref()
     }
 
+    #[cfg(feature = "test")]
+    pub(super) fn names(&self) -> impl Iterator<Item = &Name> {
+        self.tasks.iter().map(|(_, task)| &task.name)
+    }
+
     pub(super) fn count(&self, role: Role) -> usize {
         self.tasks.iter().filter(|(_, task)| task.role == role).count()
     }

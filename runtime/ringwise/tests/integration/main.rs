@@ -34,3 +34,5 @@ mod storage;
 mod sync;
 #[cfg(feature = "http")]
 mod transfers;
+#[cfg(feature = "test")]
+mod world;

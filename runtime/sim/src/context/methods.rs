@@ -412,8 +412,12 @@ impl<M: Message> RuntimeRequests for &mut SimContext<M> {
     /// A simulated node has unlimited descriptors.
     fn descriptor_reserve(self, _: ReserveRequest) {}
 
-    /// Does nothing, because the name is used only for stall warnings, and no part of a simulated event takes time.
-    fn end_event_part(self, _: &dyn Display) {}
+    /// No part of a simulated event takes time, so the name is used only for the trace.
+    fn end_event_part(self, name: &dyn Display) {
+        if self.process.checks.traces_tasks() {
+            self.requests.push(Request::TracePart(name.to_string()));
+        }
+    }
 
     fn listen_for_nodes(self, at: impl Into<Address>) -> ListenerId {
         let listener = self.listen(at);
@@ -466,5 +470,9 @@ impl<M> RuntimeStatus for &SimContext<M> {
 
     fn idle_cpu_time(self) -> Option<Duration> {
         Some(self.idle_cpu_time)
+    }
+
+    fn varies_order(self) -> bool {
+        self.process.checks.varies_order
     }
 }

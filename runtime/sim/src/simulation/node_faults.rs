@@ -45,7 +45,9 @@ impl<S: Service> Simulation<S> {
         ];
         let kinds: Vec<NodeFault> = kinds.iter().filter(|(on, _)| *on).map(|(_, kind)| *kind).collect();
         let heal_max = faults.heal_max;
-        let node = NodeId(self.rngs.faults.below(u64::from(self.setup.nodes)) as u16);
+        let nodes: Vec<_> =
+            (0..self.setup.nodes).map(NodeId).filter(|node| !self.node(*node).is_spared).collect();
+        let Some(&node) = self.rngs.faults.pick(&nodes) else { return self.schedule_node_fault() };
         let heals = self.random_duration(heal_max);
         let step = u64::from(self.setup.nodes.max(2)) - 1;
         match self.rngs.faults.pick(&kinds) {

@@ -17,6 +17,28 @@ impl<S: Service> Simulation<S> {
         self.node_mut(node).config = Some(config);
     }
 
+    /// Adds a node that other nodes reach by this host name. It is down until [`restart`](Self::restart).
+    #[doc(hidden)]
+    pub fn add_named_node(&mut self, name: &str) -> NodeId {
+        let node = NodeId(self.setup.nodes);
+        self.setup.nodes = node.0.checked_add(1).expect("there are too many nodes");
+        self.add_node(node);
+        self.name_node(node, name);
+        node
+    }
+
+    /// Makes a node the one that runs the test. Random faults then affect only its connections.
+    #[doc(hidden)]
+    pub fn spare_node(&mut self, node: NodeId, name: &str) {
+        self.node_mut(node).is_spared = true;
+        self.name_node(node, name);
+    }
+
+    fn name_node(&mut self, node: NodeId, name: &str) {
+        self.node_mut(node).name = name.into();
+        self.set_addresses(name, vec![self.ip_address(node)]);
+    }
+
     /// Sets the number of cores for all later starts of this node. As in the reactor, the logs that were written with the previous number
     /// of cores are kept until all cores have committed a snapshot. Until then, every core replays those logs at each start.
     ///

@@ -7,7 +7,7 @@ use crate::clock::NodeClock;
 use crate::context::{CoreReport, ProcessState, SimContext};
 use crate::disk::Log;
 use crate::file_system::FileSystem;
-use crate::net::Owner;
+use crate::net::{Owner, name_of};
 use crate::udp::UdpSockets;
 use core::time::Duration;
 use machine::buffer_budget::SharedTotal;
@@ -44,6 +44,8 @@ impl<S: Service> Simulation<S> {
             _ => Duration::from_nanos(self.rngs.schedule.between(0, machine::time::nanos(ORIGINS_APART))),
         };
         self.nodes.push(Node {
+            name: name_of(node).into(),
+            is_spared: false,
             alive: false,
             generation: 0,
             is_powered_off: false,
@@ -97,6 +99,7 @@ impl<S: Service> Simulation<S> {
             generation,
             buffered_bytes: SharedTotal::default(),
             woken_timers: self.woken_timers.0.clone(),
+            checks: self.checks,
         };
         let reader = self.log_reader(node);
         let mut cores = Vec::new();
@@ -132,12 +135,15 @@ impl<S: Service> Simulation<S> {
             );
             core.context.log = log;
         }
+        self.check_for_panic(node);
         let lanes = (0..cores.len() * cores.len()).map(|_| Lane::default()).collect();
         let found = self.node_mut(node);
         found.generation = generation;
         found.alive = true;
         found.is_powered_off = false;
         found.cores = cores;
+        // A real process that was killed runs no destructors, so their panics do not count.
+        let _ = machine::take_caught_panic();
         found.lanes = lanes;
         found.listeners.clear();
         for core in self.core_ids(node) {

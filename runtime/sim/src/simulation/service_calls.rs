@@ -66,6 +66,16 @@ impl<S: Service> Simulation<S> {
         for request in core::mem::take(&mut self.core_mut(node, core).context.requests) {
             self.carry_out(node, core, request);
         }
+        self.check_for_panic(node);
+    }
+
+    /// Fails the test if the service has caught a panic, and the test has asked for that.
+    pub(super) fn check_for_panic(&self, node: NodeId) {
+        if self.checks.fails_on_panics
+            && let Some(message) = machine::take_caught_panic()
+        {
+            panic!("code on {} panicked: {message}", self.node(node).name);
+        }
     }
 
     /// Chooses the duration to report for an event. It uses a separate random stream and does not advance virtual time.
@@ -108,6 +118,7 @@ impl<S: Service> Simulation<S> {
             }
             // The node ends after the current turn, as in the reactor.
             Request::CloseListener(listener) => self.close_listener(node, core, listener),
+            Request::TracePart(name) => self.trace.part(self.time, (node, core), name),
             Request::ShutDown => self.drain(node),
             Request::Restart => self.schedule_on(node, self.time, NodeEvent::Restarts),
             Request::Fail(why) if self.failures.is_some() => {

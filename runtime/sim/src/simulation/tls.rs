@@ -4,7 +4,7 @@
 
 use super::Simulation;
 use super::client::Listener;
-use crate::net::{Owner, name_of};
+use crate::net::Owner;
 use crate::server::Client;
 use machine::{Address, DisconnectReason, Identity, NodeId, Service, TlsSession};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,7 +84,7 @@ impl<S: Service> Simulation<S> {
         acceptor: Acceptor<'_>,
     ) -> Result<Option<TlsSession>, DisconnectReason> {
         let server = match acceptor {
-            Acceptor::Listener { node, is_tls } => is_tls.then(|| name_of(node).into()),
+            Acceptor::Listener { node, is_tls } => is_tls.then(|| self.node(node).name.clone()),
             Acceptor::MockServer(at) => self.tls.servers.get(at).cloned(),
         };
         let (offer, server) = match (self.offer_of(caller), server) {
@@ -122,7 +122,7 @@ impl<S: Service> Simulation<S> {
                 offer.server_name = Some(dialled.dial_tls.clone()?.server_name);
                 offer.protocol =
                     dialled.dial_protocol.clone().filter(|name| self.tls.protocols.contains(name));
-                offer.identity = Some(Identity { subject: name_of(node).into() });
+                offer.identity = Some(Identity { subject: self.node(node).name.clone() });
                 Some(offer)
             }
             Owner::Child(..) | Owner::Lingering(..) | Owner::Closed | Owner::Nobody | Owner::Coming => None,

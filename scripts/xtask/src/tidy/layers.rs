@@ -34,6 +34,7 @@ const TABLE: &[Layers] = &[
             "axum",
             "runtime",
             "macro_support",
+            "world",
         ],
     },
     Layers {
