@@ -54,7 +54,7 @@ impl Group {
     #[track_caller]
     pub fn spawn<F: Future + 'static>(&self, task: F) -> JoinHandle<F::Output> {
         let core = LocalCore::current();
-        let (task, handle) = join_handle::task(task, core.run_queue.inbox.clone());
+        let (task, handle) = join_handle::task(task, core.run_queue.share_inbox());
         core.queue(Operation::Spawn(task.in_group(Some(self.clone()))));
         handle
     }

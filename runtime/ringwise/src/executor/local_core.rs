@@ -129,7 +129,7 @@ impl LocalCore {
     #[track_caller]
     #[inline]
     pub(crate) fn spawn<F: Future + 'static>(&self, future: F) -> JoinHandle<F::Output> {
-        let (task, handle) = join_handle::task(future, self.run_queue.inbox.clone());
+        let (task, handle) = join_handle::task(future, self.run_queue.share_inbox());
         self.queue(Operation::Spawn(task.in_group(self.group())));
         handle
     }

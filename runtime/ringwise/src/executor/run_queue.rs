@@ -13,6 +13,8 @@ use std::task::{Poll, Wake, Waker};
 
 /// One in this many wake-ups is denied its priority, so that the other tasks cannot starve.
 const PRIORITY_PERIOD: u32 = 128;
+/// The maximum number of spare references to an inbox. They take 32 KiB.
+const SPARE_INBOXES_MAX: usize = 4096;
 
 thread_local! {
     static RUNNING: RefCell<Option<Rc<RunQueue>>> = const { RefCell::new(None) };
@@ -39,6 +41,8 @@ pub(super) struct RunQueue {
     /// Chooses the next task in a simulation that varies their order.
     shuffler: RefCell<Option<Rng>>,
     pub(super) inbox: Arc<Inbox>,
+    /// The references of tasks that have ended. A new task that reuses one saves two atomic instructions.
+    spare_inboxes: RefCell<Vec<Arc<Inbox>>>,
 }
 
 /// The part of a queue that wakers refer to.
@@ -65,12 +69,18 @@ impl RunQueue {
             prioritized: Cell::new(0),
             shuffler: RefCell::new(shuffler),
             inbox: Arc::new(inbox),
+            spare_inboxes: RefCell::default(),
         })
     }
 
     /// Lets this thread's wake-ups bypass the inbox. They do not wake the core, so it must check the queue before it sleeps.
     pub(super) fn enter(self: &Rc<Self>) -> Entered<Rc<Self>> {
         Entered::new(&RUNNING, self.clone())
+    }
+
+    #[inline]
+    pub(super) fn share_inbox(&self) -> Arc<Inbox> {
+        self.spare_inboxes.borrow_mut().pop().unwrap_or_else(|| self.inbox.clone())
     }
 
     /// Returns a waker that queues [`Woken::Connection`] each time that it is woken.
@@ -187,6 +197,19 @@ impl Inbox {
         if is_queued != Ok(true) {
             self.send(entry);
         }
+    }
+
+    /// Keeps this reference for [`RunQueue::share_inbox`] if this thread runs the inbox's core, and drops it otherwise.
+    #[inline]
+    pub(super) fn release(self: Arc<Self>) {
+        let _ = RUNNING.try_with(|running| {
+            if let Some(queue) = running.borrow().as_ref().filter(|queue| Arc::ptr_eq(&queue.inbox, &self)) {
+                let mut spare = queue.spare_inboxes.borrow_mut();
+                if spare.len() < SPARE_INBOXES_MAX {
+                    spare.push(self);
+                }
+            }
+        });
     }
 
     /// Queues an entry, and causes an event on the core. A burst costs at most one system call.

@@ -139,6 +139,15 @@ impl Header {
     }
 }
 
+impl Drop for Header {
+    #[inline]
+    fn drop(&mut self) {
+        if let Home::Known(inbox) = std::mem::replace(&mut self.inbox, Home::Later(OnceLock::new())) {
+            inbox.release();
+        }
+    }
+}
+
 impl WakeHeader for Header {
     #[inline]
     fn wake(&self) {
