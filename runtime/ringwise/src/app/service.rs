@@ -137,7 +137,7 @@ impl<S: 'static, M: Mode> Drop for AppService<S, M> {
     fn drop(&mut self) {
         let _scope = self.executor.enter();
         self.executor.drop_tasks();
-        let _ = catch_panic(|| while self.core.next_operation().is_some() {});
+        while catch_panic(|| self.core.next_operation().is_some()) != Ok(false) {}
         self.core.set_state(());
     }
 }

@@ -208,7 +208,7 @@ impl Executor {
     pub(crate) fn drop_tasks(&mut self) {
         let _scope = self.enter();
         self.tasks.cancel_if(|_| true);
-        let _ = catch_panic(|| while self.core.next_operation().is_some() {});
+        while catch_panic(|| self.core.next_operation().is_some()) != Ok(false) {}
     }
 }
 

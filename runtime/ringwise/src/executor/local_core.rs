@@ -138,7 +138,7 @@ impl LocalCore {
     #[track_caller]
     pub(crate) fn spawn_work<F: Future + 'static>(&self, future: F) -> JoinHandle<F::Output> {
         let (completion, handle) = join_handle::channel();
-        self.queue(Operation::Spawn(Task { role: Role::Work, ..completion.into_task(future) }));
+        self.queue(Operation::Spawn(completion.into_task(future).into_work()));
         handle
     }
 

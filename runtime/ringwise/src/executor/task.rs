@@ -69,6 +69,10 @@ impl Task {
     }
 
     #[inline]
+    pub(crate) fn into_work(self) -> Self {
+        Self { role: Role::Work, ..self }
+    }
+
     pub(crate) fn named(mut self, name: Name) -> Self {
         self.name = name;
         self

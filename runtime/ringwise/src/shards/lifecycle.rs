@@ -3,9 +3,10 @@
 use super::call::{pass_on, stopped};
 use super::hub::Hub;
 use super::layout::{Layout, SetId};
-use crate::executor::LocalCore;
-use crate::executor::join_handle::{JoinError, await_each};
+use crate::executor::join_handle::{self, JoinError, await_each};
+use crate::executor::{LocalCore, Name, Operation};
 use crate::task::{JoinHandle, cores, spawn_on};
+use machine::CoreId;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
@@ -68,7 +69,7 @@ pub(super) fn stop<T: 'static>(
         }
         let stops = layout.owners.iter().enumerate().map(|(partition, owner)| {
             let finish = finish.clone();
-            spawn_on(*owner, async move || {
+            work_on(*owner, async move || {
                 let shard = local_hub().members.take_shard(set, partition).ok_or_else(stopped)?;
                 finish(shard.downcast_ref().expect("a handle has the type of its shards")).await
             })
@@ -103,8 +104,18 @@ fn remove(set: SetId) -> impl Future {
 fn on_each_core<R: Send + 'static>(
     task: impl AsyncFnOnce(Rc<Hub>) -> R + Copy + Send + 'static,
 ) -> impl Future<Output = Vec<Option<R>>> {
-    let tasks = cores().map(|core| spawn_on(core, async move || task(local_hub()).await)).collect();
+    let tasks = cores().map(|core| work_on(core, async move || task(local_hub()).await)).collect();
     async { await_each(tasks).await.into_iter().map(Result::ok).collect() }
+}
+
+/// Like `spawn_on`, for a task that the end of `main` does not cancel. That end may reach a core after a stop has begun on another.
+fn work_on<R: Send + 'static>(core: CoreId, task: impl AsyncFnOnce() -> R + Send + 'static) -> JoinHandle<R> {
+    let (completion, handle) = join_handle::channel();
+    LocalCore::current().run_on(core, move |there| {
+        let task = completion.into_task(async { task().await }).into_work();
+        there.queue(Operation::Spawn(task.named(Name::Fixed("the start or stop of shards"))));
+    });
+    handle
 }
 
 fn local_hub() -> Rc<Hub> {

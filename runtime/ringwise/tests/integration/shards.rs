@@ -398,6 +398,33 @@ fn tasks_that_keep_calling_do_not_make_a_shutdown_time_out() {
     });
 }
 
+/// The end of `main` may reach one core only after another core has begun the stop.
+#[ringwise::simulation(seeds = 100, cores = 3, faults = Faults { slow_lane: 500, ..Faults::none() })]
+async fn the_end_of_main_does_not_cancel_a_stop_from_another_core(world: ringwise::world::World) {
+    struct StopsOnDrop(Sharded<Cell<usize>>, Arc<AtomicUsize>);
+    impl Drop for StopsOnDrop {
+        fn drop(&mut self) {
+            let finished = self.1.clone();
+            drop(self.0.stop(async move |_| {
+                sleep(Duration::from_millis(10)).await;
+                Ok(_ = finished.fetch_add(1, Ordering::SeqCst))
+            }));
+        }
+    }
+    let finished = Arc::new(AtomicUsize::new(0));
+    let own = finished.clone();
+    let node = world.node("server", async move || {
+        let guard = StopsOnDrop(counters(3).await.unwrap(), own.clone());
+        spawn_on(CoreId(1), async move || {
+            let _guard = guard;
+            pending::<()>().await
+        });
+        sleep(Duration::from_millis(20)).await;
+    });
+    node.exited().await;
+    assert_eq!(finished.load(Ordering::SeqCst), 3);
+}
+
 #[test]
 fn handles_and_calls_are_send() {
     fn check<T: Send + Sync>() {}
