@@ -99,7 +99,8 @@ impl File {
                 ..=PARTS_MAX => parts.clone(),
                 _ => vec![Vec::from_iter(parts.iter().map(|part| &part[..])).concat().into()],
             };
-            written = file.access(FileAccess::WriteParts { offset, parts }).await?.into_written();
+            let reply = file.access(FileAccess::WriteParts { offset, parts }).await?;
+            written = file.check_written(reply, length)?;
         }
         for part in parts {
             if written < part.len() {

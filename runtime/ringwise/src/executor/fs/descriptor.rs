@@ -3,7 +3,7 @@
 use super::requests::{FileQueue, Target};
 use crate::executor::run_queue::yield_once;
 use machine::Blob;
-use machine::errno::EINVAL;
+use machine::errno::{EINVAL, ENOSPC};
 use machine::file_io::{
     CachedReads, FileAccess, FileId, FileKind, FileReply, FileRequest, FileStatus, OpenFlags,
 };
@@ -116,16 +116,21 @@ impl Descriptor {
         let mut written = 0;
         while written < blob.len() {
             let bytes = blob.slice(written..blob.len().min(written + self.write_bytes_max()));
-            match self
-                .access(FileAccess::Write { offset: offset + written as u64, bytes })
-                .await?
-                .into_written()
-            {
-                0 => return Err(ErrorKind::WriteZero.into()),
-                count => written += count,
-            }
+            let length = bytes.len();
+            let reply = self.access(FileAccess::Write { offset: offset + written as u64, bytes }).await?;
+            written += self.check_written(reply, length)?;
         }
         Ok(())
+    }
+
+    /// Returns the count of a write of `length` bytes. An append that a full disk has cut short is not continued, because its rest could
+    /// follow another append.
+    pub(crate) fn check_written(&self, reply: FileReply, length: usize) -> io::Result<usize> {
+        match reply.into_written() {
+            0 => Err(ErrorKind::WriteZero.into()),
+            count if count < length && self.flags.append => Err(ENOSPC.into()),
+            count => Ok(count),
+        }
     }
 
     pub(crate) async fn sync(&self, is_data: bool) -> io::Result<()> {
