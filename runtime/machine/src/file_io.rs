@@ -78,7 +78,7 @@ impl OpenFlags {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum FileRequest {
     Open(FileId, PathBuf, OpenFlags),
     Access(FileId, FileAccess),
@@ -89,7 +89,7 @@ pub enum FileRequest {
 }
 
 /// An operation on an open file. Reads and writes may be short. A FIFO or a character device ignores their offsets.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum FileAccess {
     /// Appends up to `length` bytes to `buffer`, which the reply returns.
     Read {
@@ -133,14 +133,14 @@ pub enum FileLock {
     Exclusive,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum PathQuery {
     Contents,
     Status { follows_link: bool },
     Listing,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum PathChange {
     /// Creates or empties a file, and writes all these bytes.
     Write(Vec<u8>),

@@ -2,7 +2,11 @@
 
 mod contents;
 mod names;
+mod requests;
 mod tree;
+mod writes;
+
+pub(crate) use requests::DiskState;
 
 use contents::Contents;
 use machine::errno::{EAGAIN, EBADF, EEXIST, EINVAL, EISDIR};
@@ -12,6 +16,7 @@ use machine::file_io::{
 };
 use machine::{CoreId, Rng, WallTime};
 use names::Names;
+use requests::{Execution, Pending};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -24,33 +29,42 @@ const DIRECTORY_MODE: u32 = 0o040_755;
 /// The length of a small directory on ext4.
 const DIRECTORY_BYTES: u64 = 4096;
 
+type FileKey = (CoreId, FileId);
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FileSystem {
     names: Names,
     files: BTreeMap<Inode, Contents>,
-    open: BTreeMap<(CoreId, FileId), (Entry, OpenFlags)>,
-    locks: BTreeMap<(CoreId, FileId), (Entry, FileLock)>,
+    open: BTreeMap<FileKey, OpenFile>,
+    pending: BTreeMap<u64, Pending>,
+    last_request: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct OpenFile {
+    entry: Entry,
+    flags: OpenFlags,
+    lock: Option<FileLock>,
+    /// Whether the next sync must report the failure of a sync through another descriptor.
+    has_sync_error: bool,
 }
 
 impl FileSystem {
-    pub(crate) fn execute(
-        &mut self,
-        core: CoreId,
-        request: FileRequest,
-        time: WallTime,
-        rng: &mut Rng,
-    ) -> io::Result<FileReply> {
-        match request {
+    fn execute(&mut self, pending: Pending, execution: &mut Execution<'_>) -> io::Result<FileReply> {
+        let Pending { core, version, .. } = pending;
+        match pending.request {
             FileRequest::Open(id, path, flags) => {
-                let entry = self.open(&path, flags, time)?;
-                self.open.insert((core, id), (entry, flags));
+                let entry = self.open(&path, flags, execution.time)?;
+                self.open.insert((core, id), OpenFile { entry, flags, lock: None, has_sync_error: false });
                 return Ok(FileReply::Opened(kind_of(entry), None));
             }
-            FileRequest::Access(id, FileAccess::TryLock(lock)) => self.try_lock(core, id, lock)?,
-            FileRequest::Access(id, access) => return self.access(self.open[&(core, id)], access, time),
-            FileRequest::Close(id) => _ = self.open.remove(&(core, id)),
-            FileRequest::Query(path, query) => return self.query(&path, query, rng),
-            FileRequest::Change(path, change) => self.change(&path, change, time)?,
+            FileRequest::Access(id, FileAccess::TryLock(lock)) => self.try_lock((core, id), lock)?,
+            FileRequest::Access(id, FileAccess::Sync { .. }) => self.sync((core, id), version, execution)?,
+            FileRequest::Access(id, access) => return self.access(self.open[&(core, id)], access, execution),
+            // The file was closed when the request began.
+            FileRequest::Close(_) => {}
+            FileRequest::Query(path, query) => return self.query(&path, query, execution.rng),
+            FileRequest::Change(path, change) => self.change(&path, change, execution)?,
         }
         Ok(FileReply::Done)
     }
@@ -85,10 +99,11 @@ impl FileSystem {
 
     fn access(
         &mut self,
-        (entry, flags): (Entry, OpenFlags),
+        file: OpenFile,
         access: FileAccess,
-        time: WallTime,
+        execution: &mut Execution<'_>,
     ) -> io::Result<FileReply> {
+        let OpenFile { entry, flags, .. } = file;
         let is_writable = flags.write || flags.append;
         match (access, entry) {
             (FileAccess::Status, _) => return Ok(self.status(entry)),
@@ -97,14 +112,14 @@ impl FileSystem {
                 return Ok(FileReply::Bytes(buffer));
             }
             (FileAccess::Write { offset, bytes }, _) => {
-                return self.write_at(entry, flags, offset, &bytes, time).map(FileReply::Written);
+                return self.write_at(file, offset, &bytes, execution).map(FileReply::Written);
             }
             (FileAccess::WriteParts { offset, parts }, _) => {
                 let bytes = Vec::from_iter(parts.iter().map(|part| &part[..])).concat();
-                return self.write_at(entry, flags, offset, &bytes, time).map(FileReply::Written);
+                return self.write_at(file, offset, &bytes, execution).map(FileReply::Written);
             }
             (FileAccess::Blocks { is_write: true, offset, buffer, range }, _) => {
-                let count = self.write_at(entry, flags, offset, &buffer.bytes()[range], time)?;
+                let count = self.write_at(file, offset, &buffer.bytes()[range], execution)?;
                 return Ok(FileReply::Blocks(buffer, count));
             }
             (FileAccess::Blocks { offset, mut buffer, range, .. }, Entry::File(inode)) if flags.read => {
@@ -114,15 +129,10 @@ impl FileSystem {
                 return Ok(FileReply::Blocks(buffer, bytes.len()));
             }
             (FileAccess::Allocate(length), Entry::File(inode)) if is_writable => {
-                self.contents(inode).reserve(length)
+                self.allocate(inode, length, execution.disk)?;
             }
             (FileAccess::SetLength(length), Entry::File(inode)) if is_writable => {
-                self.contents(inode).set_length(length, time);
-            }
-            (FileAccess::Sync { .. }, Entry::File(inode)) => self.contents(inode).sync(),
-            (FileAccess::Sync { .. }, Entry::Directory(inode)) => {
-                self.names.sync(|(directory, _)| *directory == inode);
-                self.free_unreachable();
+                self.contents(inode).set_length(length, execution.time);
             }
             (FileAccess::Read { .. } | FileAccess::Blocks { .. }, Entry::Directory(_)) => {
                 return Err(EISDIR.into());
@@ -131,61 +141,20 @@ impl FileSystem {
                 return Err(EBADF.into());
             }
             (FileAccess::SetLength(_), _) => return Err(EINVAL.into()),
-            (FileAccess::TryLock(_), _) => unreachable!("`execute` handles locks"),
+            (FileAccess::TryLock(_) | FileAccess::Sync { .. }, _) => unreachable!("`execute` handles these"),
         }
         Ok(FileReply::Done)
     }
 
-    fn write_at(
-        &mut self,
-        entry: Entry,
-        flags: OpenFlags,
-        offset: u64,
-        bytes: &[u8],
-        time: WallTime,
-    ) -> io::Result<usize> {
-        let contents = self.contents(entry.file().filter(|_| flags.write || flags.append).ok_or(EBADF)?);
-        let offset = if flags.append { contents.length() } else { offset };
-        check_alignment(flags, offset, bytes.len())?;
-        contents.write(offset, bytes, time);
-        Ok(bytes.len())
-    }
-
-    pub(crate) fn reserved_bytes(&self, core: CoreId, id: FileId) -> u64 {
-        self.open[&(core, id)].0.file().map_or(0, |inode| self.files[&inode].reserved())
-    }
-
-    /// Returns whether a write of this length stays within the space that its file has reserved.
-    pub(crate) fn is_reserved(&self, core: CoreId, request: &FileRequest, length: usize) -> bool {
-        let FileRequest::Access(
-            id,
-            FileAccess::Write { offset, .. }
-            | FileAccess::WriteParts { offset, .. }
-            | FileAccess::Blocks { offset, .. },
-        ) = *request
-        else {
-            return false;
-        };
-        let offset = match self.open[&(core, id)] {
-            (Entry::File(inode), flags) if flags.append => self.files[&inode].length(),
-            _ => offset,
-        };
-        offset + length as u64 <= self.reserved_bytes(core, id)
-    }
-
-    pub(crate) fn unlock(&mut self, core: CoreId, id: FileId) {
-        self.locks.remove(&(core, id));
-    }
-
-    fn try_lock(&mut self, core: CoreId, id: FileId, lock: Option<FileLock>) -> io::Result<()> {
-        self.unlock(core, id);
+    fn try_lock(&mut self, key: FileKey, lock: Option<FileLock>) -> io::Result<()> {
+        self.open_file(key).lock = None;
         let Some(lock) = lock else { return Ok(()) };
-        let (entry, _) = self.open[&(core, id)];
-        let mut others = self.locks.values().filter(|(locked, _)| *locked == entry);
-        if others.any(|(_, held)| [*held, lock].contains(&FileLock::Exclusive)) {
+        let entry = self.open[&key].entry;
+        let mut held = self.open.values().filter(|open| open.entry == entry).filter_map(|open| open.lock);
+        if held.any(|held| [held, lock].contains(&FileLock::Exclusive)) {
             return Err(EAGAIN.into());
         }
-        self.locks.insert((core, id), (entry, lock));
+        self.open_file(key).lock = Some(lock);
         Ok(())
     }
 
@@ -204,10 +173,11 @@ impl FileSystem {
         }
     }
 
-    fn change(&mut self, path: &Path, change: PathChange, time: WallTime) -> io::Result<()> {
+    fn change(&mut self, path: &Path, change: PathChange, execution: &mut Execution<'_>) -> io::Result<()> {
+        let time = execution.time;
         let names = &mut self.names;
         match change {
-            PathChange::Write(bytes) => self.write(path, &bytes, time).map(drop),
+            PathChange::Write(bytes) => self.replace(path, &bytes, execution),
             PathChange::Rename { allows_directory: false, .. }
                 if names.current().locate(path)?.existing()?.is_directory() =>
             {
@@ -218,7 +188,13 @@ impl FileSystem {
             PathChange::CreateDirectories { is_durable } => names.create_directories(path, is_durable, time),
             PathChange::RemoveFile => names.remove_file(path, time),
             PathChange::RemoveDirectory => names.remove_directory(path, time),
-            PathChange::RemoveRecursively => names.remove_recursively(path, time),
+            PathChange::RemoveRecursively if execution.disk == DiskState::Interrupted => {
+                names.remove_descendants(path, time, |count| execution.rng.between(0, count as u64) as usize)
+            }
+            PathChange::RemoveRecursively => {
+                names.remove_descendants(path, time, |count| count)?;
+                names.remove_directory(path, time)
+            }
         }
     }
 
@@ -233,61 +209,34 @@ impl FileSystem {
         FileReply::Status(Box::new(FileStatus { kind: kind_of(entry), length, mode, modified }))
     }
 
-    /// Applies the damage of a request that the disk has refused.
-    ///
-    /// # Errors
-    /// Fails if the request would not have reached the disk.
-    pub(crate) fn fail(
-        &mut self,
-        core: CoreId,
-        request: &FileRequest,
-        time: WallTime,
-        rng: &mut Rng,
-    ) -> io::Result<()> {
-        if let FileRequest::Change(path, PathChange::Write(_)) = request {
-            self.write(path, &[], time)?;
-        } else if let FileRequest::Access(id, FileAccess::Sync { .. }) = request
-            && let (Entry::File(inode), _) = self.open[&(core, *id)]
-        {
-            self.contents(inode).fail_sync(rng);
-        }
-        Ok(())
-    }
-
     pub(crate) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let inode = self.names.current().locate(path)?.existing()?.file().ok_or(EISDIR)?;
         Ok(self.files[&inode].read(0, usize::MAX))
     }
 
-    fn write(&mut self, path: &Path, bytes: &[u8], time: WallTime) -> io::Result<Inode> {
-        let inode = self.open(path, OpenFlags::of_mode(OpenMode::Truncate), time)?.file().ok_or(EISDIR)?;
-        self.contents(inode).write(0, bytes, time);
-        Ok(inode)
-    }
-
     /// Stores a file and its directories durably.
     pub(crate) fn install(&mut self, path: &Path, bytes: &[u8], time: WallTime) -> io::Result<()> {
         self.names.create_directories(path.parent().ok_or(EISDIR)?, true, time)?;
-        let inode = self.write(path, bytes, time)?;
-        self.contents(inode).sync();
+        let inode = self.open(path, OpenFlags::of_mode(OpenMode::Truncate), time)?.file().ok_or(EISDIR)?;
+        self.contents(inode).write(0, bytes, time);
+        self.contents(inode).sync(u64::MAX);
         let installed = self.names.current().locate(path)?.name;
-        self.names.sync(|name| *name == installed);
+        self.names.sync(u64::MAX, |name| *name == installed);
         Ok(())
     }
 
+    /// A removed file keeps its space until it is closed.
     pub(crate) fn used_bytes(&self) -> u64 {
-        self.names
-            .current()
-            .entries()
-            .filter_map(Entry::file)
-            .map(|inode| self.files[&inode].used_bytes())
+        self.open_files_and(self.names.current().entries())
+            .iter()
+            .map(|inode| self.files[inode].used_bytes())
             .sum()
     }
 
     /// Closes all files. Unsynced changes outlive the process, until the machine loses power.
     pub(crate) fn end_process(&mut self, is_power_cut: bool, rng: &mut Rng) {
+        self.interrupt_requests(rng);
         self.open.clear();
-        self.locks.clear();
         if is_power_cut {
             self.names.cut_power(rng);
             self.free_unreachable();
@@ -299,9 +248,16 @@ impl FileSystem {
         self.files.get_mut(&inode).expect("a reachable file is kept")
     }
 
+    fn open_file(&mut self, key: FileKey) -> &mut OpenFile {
+        self.open.get_mut(&key).expect("only an open file is accessed")
+    }
+
+    fn open_files_and(&self, entries: impl Iterator<Item = Entry>) -> BTreeSet<Inode> {
+        self.open.values().map(|open| open.entry).chain(entries).filter_map(Entry::file).collect()
+    }
+
     fn free_unreachable(&mut self) {
-        let open = self.open.values().map(|(entry, _)| *entry);
-        let reachable: BTreeSet<Inode> = self.names.reachable().chain(open).filter_map(Entry::file).collect();
+        let reachable = self.open_files_and(self.names.reachable());
         self.files.retain(|inode, _| reachable.contains(inode));
     }
 }

@@ -1,5 +1,7 @@
 //! The guarantees of `ringwise::fs` that no probe can show: power cuts, faults of the disk, and the end of the program.
 
+mod simulated_disk;
+
 use machine::errno::{EIO, ENOSPC, ESPIPE};
 use ringwise::app::{App, AppService};
 use ringwise::fs::{self, File};

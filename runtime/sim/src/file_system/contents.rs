@@ -13,7 +13,10 @@ const UNSYNCED_MAX: usize = 1 << 16;
 pub(super) struct Contents {
     current: Image,
     durable: Image,
-    unsynced: VecDeque<(Change, WallTime)>,
+    /// Each change has the version that it has produced.
+    unsynced: VecDeque<(u64, Change, WallTime)>,
+    /// The number of changes so far.
+    version: u64,
 }
 
 /// A sparse file. Missing sectors, and all bytes beyond `length`, are zero.
@@ -39,7 +42,11 @@ enum Change {
 impl Contents {
     pub(super) fn new(time: WallTime) -> Self {
         let empty = Image { modified: time, ..Image::default() };
-        Self { current: empty.clone(), durable: empty, unsynced: VecDeque::new() }
+        Self { current: empty.clone(), durable: empty, unsynced: VecDeque::new(), version: 0 }
+    }
+
+    pub(super) fn version(&self) -> u64 {
+        self.version
     }
 
     pub(super) fn modified(&self) -> WallTime {
@@ -72,7 +79,21 @@ impl Contents {
         bytes
     }
 
+    /// Returns how many bytes of a write fit on a disk with `free` bytes. Sectors that exist or are reserved need no space.
+    pub(super) fn fitting_part(&self, offset: u64, length: usize, free: u64) -> usize {
+        let mut new_sectors = sector_parts(offset, length).filter(|(number, part)| {
+            number * SECTOR + part.end as u64 > self.reserved() && !self.current.sectors.contains_key(number)
+        });
+        let refused = new_sectors.nth((free / SECTOR) as usize);
+        refused.map_or(length, |(number, _)| {
+            (number * SECTOR).max(self.reserved()).saturating_sub(offset) as usize
+        })
+    }
+
     pub(super) fn write(&mut self, offset: u64, mut bytes: &[u8], time: WallTime) {
+        if bytes.is_empty() {
+            return;
+        }
         self.change(Change::Extend(offset + bytes.len() as u64), time);
         for (number, part) in sector_parts(offset, bytes.len()) {
             let (first, rest) = bytes.split_at(part.len());
@@ -87,28 +108,33 @@ impl Contents {
         self.change(Change::SetLength(length), time);
     }
 
-    pub(super) fn sync(&mut self) {
-        self.unsynced.drain(..).for_each(|(change, time)| self.durable.apply(&change, time));
+    /// Makes the changes up to `version` durable.
+    pub(super) fn sync(&mut self, version: u64) {
+        self.commit(self.unsynced.partition_point(|(produced, ..)| *produced <= version));
     }
 
     /// Linux marks a page as clean after a failed writeback. Reads still return its data, but no later sync stores it.
     pub(super) fn fail_sync(&mut self, rng: &mut Rng) {
-        self.unsynced.retain(|(change, _)| !matches!(change, Change::Sector(..)) || rng.below(2) == 0);
+        self.unsynced.retain(|(_, change, _)| !matches!(change, Change::Sector(..)) || rng.below(2) == 0);
     }
 
     pub(super) fn cut_power(&mut self, rng: &mut Rng) {
         // With a fixed probability, a long write would hardly ever be kept or lost as a whole.
         let kept_per_mille = rng.below(3) * 500;
         self.unsynced.retain(|_| rng.chance_per_mille(kept_per_mille));
-        self.sync();
+        self.commit(self.unsynced.len());
         self.current = self.durable.clone();
     }
 
     fn change(&mut self, change: Change, time: WallTime) {
         self.current.apply(&change, time);
-        self.unsynced.push_back((change, time));
-        let excess = self.unsynced.len().saturating_sub(UNSYNCED_MAX);
-        self.unsynced.drain(..excess).for_each(|(change, time)| self.durable.apply(&change, time));
+        self.version += 1;
+        self.unsynced.push_back((self.version, change, time));
+        self.commit(self.unsynced.len().saturating_sub(UNSYNCED_MAX));
+    }
+
+    fn commit(&mut self, count: usize) {
+        self.unsynced.drain(..count).for_each(|(_, change, time)| self.durable.apply(&change, time));
     }
 }
 
@@ -135,6 +161,15 @@ impl Image {
             }
         }
     }
+}
+
+/// Returns the length of a random beginning of a write, which lacks at least the last sector. Half of the results are zero.
+pub(super) fn random_part(offset: u64, length: usize, rng: &mut Rng) -> usize {
+    let sectors = offset / SECTOR + 1..(offset + length as u64).div_ceil(SECTOR);
+    if sectors.is_empty() || rng.below(2) == 0 {
+        return 0;
+    }
+    (rng.between(sectors.start, sectors.end - 1) * SECTOR - offset) as usize
 }
 
 /// Splits a range of a file into the numbers of its sectors and the ranges within them.

@@ -1,8 +1,8 @@
 //! The changes of a node's names. A new, changed or removed name is durable only after a sync of the directory that contains it.
 //!
 //! A power cut keeps or loses each change as a whole. It preserves the order of the changes of one name, but not of different names.
-//! The exception is a *barrier*, which renames or removes a directory. It becomes durable only together with all earlier changes, as in a
-//! journal. A directory could otherwise end up inside itself, or disappear with a file that had been moved out of it.
+//! Two further rules keep the tree valid. A directory disappears only together with the changes that have emptied it. A rename survives
+//! only together with the directories on the way from its old to its new name, because a directory could otherwise end up inside itself.
 
 use super::tree::{Assignment, Entry, Inode, Name, Tree};
 use machine::errno::{EBUSY, EEXIST, EINVAL, EISDIR, ENOTDIR, ENOTEMPTY};
@@ -17,13 +17,43 @@ pub(super) struct Names {
     durable: Tree,
     unsynced: Vec<Change>,
     last_inode: Inode,
+    /// The number of changes so far.
+    version: u64,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Change {
     assignments: Vec<Assignment>,
-    is_barrier: bool,
+    /// Whether the change renames or removes a directory. A sync saves such a change as a whole, so that no directory gets two names.
+    is_of_directory: bool,
+    /// The empty directory that the change removes or replaces.
+    removed: Option<Inode>,
+    /// The directories that contain only one of the two names of a rename.
+    crossed: Vec<Inode>,
+    version: u64,
     time: WallTime,
+}
+
+/// The earlier assignments on which some changes depend.
+#[derive(Default)]
+struct Prerequisites {
+    names: BTreeSet<Name>,
+    removed: BTreeSet<Inode>,
+    crossed: BTreeSet<Inode>,
+}
+
+impl Prerequisites {
+    fn add(&mut self, change: &Change) {
+        self.names.extend(change.assignments.iter().map(|(name, _)| name.clone()));
+        self.removed.extend(change.removed);
+        self.crossed.extend(&change.crossed);
+    }
+
+    fn contains(&self, (name, entry): &Assignment) -> bool {
+        self.names.contains(name)
+            || self.removed.contains(&name.0)
+            || entry.and_then(Entry::directory).is_some_and(|inode| self.crossed.contains(&inode))
+    }
 }
 
 impl Names {
@@ -31,12 +61,16 @@ impl Names {
         &self.current
     }
 
+    pub(super) fn version(&self) -> u64 {
+        self.version
+    }
+
     pub(super) fn create(&mut self, name: Name, kind: fn(Inode) -> Entry, time: WallTime) -> Inode {
         self.last_inode += 1;
         self.change(Change {
             assignments: vec![(name, Some(kind(self.last_inode)))],
-            is_barrier: false,
             time,
+            ..Change::default()
         });
         self.last_inode
     }
@@ -66,7 +100,7 @@ impl Names {
                 self.create(at.name.clone(), Entry::Directory, time);
             }
             if is_durable && !is_file {
-                self.sync(|name| *name == at.name);
+                self.sync(u64::MAX, |name| *name == at.name);
             }
         }
         if is_file { Err(EEXIST.into()) } else { Ok(()) }
@@ -89,8 +123,16 @@ impl Names {
             (Entry::Directory(_), Some(Entry::File(_))) => ENOTDIR,
             (_, Some(Entry::Directory(replaced))) if self.has_children(replaced) => ENOTEMPTY,
             _ => {
-                let assignments = vec![(from.name, None), (to.name, Some(entry))];
-                self.change(Change { assignments, is_barrier: entry.is_directory(), time });
+                let shared =
+                    from.ancestors.iter().zip(&to.ancestors).take_while(|(from, to)| from == to).count();
+                self.change(Change {
+                    assignments: vec![(from.name, None), (to.name, Some(entry))],
+                    is_of_directory: entry.is_directory(),
+                    removed: to.entry.and_then(Entry::directory),
+                    crossed: [&from.ancestors[shared..], &to.ancestors[shared..]].concat(),
+                    time,
+                    ..Change::default()
+                });
                 return Ok(());
             }
         };
@@ -116,41 +158,53 @@ impl Names {
         Ok(())
     }
 
-    /// Each removal is a separate change, so a power cut can restore a part of the contents.
-    pub(super) fn remove_recursively(&mut self, path: &Path, time: WallTime) -> io::Result<()> {
-        let directory = self.current.locate(path)?.directory()?;
-        for (name, entry) in self.current.descendants(directory).into_iter().rev() {
-            self.remove(name, entry, time);
-        }
-        self.remove_directory(path, time)
+    /// Removes as many of a directory's descendants as `choose_count` returns for their number. Each removal is a separate change, so a
+    /// power cut can restore a part of them.
+    pub(super) fn remove_descendants(
+        &mut self,
+        path: &Path,
+        time: WallTime,
+        choose_count: impl FnOnce(usize) -> usize,
+    ) -> io::Result<()> {
+        let descendants = self.current.descendants(self.current.locate(path)?.directory()?);
+        let count = choose_count(descendants.len());
+        descendants.into_iter().rev().take(count).for_each(|(name, entry)| self.remove(name, entry, time));
+        Ok(())
     }
 
-    /// Makes the matching names durable.
-    pub(super) fn sync(&mut self, matches: impl Fn(&Name) -> bool) {
-        let is_synced = |change: &Change| change.assignments.iter().any(|(name, _)| matches(name));
-        if let Some(barrier) = self.unsynced.iter().rposition(|change| change.is_barrier && is_synced(change))
-        {
-            self.commit_through(barrier);
+    /// Makes the changes of the matching names durable, up to `version`.
+    pub(super) fn sync(&mut self, version: u64, matches: impl Fn(&Name) -> bool) {
+        let mut needed = Prerequisites::default();
+        let mut synced = Vec::new();
+        for change in self.unsynced.iter_mut().rev().skip_while(|change| change.version > version) {
+            let is_synced = |assignment: &Assignment| matches(&assignment.0) || needed.contains(assignment);
+            let assignments = if change.is_of_directory && change.assignments.iter().any(is_synced) {
+                needed.add(change);
+                std::mem::take(&mut change.assignments)
+            } else {
+                change.assignments.extract_if(.., |assignment| is_synced(assignment)).collect()
+            };
+            needed.names.extend(assignments.iter().map(|(name, _)| name.clone()));
+            synced.push((assignments, change.time));
         }
-        self.unsynced.retain_mut(|Change { assignments, time, .. }| {
-            self.durable.assign(assignments.extract_if(.., |(name, _)| matches(name)), *time);
-            !assignments.is_empty()
-        });
+        synced.into_iter().rev().for_each(|(assignments, time)| self.durable.assign(assignments, time));
+        self.unsynced.retain(|change| !change.assignments.is_empty());
     }
 
     pub(super) fn cut_power(&mut self, rng: &mut Rng) {
-        if let Some(barrier) = self.unsynced.iter().rposition(|change| change.is_barrier && rng.below(2) == 0)
-        {
-            self.commit_through(barrier);
-        }
+        // With a fixed probability, a long series of changes would hardly ever be kept or lost as a whole.
+        let lost_per_mille = *rng.pick(&[50, 333, 333, 900]).expect("the array is not empty");
         let mut lost_names = BTreeSet::new();
-        let mut lost_entries = BTreeSet::new();
-        for Change { assignments, is_barrier, time } in self.unsynced.drain(..) {
-            let depends_on_lost = assignments.iter().any(|(name, _)| {
-                lost_names.contains(name) || lost_entries.contains(&Entry::Directory(name.0))
-            });
-            if is_barrier || depends_on_lost || rng.below(3) == 0 {
-                lost_entries.extend(assignments.iter().filter_map(|(_, entry)| *entry));
+        let mut lost_directories = BTreeSet::new();
+        let mut not_emptied = BTreeSet::new();
+        for Change { assignments, removed, crossed, time, .. } in self.unsynced.drain(..) {
+            let depends_on_lost = assignments.iter().any(|(name, _)| lost_names.contains(name))
+                || removed.is_some_and(|inode| not_emptied.contains(&inode))
+                || crossed.iter().any(|inode| lost_directories.contains(inode));
+            if depends_on_lost || rng.chance_per_mille(lost_per_mille) {
+                lost_directories
+                    .extend(assignments.iter().filter_map(|(_, entry)| entry.and_then(Entry::directory)));
+                not_emptied.extend(assignments.iter().map(|((directory, _), _)| *directory));
                 lost_names.extend(assignments.into_iter().map(|(name, _)| name));
             } else {
                 self.durable.assign(assignments, time);
@@ -171,15 +225,51 @@ impl Names {
     }
 
     fn remove(&mut self, name: Name, entry: Entry, time: WallTime) {
-        self.change(Change { assignments: vec![(name, None)], is_barrier: entry.is_directory(), time });
+        self.change(Change {
+            assignments: vec![(name, None)],
+            is_of_directory: entry.is_directory(),
+            removed: entry.directory(),
+            time,
+            ..Change::default()
+        });
     }
 
     fn change(&mut self, change: Change) {
         self.current.assign(change.assignments.iter().cloned(), change.time);
-        self.unsynced.push(change);
+        self.version += 1;
+        self.unsynced.push(Change { version: self.version, ..change });
     }
+}
 
-    fn commit_through(&mut self, index: usize) {
-        self.unsynced.drain(..=index).for_each(|change| self.durable.assign(change.assignments, change.time));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Renames directories at random, and syncs some. None is replaced, so each must still have exactly one path after a power cut.
+    #[test]
+    fn power_cut_leaves_each_directory_in_the_tree_once() {
+        let time = WallTime::default();
+        for seed in 0..2000 {
+            let mut rng = machine::Seed::new(seed).stream("names");
+            let mut names = Names::default();
+            names.create_directories(Path::new("a/b/c/d/e"), true, time).unwrap();
+            for _ in 0..12 {
+                let mut paths = std::collections::BTreeMap::from([(0, PathBuf::from("/"))]);
+                for ((parent, name), entry) in names.current.descendants(0) {
+                    paths.insert(entry.directory().unwrap(), paths[&parent].join(name));
+                }
+                let from = &paths[&rng.between(1, 5)];
+                let to = paths[&rng.below(6)].join(*rng.pick(&["a", "b", "c"]).unwrap());
+                if !paths.values().any(|path| *path == to) {
+                    drop(names.rename(from, &to, time));
+                }
+                let synced = rng.below(20);
+                names.sync(rng.between(0, names.version + 5), |(directory, _)| *directory == synced);
+            }
+            names.cut_power(&mut rng);
+            let mut found = Vec::from_iter(names.current.entries());
+            found.sort();
+            assert_eq!(found, [1, 2, 3, 4, 5].map(Entry::Directory), "seed {seed}");
+        }
     }
 }

@@ -149,6 +149,13 @@ impl Entry {
         }
     }
 
+    pub(super) fn directory(self) -> Option<Inode> {
+        match self {
+            Self::File(_) => None,
+            Self::Directory(inode) => Some(inode),
+        }
+    }
+
     pub(super) fn is_directory(self) -> bool {
         matches!(self, Self::Directory(_))
     }

@@ -5,7 +5,6 @@ use super::Simulation;
 use crate::net::Owner;
 use crate::timer_waker::WokenTimer;
 use crate::udp::SocketKey;
-use machine::file_io::FileRequest;
 use machine::id::Key;
 use machine::udp::{Datagram, UdpEvent};
 use machine::{
@@ -86,8 +85,8 @@ pub(super) enum NodeEvent {
     WorkEnds(CoreId, Ticket, Work),
     /// The service learns that its blocking work was refused.
     WorkRefused(CoreId, Ticket, Parcel),
-    /// A request for a file takes effect.
-    File(CoreId, Ticket, Box<FileRequest>),
+    /// The request for a file with this number ends.
+    File(u64),
     /// A request of a UDP socket completes.
     Udp(SocketKey, UdpEvent),
     /// A commit (one write of the core's log to the disk) completes.
@@ -174,7 +173,7 @@ impl<S: Service> Simulation<S> {
             NodeEvent::BlobStore(core, request) => self.carry_out_blob_request(node, core, request),
             NodeEvent::WorkRefused(core, ticket, result) => self.report_work(node, core, ticket, result),
             NodeEvent::WorkEnds(core, ticket, work) => self.finish_work(node, core, ticket, work),
-            NodeEvent::File(core, ticket, request) => self.finish_file_request(node, core, ticket, *request),
+            NodeEvent::File(number) => self.finish_file_request(node, number),
             NodeEvent::Udp(socket, event) => self.report_udp(node, socket, event),
             NodeEvent::Commit(core) => self.commit_ends(node, core),
             NodeEvent::Retry(core) => self.commit_begins(node, core),

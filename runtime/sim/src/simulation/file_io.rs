@@ -3,11 +3,10 @@
 use super::Simulation;
 use super::events::NodeEvent;
 use crate::context::CoreReport;
+use crate::file_system::DiskState;
 use core::time::Duration;
-use machine::errno::{EIO, ENOSPC};
 use machine::file_io::{FileAccess, FileRequest, PathChange};
 use machine::{CoreId, NodeId, Service, Ticket};
-use std::io;
 use std::path::Path;
 
 /// The range of a request's duration, in nanoseconds.
@@ -41,65 +40,47 @@ impl<S: Service> Simulation<S> {
         ticket: Ticket,
         request: FileRequest,
     ) {
-        if let FileRequest::Close(id) = request {
-            self.node_mut(node).files.unlock(core, id);
-        }
+        let time = self.now_on(node).wall;
+        let number = self.node_mut(node).files.begin(core, ticket, request, time);
         let mut duration = Duration::from_nanos(self.rngs.disk.between(DURATION.0, DURATION.1));
         duration += self.draw_disk_delay(node);
-        self.schedule_on(node, self.time + duration, NodeEvent::File(core, ticket, Box::new(request)));
+        self.schedule_on(node, self.time + duration, NodeEvent::File(number));
     }
 
-    pub(super) fn finish_file_request(
-        &mut self,
-        node: NodeId,
-        core: CoreId,
-        ticket: Ticket,
-        request: FileRequest,
-    ) {
+    pub(super) fn finish_file_request(&mut self, node: NodeId, number: u64) {
         if self.node(node).is_disk_hung {
-            return self.schedule_on(
-                node,
-                self.time + RETRY,
-                NodeEvent::File(core, ticket, Box::new(request)),
-            );
+            return self.schedule_on(node, self.time + RETRY, NodeEvent::File(number));
         }
-        for bytes in written_parts(&request) {
+        let Some(pending) = self.node_mut(node).files.take(number) else { return };
+        for bytes in written_parts(&pending.request) {
             self.trace.bytes(bytes);
         }
         let time = self.now_on(node).wall;
-        let health = self.check_disk(node, core, &request);
+        let disk = self.disk_state(node, pending.core, &pending.request);
         let files = &mut self.nodes[usize::from(node.0)].files;
-        let reply = match health {
-            Ok(()) => files.execute(core, request, time, &mut self.rngs.disk),
-            Err(error) => files.fail(core, &request, time, &mut self.rngs.disk).and(Err(error)),
-        };
-        self.core_mut(node, core).context.reports.push_back(CoreReport::File(ticket, reply));
-        self.wake_soon(node, core);
+        for (core, ticket, reply) in files.finish(pending, disk, time, &mut self.rngs.disk) {
+            self.core_mut(node, core).context.reports.push_back(CoreReport::File(ticket, reply));
+            self.wake_soon(node, core);
+        }
     }
 
-    /// A failed disk refuses writes and syncs, and a full disk refuses writes that need new space. An injected failure affects only this request,
-    /// because a failed log would end an app before its task sees the error.
-    fn check_disk(&mut self, node: NodeId, core: CoreId, request: &FileRequest) -> io::Result<()> {
-        if let FileRequest::Access(id, FileAccess::Allocate(length)) = *request {
-            let added = length.saturating_sub(self.node(node).files.reserved_bytes(core, id));
-            let fits = self.used_bytes(node) + added <= self.setup.limits.disk_max && !self.is_full(node);
-            return if fits || added == 0 { Ok(()) } else { Err(ENOSPC.into()) };
-        }
-        let length: usize = written_parts(request).iter().map(|part| part.len()).sum();
-        if length == 0 && !matches!(request, FileRequest::Access(_, FileAccess::Sync { .. })) {
-            return Ok(());
-        }
-        if self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed")
-            || self.core_mut(node, core).context.log.failed
+    /// Injects the faults that this request can suffer. An injected failure affects only this request, because a failed log would end an
+    /// app before its task sees the error.
+    fn disk_state(&mut self, node: NodeId, core: CoreId, request: &FileRequest) -> DiskState {
+        let is_write = written_parts(request).iter().any(|part| !part.is_empty());
+        let is_sync = matches!(request, FileRequest::Access(_, FileAccess::Sync { .. }));
+        let needs_space = is_write || matches!(request, FileRequest::Access(_, FileAccess::Allocate(_)));
+        if (is_sync || is_write)
+            && (self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed")
+                || self.core_mut(node, core).context.log.failed)
         {
-            Err(EIO.into())
-        } else if length > 0
-            && self.is_full(node)
-            && !self.node(node).files.is_reserved(core, request, length)
-        {
-            Err(ENOSPC.into())
+            DiskState::Failed
+        } else if !needs_space {
+            DiskState::Free(u64::MAX)
+        } else if self.is_full(node) {
+            DiskState::Full
         } else {
-            Ok(())
+            DiskState::Free(self.setup.limits.disk_max - self.used_bytes(node))
         }
     }
 }
