@@ -43,7 +43,6 @@ pub(crate) mod udp;
 mod user;
 mod wait_list;
 
-pub(crate) use cooperation::{cooperate, poll_cooperatively};
 pub(crate) use engine::Executor;
 pub(crate) use local_core::{Job, LocalCore, Operation};
 pub(crate) use process::{Effect, Process};

@@ -6,6 +6,7 @@
 pub mod mpsc;
 mod mutex;
 mod semaphore;
+mod yielding;
 
 pub use mutex::Mutex;
 pub use semaphore::Semaphore;

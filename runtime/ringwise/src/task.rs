@@ -18,6 +18,14 @@ pub fn spawn<F: Future + 'static>(task: F) -> JoinHandle<F::Output> {
     LocalCore::current().spawn(task)
 }
 
+impl Group {
+    /// Like [`spawn`], but the task belongs to this group.
+    #[track_caller]
+    pub fn spawn<F: Future + 'static>(&self, task: F) -> JoinHandle<F::Output> {
+        LocalCore::current().spawn_in(Some(self.clone()), task)
+    }
+}
+
 /// Calls `start` on any core, and runs its future as a task there. Only the closure and the result must be `Send`.
 ///
 /// # Panics
@@ -112,5 +120,5 @@ pub async fn until_shutdown<F: IntoFuture>(future: F) -> Option<F::Output> {
 /// Lets the other tasks, the sockets and the timers of this core run.
 pub async fn yield_now() {
     // A group runs only briefly in each turn anyway, and would lose its share if its tasks slept.
-    if LocalCore::current().group().is_some() { yield_once().await } else { sleep(Duration::ZERO).await }
+    if Group::current().is_some() { yield_once().await } else { sleep(Duration::ZERO).await }
 }

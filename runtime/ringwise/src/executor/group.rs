@@ -1,7 +1,6 @@
 //! A group of tasks with a share of the core's time, and a limit on its disk requests.
 
-use super::join_handle::{self, JoinHandle};
-use super::local_core::{LocalCore, Operation};
+use super::entered::Entered;
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::rc::Rc;
@@ -10,6 +9,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The share of all tasks outside of groups, together with the core's own work for sockets and messages.
 pub(super) const FULL_SHARE: u32 = 100;
+
+thread_local! {
+    static CURRENT: RefCell<Option<Group>> = const { RefCell::new(None) };
+}
 
 /// Background tasks of one core that have a [lower priority](crate::guide::cooperation#priorities) than the others.
 ///
@@ -50,13 +53,14 @@ impl Group {
         self
     }
 
-    /// Like [`spawn`](crate::spawn), but the task belongs to this group.
-    #[track_caller]
-    pub fn spawn<F: Future + 'static>(&self, task: F) -> JoinHandle<F::Output> {
-        let core = LocalCore::current();
-        let (task, handle) = join_handle::task(task, core.run_queue.share_inbox());
-        core.queue(Operation::Spawn(task.in_group(Some(self.clone()))));
-        handle
+    /// Returns the group of the task that is being polled.
+    #[inline]
+    pub(crate) fn current() -> Option<Self> {
+        CURRENT.try_with(|current| current.borrow().clone()).ok()?
+    }
+
+    pub(super) fn enter(&self) -> Entered<Self> {
+        Entered::new(&CURRENT, self.clone())
     }
 
     pub(super) fn is(&self, other: &Self) -> bool {
@@ -81,6 +85,6 @@ impl fmt::Debug for Group {
 /// Waits until the group of the current task may start a disk request. The permit must be kept until the reply, even if the task no
 /// longer awaits it.
 pub(super) async fn admit_disk_request() -> Option<OwnedSemaphorePermit> {
-    let requests = LocalCore::try_current()?.group()?.0.disk_requests.borrow().clone()?;
+    let requests = Group::current()?.0.disk_requests.borrow().clone()?;
     requests.acquire_owned().await.ok()
 }

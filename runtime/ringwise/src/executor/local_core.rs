@@ -75,8 +75,6 @@ pub(crate) struct Shared {
     pub(crate) rng: RefCell<Rng>,
     pub(super) run_queue: Rc<RunQueue>,
     pub(crate) cooperation: Cooperation,
-    /// The group of the task that is being polled.
-    pub(super) group: RefCell<Option<Group>>,
     pub(super) timers: Timers,
     pub(crate) sockets: Requests,
     pub(crate) files: FileQueue,
@@ -120,17 +118,22 @@ impl LocalCore {
         self.operations.borrow_mut().push_back(operation);
     }
 
-    #[inline]
-    pub(crate) fn group(&self) -> Option<Group> {
-        self.group.borrow().clone()
-    }
-
     /// Starts a local task in the group of the current one.
     #[track_caller]
     #[inline]
     pub(crate) fn spawn<F: Future + 'static>(&self, future: F) -> JoinHandle<F::Output> {
+        self.spawn_in(Group::current(), future)
+    }
+
+    #[track_caller]
+    #[inline]
+    pub(crate) fn spawn_in<F: Future + 'static>(
+        &self,
+        group: Option<Group>,
+        future: F,
+    ) -> JoinHandle<F::Output> {
         let (task, handle) = join_handle::task(future, self.run_queue.share_inbox());
-        self.queue(Operation::Spawn(task.in_group(self.group())));
+        self.queue(Operation::Spawn(task.in_group(group)));
         handle
     }
 
@@ -149,7 +152,7 @@ impl LocalCore {
 
     /// Like [`start`](Self::start), in the group of the current task.
     pub(crate) fn start_child(&self, role: Role, name: Name, future: impl Future<Output = ()> + 'static) {
-        self.queue(Operation::Spawn(Task::new(role, name, Box::pin(future)).in_group(self.group())));
+        self.queue(Operation::Spawn(Task::new(role, name, Box::pin(future)).in_group(Group::current())));
     }
 
     /// Calls a closure on any core, without waiting for it. The closure must not panic.
@@ -257,7 +260,6 @@ impl LocalCore {
                 cx.runtime_status().varies_order().then(|| cx.seed().stream("order")),
             ),
             cooperation: Cooperation::default(),
-            group: RefCell::new(None),
             timers: Timers::new(cx.now()),
             sockets: Requests::default(),
             files: FileQueue::default(),

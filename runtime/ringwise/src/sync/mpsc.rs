@@ -1,6 +1,6 @@
 //! A bounded channel with many senders and one receiver.
 
-use crate::executor::{cooperate, poll_cooperatively};
+use super::yielding::{cooperate, poll_cooperatively};
 use error::{SendError, TryRecvError, TrySendError};
 use std::fmt;
 use std::task::{Context, Poll};

@@ -1,6 +1,6 @@
 //! A lock that a task may hold while it waits.
 
-use crate::executor::cooperate;
+use super::yielding::cooperate;
 use tokio::sync::{MutexGuard, TryLockError};
 
 /// A lock that a task may hold across an `await`. Tasks get it in the order in which they asked for it, and a panic does not poison it.

@@ -1,6 +1,6 @@
 //! A limit on the tasks that do something at the same time.
 
-use crate::executor::cooperate;
+use super::yielding::cooperate;
 use std::sync::Arc;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, SemaphorePermit, TryAcquireError};
 

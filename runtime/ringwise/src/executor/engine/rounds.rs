@@ -25,9 +25,9 @@ impl Executor {
         while let Some((group, task)) = self.scheduler.next() {
             self.core.set_time(cx.clocks());
             self.core.cooperation.begin_poll();
-            self.core.group.replace(Some(group.clone()));
+            let entered = group.enter();
             self.poll(task, cx);
-            self.core.group.take();
+            drop(entered);
             self.scheduler.charge(&group, self.scheduler_time());
             let polls = self.polls;
             self.run_steps(user, cx);
