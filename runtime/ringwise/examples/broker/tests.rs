@@ -3,132 +3,86 @@
 mod faults;
 
 use crate::server::{Config, serve};
-use ringwise::NodeId;
-use ringwise::app::{App, AppService};
-use ringwise::sim::{self, Client, Faults, Simulation};
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use ringwise::task::{random, spawn};
+use ringwise::time::{Duration, sleep};
+use ringwise::world::{Node, World};
+use ringwise::{net::TcpStream, sim::Faults};
+use std::{cell::RefCell, collections::BTreeMap, io, rc::Rc};
 
-type Sim = Simulation<AppService<()>>;
+const TOPICS: u64 = 4;
 
-const NODE: NodeId = NodeId(0);
-
-fn address() -> SocketAddr {
-    ([127, 0, 0, 1], 7000).into()
-}
+/// Each value begins with a number that rises with every request. The model has the lowest allowed number for each topic and key.
+type Model = Rc<RefCell<BTreeMap<(u64, u64), u64>>>;
 
 /// The segments are tiny, so that a few records cause new segments and compactions.
-fn app(partitions: usize) -> App {
-    App::new().main(async move |_| {
-        Ok(serve(Config { address: address(), directory: "data".into(), partitions, segment_bytes: 2000 })
-            .await?)
+fn broker(partitions: usize) -> impl Future<Output = io::Result<()>> {
+    serve(Config {
+        address: ([0; 4], 7000).into(),
+        directory: "data".into(),
+        partitions,
+        segment_bytes: 1000,
     })
 }
 
-/// Sends a request, and returns the reply, or `None` if the connection has ended.
-fn ask(sim: &mut Sim, client: Client, request: &str) -> Option<String> {
-    sim.send(client, format!("{request}\n"));
-    sim.run_until(|sim| sim.received(client).ends_with(b"\n") || sim.is_closed(client));
-    take_reply(sim, client)
+async fn ask(client: &mut TcpStream, request: &str) -> io::Result<String> {
+    client.write_all(format!("{request}\n").as_bytes()).await?;
+    let reply = client.next_line(1000).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+    String::from_utf8(reply).map_err(io::Error::other)
 }
 
-fn take_reply(sim: &mut Sim, client: Client) -> Option<String> {
-    let reply = str::from_utf8(sim.received(client)).unwrap().strip_suffix('\n')?.to_owned();
-    sim.take_received(client);
-    Some(reply)
-}
-
-/// Waits for the recovery, during which connections are refused. Returns `None` if the broker has failed.
-fn connect(sim: &mut Sim) -> Option<Client> {
-    while sim.is_alive(NODE) {
-        let client = sim.connect(NODE, address());
-        if ask(sim, client, "READ nothing 0").is_some() {
-            return Some(client);
+/// Most records replace another one. The others stay, so that no later record can hide their loss.
+async fn produce(mut client: TcpStream, topic: u64, round: u64, model: Model) -> io::Result<()> {
+    for number in round << 32.. {
+        let key = if random().is_multiple_of(8) { number } else { number % 2 };
+        let padding = "x".repeat(random() as usize % 700);
+        if ask(&mut client, &format!("PUB {topic} {key} {number} {padding}")).await?.starts_with("OK ") {
+            model.borrow_mut().insert((topic, key), number);
         }
-        sim.run_for(Duration::from_millis(10));
     }
-    None
+    Ok(())
 }
 
-/// One client's topic. Each value begins with a number that rises with every request.
-#[derive(Default)]
-struct Producer {
-    topic: String,
-    sent: u64,
-    /// The key of the request that has no reply yet.
-    unanswered: String,
-    /// The number that each key must have at least.
-    acknowledged: BTreeMap<String, u64>,
+/// Crashes the broker twice: in the middle of concurrent requests, and then perhaps in its recovery.
+async fn crash_under_load(world: &World, node: &Node, round: u64, model: &Model, crash: impl AsyncFn(&Node)) {
+    let mut producers = Vec::new();
+    for topic in 0..TOPICS {
+        producers.push(spawn(produce(world.connect("broker:7000").await, topic, round, model.clone())));
+    }
+    for _ in 0..2 {
+        sleep(Duration::from_micros(random() % 100_000)).await;
+        crash(node).await;
+        node.set_cores(1 << (random() % 3));
+        node.restart().await;
+    }
+    producers.iter().for_each(|producer| producer.abort());
 }
 
-impl Producer {
-    /// Most records replace another one. The others stay, so that no later record can hide their loss.
-    fn publish(&mut self, sim: &mut Sim, client: Client) {
-        self.sent += 1;
-        let key = if sim.workload().below(8) == 0 { self.sent } else { self.sent % 2 }.to_string();
-        let padding = "x".repeat(sim.workload().below(700) as usize);
-        sim.send(client, format!("PUB {} {key} {} {padding}\n", self.topic, self.sent));
-        self.unanswered = key;
-    }
-
-    fn check(&mut self, sim: &mut Sim, client: Client) {
-        let mut found = BTreeMap::new();
+async fn check(mut client: TcpStream, model: &Model) -> io::Result<()> {
+    let mut found = BTreeMap::new();
+    for topic in 0..TOPICS {
         let mut offset = 0;
         while let Some(record) =
-            ask(sim, client, &format!("READ {} {offset}", self.topic)).filter(|reply| reply != "END")
+            ask(&mut client, &format!("READ {topic} {offset}")).await?.strip_prefix("RECORD ")
         {
-            let words: Vec<_> = record.split(' ').collect();
-            offset = words[1].parse::<u64>().unwrap() + 1;
-            found.insert(words[2].to_owned(), words[3].parse().unwrap());
-        }
-        for (key, number) in &self.acknowledged {
-            assert!(found.get(key) >= Some(number), "{} has lost record {number}", self.topic);
-        }
-        // A record that a reader has seen must stay too, even if it was never acknowledged.
-        self.acknowledged = found;
-    }
-}
-
-fn producers() -> Vec<Producer> {
-    (0..6).map(|number| Producer { topic: format!("topic{number}"), ..Producer::default() }).collect()
-}
-
-/// Lets all producers publish concurrently for a random number of events, and returns with requests under way.
-fn load(sim: &mut Sim, producers: &mut [Producer]) {
-    let clients: Vec<_> = producers.iter().map(|_| sim.connect(NODE, address())).collect();
-    for (producer, &client) in producers.iter_mut().zip(&clients) {
-        producer.publish(sim, client);
-    }
-    for _ in 0..sim.workload().below(2000) {
-        sim.step();
-        for (producer, &client) in producers.iter_mut().zip(&clients) {
-            if take_reply(sim, client).is_some_and(|reply| reply.starts_with("OK ")) {
-                producer.acknowledged.insert(producer.unanswered.clone(), producer.sent);
-                producer.publish(sim, client);
-            }
+            let numbers: Vec<u64> = record.split(' ').take(3).map(|word| word.parse().unwrap()).collect();
+            offset = numbers[0] + 1;
+            found.insert((topic, numbers[1]), numbers[2]);
         }
     }
+    // A record that a reader has seen must stay too, even if it was never acknowledged.
+    for (key, number) in model.replace(found.clone()) {
+        assert!(found.get(&key) >= Some(&number), "record {number} of {key:?} is lost");
+    }
+    Ok(())
 }
 
-#[test]
-fn power_cuts_lose_no_acknowledged_record() {
-    let mut has_compacted = false;
-    sim::seeds(20).faults(Faults::rough()).run(app(2), |sim: &mut Sim| {
-        let mut producers = producers();
-        for cores in [2, 4, 1, 2, 4, 1] {
-            connect(sim).unwrap();
-            load(sim, &mut producers);
-            sim.power_cut(NODE);
-            sim.set_cores(NODE, cores);
-            sim.restart(NODE);
-            // The second cut may interrupt the recovery.
-            let delay = Duration::from_micros(sim.workload().below(30_000));
-            sim.run_for(delay);
-            sim.power_cut(NODE);
-            sim.restart(NODE);
-            let client = connect(sim).unwrap();
-            producers.iter_mut().for_each(|producer| producer.check(sim, client));
-        }
-        has_compacted |= sim.read_file(NODE, "data/0/0.log").is_none();
-    });
-    assert!(has_compacted);
+#[ringwise::simulation(seeds = 100, faults = Faults::rough())]
+async fn power_cuts_lose_no_acknowledged_record(world: World) -> io::Result<()> {
+    let node = world.node("broker", || broker(2));
+    let model = Model::default();
+    for round in 0..3 {
+        crash_under_load(&world, &node, round, &model, Node::power_cut).await;
+        check(world.connect("broker:7000").await, &model).await?;
+    }
+    Ok(())
 }

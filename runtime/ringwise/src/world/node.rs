@@ -90,6 +90,11 @@ impl Node {
         self.act(if is_full { Simulation::fill_disk } else { Simulation::free_disk }).await;
     }
 
+    /// Makes each request to the node's disk take this much longer.
+    pub async fn set_disk_delay(&self, delay: Duration) {
+        self.act(move |sim, id| sim.set_disk_delay(id, delay)).await;
+    }
+
     /// Returns the contents of a file on the node's disk, including its unsynced writes.
     pub async fn read_file(&self, path: impl AsRef<Path>) -> Option<Vec<u8>> {
         let path = path.as_ref().to_owned();

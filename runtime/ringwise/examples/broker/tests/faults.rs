@@ -1,139 +1,172 @@
 //! Failing and damaged disks, bad requests, and the graceful stop.
 
-use super::{NODE, Sim, app, ask, connect, load, producers, take_reply};
-use ringwise::sim::{self, Faults};
-use std::time::Duration;
+use super::{Model, ask, broker, check, crash_under_load};
+use ringwise::sim::Faults;
+use ringwise::task::spawn;
+use ringwise::time::{Duration, Instant, sleep, timeout};
+use ringwise::world::{self, Node, World};
+use std::{cell::Cell, io, rc::Rc};
 
+const ADDRESS: &str = "broker:7000";
 const SEGMENT: &str = "data/0/0.log";
 
-/// Restarts the broker, and returns the reason for which it refuses to start.
-fn refusal(sim: &mut Sim) -> String {
-    sim.allow_failures();
-    sim.restart(NODE);
-    assert!(connect(sim).is_none(), "the broker has started");
-    sim.failures().last().unwrap().1.clone()
+/// A broker with one partition, whose start may fail.
+struct Fallible {
+    node: Node,
+    error: Rc<Cell<Option<io::Error>>>,
 }
 
-/// Stores two records, kills the broker, and returns the segment.
-fn two_records(sim: &mut Sim) -> Vec<u8> {
-    let client = connect(sim).unwrap();
-    assert_eq!(ask(sim, client, "PUB t a 1").unwrap(), "OK 0");
-    assert_eq!(ask(sim, client, "PUB t b 2").unwrap(), "OK 1");
-    sim.kill(NODE);
-    sim.read_file(NODE, SEGMENT).unwrap()
+impl Fallible {
+    /// Stores two records, and kills the broker. Also returns the segment.
+    async fn with_two_records(world: &World) -> io::Result<(Self, Vec<u8>)> {
+        let error = Rc::new(Cell::new(None));
+        let own = error.clone();
+        let node = world.node("broker", async move || own.set(broker(1).await.err()));
+        let mut client = world.connect(ADDRESS).await;
+        assert_eq!(ask(&mut client, "PUB t a 1").await?, "OK 0");
+        assert_eq!(ask(&mut client, "PUB t b 2").await?, "OK 1");
+        node.kill().await;
+        let segment = node.read_file(SEGMENT).await.unwrap();
+        Ok((Self { node, error }, segment))
+    }
+
+    /// Restarts the broker, and returns the reason for which it refuses to start.
+    async fn refusal(&self) -> String {
+        self.node.restart().await;
+        timeout(Duration::from_secs(10), self.node.exited()).await.expect("the broker has started");
+        self.error.take().unwrap().to_string()
+    }
 }
 
-#[test]
-fn requests_get_their_replies() {
-    sim::seeds(3).cores(2).faults(Faults::rough()).run(app(1), |sim: &mut Sim| {
-        let client = connect(sim).unwrap();
-        for (request, reply) in [
-            ("PUB prices tea 3 euros", "OK 0"),
-            ("PUB prices milk 1 euro", "OK 1"),
-            ("READ prices 0", "RECORD 0 tea 3 euros"),
-            ("PUB prices tea 4 euros", "OK 2"),
-            ("READ prices 0", "RECORD 1 milk 1 euro"),
-            ("READ prices 2", "RECORD 2 tea 4 euros"),
-            ("READ prices 3", "END"),
-            ("READ prices 18446744073709551615", "END"),
-            ("READ price 0", "END"),
-        ] {
-            assert_eq!(ask(sim, client, request).unwrap(), reply);
+#[ringwise::simulation(seeds = 3, cores = 2, faults = Faults::rough())]
+async fn requests_get_their_replies(world: World) -> io::Result<()> {
+    world.node("broker", || broker(1));
+    let mut client = world.connect(ADDRESS).await;
+    for (request, reply) in [
+        ("PUB prices tea 3 euros", "OK 0"),
+        ("PUB prices milk 1 euro", "OK 1"),
+        ("READ prices 0", "RECORD 0 tea 3 euros"),
+        ("PUB prices tea 4 euros", "OK 2"),
+        ("READ prices 0", "RECORD 1 milk 1 euro"),
+        ("READ prices 2", "RECORD 2 tea 4 euros"),
+        ("READ prices 3", "END"),
+        ("READ prices 18446744073709551615", "END"),
+        ("READ price 0", "END"),
+    ] {
+        assert_eq!(ask(&mut client, request).await?, reply);
+    }
+    for request in ["", "PUB", "PUB t k", "PUB  k v", "READ t", "READ t -1", "READ t 0 0", "GET t"] {
+        assert!(ask(&mut client, request).await?.starts_with("ERR "), "{request}");
+    }
+    Ok(())
+}
+
+#[ringwise::simulation(seeds = 1)]
+async fn a_torn_tail_is_cut_off(world: World) -> io::Result<()> {
+    let (Fallible { node, .. }, intact) = Fallible::with_two_records(&world).await?;
+    node.write_file(SEGMENT, [&intact[..], b"0123abcd 2 t c\0\0\0"].concat()).await;
+    node.restart().await;
+    let mut client = world.connect(ADDRESS).await;
+    assert_eq!(node.read_file(SEGMENT).await.unwrap(), intact);
+    assert_eq!(ask(&mut client, "PUB t c 3").await?, "OK 2");
+    Ok(())
+}
+
+#[ringwise::simulation(seeds = 1)]
+async fn damage_at_any_byte_is_refused_and_left_alone(world: World) -> io::Result<()> {
+    let (broker, intact) = Fallible::with_two_records(&world).await?;
+    for position in 0..intact.len() {
+        let mut flipped = intact.clone();
+        flipped[position] ^= 0x20;
+        for damaged in [&flipped[..], &intact[..position]] {
+            broker.node.write_file(SEGMENT, damaged).await;
+            assert!(broker.refusal().await.contains("0.log\" is damaged"));
+            assert_eq!(broker.node.read_file(SEGMENT).await.unwrap(), damaged);
         }
-        for request in ["", "PUB", "PUB t k", "PUB  k v", "READ t", "READ t -1", "READ t 0 0", "GET t"] {
-            assert!(ask(sim, client, request).unwrap().starts_with("ERR "), "{request}");
-        }
-    });
+    }
+    Ok(())
 }
 
-#[test]
-fn a_torn_tail_is_cut_off() {
-    sim::seeds(1).run(app(1), |sim: &mut Sim| {
-        let intact = two_records(sim);
-        sim.write_file(NODE, SEGMENT, [&intact[..], b"0123abcd 2 t c\0\0\0"].concat());
-        sim.restart(NODE);
-        let client = connect(sim).unwrap();
-        assert_eq!(sim.read_file(NODE, SEGMENT).unwrap(), intact);
-        assert_eq!(ask(sim, client, "PUB t c 3").unwrap(), "OK 2");
-    });
+#[ringwise::simulation(seeds = 1)]
+async fn a_missing_segment_is_refused(world: World) -> io::Result<()> {
+    let (broker, intact) = Fallible::with_two_records(&world).await?;
+    broker.node.write_file("data/0/2.log", intact).await;
+    assert!(broker.refusal().await.contains("1.log"));
+    Ok(())
 }
 
-#[test]
-fn damage_at_any_byte_is_refused_and_left_alone() {
-    sim::seeds(1).run(app(1), |sim: &mut Sim| {
-        let intact = two_records(sim);
-        for position in 0..intact.len() {
-            let mut flipped = intact.clone();
-            flipped[position] ^= 0x20;
-            for damaged in [&flipped[..], &intact[..position]] {
-                sim.write_file(NODE, SEGMENT, damaged);
-                assert!(refusal(sim).contains("0.log\" is damaged"));
-                assert_eq!(sim.read_file(NODE, SEGMENT).unwrap(), damaged);
-            }
-        }
-    });
-}
-
-#[test]
-fn a_missing_segment_is_refused() {
-    sim::seeds(1).run(app(1), |sim: &mut Sim| {
-        let intact = two_records(sim);
-        sim.write_file(NODE, "data/0/2.log", intact);
-        assert!(refusal(sim).contains("1.log"));
-    });
-}
-
-#[test]
-fn a_failed_write_ends_the_writes_but_not_the_reads() {
-    sim::seeds(1).run(app(1), |sim: &mut Sim| {
-        let client = connect(sim).unwrap();
-        assert_eq!(ask(sim, client, "PUB t a 1").unwrap(), "OK 0");
-        sim.fill_disk(NODE);
-        assert!(ask(sim, client, "PUB t a 2").unwrap().starts_with("ERR "));
-        sim.free_disk(NODE);
-        assert!(ask(sim, client, "PUB t a 3").unwrap().starts_with("ERR "));
-        assert_eq!(ask(sim, client, "READ t 0").unwrap(), "RECORD 0 a 1");
-    });
+#[ringwise::simulation(seeds = 1)]
+async fn a_failed_write_ends_the_writes_but_not_the_reads(world: World) -> io::Result<()> {
+    let node = world.node("broker", || broker(1));
+    let mut client = world.connect(ADDRESS).await;
+    assert_eq!(ask(&mut client, "PUB t a 1").await?, "OK 0");
+    node.set_disk_full(true).await;
+    assert!(ask(&mut client, &format!("PUB t a {}", "2".repeat(10_000))).await?.starts_with("ERR "));
+    node.set_disk_full(false).await;
+    assert!(ask(&mut client, "PUB t a 3").await?.starts_with("ERR "));
+    assert_eq!(ask(&mut client, "READ t 0").await?, "RECORD 0 a 1");
+    Ok(())
 }
 
 /// A kill keeps the page cache, which may hold bytes that a failed sync has lost. Only a later power cut reveals that.
-#[test]
-fn failed_syncs_lose_no_acknowledged_record() {
-    sim::seeds(30).faults(Faults { disk_fails: 15, ..Faults::none() }).run(app(1), |sim: &mut Sim| {
-        sim.allow_failures();
-        let mut producers = producers();
-        for round in 0..8 {
-            if let Some(client) = connect(sim) {
-                producers.iter_mut().for_each(|producer| producer.check(sim, client));
-                load(sim, &mut producers);
-                if round % 2 == 0 { sim.kill(NODE) } else { sim.power_cut(NODE) }
-            }
-            sim.restart(NODE);
-        }
-        assert!(
-            sim.failures().iter().all(|(_, reason)| reason.contains("os error 5")),
-            "{:?}",
-            sim.failures()
-        );
+#[ringwise::simulation(seeds = 40, faults = Faults { disk_fails: 15, ..Faults::none() })]
+async fn failed_syncs_lose_no_acknowledged_record(world: World) -> io::Result<()> {
+    const EIO: i32 = 5;
+    let node = world.node("broker", async || {
+        broker(1).await.unwrap_or_else(|error| assert_eq!(error.raw_os_error(), Some(EIO), "{error}"));
     });
+    let model = Model::default();
+    for round in 0..8 {
+        let client = loop {
+            match timeout(Duration::from_secs(1), world.connect(ADDRESS)).await {
+                Ok(client) => break client,
+                Err(_) => node.restart().await,
+            }
+        };
+        check(client, &model).await?;
+        let crash =
+            async |node: &Node| if round % 2 == 0 { node.kill().await } else { node.power_cut().await };
+        crash_under_load(&world, &node, round, &model, crash).await;
+    }
+    Ok(())
 }
 
+/// The test of power cuts would pass without reaching a compaction if its load were too light.
 #[test]
-fn concurrent_records_share_a_sync_and_a_stop_answers_them() {
-    sim::seeds(5).cores(2).run(app(1), |sim: &mut Sim| {
-        let idle = connect(sim).unwrap();
-        let clients: Vec<_> = (0..20).map(|_| connect(sim).unwrap()).collect();
-        sim.set_disk_delay(NODE, Duration::from_millis(500));
-        for (key, &client) in clients.iter().enumerate() {
-            sim.send(client, format!("PUB t {key} v\n"));
+fn the_load_of_the_tests_causes_compactions() {
+    let compactions = Rc::new(Cell::new(0));
+    let own = compactions.clone();
+    world::run(world::seeds(20).faults(Faults::rough()), async move |world| {
+        let node = world.node("broker", || broker(2));
+        for round in 0..3 {
+            crash_under_load(&world, &node, round, &Model::default(), Node::power_cut).await;
         }
-        sim.run_for(Duration::from_millis(100));
-        sim.shut_down();
-        // A commit takes 1.5 s of virtual time, so twenty separate ones would not end in time.
-        assert!(sim.run_within(Duration::from_secs(5), |sim| sim.drained(NODE) && sim.is_closed(idle)));
-        sim.run_for(Duration::from_millis(100));
-        assert!(clients.iter().all(|&client| take_reply(sim, client).unwrap().starts_with("OK ")));
+        let has_compacted = node.read_file(SEGMENT).await.is_none();
+        own.update(|count| count + u32::from(has_compacted));
     });
+    assert!(compactions.get() > 0);
+}
+
+#[ringwise::simulation(seeds = 5, cores = 2)]
+async fn concurrent_records_share_a_sync_and_a_stop_answers_them(world: World) -> io::Result<()> {
+    let node = world.node("broker", || broker(1));
+    let mut idle = world.connect(ADDRESS).await;
+    node.set_disk_delay(Duration::from_millis(500)).await;
+    let mut replies = Vec::new();
+    for key in 0..20 {
+        let mut client = world.connect(ADDRESS).await;
+        replies.push(spawn(async move { ask(&mut client, &format!("PUB t {key} v")).await }));
+    }
+    sleep(Duration::from_millis(100)).await;
+    let began = Instant::now();
+    node.terminate().await;
+    // A commit takes 1.5 s of virtual time, so twenty separate ones would not end in time.
+    assert!(began.elapsed() < Duration::from_secs(5));
+    assert_eq!(idle.next_chunk().await?, None);
+    for reply in replies {
+        assert!(reply.await??.starts_with("OK "));
+    }
+    Ok(())
 }
 
 #[test]
