@@ -2,6 +2,7 @@
 
 mod background_writes;
 mod descriptor;
+mod group_queues;
 mod requests;
 mod shared_syncs;
 

@@ -4,8 +4,6 @@ use super::entered::Entered;
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::rc::Rc;
-use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The share of all tasks outside of groups, together with the core's own work for sockets and messages.
 pub(super) const FULL_SHARE: u32 = 100;
@@ -24,7 +22,7 @@ struct State {
     share: u32,
     /// The time on the [scheduler's](super::scheduler) clock until which the group has used up its share.
     served_until: Cell<u64>,
-    disk_requests: RefCell<Option<Arc<Semaphore>>>,
+    disk_limit: Cell<Option<usize>>,
 }
 
 impl Group {
@@ -37,11 +35,11 @@ impl Group {
     #[track_caller]
     pub fn new(share: u32) -> Self {
         assert!((1..=FULL_SHARE).contains(&share), "a share must be between 1 and 100, but is {share}");
-        Self(Rc::new(State { share, served_until: Cell::new(0), disk_requests: RefCell::new(None) }))
+        Self(Rc::new(State { share, served_until: Cell::new(0), disk_limit: Cell::new(None) }))
     }
 
-    /// Limits the requests for files that the group's tasks have in flight. Further requests wait in order. By default, only the limit of
-    /// the core applies.
+    /// Limits the requests for files that the group's tasks have in flight, apart from syncs. Further requests wait in order. By default,
+    /// only the limit of the core applies.
     ///
     /// # Panics
     /// Panics if `count` is 0.
@@ -49,7 +47,7 @@ impl Group {
     #[track_caller]
     pub fn disk_requests_max(self, count: usize) -> Self {
         assert!(count > 0, "a group must be allowed at least one disk request");
-        self.0.disk_requests.replace(Some(Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)))));
+        self.0.disk_limit.set(Some(count));
         self
     }
 
@@ -71,6 +69,10 @@ impl Group {
         self.0.share
     }
 
+    pub(super) fn disk_limit(&self) -> Option<usize> {
+        self.0.disk_limit.get()
+    }
+
     pub(super) fn served_until(&self) -> &Cell<u64> {
         &self.0.served_until
     }
@@ -80,11 +82,4 @@ impl fmt::Debug for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Group").field("share", &self.0.share).finish_non_exhaustive()
     }
-}
-
-/// Waits until the group of the current task may start a disk request. The permit must be kept until the reply, even if the task no
-/// longer awaits it.
-pub(super) async fn admit_disk_request() -> Option<OwnedSemaphorePermit> {
-    let requests = Group::current()?.0.disk_requests.borrow().clone()?;
-    requests.acquire_owned().await.ok()
 }

@@ -4,11 +4,14 @@ use ringwise::fs;
 use ringwise::net::{TcpListener, TcpStream};
 use ringwise::sync::oneshot;
 use ringwise::task::{Group, JoinHandle, spawn, yield_now};
-use ringwise::time::{Duration, sleep};
+use ringwise::time::{Duration, sleep, timeout};
 use std::cell::Cell;
 use std::future::poll_fn;
+use std::io::SeekFrom;
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
+use tokio::io::AsyncSeekExt;
 
 type Counter = Rc<Cell<u32>>;
 
@@ -192,4 +195,39 @@ async fn group_with_one_disk_request_completes_cancelled_and_background_requests
         fs::remove_file(&path).await
     });
     task.await.unwrap().unwrap();
+}
+
+/// A file keeps a cancelled read or seek for its next call, and nobody polls it meanwhile.
+#[ringwise::test(seeds = 10)]
+async fn request_that_nobody_polls_does_not_block_its_group() {
+    let task = Group::new(10).disk_requests_max(1).spawn(async {
+        fs::write("segment", "apples").await?;
+        let (mut file, other) = (fs::File::open("segment").await?, fs::File::open("segment").await?);
+        let cx = &mut Context::from_waker(Waker::noop());
+        let mut first = pin!(other.metadata());
+        assert!(first.as_mut().poll(cx).is_pending());
+        assert!(pin!(file.seek(SeekFrom::End(0))).poll(cx).is_pending());
+        first.await?;
+        let mut sync = pin!(other.sync_data());
+        assert!(sync.as_mut().poll(cx).is_pending());
+        other.metadata().await
+    });
+    assert_eq!(timeout(Duration::from_secs(60), task).await.unwrap().unwrap().unwrap().len(), 6);
+}
+
+#[ringwise::test(seeds = 10)]
+async fn dropped_write_is_withdrawn_from_the_queue_of_its_group() {
+    let task = Group::new(10).disk_requests_max(1).spawn(async {
+        let file = fs::File::create("segment").await?;
+        let mut writes = Vec::from_iter((0..5).map(|offset| Box::pin(file.write_all_at(&[1], offset))));
+        let cx = &mut Context::from_waker(Waker::noop());
+        assert!(writes.iter_mut().all(|write| write.as_mut().poll(cx).is_pending()));
+        writes.remove(3);
+        writes.remove(0);
+        for write in writes {
+            write.await?;
+        }
+        fs::read("segment").await
+    });
+    assert_eq!(task.await.unwrap().unwrap(), [0, 1, 1, 0, 1]);
 }

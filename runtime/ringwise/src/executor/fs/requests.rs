@@ -1,8 +1,8 @@
 //! The requests for files of one core, from the task that queues them to their replies.
 
 use super::background_writes::BackgroundWrites;
+use super::group_queues::{GroupQueues, Permit};
 use super::shared_syncs::SharedSyncs;
-use crate::executor::group::admit_disk_request;
 use crate::executor::oneshot::{self, Sender};
 use crate::executor::runtime_ended;
 use crate::executor::signal::Signal;
@@ -13,7 +13,6 @@ use machine::{Context, RuntimeRequests, Slab, Ticket};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::rc::Rc;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// Further requests of a core wait in their futures. This bounds the buffers and threads that a slow disk can occupy.
 const DEFAULT_IN_FLIGHT_MAX: usize = 64;
@@ -28,7 +27,8 @@ pub(crate) struct FileQueue(Rc<Requests>);
 
 #[derive(Default)]
 struct Requests {
-    waiting: WaitList<Waiting>,
+    waiting: WaitList<Entry>,
+    groups: GroupQueues<Waiting>,
     /// A ticket is an index of this slab.
     in_flight: RefCell<Slab<InFlight>>,
     in_flight_max: Cell<Option<usize>>,
@@ -39,12 +39,16 @@ struct Requests {
     has_ended: Cell<bool>,
 }
 
+enum Entry {
+    Request(Waiting),
+    /// Stands for the first request of a group.
+    Group(Permit<Waiting>),
+}
+
 struct Waiting {
     request: FileRequest,
     reply: ReplySender,
     target: Rc<Target>,
-    /// Counts the request towards the limit of its task's group.
-    permit: Option<OwnedSemaphorePermit>,
 }
 
 struct InFlight {
@@ -53,7 +57,7 @@ struct InFlight {
     reply: ReplySender,
     /// Is created when another request must wait for this one.
     replied: OnceCell<Rc<Signal>>,
-    permit: Option<OwnedSemaphorePermit>,
+    permit: Option<Permit<Waiting>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -101,8 +105,10 @@ impl FileQueue {
             fail(request.reply, &request.target);
             request.replied.get().into_iter().for_each(|replied| replied.raise());
         }
-        while let Some(request) = self.0.waiting.pop() {
-            fail(request.reply, &request.target);
+        while let Some(entry) = self.0.groups.pop_any().map(Entry::Request).or_else(|| self.0.waiting.pop()) {
+            if let Entry::Request(request) = entry {
+                fail(request.reply, &request.target);
+            }
         }
     }
 
@@ -148,19 +154,30 @@ impl FileQueue {
         if file.is_none() {
             self.wait_for_background_writes().await;
         }
-        let permit = admit_disk_request().await;
         self.check_runtime()?;
         let (reply, replied) = oneshot::channel();
-        let _place = self.0.waiting.push_guarded(Waiting { request, reply, target, permit });
+        let waiting = Waiting { request, reply, target };
+        let group = self.0.groups.current();
+        let _places = match &group {
+            Some(group) => {
+                self.queue_permit(group.take_permit());
+                (Some(group.waiting.push_guarded(waiting)), None)
+            }
+            None => (None, Some(self.0.waiting.push_guarded(Entry::Request(waiting)))),
+        };
         replied.await
+    }
+
+    fn queue_permit(&self, permit: Option<Permit<Waiting>>) {
+        if let Some(permit) = permit {
+            self.0.waiting.push(Entry::Group(permit));
+        }
     }
 
     pub(super) async fn sync(&self, target: &Rc<Target>, is_data: bool) -> io::Result<()> {
         for replied in self.abandoned_changes(target.id()) {
             replied.wait().await;
         }
-        // The request may be shared with other groups, so the permit stays with this call.
-        let _permit = admit_disk_request().await;
         self.check_runtime()?;
         let (result, is_first) = target.syncs.borrow_mut().join(is_data)?;
         if is_first {
@@ -169,11 +186,15 @@ impl FileQueue {
         Ok(result.await?)
     }
 
-    /// The request is not withdrawn with any future, because several tasks may wait for it.
+    /// The request belongs to no future and no group, because several tasks may wait for it.
     fn queue_sync(&self, target: Rc<Target>) {
         let file = target.id().expect("only an open file is synced");
         let request = FileRequest::Access(file, FileAccess::Sync { is_data: true });
-        self.0.waiting.push(Waiting { request, reply: oneshot::channel().0, target, permit: None });
+        self.queue_unawaited(request, target);
+    }
+
+    fn queue_unawaited(&self, request: FileRequest, target: Rc<Target>) {
+        self.0.waiting.push(Entry::Request(Waiting { request, reply: oneshot::channel().0, target }));
     }
 
     /// Returns the ends of the changes in flight whose futures were dropped, for one file or for all. They must not undo a later change.
@@ -197,13 +218,20 @@ impl FileQueue {
     pub(in crate::executor) fn start_waiting(&self, cx: &mut impl Context) {
         while !self.0.waiting.is_empty()
             && self.0.in_flight.borrow().len() < self.0.in_flight_max.get().unwrap_or(DEFAULT_IN_FLIGHT_MAX)
-            && let Some(waiting) = self.0.waiting.pop()
+            && let Some(entry) = self.0.waiting.pop()
         {
-            self.start(waiting, cx);
+            match entry {
+                Entry::Request(waiting) => self.start(waiting, None, cx),
+                Entry::Group(permit) => match permit.next_request() {
+                    Some(waiting) => self.start(waiting, Some(permit), cx),
+                    None => self.queue_permit(permit.release()),
+                },
+            }
         }
     }
 
-    fn start(&self, Waiting { mut request, reply, target, permit }: Waiting, cx: &mut impl Context) {
+    fn start(&self, waiting: Waiting, permit: Option<Permit<Waiting>>, cx: &mut impl Context) {
+        let Waiting { mut request, reply, target } = waiting;
         if let FileRequest::Access(_, FileAccess::Sync { is_data }) = &mut request {
             *is_data = target.syncs.borrow_mut().begin();
         }
@@ -222,10 +250,10 @@ impl FileQueue {
     pub(in crate::executor) fn on_reply(&self, ticket: Ticket, reply: io::Result<FileReply>) {
         let mut in_flight = self.0.in_flight.borrow_mut();
         let key = in_flight.key_at(ticket.0 as u32).expect("a request has one reply");
+        let request = in_flight.get_mut(key).expect("the key is current");
+        self.queue_permit(request.permit.take().and_then(Permit::release));
         if matches!(reply, Ok(FileReply::MayBlock)) {
             // The request changes no stored data, so later requests need not wait for it.
-            let request = in_flight.get_mut(key).expect("the key is current");
-            request.permit = None;
             return request.replied.get_or_init(Rc::default).raise();
         }
         let request = in_flight.remove(key).expect("the key is current");
@@ -278,13 +306,7 @@ impl Target {
 impl Drop for Target {
     fn drop(&mut self) {
         if let Some((id, queue)) = &self.file {
-            let (reply, _) = oneshot::channel();
-            queue.0.waiting.push(Waiting {
-                request: FileRequest::Close(*id),
-                reply,
-                target: Rc::default(),
-                permit: None,
-            });
+            queue.queue_unawaited(FileRequest::Close(*id), Rc::default());
         }
     }
 }
