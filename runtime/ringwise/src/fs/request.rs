@@ -6,6 +6,7 @@ use crate::task::{JoinHandle, spawn};
 use machine::file_io::{FileId, FileReply, FileRequest, OpenFlags, PathChange, PathQuery};
 use std::io;
 use std::path::Path;
+use std::sync::{Arc, Weak};
 
 /// A guard that aborts the task on drop, which withdraws a request that has not started.
 struct Request<T>(JoinHandle<T>);
@@ -17,15 +18,16 @@ pub(crate) async fn open_descriptor(path: &Path, flags: OpenFlags) -> io::Result
 }
 
 pub(super) async fn query(path: &Path, query: PathQuery) -> io::Result<FileReply> {
-    execute(FileRequest::Query(path.into(), query)).await
+    execute(FileRequest::Query(path.into(), query), None).await
 }
 
 pub(super) async fn change(path: &Path, change: PathChange) -> io::Result<()> {
-    execute(FileRequest::Change(path.into(), change)).await.map(drop)
+    let caller = Arc::new(());
+    execute(FileRequest::Change(path.into(), change), Some(Arc::downgrade(&caller))).await.map(drop)
 }
 
-async fn execute(request: FileRequest) -> io::Result<FileReply> {
-    in_task(async { LocalCore::current().files.execute_on_path(request).await }).await
+async fn execute(request: FileRequest, caller: Option<Weak<()>>) -> io::Result<FileReply> {
+    in_task(async { LocalCore::current().files.execute_on_path(request, caller).await }).await
 }
 
 pub(super) fn in_task<T: Send + 'static>(

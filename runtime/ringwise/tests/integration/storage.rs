@@ -11,6 +11,7 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Waker};
 use tokio::io::AsyncWriteExt;
 
 type Sim = Simulation<AppService>;
@@ -227,6 +228,23 @@ async fn dropped_writes_are_withdrawn_from_any_place_in_the_queue() -> io::Resul
         write.await.unwrap_or(Ok(()))?;
     }
     assert_eq!(fs::read("log").await?, kept);
+    Ok(())
+}
+
+#[ringwise::test(seeds = 50)]
+async fn dropped_write_of_a_path_does_not_undo_a_later_open() -> io::Result<()> {
+    for in_flight_max in [64, 2] {
+        fs::set_requests_in_flight(in_flight_max);
+        let others = Vec::from_iter((0..2).map(|_| spawn(fs::metadata("."))));
+        let mut write = Box::pin(fs::write("file", "old"));
+        assert!(write.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        yield_now().await;
+        drop(write);
+        File::create("file").await?;
+        join_all(others.into_iter()).await?;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(fs::read("file").await?, b"");
+    }
     Ok(())
 }
 

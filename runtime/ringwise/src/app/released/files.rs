@@ -126,7 +126,7 @@ impl<S: 'static> Core<S> {
     }
 
     async fn change_path(&self, path: &Path, change: PathChange) -> io::Result<()> {
-        self.local.files.execute_on_path(FileRequest::Change(path.into(), change)).await.map(drop)
+        self.local.files.execute_on_path(FileRequest::Change(path.into(), change), None).await.map(drop)
     }
 }
 

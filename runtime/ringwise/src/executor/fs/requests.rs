@@ -13,6 +13,7 @@ use machine::{Context, RuntimeRequests, Slab, Ticket};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::rc::Rc;
+use std::sync::Weak;
 
 /// Further requests of a core wait in their futures. This bounds the buffers and threads that a slow disk can occupy.
 const DEFAULT_IN_FLIGHT_MAX: usize = 64;
@@ -73,11 +74,18 @@ pub(super) struct Target {
     /// `None` for a request that needs no open file.
     file: Option<(FileId, FileQueue)>,
     syncs: RefCell<SharedSyncs>,
+    /// Lives as long as the future for which another task makes the request. That task learns of a drop only in its next poll.
+    caller: Option<Weak<()>>,
 }
 
 impl FileQueue {
-    pub(crate) async fn execute_on_path(&self, request: FileRequest) -> io::Result<FileReply> {
-        self.execute(request, Rc::default()).await
+    /// The request counts as abandoned once its `caller` is gone.
+    pub(crate) async fn execute_on_path(
+        &self,
+        request: FileRequest,
+        caller: Option<Weak<()>>,
+    ) -> io::Result<FileReply> {
+        self.execute(request, Rc::new(Target { file: None, syncs: RefCell::default(), caller })).await
     }
 
     /// Must be called only when nothing else delays the shutdown; see [`BackgroundWrites::allow_shutdown`].
@@ -125,7 +133,7 @@ impl FileQueue {
     }
 
     pub(super) fn new_target(&self, id: FileId) -> Rc<Target> {
-        Rc::new(Target { file: Some((id, self.clone())), syncs: RefCell::default() })
+        Rc::new(Target { file: Some((id, self.clone())), syncs: RefCell::default(), caller: None })
     }
 
     /// Returns whether a read may bypass the queue.
@@ -205,7 +213,8 @@ impl FileQueue {
         let in_flight = self.0.in_flight.borrow();
         in_flight
             .iter()
-            .filter(|(_, other)| other.effect == Effect::Change && !other.reply.is_awaited())
+            .filter(|(_, other)| other.effect == Effect::Change)
+            .filter(|(_, other)| !other.reply.is_awaited() || other.target.has_lost_caller())
             .filter(|(_, other)| file.is_none() || other.target.id() == file)
             .map(|(_, other)| other.replied.get_or_init(Rc::default).clone())
             .collect()
@@ -232,6 +241,9 @@ impl FileQueue {
 
     fn start(&self, waiting: Waiting, permit: Option<Permit<Waiting>>, cx: &mut impl Context) {
         let Waiting { mut request, reply, target } = waiting;
+        if target.has_lost_caller() {
+            return self.queue_permit(permit.and_then(Permit::release));
+        }
         if let FileRequest::Access(_, FileAccess::Sync { is_data }) = &mut request {
             *is_data = target.syncs.borrow_mut().begin();
         }
@@ -300,6 +312,10 @@ impl Effect {
 impl Target {
     fn id(&self) -> Option<FileId> {
         self.file.as_ref().map(|(id, _)| *id)
+    }
+
+    fn has_lost_caller(&self) -> bool {
+        self.caller.as_ref().is_some_and(|caller| caller.strong_count() == 0)
     }
 }
 
