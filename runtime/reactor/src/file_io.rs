@@ -52,7 +52,10 @@ enum Memory {
         _parts: Vec<Blob>,
         _vectors: Vec<libc::iovec>,
     },
-    Blocks(AlignedBlocks),
+    Blocks {
+        buffer: AlignedBlocks,
+        _vectors: Vec<libc::iovec>,
+    },
 }
 
 impl Files {

@@ -145,10 +145,17 @@ impl<M> CoreContext<M> {
             FileAccess::WriteParts { offset, parts } => self.write_file_parts(ticket, open, offset, parts),
             FileAccess::Blocks { is_write, offset, mut buffer, range } => {
                 let part = &raw mut buffer.bytes_mut()[range];
-                let tag = self.files.hold(ticket, open, Memory::Blocks(buffer));
-                // SAFETY: `Files` holds the buffer until the completion, and leaks it if dropped earlier.
+                let is_append = is_write && open.is_appending;
+                let vectors = Vec::from_iter(
+                    is_append.then(|| libc::iovec { iov_base: part.cast(), iov_len: part.len() }),
+                );
+                let list = &raw const vectors[..];
+                let tag = self.files.hold(ticket, open, Memory::Blocks { buffer, _vectors: vectors });
+                // SAFETY: `Files` holds the buffer and the list until the completion, and leaks them if dropped earlier.
                 unsafe {
-                    if is_write {
+                    if is_append {
+                        self.ring.write_parts_at(fd, &*list, offset, true, tag);
+                    } else if is_write {
                         self.ring.write_at(fd, &*part, offset, false, tag);
                     } else {
                         self.ring.read_at(fd, part.cast(), part.len(), offset, tag);
@@ -206,7 +213,7 @@ impl<M> CoreContext<M> {
                 unsafe { buffer.set_len(buffer.len() + count) };
                 Ok(FileReply::Bytes(buffer))
             }
-            (Ok(count), Memory::Blocks(buffer)) => Ok(FileReply::Blocks(buffer, count)),
+            (Ok(count), Memory::Blocks { buffer, .. }) => Ok(FileReply::Blocks(buffer, count)),
             (Ok(count), Memory::Write { .. } | Memory::Parts { .. } | Memory::None) => {
                 Ok(FileReply::Written(count))
             }

@@ -4,7 +4,7 @@ use super::file::File;
 use crate::executor::fs::Descriptor;
 use machine::file_io::{AlignedBlocks, BLOCK, FileAccess};
 use std::fmt;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::ops::{Deref, DerefMut};
 
 /// Bytes at an aligned address, for [direct I/O](super::OpenOptions::direct). It dereferences to a slice.
@@ -81,8 +81,7 @@ impl File {
     /// a part of the bytes may have been written.
     pub async fn write_aligned_at(&self, buffer: AlignedBuffer, offset: u64) -> io::Result<AlignedBuffer> {
         let file = self.for_writing(offset, buffer.len()).await?;
-        let (buffer, count) = transfer(file, true, buffer.0, offset).await?;
-        if count < buffer.len() { Err(ErrorKind::WriteZero.into()) } else { Ok(AlignedBuffer(buffer)) }
+        transfer(file, true, buffer.0, offset).await.map(|(buffer, _)| AlignedBuffer(buffer))
     }
 }
 
@@ -95,11 +94,12 @@ async fn transfer(
 ) -> io::Result<(AlignedBlocks, usize)> {
     let mut done = 0;
     while done < buffer.len() {
-        let range = done..buffer.len().min(done + Descriptor::APPEND_BYTES_MAX);
+        let length = (buffer.len() - done).min(Descriptor::APPEND_BYTES_MAX);
+        let range = done..done + length;
         let access = FileAccess::Blocks { is_write, offset: offset + done as u64, buffer, range };
         let count;
         (buffer, count) = file.access(access).await?.into_blocks();
-        done += count;
+        done += if is_write { file.check_written(count, length)? } else { count };
         // Only the end of the file cuts a direct read within a block, and a further read would be misaligned.
         if count == 0 || (!is_write && file.flags.direct && !count.is_multiple_of(BLOCK)) {
             break;

@@ -100,7 +100,7 @@ impl File {
                 _ => vec![Vec::from_iter(parts.iter().map(|part| &part[..])).concat().into()],
             };
             let reply = file.access(FileAccess::WriteParts { offset, parts }).await?;
-            written = file.check_written(reply, length)?;
+            written = file.check_written(reply.into_written(), length)?;
         }
         for part in parts {
             if written < part.len() {

@@ -76,10 +76,15 @@ async fn concurrent_appends_are_not_torn(path: &Path) -> io::Result<()> {
             let mut file = File::options().append(true).open(path).await?;
             let record = vec![number; length];
             let (head, body) = record.split_at(100);
-            match number % 4 {
+            match number % 5 {
                 0 => file.write_all(&record).await?,
                 1 => file.write_all_at(&record, 0).await?,
                 2 => file.write_vectored_at([head.to_vec(), body.to_vec()], 0).await?,
+                3 => {
+                    let mut buffer = AlignedBuffer::default();
+                    buffer.extend_from_slice(&record);
+                    file.write_aligned_at(buffer, 0).await?;
+                }
                 _ => assert_eq!(file.write_vectored(&[head, body].map(IoSlice::new)).await?, length),
             }
             file.flush().await

@@ -118,15 +118,15 @@ impl Descriptor {
             let bytes = blob.slice(written..blob.len().min(written + self.write_bytes_max()));
             let length = bytes.len();
             let reply = self.access(FileAccess::Write { offset: offset + written as u64, bytes }).await?;
-            written += self.check_written(reply, length)?;
+            written += self.check_written(reply.into_written(), length)?;
         }
         Ok(())
     }
 
     /// Returns the count of a write of `length` bytes. An append that a full disk has cut short is not continued, because its rest could
     /// follow another append.
-    pub(crate) fn check_written(&self, reply: FileReply, length: usize) -> io::Result<usize> {
-        match reply.into_written() {
+    pub(crate) fn check_written(&self, count: usize, length: usize) -> io::Result<usize> {
+        match count {
             0 => Err(ErrorKind::WriteZero.into()),
             count if count < length && self.flags.append => Err(ENOSPC.into()),
             count => Ok(count),

@@ -176,15 +176,18 @@ fn append_that_a_full_disk_has_split_does_not_succeed() {
         let append = |byte| {
             let file = file.clone();
             spawn(async move {
-                match byte % 2 {
-                    0 => file.write_all_at(&[byte; 2000], 0).await,
+                let mut buffer = AlignedBuffer::default();
+                buffer.extend_from_slice(&[byte; 2000]);
+                match byte % 3 {
+                    0 => file.write_all_at(&buffer, 0).await,
+                    1 => file.write_aligned_at(buffer, 0).await.map(drop),
                     _ => file.write_vectored_at([vec![byte; 1000], vec![byte; 1000]], 0).await,
                 }
                 .map(|()| byte)
             })
         };
         let mut acknowledged = Vec::new();
-        for task in Vec::from_iter((0..4).map(append)) {
+        for task in Vec::from_iter((0..6).map(append)) {
             acknowledged.extend(task.await?);
         }
         let bytes = fs::read("file").await?;
