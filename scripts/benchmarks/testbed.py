@@ -32,6 +32,8 @@ LOG_BYTES_MAX = 2000
 # While one server is measured, the others should be idle. If their combined CPU use exceeds this share of one CPU,
 # the measurement is marked invalid.
 IDLE_SHARE_MAX = 0.2
+# The prefixes of the names of the kernel threads that work for files.
+KERNEL_WORKERS = ("kworker/", "ksoftirqd/", "jbd2/", "xfsaild/", "btrfs-")
 
 Address = tuple[str, int]
 
@@ -100,6 +102,31 @@ class CpuTimer:
 
     def seconds(self) -> float:
         return sum(map(cpu_seconds, self.pids)) - self.start
+
+
+class DiskTimer(CpuTimer):
+    """Also measures the kernel threads that complete disk requests and write the journal.
+
+    They work for the whole machine, which must therefore be idle. The workers of io_uring are threads of the server.
+    """
+
+    def __init__(self, server: Server):
+        self.workers = cpu_seconds_by_pid(kernel_workers())
+        super().__init__(server)
+
+    def seconds(self) -> float:
+        own = super().seconds()
+        return own + sum(now - self.workers.get(pid, 0) for pid, now in cpu_seconds_by_pid(kernel_workers()).items())
+
+
+def kernel_workers() -> list[int]:
+    """Returns the threads that match KERNEL_WORKERS. A container sees none."""
+    found = []
+    for path in Path("/proc").glob("[0-9]*/comm"):
+        with contextlib.suppress(OSError):
+            if path.read_text().startswith(KERNEL_WORKERS):
+                found.append(int(path.parent.name))
+    return found
 
 
 class ClientTimer:

@@ -14,6 +14,7 @@ from benchmarks.rows import (
     library,
     library_axum,
     library_bank,
+    library_tasks,
     loadgen,
     runtime,
     scheduler,
@@ -24,7 +25,7 @@ from benchmarks.tools import Unusable
 
 TOPICS = [
     *(runtime, dht, dht_cluster, dht_commands, dht_command_costs, dht_bounds, balancer, balancer_site),
-    *(faas, scheduler, waves, library, library_axum, library_bank, loadgen),
+    *(faas, scheduler, waves, library, library_axum, library_bank, library_tasks, loadgen),
 ]
 SETUPS = [setup for topic in TOPICS for setup in topic.SETUPS]
 ROWS = {row.name: row for setup in SETUPS for row in setup.rows}

@@ -27,7 +27,8 @@ def client_program(bed: Testbed) -> str:
 
 
 def start(bed: Testbed, name: str, workload: str) -> Server:
-    contestant = runtimes.built_in(f"{bed.tools['runtime_bench']}/runtime_bench", name.lower(), workload)
+    program = f"{bed.tools['runtime_bench']}/runtime_bench"
+    contestant = runtimes.built_in(program, name.lower().replace(" ", "-"), workload)
     return runtimes.start(bed, client_program(bed), contestant)
 
 

@@ -1,9 +1,12 @@
 //! An echo server, an HTTP server, large transfers, a file server and a TCP proxy on five runtimes, and their client. The script `run` compares them.
+//! `scripts/bench` also uses the servers in `operations` and `background`.
 //!
-//! They are one program, so that all have the same allocator and compiler settings. A server uses every CPU of its affinity mask.
+//! They are one program, so that all have the same allocator and compiler settings. A network server uses every CPU of its affinity mask.
 
+mod background;
 mod bulk;
 mod bulk_client;
+mod calls;
 mod client;
 mod files;
 mod http;
@@ -12,17 +15,20 @@ mod on_glommio;
 mod on_monoio;
 mod on_ringwise;
 mod on_tokio;
+mod operations;
 mod server;
+mod storage;
 
 use bulk::{BLOCK_BYTES, Direction, TRANSFER_BYTES};
 use bulk_client::BulkClient;
 use files::{SMALL_FILE_BYTES, TestFile};
+use operations::Operation;
 use server::{BUFFER_BYTES, Workload, on_each_core};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|receive|send|small-file|large-file|proxy|bulk-proxy ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http|receive|send|small-file|large-file ADDRESS";
+const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|receive|send|small-file|large-file|proxy|bulk-proxy|spawn|calls|reads|appends|background ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http|receive|send|small-file|large-file ADDRESS";
 
 fn main() -> ringwise::Result {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -37,6 +43,15 @@ fn main() -> ringwise::Result {
             _ => client::run(protocol, address),
         };
     }
+    if protocol == "background" {
+        return match role.as_str() {
+            "ringwise" => on_ringwise::serve_with_background(address, true),
+            "ringwise-without-groups" => on_ringwise::serve_with_background(address, false),
+            "glommio" => Ok(on_glommio::serve_with_background(address)?),
+            _ => Err(USAGE.into()),
+        };
+    }
+    let cpus = core_affinity::get_core_ids().ok_or("the CPUs are unknown")?;
     let workload = match (protocol.as_str(), rest) {
         ("echo", []) => Workload::Echo,
         ("http", []) => Workload::Http,
@@ -46,6 +61,10 @@ fn main() -> ringwise::Result {
         ("small-file", []) => Workload::File(TestFile::create(SMALL_FILE_BYTES)?),
         ("large-file", []) => Workload::File(TestFile::create(TRANSFER_BYTES)?),
         ("send", []) => Workload::Bulk(Direction::Send),
+        ("spawn", []) => Workload::Operations(Operation::Spawn),
+        ("calls", []) => Workload::Operations(Operation::Call(cpus[1 % cpus.len()])),
+        ("reads", []) => storage::create_pages().map(|()| Workload::Operations(Operation::Read))?,
+        ("appends", []) => Workload::Operations(Operation::Append),
         _ => return Err(USAGE.into()),
     };
     let serve = match role.as_str() {
@@ -57,5 +76,9 @@ fn main() -> ringwise::Result {
         "compio-multishot" => on_compio::serve::<true>,
         _ => return Err(USAGE.into()),
     };
+    if let Workload::Operations(_) = workload {
+        core_affinity::set_for_current(cpus[0]);
+        return Ok(serve(address, workload)?);
+    }
     Ok(on_each_core(move || serve(address, workload))?)
 }

@@ -1,12 +1,20 @@
 //! The servers on Ringwise, with its default settings.
 
-use crate::bulk;
+use crate::background::Background;
 use crate::files::{self, FileSender, TestFile};
 use crate::http;
+use crate::operations::{self, Operation, Runtime};
 use crate::server::Workload;
+use crate::storage::{LOG_PATH, PAGE_BYTES, PAGES_PATH, check_page};
+use crate::{bulk, calls};
 use hyper_util::rt::TokioIo;
 use ringwise::app::{App, Core, TcpStream, copy_bidirectional};
-use std::{io, net::SocketAddr};
+use ringwise::fs::{AlignedBuffer, File};
+use ringwise::net::TcpListener;
+use ringwise::shards::Sharded;
+use ringwise::task::{Group, yield_now};
+use ringwise::{Builder, spawn};
+use std::{io, mem, net::SocketAddr, rc::Rc};
 
 pub fn serve(address: SocketAddr, workload: Workload) -> ringwise::Result {
     let app = match workload {
@@ -31,8 +39,43 @@ pub fn serve(address: SocketAddr, workload: Workload) -> ringwise::Result {
             let mut server = core.connect(upstream).await?;
             copy_bidirectional(&mut client, &mut server).await.map(drop)
         }),
+        Workload::Operations(operation) => {
+            let cores = if let Operation::Call(_) = operation { 2 } else { 1 };
+            return accept(address, cores, async |client| {
+                operations::serve::<Ringwise>(client, operation).await
+            });
+        }
     };
     ringwise::Runtime::new(app).serve()
+}
+
+pub fn serve_with_background(address: SocketAddr, has_group: bool) -> ringwise::Result {
+    let background = Rc::<Background>::default();
+    let group = has_group.then(|| Group::new(10));
+    accept(address, 1, async |client| {
+        for task in background.admit(yield_now) {
+            match &group {
+                Some(group) => drop(group.spawn(task)),
+                None => drop(spawn(task)),
+            }
+        }
+        spawn(background.clone().serve(client));
+        Ok(())
+    })
+}
+
+/// Starts pinned cores, and passes one connection after the other to a function on the first.
+fn accept(
+    address: SocketAddr,
+    cores: u16,
+    serve: impl AsyncFn(TcpStream) -> io::Result<()>,
+) -> ringwise::Result {
+    Builder::new().cores(cores).pinned(true).block_on(async {
+        let listener = TcpListener::bind(address).await?;
+        loop {
+            serve(listener.accept().await?.0).await?;
+        }
+    })?
 }
 
 impl bulk::Stream for TcpStream {
@@ -53,5 +96,39 @@ impl FileSender for TcpStream {
             self.write_all(&buffer).await?;
         }
         Ok(buffer)
+    }
+}
+
+struct Ringwise;
+
+impl Runtime for Ringwise {
+    fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> impl Future<Output = T> + 'static {
+        let handle = spawn(task);
+        async { handle.await.expect("a task failed") }
+    }
+
+    async fn caller(_: core_affinity::CoreId) -> io::Result<impl AsyncFn(u64) -> u64 + Clone + 'static> {
+        let shards = Sharded::start_on_each_core(async |_| Ok(())).await?;
+        Ok(async move |number| {
+            shards.call_partition(1, async move |()| Ok(calls::answer(number))).await.expect("a call failed")
+        })
+    }
+
+    async fn page_reader() -> io::Result<impl AsyncFnMut(u64) -> io::Result<()> + Clone + 'static> {
+        let file = Rc::new(File::options().read(true).direct(true).open(PAGES_PATH).await?);
+        let mut page = AlignedBuffer::zeroed(PAGE_BYTES);
+        Ok(async move |offset| {
+            page = file.read_aligned_at(mem::take(&mut page), offset).await?;
+            check_page(&page, offset);
+            Ok(())
+        })
+    }
+
+    async fn log_writer() -> io::Result<impl AsyncFn(Vec<u8>, u64) -> io::Result<()> + 'static> {
+        let file = File::create(LOG_PATH).await?;
+        Ok(async move |bytes: Vec<u8>, offset| {
+            file.write_owned_at(bytes, offset).await?;
+            file.sync_data().await
+        })
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::bulk::Direction;
 use crate::files::TestFile;
+use crate::operations::Operation;
 use socket2::{Domain, Socket, Type};
 use std::net::{SocketAddr, TcpListener};
 use std::{io, sync::mpsc, thread};
@@ -21,6 +22,7 @@ pub enum Workload {
     File(TestFile),
     /// The upstream server, and the size of each buffer.
     Proxy(SocketAddr, usize),
+    Operations(Operation),
 }
 
 /// Runs a pinned thread on each CPU, and returns the first result.
