@@ -42,7 +42,7 @@ pub fn test(options: TokenStream, item: TokenStream) -> TokenStream {
 /// | `faults = Faults::rough()` | The faults that the simulator injects. By default there are none |
 /// | `timeout = Duration::from_secs(60)` | The limit on virtual time. The default is 30 days |
 /// | `fail_on_panics = false` | Lets tasks panic, as they may on real cores |
-/// | `vary_order = false` | Runs ready tasks in the order in which they were woken, instead of a random one |
+/// | `vary_order = false` | Runs ready tasks in the order in which they were woken, and neither cuts input nor adds short delays |
 /// | `check_determinism = false` | Does not run the first seed a second time |
 #[proc_macro_attribute]
 pub fn simulation(options: TokenStream, item: TokenStream) -> TokenStream {

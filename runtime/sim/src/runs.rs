@@ -66,8 +66,9 @@ impl Runs {
         Self { checks: Checks { fails_on_panics, ..self.checks }, ..self }
     }
 
-    /// Makes the seed choose which of a core's ready tasks runs next. By default, they run in the order in which they were woken, which the
-    /// runtime does not promise.
+    /// Makes the seed vary the orders that the runtime does not promise: which ready task runs next, which core gets a connection, where
+    /// input is cut, and which events overtake others. To that end, some seeds delay packets, messages, cores and the disk by a few
+    /// milliseconds, even without [faults](Self::faults). By default, tasks run in the order in which they were woken.
     #[must_use]
     pub fn vary_order(self, varies_order: bool) -> Self {
         Self { checks: Checks { varies_order, ..self.checks }, ..self }

@@ -25,6 +25,7 @@ mod streams;
 mod tls;
 mod transfers;
 mod turn;
+mod variation;
 mod work;
 
 pub use client::Listener;
@@ -126,6 +127,8 @@ struct Node<S: Service> {
     name: Box<str>,
     /// Whether random faults leave its process and its clock alone.
     is_spared: bool,
+    /// The number of changes to its directories after which it crashes, or 0 if no such crash is planned.
+    changes_before_crash: u64,
     alive: bool,
     /// The number of times the node has started. Events that were scheduled before the latest start are ignored.
     generation: u64,
@@ -248,6 +251,9 @@ impl<S: Service> Simulation<S> {
             checks,
             setup,
         };
+        if checks.varies_order {
+            simulation.vary_timing();
+        }
         for node in 0..simulation.setup.nodes {
             simulation.add_node(NodeId(node));
             if starts_nodes {

@@ -17,6 +17,8 @@ pub(super) struct Budget {
 
 impl Budget {
     pub(super) const FULL: Self = Self { steps: STEPS_MAX, polls: POLLS_MAX, has_time: true };
+    /// Allows only the poll that each event grants.
+    pub(super) const BUSY: Self = Self { polls: 0, ..Self::FULL };
 
     /// Grants the poll of the task that an event wakes, so that one turn can serve many connections.
     #[inline]

@@ -13,6 +13,8 @@ use std::task::{Poll, Wake, Waker};
 
 /// One in this many wake-ups is denied its priority, so that the other tasks cannot starve.
 const PRIORITY_PERIOD: u32 = 128;
+/// In a simulation that varies the order, one in this many turns is [busy](RunQueue::draws_busy_turn).
+const BUSY_TURN_PERIOD: u64 = 8;
 /// The maximum number of spare references to an inbox. They take 32 KiB.
 const SPARE_INBOXES_MAX: usize = 4096;
 
@@ -114,7 +116,7 @@ impl RunQueue {
     }
 
     pub(super) fn pop_grouped(&self) -> Option<Key> {
-        self.take_next(&mut self.grouped.borrow_mut())
+        self.grouped.borrow_mut().pop_front()
     }
 
     /// Moves the tasks that `wake` queues to the front.
@@ -136,8 +138,16 @@ impl RunQueue {
         self.take_next(&mut self.woken.borrow_mut())
     }
 
+    /// Returns true for some turns of a simulation that varies the order. Such a turn begins with its polls used up, as on a busy core, so
+    /// that a later event can overtake a ready task.
     #[inline]
-    fn take_next<T>(&self, queue: &mut VecDeque<T>) -> Option<T> {
+    pub(super) fn draws_busy_turn(&self) -> bool {
+        self.shuffler.borrow_mut().as_mut().is_some_and(|rng| rng.below(BUSY_TURN_PERIOD) == 0)
+    }
+
+    /// Takes the first entry, or a random one in a simulation that varies the order.
+    #[inline]
+    pub(super) fn take_next<T>(&self, queue: &mut VecDeque<T>) -> Option<T> {
         if queue.len() > 1
             && let Some(rng) = &mut *self.shuffler.borrow_mut()
         {

@@ -9,6 +9,7 @@
 //! starts at the current time, so it saves nothing up.
 
 use super::group::{FULL_SHARE, Group};
+use super::run_queue::RunQueue;
 use machine::id::Key;
 use std::collections::VecDeque;
 
@@ -66,7 +67,7 @@ impl Scheduler {
     }
 
     /// Returns the next task of this round. The caller must poll it, and then call [`charge`](Self::charge).
-    pub(super) fn next(&mut self) -> Option<(Group, Key)> {
+    pub(super) fn next(&mut self, run_queue: &RunQueue) -> Option<(Group, Key)> {
         let waiting = self.groups.iter_mut().filter(|ready| !ready.tasks.is_empty());
         let ready = waiting.min_by_key(|ready| ready.group.served_until().get())?;
         let served_until = ready.group.served_until().get();
@@ -76,7 +77,7 @@ impl Scheduler {
         } else if self.is_foreground_idle || served_until >= self.clock || elapsed >= ROUND_NANOS_MAX {
             return None;
         }
-        Some((ready.group.clone(), ready.tasks.pop_front()?))
+        Some((ready.group.clone(), run_queue.take_next(&mut ready.tasks)?))
     }
 
     /// Charges a group for the time since the last charge or update of the clock.

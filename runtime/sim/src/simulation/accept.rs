@@ -94,7 +94,7 @@ impl<S: Service> Simulation<S> {
         }
         let window = self.rngs.network.between(WINDOW.0, WINDOW.1) as usize;
         if let Some((node, bound)) = self.listener(from, at) {
-            let Some((core, listener)) = self.least_loaded(node, bound) else {
+            let Some((core, listener)) = self.choose_core(node, bound) else {
                 return self.refuse(caller, DisconnectReason::Refused);
             };
             let is_tls = self.node(node).listeners[bound].is_tls;
@@ -241,18 +241,21 @@ impl<S: Service> Simulation<S> {
         })
     }
 
-    /// Returns the core with the fewest connections. Only cores that listen on this address and still accept
-    /// connections are considered.
-    fn least_loaded(&self, node: NodeId, bound: usize) -> Option<(CoreId, ListenerId)> {
-        let cores = &self.node(node).cores;
+    /// Returns the core with the fewest connections, or a random one if the order varies. Only cores that listen on this address and still
+    /// accept connections are considered.
+    fn choose_core(&mut self, node: NodeId, bound: usize) -> Option<(CoreId, ListenerId)> {
+        let super::Node { cores, listeners, .. } = &self.nodes[usize::from(node.0)];
         let max = self.setup.limits.connections_max;
-        let open = self.node(node).listeners[bound].by.iter().filter(|(core, listener)| {
+        let open = listeners[bound].by.iter().filter(|(core, listener)| {
             let context = &cores[core.index()].context;
             let is_chosen = !context.delegated_listeners.contains(listener)
                 || cores[0].context.accepting_cores.contains(&core.0);
             let has_room = context.conns.len() < max || context.node_listeners.contains(listener);
             is_chosen && !context.draining && has_room
         });
+        if self.checks.varies_order {
+            return self.rngs.schedule.pick(&Vec::from_iter(open.copied())).copied();
+        }
         open.min_by_key(|(core, _)| cores[core.index()].context.conns.len()).copied()
     }
 }

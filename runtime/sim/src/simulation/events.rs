@@ -59,6 +59,8 @@ pub(super) enum Event {
 pub(super) enum NodeEvent {
     /// A core takes its turn.
     Turn(CoreId),
+    /// A [planned](Simulation::plan_aimed_crash) kill or power cut is due.
+    AimedCrash,
     /// A waker makes a timer expire.
     TimerWoken(CoreId, TimerId),
     /// The heartbeats of a stalled core are due.
@@ -158,6 +160,7 @@ impl<S: Service> Simulation<S> {
                     self.turn(node, core);
                 }
             }
+            NodeEvent::AimedCrash => self.inject_aimed_crash(node),
             NodeEvent::TimerWoken(core, timer) => self.expire_timer(node, core, timer),
             NodeEvent::Heartbeats(core) => self.send_heartbeats(node, core),
             NodeEvent::Fails(why) => self.fail_on_request(node, why),

@@ -62,10 +62,12 @@ impl<S: Service> Simulation<S> {
             Some(NodeFault::CutPower) => {
                 self.power_cut(node);
                 self.plan_restart(node, heals);
+                self.plan_aimed_crash(node);
             }
             Some(NodeFault::Kill) => {
                 self.kill(node);
                 self.plan_restart(node, heals);
+                self.plan_aimed_crash(node);
             }
             Some(NodeFault::WallJump) => {
                 let hours = 3_600_000_000;

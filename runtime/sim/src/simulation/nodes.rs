@@ -46,6 +46,7 @@ impl<S: Service> Simulation<S> {
         self.nodes.push(Node {
             name: name_of(node).into(),
             is_spared: false,
+            changes_before_crash: 0,
             alive: false,
             generation: 0,
             is_powered_off: false,
@@ -257,9 +258,13 @@ impl<S: Service> Simulation<S> {
         // The files of a process that has already ended can still lose their unsynced changes.
         self.nodes[usize::from(node.0)].files.end_process(power, &mut self.rngs.disk);
         if !self.node(node).alive {
+            if power && self.checks.traces_tasks() {
+                self.note(None, "power cut", u64::from(node.0), 0);
+            }
             return;
         }
-        self.note(None, if power { "power cut" } else { "kill" }, u64::from(node.0), 0);
+        let end = if self.checks.traces_tasks() && self.drained(node) { "exit" } else { "kill" };
+        self.note(None, if power { "power cut" } else { end }, u64::from(node.0), 0);
         let found = self.node_mut(node);
         found.alive = false;
         found.is_powered_off = power;

@@ -5,6 +5,7 @@ use super::{Core, Simulation};
 use crate::context::{CoreReport, Ends, Request, SimContext};
 use crate::net::Owner;
 use crate::setup::Faults;
+use crate::trace::sentences;
 use machine::{CoreId, DisconnectReason, EventTiming, FANOUT_MAX, Instant, Metrics, NodeId, Service, Ticket};
 
 /// `on_event_timed` reports a random duration between these two bounds, in nanoseconds, unless the `slow_event` fault is injected.
@@ -16,6 +17,12 @@ const EVENT_NANOS_MAX: u64 = 20_000;
 fn event_of(step: &str) -> Option<machine::Event> {
     let name = step.split(' ').next()?.strip_prefix("on_")?;
     machine::Event::ALL.into_iter().find(|event| event.name() == name)
+}
+
+/// Unlike `panic!`, it prints no place and no backtrace, which would lead the reader into the simulator.
+fn fail_test(message: String) -> ! {
+    eprintln!("{message}");
+    std::panic::resume_unwind(Box::new(message))
 }
 
 impl<S: Service> Simulation<S> {
@@ -74,7 +81,7 @@ impl<S: Service> Simulation<S> {
         if self.checks.fails_on_panics
             && let Some(message) = machine::take_caught_panic()
         {
-            panic!("code on {} panicked: {message}", self.node(node).name);
+            fail_test(format!("code on {} panicked: {message}", self.node(node).name));
         }
     }
 
@@ -100,7 +107,18 @@ impl<S: Service> Simulation<S> {
             Request::Gather(ticket, cores) => self.gather(node, core, ticket, cores),
             Request::BlobStore(request) => self.request_blob(node, core, request),
             Request::Resolve(ticket, host) => self.resolve(node, core, ticket, host),
-            Request::File(ticket, request) => self.start_file_request(node, core, ticket, request),
+            Request::File(ticket, request) => {
+                if self.checks.traces_tasks() {
+                    self.trace.part(
+                        self.time,
+                        (node, core),
+                        "begins",
+                        sentences::file_request(ticket, &request),
+                    );
+                }
+                self.count_towards_crash(node, &request);
+                self.start_file_request(node, core, ticket, request);
+            }
             Request::Udp(socket, request) => self.start_udp_request(node, (core, socket), request),
             Request::Work(ticket, work) => self.queue_work(node, core, ticket, work),
             Request::RefuseWork(ticket, result) => self.refuse_work(node, core, ticket, result),
@@ -118,11 +136,14 @@ impl<S: Service> Simulation<S> {
             }
             // The node ends after the current turn, as in the reactor.
             Request::CloseListener(listener) => self.close_listener(node, core, listener),
-            Request::TracePart(name) => self.trace.part(self.time, (node, core), name),
+            Request::TracePart(name) => self.trace.part(self.time, (node, core), "runs", name),
             Request::ShutDown => self.drain(node),
             Request::Restart => self.schedule_on(node, self.time, NodeEvent::Restarts),
             Request::Fail(why) if self.failures.is_some() => {
                 self.schedule_on(node, self.time, NodeEvent::Fails(why))
+            }
+            Request::Fail(why) if self.checks.traces_tasks() => {
+                fail_test(format!("{} has failed: {why}", self.node(node).name))
             }
             Request::Fail(why) => panic!("{core:?} of {node:?} failed: {why}"),
         }

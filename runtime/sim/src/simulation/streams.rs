@@ -65,7 +65,7 @@ impl<S: Service> Simulation<S> {
         // The `reset` fault does not apply to the pipes of child processes.
         let is_pipe = wire.ends.iter().any(|end| matches!(end, Owner::Child(..)));
         let size = if self.inject_fault(self.setup.faults.cut, "fault: cut packet") {
-            self.rngs.network.between(1, available.min(12) as u64) as usize
+            self.draw_cut(available.min(PACKET_MAX))
         } else {
             available.min(PACKET_MAX)
         };

@@ -49,7 +49,7 @@ impl<S: Service> Simulation<S> {
         {
             pool.busy += 1;
             let (shortest, longest) = self.work_duration.clone().into_inner();
-            let duration = Duration::from_nanos(self.rngs.work.between(nanos(shortest), nanos(longest)));
+            let duration = Duration::from_nanos(self.draw_work_nanos(nanos(shortest), nanos(longest)));
             self.schedule_on(node, self.time + duration, NodeEvent::WorkEnds(core, ticket, work));
         }
     }

@@ -112,7 +112,7 @@ impl Executor {
         }
         self.sockets.end_turn();
         self.turn_began = None;
-        self.budget = Budget::FULL;
+        self.budget = if self.core.run_queue.draws_busy_turn() { Budget::BUSY } else { Budget::FULL };
         self.polls_before_turn = self.polls;
     }
 

@@ -22,7 +22,7 @@ impl Executor {
     #[inline(never)]
     pub(super) fn run_groups(&mut self, user: &mut impl User, cx: &mut impl Context) {
         self.scheduler.begin_round(self.scheduler_time(), self.polls == self.polls_before_turn);
-        while let Some((group, task)) = self.scheduler.next() {
+        while let Some((group, task)) = self.scheduler.next(&self.core.run_queue) {
             self.core.set_time(cx.clocks());
             self.core.cooperation.begin_poll();
             let entered = group.enter();
