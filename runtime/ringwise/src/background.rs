@@ -3,12 +3,12 @@
 pub use crate::executor::remote::Remote;
 
 use crate::executor::join_handle::{self, Completion, JoinError, JoinHandle};
-use crate::executor::{LocalCore, Operation};
+use crate::executor::{LocalCore, Name, Operation};
 use crate::logger::report_failure;
 use crate::task::{cores, spawn, spawn_on};
 use machine::CoreId;
 use reactor::ExitError;
-use std::panic::resume_unwind;
+use std::panic::{Location, resume_unwind};
 use std::pin::Pin;
 use std::sync::{Arc, mpsc};
 use std::{fmt, thread};
@@ -105,8 +105,10 @@ impl Handle {
     #[track_caller]
     pub fn spawn<R: Send + 'static>(&self, work: impl AsyncFnOnce() -> R + Send + 'static) -> JoinHandle<R> {
         let (completion, handle) = join_handle::channel();
-        self.entrance().run(|| {
-            LocalCore::current().queue(Operation::Spawn(completion.into_task(async { work().await })));
+        let place = Location::caller();
+        self.entrance().run(move || {
+            let task = completion.into_task(async { work().await });
+            LocalCore::current().queue(Operation::Spawn(task.named(Name::SpawnedAt(place))));
         });
         handle
     }

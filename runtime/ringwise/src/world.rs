@@ -86,7 +86,13 @@ impl World {
             let main = main.clone();
             Box::pin(async move { succeeds(main().await) })
         });
-        let state = NodeState { name: name.into(), main, cores: Cell::new(None), may_fail: Cell::new(false) };
+        let state = NodeState {
+            name: name.into(),
+            main,
+            first_cores: Cell::new(None),
+            may_fail: Cell::new(false),
+            starts: Cell::new(0),
+        };
         Node::start(self.0.clone(), state)
     }
 
@@ -125,7 +131,7 @@ impl World {
     }
 
     /// Ends the random faults, heals all partitions, frees full disks, and starts the nodes that are down. Call it before you check that
-    /// the system has recovered.
+    /// the system has recovered. A node that [may fail](Node::allow_errors) can still exit for an earlier fault, so restart it afterwards.
     pub async fn stop_faults(&self) {
         self.0.act(|sim| sim.stop_faults()).await;
     }

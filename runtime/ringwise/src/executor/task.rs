@@ -107,9 +107,18 @@ impl Display for Name {
         match self {
             Self::Fixed(name) => f.write_str(name),
             Self::Shared(name) => f.write_str(name),
-            Self::SpawnedAt(place) => write!(f, "the task spawned at {place}"),
+            Self::SpawnedAt(place) => match library_module(place) {
+                Some(module) => write!(f, "a task of the runtime ({module})"),
+                None => write!(f, "the task spawned at {place}"),
+            },
         }
     }
+}
+
+/// Returns the module of this library that contains a place, such as `fs`. A line of the library would not help the reader of a report.
+fn library_module(place: &Location<'static>) -> Option<&'static str> {
+    let sources = file!().strip_suffix("executor/task.rs")?;
+    place.file().strip_prefix(sources)?.split(['/', '.']).next()
 }
 
 impl Header {

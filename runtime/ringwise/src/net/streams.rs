@@ -2,12 +2,13 @@
 
 use super::address::{ToSocketAddrs, lookup_host, try_each};
 use crate::executor::net::{TcpListener, TcpStream, UnixStream};
-use crate::executor::{LocalCore, Operation, join_handle};
+use crate::executor::{LocalCore, Name, Operation, join_handle};
 use crate::task::JoinHandle;
 use machine::{Address, CoreId, Dial, Tls};
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::net::SocketAddr as UnixAddr;
+use std::panic::Location;
 use std::path::Path;
 use std::time::Duration;
 
@@ -101,7 +102,8 @@ impl TcpStream {
         let (completion, handle) = join_handle::channel();
         let here = LocalCore::current();
         here.assert_exists(core);
-        let task = |stream| completion.into_task(async { serve(stream).await });
+        let place = Location::caller();
+        let task = |stream| completion.into_task(async { serve(stream).await }).named(Name::SpawnedAt(place));
         here.queue(Operation::Move(self, core, Box::new(task)));
         handle
     }

@@ -2,7 +2,7 @@
 
 use super::state::{Simulation, State, TEST_NAME, TEST_NODE};
 use crate::executor::entered::Entered;
-use crate::executor::{BoxFuture, LocalCore, Operation, Program, main_task};
+use crate::executor::{BoxFuture, LocalCore, Name, Operation, Program, join_handle, main_task};
 use crate::macro_support::{EVENTS_MAX, check_outcome, stuck_message};
 use crate::runtime::block_on::PlainConfig;
 use crate::task::JoinHandle;
@@ -47,13 +47,22 @@ async fn start_node() {
     let core = LocalCore::current();
     core.process.keep_default_actions();
     if let Some(test) = run.test.take() {
-        run.outcome.replace(Some(core.spawn(test)));
+        let (completion, outcome) = join_handle::channel();
+        core.queue(Operation::Spawn(completion.into_task(test).named(Name::Fixed("the test"))));
+        run.outcome.replace(Some(outcome));
         return;
     }
     let node = run.state.node(core.shard.node);
+    node.starts.update(|count| count + 1);
+    let seed = run.state.seed;
     drop(run);
     let main = async move {
-        if !(node.main)().await && !node.may_fail.get() {
+        if (node.main)().await {
+            return;
+        }
+        if node.may_fail.get() {
+            eprintln!("  (seed {seed}: the test allows this error of the node {})", node.name);
+        } else {
             let why = format!("`main` of the node {} has returned an error", node.name);
             LocalCore::current().queue(Operation::Fail(why));
         }

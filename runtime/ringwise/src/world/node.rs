@@ -28,7 +28,8 @@ impl Node {
         let node = Self { id: world.id_of(&state.name), world };
         drop(node.world.act(move |sim| {
             let id = sim.add_named_node(&state.name);
-            restart(sim, id, &state);
+            sim.set_cores(id, state.first_cores.get().unwrap_or(sim.cores()));
+            sim.restart(id);
         }));
         node
     }
@@ -40,7 +41,9 @@ impl Node {
     #[track_caller]
     pub fn set_cores(&self, count: u16) {
         assert!(count > 0, "a node needs at least one core");
-        self.world.node(self.id).cores.set(Some(count));
+        self.world.node(self.id).first_cores.set(Some(count));
+        let id = self.id;
+        drop(self.world.act(move |sim| sim.set_cores(id, count)));
     }
 
     /// Lets the node's `main` return an error without failing the test, for example when its disk is full. The node then stays down until
@@ -49,7 +52,8 @@ impl Node {
         self.world.node(self.id).may_fail.set(true);
     }
 
-    /// Kills the process, as `kill -9` does. Its connections are reset, and its files keep all completed writes.
+    /// Kills the process, as `kill -9` does. Its connections are reset, and its files keep all completed writes, even
+    /// unsynced ones.
     pub async fn kill(&self) {
         self.act(Simulation::kill).await;
     }
@@ -63,14 +67,12 @@ impl Node {
     /// Sends SIGTERM, and waits until the process has exited. As on a real machine, that signal kills a program that does not
     /// [handle it](crate::signal).
     pub async fn terminate(&self) {
-        self.act(|sim, id| sim.send_signal(id, SignalKind::terminate())).await;
-        self.exited().await;
+        self.wait_for_exit(|sim, id| sim.send_signal(id, SignalKind::terminate())).await;
     }
 
     /// Starts `main` again, with the files that the disk has kept. A process that still runs is killed first.
     pub async fn restart(&self) {
-        let state = self.world.node(self.id);
-        self.act(move |sim, id| restart(sim, id, &state)).await;
+        self.act(restart).await;
     }
 
     /// Freezes the process for this long, as SIGSTOP or a stalled virtual machine does, and returns at once. Its clock keeps running.
@@ -78,11 +80,9 @@ impl Node {
         self.act(move |sim, id| sim.pause(id, duration)).await;
     }
 
-    /// Waits until the process is not running.
+    /// Waits until the current process has ended. Returns at once if the node is down.
     pub async fn exited(&self) {
-        while self.act(|sim, id| sim.is_alive(id)).await {
-            sleep(EXIT_CHECK_PERIOD).await;
-        }
+        self.wait_for_exit(|_, _| ()).await;
     }
 
     /// Fills the node's disk, or makes room on it again.
@@ -107,17 +107,30 @@ impl Node {
         self.act(|sim, id| sim.write_file(id, path, bytes)).await;
     }
 
+    /// A random fault or another task may restart the node between two checks, so a later process must not count.
+    async fn wait_for_exit(&self, cause: fn(&mut Simulation, NodeId)) {
+        let state = self.world.node(self.id);
+        let own = state.clone();
+        let act = move |sim: &mut Simulation, id| {
+            cause(sim, id);
+            own.starts.get()
+        };
+        let process = self.act(act).await;
+        while self.act(|sim, id| sim.is_alive(id)).await && state.starts.get() == process {
+            sleep(EXIT_CHECK_PERIOD).await;
+        }
+    }
+
     async fn act<R: 'static>(&self, action: impl FnOnce(&mut Simulation, NodeId) -> R + 'static) -> R {
         let id = self.id;
         self.world.act(move |sim| action(sim, id)).await
     }
 }
 
-fn restart(sim: &mut Simulation, id: NodeId, state: &NodeState) {
+fn restart(sim: &mut Simulation, id: NodeId) {
     if sim.is_alive(id) {
         sim.kill(id);
     }
-    sim.set_cores(id, state.cores.get().unwrap_or(sim.cores()));
     sim.restart(id);
 }
 

@@ -25,9 +25,11 @@ pub(super) struct NodeState {
     pub(super) name: Box<str>,
     /// Its future returns whether the program has succeeded.
     pub(super) main: Box<dyn Fn() -> BoxFuture<bool>>,
-    /// `None` stands for the test's option `cores`.
-    pub(super) cores: Cell<Option<u16>>,
+    /// The number of cores for the first start. `None` stands for the test's option `cores`.
+    pub(super) first_cores: Cell<Option<u16>>,
     pub(super) may_fail: Cell<bool>,
+    /// The number of processes that have started on the node.
+    pub(super) starts: Cell<u64>,
 }
 
 impl State {

@@ -59,6 +59,26 @@ async fn nodes_have_their_own_names_and_cores(world: World) -> io::Result<()> {
 }
 
 #[ringwise::simulation(seeds = 10)]
+async fn the_number_of_cores_applies_to_any_restart(world: World) -> io::Result<()> {
+    let node = world.node("echo", echo);
+    node.kill().await;
+    node.set_cores(2);
+    world.stop_faults().await;
+    assert_eq!(line(&mut world.connect("echo:7000").await).await?, "2");
+    Ok(())
+}
+
+#[ringwise::simulation(seeds = 10, timeout = 10 * SECOND)]
+async fn an_exit_is_seen_although_the_node_restarts_at_once(world: World) {
+    let node = world.node("echo", echo);
+    let own = node.clone();
+    let exited = spawn(async move { own.exited().await });
+    sleep(SECOND).await;
+    node.restart().await;
+    exited.await.unwrap();
+}
+
+#[ringwise::simulation(seeds = 10)]
 async fn clients_see_each_fault_as_on_a_real_network(world: World) -> io::Result<()> {
     let node = world.node("echo", echo);
     let connect = async || {
@@ -246,6 +266,49 @@ fn a_stuck_test_lists_its_tasks() {
     });
     assert!(message.starts_with("the test did not end within"), "{message}");
     assert!(message.lines().any(|line| line.contains("server: 2 × ") && line.contains(&place)), "{message}");
+}
+
+#[test]
+fn a_report_names_no_place_within_the_library() {
+    let place = format!("{}:{}", file!(), line!() + 3);
+    async fn server(world: World) {
+        let stream = world.connect("echo:7000").await;
+        stream.move_to(cores().last().unwrap(), async |_| pending::<()>().await);
+        spawn(fs::write("file", "apples"));
+        let _ = Sharded::start(2, async |_| pending::<io::Result<()>>().await).await;
+    }
+    let message = failure(|| {
+        world::run(world::seeds(1).cores(2).timeout(10 * SECOND), async |world| {
+            world.node("echo", echo);
+            let own = world.clone();
+            world.node("server", move || server(own.clone())).set_disk_delay(100 * SECOND).await;
+            pending::<()>().await
+        })
+    });
+    for name in [&place, "a task of the runtime (fs)", "a task of the runtime (shards)"] {
+        assert!(message.contains(name) && !message.contains("src/"), "{message}");
+    }
+}
+
+#[test]
+fn a_report_shows_earlier_faults_and_the_requests_for_files() {
+    let app = App::new().main(async |_| {
+        for _ in 0..50 {
+            fs::write("file", "apples").await?;
+        }
+        pending().await
+    });
+    world::seeds(1).run(app, |sim: &mut Simulation<AppService>| {
+        sim.power_cut(ringwise::NodeId(0));
+        sim.restart(ringwise::NodeId(0));
+        sim.run_for(SECOND);
+        let report = sim.report();
+        let (earlier, last) = report.split_once("...").expect(&report);
+        assert!(
+            earlier.contains("power cut (node0)") && last.contains("write 6 bytes to \"file\""),
+            "{report}"
+        );
+    });
 }
 
 #[test]
