@@ -116,7 +116,6 @@ impl Opening {
                 directory.remove(name)?;
             }
         }
-        let next_number = found.segments.last().map_or(0, |last| last.header.number + 1);
         let last = found.segments.pop_if(|last| last.header.version == directory.source.version);
         let last = last.map(|segment| reopen_segment(&directory, &segment)).transpose()?;
         let mut background = BackgroundTasks::default();
@@ -124,7 +123,7 @@ impl Opening {
             Some(last) => last,
             None => {
                 let file = spares.pop().map_or_else(|| first_file(&mut background, &mut directory), Ok)?;
-                CurrentSegment::new(file, found.end, next_number)
+                CurrentSegment::new(file, found.end, found.next_number)
             }
         };
         let earlier = found.segments.into_iter().map(|segment| Segment {

@@ -61,6 +61,8 @@ pub(super) struct FoundLog {
     pub(super) end: u64,
     /// The segments that are still needed, in order.
     pub(super) segments: Vec<FoundSegment>,
+    /// The number for a new segment. It exceeds the numbers of obsolete segments too, because a power cut can undo their removal.
+    pub(super) next_number: u32,
     /// The log's other files, whose contents are not needed.
     pub(super) spares: Vec<String>,
     /// Files whose header cannot be read, and why.
@@ -121,6 +123,7 @@ impl Source {
         let mut found = FoundLog::default();
         found.upto = self.snapshot(on_recovered, &mut found)?;
         let headers = self.headers(&mut found)?;
+        found.next_number = headers.last().map_or(0, |(_, last)| last.number + 1);
         let read = self.segments(&headers, on_recovered, &mut found);
         let is_replaced = |name: &str| serial_of(name).is_some_and(|serial| found.replaced.contains(&serial));
         if let Some((_, why)) = found.broken.iter().find(|(name, _)| !is_replaced(name)) {

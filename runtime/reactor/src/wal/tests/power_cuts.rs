@@ -241,6 +241,33 @@ fn acknowledged_data_survives_a_power_cut() {
 }
 
 #[test]
+fn records_survive_a_power_cut_after_a_start_from_a_snapshot_beyond_the_log() {
+    let directory = TestDirectory::in_memory();
+    let (mut log, ..) = directory.open();
+    // The snapshot makes the log continue in a second segment.
+    store(&mut log, 0..5);
+    snapshot(&mut log, b"first");
+    store(&mut log, 5..10);
+    let upto = append(&mut log, 10..20);
+    log.commit_snapshot(upto);
+    while step_of(&mut log, DiskQueue::Background).1 != Some(StorageEvent::SnapshotCommitted(upto)) {}
+    drop(log);
+    let (mut log, ..) = directory.open();
+    append(&mut log, 20..30);
+    while !matches!(step(&mut log).1, Some(StorageEvent::LogDurable(_))) {}
+    let journal = fs::read(directory.0.join("calls")).unwrap();
+    for seed in 0..20 {
+        let after = TestDirectory::in_memory();
+        PowerCutDisk::after(&journal, journal.len())
+            .leave(&after.0, &mut Seed::new(seed).stream("cut"))
+            .unwrap();
+        assert_eq!(after.open().1, records(20..30), "seed {seed}");
+    }
+    run_disk(&mut log);
+    assert_eq!(directory.reopen(log), records(20..30));
+}
+
+#[test]
 fn injected_bugs_are_detected() {
     for (seeds, bug) in [(20, Bug::LostSyncs), (10, Bug::EarlyAcknowledgement), (20, Bug::NoChecksums)] {
         let is_caught = (0..seeds).any(|seed| check(seed, bug).is_some());
