@@ -15,12 +15,16 @@ pub(super) struct BlobFiles {
 }
 
 impl BlobFiles {
-    /// Opens the store and removes this core's temporary file, which an earlier process may have left behind.
+    /// Opens the store and removes this core's temporary file, which an earlier process may have left behind. That process may also
+    /// have ended between renaming a blob and syncing its name, and a service assumes that the blobs it finds are durable.
     pub(super) fn open(data: PathBuf, core: CoreId) -> Self {
         let folder = data.join("blobs");
         let draft = folder.join(format!("core-{}.draft", core.0));
         let _ = fs::remove_file(&draft);
-        Self { data, folder, draft }
+        let files = Self { data, folder, draft };
+        // The folder may not exist yet, and the blobs of a failed disk should stay readable.
+        let _ = files.sync_names();
+        files
     }
 
     pub(super) fn execute(&self, request: BlobRequest) -> Option<BlobEvent> {
@@ -52,6 +56,10 @@ impl BlobFiles {
         file.write_all(&crc32fast::hash(bytes).to_le_bytes())?;
         file.sync_data()?;
         fs::rename(&self.draft, self.path(key))?;
+        self.sync_names()
+    }
+
+    fn sync_names(&self) -> io::Result<()> {
         [&self.folder, &self.data].into_iter().try_for_each(|folder| File::open(folder)?.sync_all())
     }
 

@@ -86,6 +86,7 @@ impl Generations {
                 generation.refuse_if_core_is_missing()?;
             }
             if generations.last().is_none_or(|last| last.cores != cores || last.is_older_than(version)) {
+                generations.last().map_or(Ok(()), Generation::sync).map_err(wrong)?;
                 let number = generations.last().map_or(1, Generation::next_number);
                 let path = data.join(directory_name(number, cores));
                 create_private_folder(&path).map_err(wrong)?;
@@ -315,6 +316,19 @@ impl Generation {
             let has_no_segments = segment_names(&self.path, core).is_ok_and(|names| names.is_empty());
             Watermark::read(&self.path, core, has_no_segments && !marked.is_empty()).map(drop)
         })
+    }
+
+    /// Syncs what a killed process may have left in the page cache. The next generation builds on these logs, but only reads them. Files
+    /// that cannot be opened are skipped here, because recovery reports them later.
+    fn sync(&self) -> io::Result<()> {
+        for core in 0..self.cores {
+            let names = segment_names(&self.path, core)?;
+            names
+                .iter()
+                .flat_map(|name| File::open(self.path.join(name)))
+                .try_for_each(|file| file.sync_all())?;
+        }
+        File::open(&self.path)?.sync_all()
     }
 
     fn bytes(&self) -> u64 {
