@@ -1,7 +1,9 @@
 //! One core's log and snapshot, on a simulated disk that can be slow, tear writes, fill up, lose files and fail.
 //!
-//! A *commit* writes all pending data to the disk, and that data is durable only after the commit has finished. A power cut during a commit
+//! A *commit* writes all pending records to the disk, and they are durable only after the commit has finished. A power cut during a commit
 //! keeps or loses each sector independently. The first record that overlaps a lost sector is discarded, along with all later records.
+//!
+//! As in the reactor, snapshots have their own queue of writes. A snapshot can therefore be durable before the records that preceded it.
 
 use machine::{DiskUse, LogPosition, Recovered, Rng, StorageEvent};
 use std::collections::VecDeque;
@@ -36,6 +38,14 @@ struct Watermark {
     has_snapshot: bool,
 }
 
+/// A write of snapshot parts that is in progress.
+#[derive(Clone, Copy, Debug)]
+struct SnapshotWrite {
+    bytes: usize,
+    /// Whether the write makes the oldest complete snapshot durable.
+    is_last: bool,
+}
+
 /// A log and its snapshot, including the data that is not yet durable.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
@@ -46,14 +56,21 @@ pub(crate) struct Log {
     parts: Vec<Box<[u8]>>,
     /// Snapshots that are complete but not yet durable.
     saving: VecDeque<(LogPosition, Vec<Box<[u8]>>)>,
-    /// The snapshot bytes written since the last commit finished.
+    /// The snapshot bytes whose write has not finished.
     fresh: usize,
+    snapshot_write: Option<SnapshotWrite>,
+    /// The position up to which the durable snapshot replaces the records.
+    covered: LogPosition,
     /// Set when the disk aborts an unfinished snapshot. Further parts are ignored until the service also aborts the
     /// snapshot.
     snapshot_aborted: bool,
     /// Everything before this position is durable.
     durable: LogPosition,
-    /// Everything before this position is durable or part of the commit in progress.
+    /// A killed process leaves the records between this position and `durable` in the page cache. Only the next start syncs them.
+    synced: LogPosition,
+    /// The end of the latest commit. A commit that has found the disk full is retried with the same records.
+    commit_end: LogPosition,
+    /// Everything before this position is durable, or may have reached the disk in a commit that is in progress or has failed.
     submitted: LogPosition,
     /// Everything before this position has been written to the page cache, so only a power cut can lose it.
     cached: LogPosition,
@@ -117,7 +134,7 @@ impl Log {
         }
     }
 
-    /// Returns the free space for snapshot parts. A part counts against `SAVING_HIGH` until the next commit finishes.
+    /// Returns the free space for snapshot parts. A part counts against `SAVING_HIGH` until its write finishes.
     pub(crate) fn save_room(&self) -> usize {
         SAVING_HIGH.saturating_sub(self.fresh)
     }
@@ -127,19 +144,33 @@ impl Log {
         self.parts.clear();
     }
 
-    /// Aborts all uncommitted snapshots because the disk is full. Returns whether there were any.
-    pub(crate) fn give_up_snapshots(&mut self) -> bool {
+    /// Aborts all uncommitted snapshots because the disk is full. Returns the number of `SnapshotAborted` events for the service.
+    /// A write in progress has found its space, so it continues.
+    pub(crate) fn give_up_snapshots(&mut self) -> usize {
+        if self.snapshot_write.is_some() {
+            return 0;
+        }
+        self.fresh = 0;
         let is_open = !self.parts.is_empty();
-        let had = is_open || !self.saving.is_empty();
+        // The service answers the first event with `abort_snapshot`, which also discards the open snapshot.
+        let events = self.saving.len().max(usize::from(is_open));
         self.snapshot_aborted |= is_open;
         self.parts.clear();
         self.saving.clear();
-        had
+        events
     }
 
     /// Returns whether a commit can begin and has something to write.
     pub(crate) fn wants_commit(&self) -> bool {
-        !self.busy && !self.failed && (self.next > self.claimed || !self.saving.is_empty() || self.fresh > 0)
+        !self.busy && !self.failed && self.next > self.claimed
+    }
+
+    pub(crate) fn wants_snapshot_write(&self) -> bool {
+        self.snapshot_write.is_none() && !self.failed && (!self.saving.is_empty() || self.fresh > 0)
+    }
+
+    pub(crate) fn wants_write(&self) -> bool {
+        self.wants_commit() || self.wants_snapshot_write()
     }
 
     /// Returns the disk space used by this log and its snapshots, including pending writes and an unfinished snapshot.
@@ -169,7 +200,16 @@ impl Log {
     pub(crate) fn begin(&mut self, lying: bool) {
         self.busy = true;
         self.lying = lying;
-        self.submitted = self.next;
+        self.submit(0);
+    }
+
+    /// Passes the records of a commit to the disk, except for the last `excess_bytes`, which do not fit. The records may survive a crash
+    /// even if the commit never finishes.
+    pub(crate) fn submit(&mut self, excess_bytes: u64) {
+        if !self.reported_full {
+            self.commit_end = self.next;
+        }
+        self.submitted = self.submitted.max(LogPosition(self.commit_end.0.saturating_sub(excess_bytes)));
     }
 
     /// Marks the disk as full. Returns `true` if that has not been reported yet.
@@ -177,29 +217,34 @@ impl Log {
         !core::mem::replace(&mut self.reported_full, true)
     }
 
-    /// Finishes the commit and returns the events for the service.
-    pub(crate) fn end(&mut self) -> Vec<StorageEvent> {
+    /// Finishes the commit and returns the event for the service.
+    pub(crate) fn end(&mut self) -> Option<StorageEvent> {
         self.busy = false;
-        self.fresh = 0;
-        let mut events = Vec::new();
+        if self.failed {
+            return None;
+        }
         if !self.lying {
             self.durable = self.submitted;
         }
-        if self.submitted > self.claimed || self.reported_full {
-            self.claimed = self.submitted;
-            self.reported_full = false;
-            events.push(StorageEvent::LogDurable(self.claimed));
-        }
-        while !self.lying && self.saving.front().is_some_and(|(upto, _)| *upto <= self.durable) {
-            let (upto, parts) = self.saving.pop_front().expect("the loop condition checked the front");
-            self.snapshot = parts;
-            self.has_snapshot = true;
-            while self.records.front().is_some_and(|(position, _)| *position <= upto) {
-                self.records.pop_front();
-            }
-            events.push(StorageEvent::SnapshotCommitted(upto));
-        }
-        events
+        self.claimed = self.submitted;
+        self.reported_full = false;
+        Some(StorageEvent::LogDurable(self.claimed))
+    }
+
+    pub(crate) fn begin_snapshot_write(&mut self) {
+        self.snapshot_write = Some(SnapshotWrite { bytes: self.fresh, is_last: !self.saving.is_empty() });
+    }
+
+    /// Finishes the write of snapshot parts, if there is one, and returns the event for the service.
+    pub(crate) fn end_snapshot_write(&mut self) -> Option<StorageEvent> {
+        let write = self.snapshot_write.take()?;
+        self.fresh -= write.bytes;
+        let (upto, parts) = self.saving.pop_front_if(|_| write.is_last)?;
+        self.snapshot = parts;
+        self.has_snapshot = true;
+        self.covered = self.covered.max(upto);
+        while self.records.pop_front_if(|(position, _)| *position <= upto).is_some() {}
+        Some(StorageEvent::SnapshotCommitted(upto))
     }
 
     /// Simulates a crash. Returns the log that survives it, and whether any records were lost.
@@ -208,6 +253,9 @@ impl Log {
     /// only the process dies, and the kernel may still write a prefix of the submitted data. If `unchecked` is set,
     /// recovery ignores checksums and accepts torn records.
     pub(crate) fn cut(mut self, power: bool, unchecked: bool, disk: &mut Rng) -> (Self, bool) {
+        if self.snapshot_write.is_some() && disk.below(2) == 0 {
+            self.end_snapshot_write();
+        }
         self.submitted = self.submitted.max(self.cached);
         let mut records = self.records;
         let mut survives = self.durable;
@@ -228,12 +276,14 @@ impl Log {
         }
         let torn = records.iter().any(|(position, _)| *position > survives);
         records.retain(|(position, _)| *position <= survives);
-        // If no record is left, the snapshot has replaced all durable records, so the log ends at the durable position.
-        let end = records.back().map_or(self.durable, |(position, _)| *position);
+        // If no record is left, the snapshot has replaced all durable records, and maybe more.
+        let end = records.back().map_or(self.durable.max(self.covered), |(position, _)| *position);
         let kept = Self {
             records,
             snapshot: self.snapshot,
             has_snapshot: self.has_snapshot,
+            covered: self.covered,
+            synced: if power { end } else { self.durable },
             durable: end,
             submitted: end,
             next: end,
@@ -242,6 +292,14 @@ impl Log {
             ..Self::default()
         };
         (kept, torn)
+    }
+
+    /// Simulates a power cut for a log that has been [`cut`](Self::cut).
+    pub(crate) fn cut_power_after_exit(&mut self, disk: &mut Rng) {
+        if self.synced < self.durable && !self.is_short() {
+            self.durable = self.synced;
+            (*self, _) = core::mem::take(self).cut(true, false, disk);
+        }
     }
 
     pub(crate) fn has_file_for(&self, damage: DiskDamage) -> bool {

@@ -50,8 +50,8 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 use events::Event;
 use machine::{
-    Address, Blob, BlobKey, ChildId, CoreId, Instant, ListenerId, NodeId, Now, Rng, Seed, Service, Slab,
-    Ticket, WallTime, Work,
+    Address, ChildId, CoreId, Instant, ListenerId, NodeId, Now, Rng, Seed, Service, Slab, Ticket, WallTime,
+    Work,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -155,9 +155,7 @@ struct Node<S: Service> {
     is_disk_hung: bool,
     files: FileSystem,
     udp: UdpSockets,
-    blobs: BTreeMap<BlobKey, Blob>,
-    /// The time at which the last queued blob store request completes.
-    blobs_busy_until: Instant,
+    blobs: blob_store::BlobStore,
     disk_full: bool,
     /// An injected fault keeps the disk full until this time.
     full_until: Instant,

@@ -8,8 +8,8 @@ use crate::udp::SocketKey;
 use machine::id::Key;
 use machine::udp::{Datagram, UdpEvent};
 use machine::{
-    Address, BlobRequest, ChildId, ConnId, CoreId, DisconnectReason, Instant, NodeId, Parcel, Service,
-    Ticket, TimerId, Work,
+    Address, ChildId, ConnId, CoreId, DisconnectReason, Instant, NodeId, Parcel, Service, Ticket, TimerId,
+    Work,
 };
 use std::net::SocketAddr;
 
@@ -81,8 +81,8 @@ pub(super) enum NodeEvent {
     Count(CoreId, Ticket, CoreId),
     /// A core's lookup of a host name completes.
     Resolved(CoreId, Ticket, Box<str>),
-    /// The blob store carries out a request.
-    BlobStore(CoreId, BlobRequest),
+    /// The blob store carries out the oldest request of a core.
+    BlobStore(CoreId),
     /// The duration of blocking work has passed, so its closure runs.
     WorkEnds(CoreId, Ticket, Work),
     /// The service learns that its blocking work was refused.
@@ -93,6 +93,8 @@ pub(super) enum NodeEvent {
     Udp(SocketKey, UdpEvent),
     /// A commit (one write of the core's log to the disk) completes.
     Commit(CoreId),
+    /// A write of snapshot parts completes.
+    SnapshotWrite(CoreId),
     /// A commit that found the disk full is retried.
     Retry(CoreId),
     /// A child process starts.
@@ -173,13 +175,14 @@ impl<S: Service> Simulation<S> {
             NodeEvent::Lane(from, to) => self.lane_arrives(node, from, to),
             NodeEvent::Count(asker, ticket, core) => self.report_metrics(node, asker, ticket, core),
             NodeEvent::Resolved(core, ticket, host) => self.resolved(node, core, ticket, &host),
-            NodeEvent::BlobStore(core, request) => self.carry_out_blob_request(node, core, request),
+            NodeEvent::BlobStore(core) => self.carry_out_blob_request(node, core),
             NodeEvent::WorkRefused(core, ticket, result) => self.report_work(node, core, ticket, result),
             NodeEvent::WorkEnds(core, ticket, work) => self.finish_work(node, core, ticket, work),
             NodeEvent::File(number) => self.finish_file_request(node, number),
             NodeEvent::Udp(socket, event) => self.report_udp(node, socket, event),
             NodeEvent::Commit(core) => self.commit_ends(node, core),
-            NodeEvent::Retry(core) => self.commit_begins(node, core),
+            NodeEvent::SnapshotWrite(core) => self.snapshot_write_ends(node, core),
+            NodeEvent::Retry(core) => self.begin_log_writes(node, core),
             NodeEvent::ChildStarts(child) => self.child_starts(node, child),
             NodeEvent::ChildWakes(child, number) => self.child_wakes(node, child, number),
             NodeEvent::ChildLease(child) => self.check_child_lease(node, child),

@@ -2,6 +2,7 @@
 
 use super::Simulation;
 use super::events::NodeEvent;
+use super::storage::RETRY;
 use crate::context::CoreReport;
 use crate::file_system::DiskState;
 use core::time::Duration;
@@ -11,8 +12,6 @@ use std::path::Path;
 
 /// The range of a request's duration, in nanoseconds.
 const DURATION: (u64, u64) = (10_000, 1_000_000);
-/// The interval between retries on a hung disk.
-const RETRY: Duration = Duration::from_millis(100);
 
 impl<S: Service> Simulation<S> {
     /// Returns the contents of a file that the node's tasks can open, or `None` if there is no such file.

@@ -1,6 +1,7 @@
 //! Starts, stops, kills and restarts nodes. A process that ends loses its connections, its queues between cores (lanes) and its links to
 //! other nodes. The node's disk keeps all durable data, and a random part of the data that was not yet durable.
 
+use super::blob_store::BlobStore;
 use super::events::Event;
 use super::{Core, Lane, Node, Simulation, ThreadPool};
 use crate::clock::NodeClock;
@@ -64,8 +65,7 @@ impl<S: Service> Simulation<S> {
             is_disk_hung: false,
             files: FileSystem::default(),
             udp: UdpSockets::default(),
-            blobs: BTreeMap::new(),
-            blobs_busy_until: Instant::ZERO,
+            blobs: BlobStore::default(),
             disk_full: false,
             full_until: Instant::ZERO,
             drain_by: Instant::ZERO,
@@ -131,7 +131,7 @@ impl<S: Service> Simulation<S> {
         }
         for (core, log) in cores.iter_mut().zip(kept) {
             assert!(
-                !core.context.log.wants_commit(),
+                !core.context.log.wants_write(),
                 "records cannot be appended before `on_ready`, because the stored log is replayed first"
             );
             core.context.log = log;
@@ -224,7 +224,7 @@ impl<S: Service> Simulation<S> {
         let found = self.node_mut(node);
         found.kept.fill_with(Log::default);
         found.earlier_logs.clear();
-        found.blobs.clear();
+        found.blobs = BlobStore::default();
         found.files = FileSystem::default();
     }
 
@@ -255,8 +255,7 @@ impl<S: Service> Simulation<S> {
     }
 
     fn down(&mut self, node: NodeId, power: bool) {
-        // The files of a process that has already ended can still lose their unsynced changes.
-        self.nodes[usize::from(node.0)].files.end_process(power, &mut self.rngs.disk);
+        self.interrupt_disk(node, power);
         if !self.node(node).alive {
             if power && self.checks.traces_tasks() {
                 self.note(None, "power cut", u64::from(node.0), 0);

@@ -1,56 +1,101 @@
 //! Writes the cores' logs to the simulated disk. One such write is called a commit, and each core runs one commit at a time. When a commit
 //! ends, all records that were appended before the commit began are durable. If the disk is full, the service receives one `DiskFull` event
 //! and the commit is retried. If the disk fails, the service receives one `DiskFailed` event, and nothing more is stored until the node
-//! restarts.
+//! restarts. Snapshots are written beside the commits, and are aborted if the disk is full.
 
 use super::Simulation;
+use super::blob_store::BlobStore;
 use super::events::NodeEvent;
 use crate::context::CoreReport;
 use crate::disk::Log;
 use crate::file_system::FileSystem;
 use core::ops::RangeInclusive;
 use core::time::Duration;
-use machine::{Blob, BlobKey, CoreId, NodeId, Service, StorageEvent};
-use std::collections::BTreeMap;
+use machine::{CoreId, NodeId, Service, StorageEvent};
 
 /// The range of a commit's duration, in nanoseconds.
 const COMMIT: (u64, u64) = (80_000, 2_000_000);
 /// The interval between retries on a full or hung disk.
-const RETRY: Duration = Duration::from_millis(100);
+pub(super) const RETRY: Duration = Duration::from_millis(100);
 
 /// The contents of a node's disk, as [`Simulation::copy_disk`] returns them.
 #[derive(Clone, Debug)]
 pub struct DiskImage {
     kept: Vec<Log>,
     earlier_logs: Vec<Log>,
-    blobs: BTreeMap<BlobKey, Blob>,
+    blobs: BlobStore,
     files: FileSystem,
 }
 
 impl<S: Service> Simulation<S> {
-    pub(super) fn commit_begins(&mut self, node: NodeId, core: CoreId) {
+    pub(super) fn begin_log_writes(&mut self, node: NodeId, core: CoreId) {
         self.measure_space(node, core);
-        if !self.core_mut(node, core).context.log.wants_commit() {
-            return;
+        if self.log_mut(node, core).wants_commit() {
+            self.commit_begins(node, core);
         }
+        if self.log_mut(node, core).wants_snapshot_write() {
+            self.snapshot_write_begins(node, core);
+        }
+    }
+
+    fn commit_begins(&mut self, node: NodeId, core: CoreId) {
         if self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed") {
+            self.submit_what_fits(node, core);
             return self.fail_disk_of(node, core);
         }
         if self.is_full(node) {
-            if self.core_mut(node, core).context.log.full() {
+            self.submit_what_fits(node, core);
+            if self.log_mut(node, core).full() {
                 self.report_storage_event(node, core, StorageEvent::DiskFull);
             }
-            if self.core_mut(node, core).context.log.give_up_snapshots() {
-                self.report_storage_event(node, core, StorageEvent::SnapshotAborted);
-            }
-            self.schedule_on(node, self.time + RETRY, NodeEvent::Retry(core));
-            return;
+            self.abort_snapshots(node, core);
+            return self.schedule_on(node, self.time + RETRY, NodeEvent::Retry(core));
         }
+        let lying = self.inject(self.setup.lies.unsynced, "lie: unsynced");
+        self.log_mut(node, core).begin(lying);
+        self.schedule_write(node, NodeEvent::Commit(core));
+    }
+
+    fn submit_what_fits(&mut self, node: NodeId, core: CoreId) {
+        let excess_bytes = self.used_bytes(node).saturating_sub(self.setup.limits.disk_max);
+        self.log_mut(node, core).submit(excess_bytes);
+    }
+
+    fn snapshot_write_begins(&mut self, node: NodeId, core: CoreId) {
+        if self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed") {
+            self.fail_disk_of(node, core);
+        } else if self.is_full(node) {
+            self.abort_snapshots(node, core);
+        } else {
+            self.log_mut(node, core).begin_snapshot_write();
+            self.schedule_write(node, NodeEvent::SnapshotWrite(core));
+        }
+    }
+
+    fn abort_snapshots(&mut self, node: NodeId, core: CoreId) {
+        for _ in 0..self.log_mut(node, core).give_up_snapshots() {
+            self.report_storage_event(node, core, StorageEvent::SnapshotAborted);
+        }
+    }
+
+    fn schedule_write(&mut self, node: NodeId, end: NodeEvent) {
         let mut duration = Duration::from_nanos(self.rngs.disk.between(COMMIT.0, COMMIT.1));
         duration += self.draw_disk_delay(node);
-        let lying = self.inject(self.setup.lies.unsynced, "lie: unsynced");
-        self.core_mut(node, core).context.log.begin(lying);
-        self.schedule_on(node, self.time + duration, NodeEvent::Commit(core));
+        self.schedule_on(node, self.time + duration, end);
+    }
+
+    fn log_mut(&mut self, node: NodeId, core: CoreId) -> &mut Log {
+        &mut self.core_mut(node, core).context.log
+    }
+
+    /// Applies the end of a process to all data but its running logs. A power cut also affects the unsynced data of an earlier process.
+    pub(super) fn interrupt_disk(&mut self, node: NodeId, is_power_cut: bool) {
+        self.interrupt_blob_store(node, is_power_cut);
+        let (found, rng) = (&mut self.nodes[usize::from(node.0)], &mut self.rngs.disk);
+        found.files.end_process(is_power_cut, rng);
+        if is_power_cut {
+            found.kept.iter_mut().for_each(|log| log.cut_power_after_exit(rng));
+        }
     }
 
     /// Returns the time by which a slow disk delays its next operation.
@@ -78,7 +123,7 @@ impl<S: Service> Simulation<S> {
     pub(super) fn used_bytes(&self, node: NodeId) -> u64 {
         let found = self.node(node);
         let logs = found.cores.iter().map(|core| core.context.log.bytes());
-        logs.chain(found.blobs.values().map(|blob| blob.len() as u64)).sum::<u64>() + found.files.used_bytes()
+        logs.sum::<u64>() + found.blobs.used_bytes() + found.files.used_bytes()
     }
 
     /// Decides whether a core's log needs a snapshot. The cores that write logs have equal shares of the free space.
@@ -94,10 +139,26 @@ impl<S: Service> Simulation<S> {
         if self.node(node).is_disk_hung {
             return self.schedule_on(node, self.time + RETRY, NodeEvent::Commit(core));
         }
-        for event in self.core_mut(node, core).context.log.end() {
+        let event = self.log_mut(node, core).end();
+        self.log_write_ends(node, core, event);
+    }
+
+    pub(super) fn snapshot_write_ends(&mut self, node: NodeId, core: CoreId) {
+        if self.node(node).is_disk_hung {
+            return self.schedule_on(node, self.time + RETRY, NodeEvent::SnapshotWrite(core));
+        }
+        // On a failed disk, the end of the process decides whether the write has taken effect.
+        if !self.log_mut(node, core).failed {
+            let event = self.log_mut(node, core).end_snapshot_write();
+            self.log_write_ends(node, core, event);
+        }
+    }
+
+    fn log_write_ends(&mut self, node: NodeId, core: CoreId, event: Option<StorageEvent>) {
+        if let Some(event) = event {
             self.report_storage_event(node, core, event);
         }
-        self.commit_begins(node, core);
+        self.begin_log_writes(node, core);
     }
 
     fn report_storage_event(&mut self, node: NodeId, core: CoreId, event: StorageEvent) {
@@ -138,7 +199,7 @@ impl<S: Service> Simulation<S> {
         self.node_mut(node).full_until = self.time;
     }
 
-    /// Adds `delay` to every commit of the node's logs that begins from now on. A delay of zero restores the normal speed.
+    /// Adds `delay` to every write of the node's logs and snapshots that begins from now on. A delay of zero restores the normal speed.
     pub fn set_disk_delay(&mut self, node: NodeId, delay: Duration) {
         self.set_disk_delay_range(node, delay..=delay);
     }
@@ -153,7 +214,7 @@ impl<S: Service> Simulation<S> {
         self.node_mut(node).disk_delay = delays.into_inner();
     }
 
-    /// Sets whether the node's disk hangs, like a detached volume. A hung disk completes no commit and reports no error, even after the
+    /// Sets whether the node's disk hangs, like a detached volume. A hung disk completes no request and reports no error, even after the
     /// node has restarted.
     pub fn set_disk_hung(&mut self, node: NodeId, is_hung: bool) {
         self.note(None, if is_hung { "disk hung" } else { "disk resumed" }, u64::from(node.0), 0);

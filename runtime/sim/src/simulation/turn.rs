@@ -28,8 +28,8 @@ impl<S: Service> Simulation<S> {
         self.continue_transfers(node, core);
         self.flush_lanes(node, core);
         self.flush_links(node, core);
-        if self.core_mut(node, core).context.log.wants_commit() {
-            self.commit_begins(node, core);
+        if self.core_mut(node, core).context.log.wants_write() {
+            self.begin_log_writes(node, core);
         }
         self.flush_writes(node, core);
         self.sleep(node, core);

@@ -7,5 +7,6 @@ mod dials;
 mod disks;
 mod names;
 mod nodes;
+mod stored_data;
 mod work;
 mod world;
