@@ -53,7 +53,7 @@ fn run(seeds: u64, faults: Faults, test: fn(&mut Cluster<'_>)) -> Coverage {
 
 #[test]
 fn growing_and_shrinking_loses_nothing_under_faults() {
-    run(5, delays(), grow_and_shrink).assert_all(&[
+    run(12, delays(), grow_and_shrink).assert_all(&[
         "faults by kind: Kill",
         "faults by kind: PowerCut",
         "faults by kind: Isolate",
