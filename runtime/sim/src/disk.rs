@@ -5,11 +5,14 @@
 //!
 //! As in the reactor, snapshots have their own queue of writes. A snapshot can therefore be durable before the records that preceded it.
 
+use core::time::Duration;
 use machine::{DiskUse, LogPosition, Recovered, Rng, StorageEvent};
 use std::collections::VecDeque;
 
 /// The number of bytes that the disk writes atomically.
 pub(crate) const SECTOR: u64 = 512;
+/// The interval between retries on a full or hung disk.
+pub(crate) const RETRY: Duration = Duration::from_millis(100);
 /// The overhead of each record in bytes, for its length and checksum.
 const RECORD_HEADER: u64 = 8;
 /// The limit on buffered snapshot bytes. It is small so that services reach it in tests.

@@ -2,8 +2,8 @@
 
 use super::Simulation;
 use super::events::NodeEvent;
-use super::storage::RETRY;
 use crate::context::CoreReport;
+use crate::disk::RETRY;
 use core::time::Duration;
 use machine::{Blob, BlobError, BlobEvent, BlobKey, BlobRequest, CoreId, Instant, NodeId, Service};
 use std::collections::{BTreeMap, VecDeque};

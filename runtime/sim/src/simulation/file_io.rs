@@ -2,8 +2,8 @@
 
 use super::Simulation;
 use super::events::NodeEvent;
-use super::storage::RETRY;
 use crate::context::CoreReport;
+use crate::disk::RETRY;
 use crate::file_system::DiskState;
 use core::time::Duration;
 use machine::file_io::{FileAccess, FileRequest, PathChange};

@@ -7,7 +7,7 @@ use super::Simulation;
 use super::blob_store::BlobStore;
 use super::events::NodeEvent;
 use crate::context::CoreReport;
-use crate::disk::Log;
+use crate::disk::{Log, RETRY};
 use crate::file_system::FileSystem;
 use core::ops::RangeInclusive;
 use core::time::Duration;
@@ -15,8 +15,6 @@ use machine::{CoreId, NodeId, Service, StorageEvent};
 
 /// The range of a commit's duration, in nanoseconds.
 const COMMIT: (u64, u64) = (80_000, 2_000_000);
-/// The interval between retries on a full or hung disk.
-pub(super) const RETRY: Duration = Duration::from_millis(100);
 
 /// The contents of a node's disk, as [`Simulation::copy_disk`] returns them.
 #[derive(Clone, Debug)]
