@@ -63,11 +63,25 @@ impl<T> Slab<T> {
 
     /// Removes and returns a value. Its key becomes invalid.
     pub fn remove(&mut self, key: Key) -> Option<T> {
+        self.vacate(key)?.take()
+    }
+
+    /// Like [`Slab::remove`], but drops the value in place, which is faster for a large one.
+    #[doc(hidden)]
+    pub fn discard(&mut self, key: Key) {
+        if let Some(value) = self.vacate(key) {
+            *value = None;
+        }
+    }
+
+    /// Frees the slot of a valid key. The caller must empty the result.
+    #[inline]
+    fn vacate(&mut self, key: Key) -> Option<&mut Option<T>> {
         let slot = self.slots.get_mut(key.index as usize).filter(|slot| slot.generation == key.generation)?;
-        let value = slot.value.take()?;
+        slot.value.as_ref()?;
         slot.generation = slot.generation.checked_add(self.step).unwrap_or(self.first);
         self.free.push(key.index);
-        Some(value)
+        Some(&mut slot.value)
     }
 
     /// Returns the value for `key`, or `None` if it has been removed.

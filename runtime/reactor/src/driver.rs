@@ -101,6 +101,7 @@ impl Ring {
         receive(fd: RawFd, bytes_max: u32, tag: Tag);
         receive_once(fd: RawFd, tag: Tag);
         poll_once(fd: RawFd, events: i16, tag: Tag);
+        watch_wakeup(fd: RawFd, tag: Tag);
         poll_changes(fd: RawFd, events: i16, tag: Tag);
         sync(fd: RawFd, is_data: bool, tag: Tag);
         submit_sends(count: usize, results: &mut Vec<(Tag, i32)>);
@@ -114,7 +115,6 @@ impl Ring {
         connect(fd: RawFd, address: *const libc::sockaddr, len: u32, tag: Tag);
         receive_timestamped(fd: RawFd, template: *const libc::msghdr, tag: Tag);
         receive_into(fd: RawFd, into: *mut u8, len: usize, tag: Tag);
-        read_word(fd: RawFd, into: *mut u64, tag: Tag);
         read_at(fd: RawFd, into: *mut u8, len: usize, offset: u64, tag: Tag);
         write_at(fd: RawFd, bytes: &[u8], offset: u64, is_synced: bool, tag: Tag);
         write_parts_at(fd: RawFd, parts: &[libc::iovec], offset: u64, is_append: bool, tag: Tag);

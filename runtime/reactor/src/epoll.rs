@@ -153,7 +153,7 @@ impl Epoll {
     }
 
     /// Waits for the core's eventfd. Each write to it is an edge, so its counter is never read.
-    pub(crate) fn read_word(&mut self, fd: RawFd, _: *mut u64, tag: Tag) {
+    pub(crate) fn watch_wakeup(&mut self, fd: RawFd, tag: Tag) {
         if self.wakeup.is_none() && self.poller.register(Token { fd, serial: 0 }, libc::POLLIN).is_err() {
             return self.finish(tag, -libc::ENOMEM);
         }

@@ -201,12 +201,9 @@ impl Uring {
         self.push(opcode::Connect::new(types::Fd(fd), address, len).build(), tag);
     }
 
-    /// Reads 8 bytes to `into`.
-    ///
-    /// # Safety
-    /// `into` must be valid for writes, and nothing else may access it until the completion.
-    pub(crate) unsafe fn read_word(&mut self, fd: RawFd, into: *mut u64, tag: Tag) {
-        self.push(opcode::Read::new(types::Fd(fd), into.cast(), 8).build(), tag);
+    /// Waits for the core's eventfd. Each write to it is an edge, so its counter is never read, and one request serves many wake-ups.
+    pub(crate) fn watch_wakeup(&mut self, fd: RawFd, tag: Tag) {
+        self.poll_changes(fd, libc::POLLIN, tag);
     }
 
     /// Reads at most `len` bytes of a file to `into`.

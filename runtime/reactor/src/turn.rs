@@ -49,8 +49,6 @@ pub(crate) struct Core<S: Service> {
     pub(crate) coalescing: Coalescing,
     /// The start of the current turn. `cx.now` may advance within a turn.
     pub(crate) turn_began: Instant,
-    /// The buffer for reading the wake-up eventfd.
-    wake_count: Box<u64>,
 }
 
 impl<S: Service> Core<S> {
@@ -74,7 +72,6 @@ impl<S: Service> Core<S> {
             reports,
             coalescing: Coalescing::default(),
             turn_began: Instant::ZERO,
-            wake_count: Box::new(0),
         }
     }
 
@@ -97,8 +94,7 @@ impl<S: Service> Core<S> {
 
     fn wait_for_wakes(&mut self) {
         let fd = self.cx.channels.own_state().wakeup.fd();
-        // SAFETY: only this request uses the box, which is dropped after the ring. The next request follows its completion.
-        unsafe { self.cx.ring.read_word(fd, &raw mut *self.wake_count, Tag::new(Op::Wake, 0, 0)) };
+        self.cx.ring.watch_wakeup(fd, Tag::new(Op::Wake, 0, 0));
     }
 
     /// Runs one turn without sleeping. Returns whether it did any work.
@@ -331,6 +327,7 @@ impl<S: Service> Core<S> {
     fn complete(&mut self, completion: Completion) {
         let Completion { tag, result, more, .. } = completion;
         match (tag.op, self.cx.connections.find(tag)) {
+            (Op::Wake, _) if more => {}
             (Op::Wake, _) => self.wait_for_wakes(),
             (Op::Accept, _) => self.cx.accepted(tag.index, result, more),
             (Op::Connect, _) => self.cx.attempt_completed(tag.index, result),

@@ -1,7 +1,7 @@
 //! The loop that runs turns and sleeps between them.
 //!
 //! An idle core blocks in a single call on its own ring until a request completes or a timer is due. Other cores wake
-//! it by writing an eventfd that the ring reads.
+//! it by writing an eventfd that the ring polls.
 //!
 //! The core must not sleep in any other ring, such as one of the glommio executor's rings. The core's own ring would
 //! then have to signal its completions through a second eventfd. If a completion was itself caused by an eventfd write, the kernel defers

@@ -16,7 +16,7 @@ impl Wakeup {
         Ok(Self { is_asleep: AtomicBool::new(false), eventfd: eventfd()? })
     }
 
-    /// The eventfd that the core's ring reads.
+    /// The eventfd that the core's ring polls.
     pub(crate) fn fd(&self) -> RawFd {
         self.eventfd.as_raw_fd()
     }

@@ -6,11 +6,12 @@ use super::run_queue::Inbox;
 use super::task::{Header, Name, Role, Task};
 use machine::{catch_panic, record_caught_panic};
 use reactor::{WakeHeader, WakerCell};
+use spin::mutex::SpinMutex;
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 use std::{fmt, io, mem};
 
@@ -24,7 +25,19 @@ pub(crate) struct Completion<T> {
 }
 
 /// The stage is `Abandoned` once the handle is gone, so the cell leaks nothing.
-type Shared<T> = WakerCell<Header, Mutex<Stage<T>>>;
+type Shared<T> = WakerCell<Header, StageLock<T>>;
+
+/// It is held for a few instructions, and takes half as many atomic ones as a `Mutex`. A panic cannot leave a stage half changed.
+type StageLock<T> = AssertUnwindSafe<SpinMutex<Stage<T>, YieldThread>>;
+
+/// Lets the holder of a lock run, in case it shares the CPU.
+struct YieldThread;
+
+impl spin::RelaxStrategy for YieldThread {
+    fn relax() {
+        std::thread::yield_now();
+    }
+}
 
 enum Stage<T> {
     /// Holds the waker of the task that awaits the handle.
@@ -51,7 +64,7 @@ pub struct JoinError {
 
 #[inline]
 pub(crate) fn channel<T>() -> (Completion<T>, JoinHandle<T>) {
-    let [shared, handle] = Shared::new(Header::new(None), Mutex::new(Stage::Running(None)));
+    let [shared, handle] = Shared::new(Header::new(None), running());
     (Completion { shared, is_finished: false }, JoinHandle(handle))
 }
 
@@ -59,7 +72,7 @@ pub(crate) fn channel<T>() -> (Completion<T>, JoinHandle<T>) {
 #[track_caller]
 #[inline]
 pub(super) fn task<F: Future + 'static>(future: F, inbox: Arc<Inbox>) -> (Task, JoinHandle<F::Output>) {
-    let [shared, waker, handle] = Shared::new(Header::new(Some(inbox)), Mutex::new(Stage::Running(None)));
+    let [shared, waker, handle] = Shared::new(Header::new(Some(inbox)), running());
     (Completion { shared, is_finished: false }.into_task_with(waker, future), JoinHandle(handle))
 }
 
@@ -73,11 +86,11 @@ impl<T> JoinHandle<T> {
     /// Returns whether the task has ended, and has dropped its variables.
     #[must_use]
     pub fn is_finished(&self) -> bool {
-        matches!(*lock(self.0.body()), Stage::Finished(_))
+        matches!(*self.0.body().lock(), Stage::Finished(_))
     }
 
     pub(crate) fn take_result(&self) -> Option<Result<T, JoinError>> {
-        match &mut *lock(self.0.body()) {
+        match &mut *self.0.body().lock() {
             Stage::Finished(result) => result.take(),
             Stage::Running(_) | Stage::Abandoned => None,
         }
@@ -87,8 +100,8 @@ impl<T> JoinHandle<T> {
     #[inline]
     fn with_stage<R>(&mut self, access: impl FnOnce(&mut Stage<T>) -> R) -> R {
         match self.0.body_mut() {
-            Some(stage) => access(stage.get_mut().unwrap_or_else(PoisonError::into_inner)),
-            None => access(&mut lock(self.0.body())),
+            Some(stage) => access(stage.get_mut()),
+            None => access(&mut self.0.body().lock()),
         }
     }
 }
@@ -164,12 +177,12 @@ impl<T> Completion<T> {
 
     /// Returns whether the handle has been dropped.
     pub(crate) fn is_abandoned(&self) -> bool {
-        matches!(*lock(self.shared.body()), Stage::Abandoned)
+        matches!(*self.shared.body().lock(), Stage::Abandoned)
     }
 
     pub(crate) fn finish(&mut self, result: Result<T, JoinError>) {
         self.is_finished = true;
-        let mut stage = lock(self.shared.body());
+        let mut stage = self.shared.body().lock();
         if let Stage::Running(joiner) = &mut *stage {
             let joiner = joiner.take();
             *stage = Stage::Finished(Some(result));
@@ -231,7 +244,8 @@ impl JoinError {
 
 impl fmt::Display for JoinError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(panic) = self.panic.as_ref().map(lock) else { return f.write_str("the task was aborted") };
+        let Some(panic) = self.panic.as_ref() else { return f.write_str("the task was aborted") };
+        let panic = panic.lock().unwrap_or_else(PoisonError::into_inner);
         let message = panic.downcast_ref::<&str>().copied().or(panic.downcast_ref().map(String::as_str));
         write!(f, "the task panicked: {}", message.unwrap_or("no message"))
     }
@@ -269,6 +283,7 @@ pub(crate) fn catch<R>(work: impl FnOnce() -> R) -> Result<R, JoinError> {
         .map_err(|panic| JoinError { panic: Some(Mutex::new(panic)) })
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+#[inline]
+fn running<T>() -> StageLock<T> {
+    AssertUnwindSafe(SpinMutex::new(Stage::Running(None)))
 }

@@ -101,7 +101,7 @@ impl Tasks {
         let was_work = self.role(key) == Some(Role::Work);
         self.unfinished -= usize::from(was_work);
         self.finished += u64::from(was_work);
-        self.tasks.remove(key);
+        self.tasks.discard(key);
         was_work
     }
 }

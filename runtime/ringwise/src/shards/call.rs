@@ -3,8 +3,8 @@
 use super::layout::SetId;
 use crate::executor::BoxFuture;
 use crate::executor::join_handle::{self, Completion, JoinError, JoinHandle, catch};
+use prefetch_index::prefetch_index;
 use std::any::Any;
-use std::fmt;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::marker::PhantomData;
@@ -12,6 +12,7 @@ use std::panic::resume_unwind;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::{fmt, slice};
 
 /// The result of a call or a stop of [shards](super::Sharded). It borrows nothing, so a task can make several calls before it awaits them.
 #[must_use = "await the call: a dropped one may be withdrawn, and its error is lost"]
@@ -34,8 +35,12 @@ pub(super) trait Content: Send {
     fn finish(self: Box<Self>);
     /// Returns whether the caller has dropped its future.
     fn is_abandoned(&self) -> bool;
+    /// Starts to fetch the allocation from the cache of the other core. Waiting for one after the other would take most of a call's time.
+    fn prefetch(&self) {}
 }
 
+/// Neighbours may be on different cores at the same time, so each has its own cache lines.
+#[repr(align(64))]
 struct Invocation<T, F, R> {
     body: Option<F>,
     result: Option<Result<io::Result<R>, JoinError>>,
@@ -83,6 +88,12 @@ where
 
     fn is_abandoned(&self) -> bool {
         self.completion.is_abandoned()
+    }
+
+    fn prefetch(&self) {
+        prefetch_index(slice::from_ref(&self.body), 0);
+        prefetch_index(slice::from_ref(&self.result), 0);
+        prefetch_index(slice::from_ref(&self.completion), 0);
     }
 }
 

@@ -23,6 +23,8 @@ const DISPATCH_TIME_MAX: Duration = Duration::from_micros(250);
 const DISPATCHED_MAX: u32 = 1024;
 /// Reading the clock takes about as long as a short call, so the dispatcher does so only after this many calls.
 const CALLS_PER_CLOCK_READING: u32 = 4;
+/// The calls of a larger bundle would push each other out of the first-level cache.
+const PREFETCHED_MAX: usize = 256;
 
 const CALL: Name = Name::Fixed("a call of a shard");
 
@@ -87,13 +89,16 @@ impl Hub {
         result
     }
 
-    fn receive(&self, core: &LocalCore, from: CoreId, Bundle { calls, replies, started_bytes }: Bundle) {
+    fn receive(&self, core: &LocalCore, from: CoreId, bundle: Bundle) {
+        let Bundle { mut calls, mut replies, started_bytes } = bundle;
+        calls.iter().chain(&replies).take(PREFETCHED_MAX).for_each(|envelope| envelope.content.prefetch());
         if !calls.is_empty() && !self.has_dispatcher.replace(true) {
             // Destructors may still make calls after the end of the main task has cancelled the local tasks.
             core.start(Role::Relay, CALL, dispatch());
         }
-        self.arrived.borrow_mut().extend(calls.into_iter().map(|call| (from, call)));
-        replies.into_iter().for_each(|reply| self.finish(reply));
+        self.arrived.borrow_mut().extend(calls.drain(..).map(|call| (from, call)));
+        replies.drain(..).for_each(|reply| self.finish(reply));
+        self.lanes[from.index()].borrow_mut().reuse([calls, replies]);
         if started_bytes > 0 {
             self.change_lane(core, from, |lane| lane.on_started(started_bytes));
         }

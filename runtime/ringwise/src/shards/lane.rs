@@ -12,10 +12,14 @@ use std::mem;
 const UNSTARTED_BYTES_MAX: usize = 1 << 20;
 /// The starts of calls are reported together with other traffic. They cause a parcel of their own only from this many bytes on.
 const UNREPORTED_BYTES_MAX: usize = UNSTARTED_BYTES_MAX / 2;
+/// A lane keeps this many emptied vectors, unless they have room for more than [`SPARE_CAPACITY_MAX`] envelopes.
+const SPARES_MAX: usize = 4;
+const SPARE_CAPACITY_MAX: usize = 128;
 
 #[derive(Default)]
 pub(super) struct Lane {
     next: Bundle,
+    spares: Vec<Vec<Envelope>>,
     unstarted_bytes: usize,
     /// The calls that the bound holds back, in order.
     held: VecDeque<Envelope>,
@@ -37,7 +41,7 @@ impl Lane {
     pub(super) fn push_call(&mut self, call: Envelope) {
         if self.unstarted_bytes < UNSTARTED_BYTES_MAX {
             self.unstarted_bytes += call.bytes;
-            self.next.calls.push(call);
+            push(&mut self.next.calls, call, &mut self.spares);
         } else {
             self.held.push_back(call);
         }
@@ -45,7 +49,13 @@ impl Lane {
 
     #[inline]
     pub(super) fn push_reply(&mut self, reply: Envelope) {
-        self.next.replies.push(reply);
+        push(&mut self.next.replies, reply, &mut self.spares);
+    }
+
+    /// Keeps the emptied vectors of a received bundle for later ones.
+    pub(super) fn reuse(&mut self, vectors: [Vec<Envelope>; 2]) {
+        let kept = vectors.into_iter().filter(|vector| (1..=SPARE_CAPACITY_MAX).contains(&vector.capacity()));
+        self.spares.extend(kept.take(SPARES_MAX - self.spares.len()));
     }
 
     /// Records that a call from the other core has started here.
@@ -85,6 +95,14 @@ impl Lane {
     pub(super) fn take_bundle(&mut self) -> Option<Bundle> {
         self.has_bundle().then(|| mem::take(&mut self.next))
     }
+}
+
+#[inline]
+fn push(envelopes: &mut Vec<Envelope>, envelope: Envelope, spares: &mut Vec<Vec<Envelope>>) {
+    if envelopes.capacity() == 0 {
+        *envelopes = spares.pop().unwrap_or_default();
+    }
+    envelopes.push(envelope);
 }
 
 impl Bundle {
