@@ -10,6 +10,7 @@
 use crate::epoll::Epoll;
 use crate::io_uring::{Completion, ReceiveBuffers, Tag, Uring};
 use crate::lifecycle::fatal::ExitError;
+use machine::Instant;
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -108,6 +109,7 @@ impl Ring {
         cancel(target: Tag);
         enter(wait: Option<Duration>);
         collect(wait: Duration);
+        sleep(now: Instant, deadline: Instant);
         is_quiet() -> bool;
     }
 

@@ -235,6 +235,10 @@ impl Epoll {
         self.enter(None);
     }
 
+    pub(crate) fn sleep(&mut self, now: Instant, deadline: Instant) {
+        self.enter(Some(deadline.since(now)));
+    }
+
     pub(crate) fn enter(&mut self, wait: Option<Duration>) {
         let wait = wait.filter(|_| self.is_quiet()).unwrap_or_default();
         self.enters += 1;

@@ -12,11 +12,14 @@
 mod buffers;
 mod pool_size;
 mod request;
+mod standing_timeout;
 
 use ::io_uring::types::Timespec;
 use ::io_uring::{IoUring, cqueue, opcode, squeue, types};
 pub(crate) use buffers::ReceiveBuffers;
+use machine::Instant;
 pub(crate) use request::{Completion, Op, Tag};
+use standing_timeout::StandingTimeout;
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::RawFd;
@@ -83,6 +86,7 @@ pub(crate) struct Uring {
     wait_flags: u32,
     /// The number of the log's requests whose completions have not been taken.
     log_requests: usize,
+    timeout: StandingTimeout,
 }
 
 impl Uring {
@@ -100,6 +104,7 @@ impl Uring {
             uring,
             wait_flags,
             log_requests: 0,
+            timeout: StandingTimeout::default(),
             enters: 0,
             aside: VecDeque::new(),
             receive_bound: RECEIVE_BYTES_MAX,
@@ -124,11 +129,15 @@ impl Uring {
     #[inline]
     fn push(&mut self, entry: squeue::Entry, tag: Tag) {
         self.log_requests += usize::from(tag.op == Op::Disk);
-        let entry = entry.user_data(tag.to_bits());
+        self.push_entry(&entry.user_data(tag.to_bits()));
+    }
+
+    #[inline]
+    fn push_entry(&mut self, entry: &squeue::Entry) {
         loop {
             // SAFETY: only the `unsafe` methods pass an entry with a pointer, and their callers keep its memory valid. The pool of receive
-            // buffers outlives the ring.
-            if unsafe { self.uring.submission().push(&entry) }.is_ok() {
+            // buffers and the standing timeout outlive the ring.
+            if unsafe { self.uring.submission().push(entry) }.is_ok() {
                 return;
             }
             self.enters += 1;
@@ -276,7 +285,7 @@ impl Uring {
             let mut has_completions = false;
             for entry in self.uring.completion() {
                 has_completions = true;
-                match completion(&entry) {
+                match completion(&entry, &mut self.timeout) {
                     Some(Completion { tag, result, .. }) if tag.op == Op::Send => {
                         results.push((tag, result));
                         if results.len() == count {
@@ -313,34 +322,43 @@ impl Uring {
     /// [`COMPLETIONS_ENOUGH`] completions are ready. With a larger batch, more replies are sent together, so a client
     /// can read several of them in one wake-up.
     pub(crate) fn enter(&mut self, wait: Option<Duration>) {
-        self.enter_for(1, wait);
+        match wait {
+            Some(wait) => self.enter_with(|ring| ring.wait(1, Some(wait))),
+            None => self.enter_with(|ring| ring.submit(ENTER_GETEVENTS)),
+        }
     }
 
     /// Like `enter`, but waits for the full duration unless [`COMPLETIONS_ENOUGH`] completions are ready earlier.
     pub(crate) fn collect(&mut self, wait: Duration) {
-        self.enter_for(COMPLETIONS_ENOUGH, Some(wait));
+        self.enter_with(|ring| ring.wait(COMPLETIONS_ENOUGH, Some(wait)));
     }
 
-    fn enter_for(&mut self, completions: usize, wait: Option<Duration>) {
-        let mut before = self.uring.completion().len();
-        match wait {
-            Some(wait) => {
-                self.enters += 1;
-                let timeout = Timespec::new().sec(wait.as_secs()).nsec(wait.subsec_nanos());
-                let arguments = WaitArguments {
-                    timeout_address: (&raw const timeout) as u64,
-                    ..WaitArguments::default()
-                };
-                let count = self.uring.submission().len() as u32;
-                // Errors are ignored because the next turn retries: ETIME (timeout), EINTR (signal), EBUSY (completions
-                // must be taken first) and EAGAIN (low memory).
-                // SAFETY: `arguments` and `timeout` have the layouts of the kernel, and outlive the call.
-                let _ = unsafe {
-                    self.uring.submitter().enter(count, completions as u32, self.wait_flags, Some(&arguments))
-                };
-            }
-            None => self.submit(ENTER_GETEVENTS),
+    /// Like `enter`, but waits until `deadline` at the latest. It is cheaper, because it may also return at an earlier call's deadline.
+    pub(crate) fn sleep(&mut self, now: Instant, deadline: Instant) {
+        if let Some(request) = self.timeout.request_for(now, deadline) {
+            self.push_entry(&request);
         }
+        self.enter_with(|ring| ring.wait(1, None));
+    }
+
+    fn wait(&mut self, completions: usize, span_max: Option<Duration>) {
+        self.enters += 1;
+        let timeout = span_max.map(Timespec::from);
+        let timeout_address = timeout.as_ref().map_or(0, |timeout| std::ptr::from_ref(timeout) as u64);
+        let arguments = WaitArguments { timeout_address, ..WaitArguments::default() };
+        let count = self.uring.submission().len() as u32;
+        // Errors are ignored because the next turn retries: ETIME (timeout), EINTR (signal), EBUSY (completions must be taken first) and
+        // EAGAIN (low memory). The kernel does not wait if it could not submit every request.
+        // SAFETY: `arguments` and `timeout` have the layouts of the kernel, and outlive the call.
+        let _ = unsafe {
+            self.uring.submitter().enter(count, completions as u32, self.wait_flags, Some(&arguments))
+        };
+    }
+
+    #[inline]
+    fn enter_with(&mut self, first_call: impl FnOnce(&mut Self)) {
+        let mut before = self.uring.completion().len();
+        first_call(self);
         loop {
             let after = self.uring.completion().len();
             // The kernel runs at most `WORK_PER_CALL` work items per call. Call again only if the last call added
@@ -368,7 +386,8 @@ impl Uring {
         if first > 0 {
             into.extend(self.aside.drain(..first));
         }
-        into.extend(self.uring.completion().take(most - first).filter_map(|entry| completion(&entry)));
+        let entries = self.uring.completion().take(most - first);
+        into.extend(entries.filter_map(|entry| completion(&entry, &mut self.timeout)));
         if self.log_requests > 0 {
             self.log_requests -=
                 into[before..].iter().filter(|completion| completion.tag.op == Op::Disk).count();
@@ -413,9 +432,14 @@ impl Drop for Uring {
     }
 }
 
-fn completion(entry: &cqueue::Entry) -> Option<Completion> {
+#[inline]
+fn completion(entry: &cqueue::Entry, timeout: &mut StandingTimeout) -> Option<Completion> {
+    let Some(tag) = Tag::from_bits(entry.user_data()) else {
+        timeout.on_completion(entry.user_data());
+        return None;
+    };
     Some(Completion {
-        tag: Tag::from_bits(entry.user_data())?,
+        tag,
         result: entry.result(),
         buffer: cqueue::buffer_select(entry.flags()),
         more: cqueue::more(entry.flags()),

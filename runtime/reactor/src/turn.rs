@@ -20,7 +20,6 @@ use machine::buffer_budget::Buffers as _;
 use machine::forward::ForwardedCall;
 use machine::{Archived, Blob, Event, Instant, Peer, Service};
 use std::collections::VecDeque;
-use std::time::Duration;
 
 /// The maximum number of inputs passed to one call of `Service::prefetch`.
 const PREFETCHED_MAX: usize = 32;
@@ -370,9 +369,7 @@ impl<S: Service> Core<S> {
             && self.cx.ring.is_quiet()
     }
 
-    pub(crate) fn next_timer(&mut self) -> Option<Duration> {
-        let timers = [self.cx.service_timers.earliest(), self.cx.runtime_timers.earliest()];
-        let due = timers.into_iter().flatten().min()?;
-        Some(due.since(clock::instant()))
+    pub(crate) fn next_timer(&mut self) -> Option<Instant> {
+        [self.cx.service_timers.earliest(), self.cx.runtime_timers.earliest()].into_iter().flatten().min()
     }
 }

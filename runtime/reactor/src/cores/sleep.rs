@@ -44,6 +44,7 @@ pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration, mut cont
                 core.cx.counters.spin_nanos += began.nanos_since(since);
             }
         }
+        core.cx.counters.idle_sleeps += u64::from(!busy && core.cx.counters.sleeps != sleeps);
         sleeps = core.cx.counters.sleeps;
         core.cx.counters.idle_since = (!busy).then_some(began);
         let now = core.cx.stall_detector.last_reading();
@@ -76,7 +77,7 @@ pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration, mut cont
 /// Blocks in the ring for `delay`, or until a timer is due. Meanwhile input accumulates, so that the next turn can handle it in one batch.
 /// A large batch ends the wait early, but messages from other cores do not.
 fn collect_input<S: Service>(core: &mut Core<S>, delay: Duration) {
-    let span = core.next_timer().map_or(delay, |due| due.min(delay));
+    let span = core.next_timer().map_or(delay, |due| due.since(clock::instant()).min(delay));
     if span.is_zero() {
         return core.enter_ring();
     }
@@ -90,8 +91,9 @@ fn sleep<S: Service>(core: &mut Core<S>, span_max: Duration) {
     // wakes it.
     let must_poll = !core.held.is_empty() && !core.cx.has_too_much_work();
     let most = if must_poll { SLEEP_WITH_HELD_INPUT } else { span_max };
-    let span = core.next_timer().map_or(most, |due| due.min(most));
-    if span.is_zero() {
+    let now = clock::instant();
+    let deadline = core.next_timer().map_or(now + most, |due| due.min(now + most));
+    if deadline <= now {
         // Still enter the ring, so that a timer that is always due cannot starve the sockets.
         return core.enter_ring();
     }
@@ -100,8 +102,7 @@ fn sleep<S: Service>(core: &mut Core<S>, span_max: Duration) {
     // before it was marked.
     if core.is_quiet() {
         core.cx.counters.sleeps += 1;
-        core.cx.ring.enter(Some(span));
-        core.cx.counters.idle_sleeps += u64::from(core.cx.ring.is_quiet());
+        core.cx.ring.sleep(now, deadline);
     }
     core.cx.channels.own_state().wakeup.end_sleep();
 }

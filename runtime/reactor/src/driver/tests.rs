@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::io_uring::Op;
+use crate::timers::clock;
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::io::Write as _;
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -160,6 +161,31 @@ fn disk_operations_report_their_length_or_their_error() {
             tested.expect_end(Op::Disk, result);
             tested.ring.sync(file.as_raw_fd(), true, tag(Op::Disk));
             tested.expect_end(Op::Disk, -libc::EINVAL);
+        }
+    });
+}
+
+/// A missed deadline would make the test hang for a day.
+#[test]
+fn a_sleep_ends_by_its_deadline_whatever_earlier_sleeps_have_asked_for() {
+    on_both_drivers(|tested| {
+        let (near, mut far) = tcp_pair();
+        far.write_all(b"x").unwrap();
+        for millis in [5, 1, 20, 20] {
+            tested.ring.poll_once(near.as_raw_fd(), libc::POLLIN, tag(Op::Readable));
+            let now = clock::instant();
+            tested.ring.sleep(now, now + Duration::from_secs(86_400));
+            assert_eq!(tested.next().tag.op, Op::Readable);
+
+            let deadline = clock::instant() + Duration::from_millis(millis);
+            let enters = tested.ring.enters();
+            while clock::instant() < deadline {
+                tested.ring.sleep(clock::instant(), deadline);
+                let mut taken = Vec::new();
+                tested.ring.take_completions(&mut taken, 10, &mut tested.buffers);
+                assert!(taken.is_empty(), "{taken:?}");
+            }
+            assert!(tested.ring.enters() <= enters + 2, "the core would spin");
         }
     });
 }

@@ -3,7 +3,7 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Op {
-    /// Reads the eventfd that other threads write to wake this core.
+    /// Polls the eventfd that other threads write to wake this core.
     Wake = 1,
     Accept,
     /// Receives into a buffer from the core's pool of receive buffers.
