@@ -47,7 +47,8 @@ BOUNDED_RINGS = {"bounded-slots512": "bounded slots512 with hash pair 0", "bound
 EXPERIMENTS = {
     "cores": SweptRows(
         "How much faster can dht become on more cores, at most?", "cores",
-        [setup for row, curve in (READS | WRITES).items() for setup in sweep(f"dht-bound-{row}", curve, "threads", DOUBLINGS)],
+        [setup for row, curve in (READS | WRITES).items()
+         for setup in sweep(f"dht-bound-{row}", curve, "threads", DOUBLINGS, ["dht", "dht on one core"])],
         [Panel(f"Bound on the speed-up of {title}", partial(by_ratio, names=rows.values()), PER_CPU_SECOND)
          for title, rows in {"reads": READS, "writes": WRITES}.items()],
     ),

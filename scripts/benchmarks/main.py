@@ -6,7 +6,7 @@ its 95 % confidence interval. A ratio above 1 means that our program is better.
   scripts/bench                                  build, install the peers under target/, and measure the headline rows
   scripts/bench --published                      measure all rows of docs/benchmarks.md
   scripts/bench --only dht-core,http2            measure some rows
-  scripts/bench --only dht-bound --rounds 5      measure bounds on the speed-up of dht from 16 cores
+  scripts/bench --only dht-bound --rounds 5      measure bounds on the rates of dht with 16 cores
   scripts/bench --only skew -- --duration 3s     pass options to loadgen
   scripts/bench --only kills --with times=5      change a parameter of a load
   scripts/bench --profile --only dht-log         show where our program spends its CPU time, and draw flame graphs

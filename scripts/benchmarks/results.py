@@ -17,7 +17,7 @@ from benchmarks.rows import NAMES, SENTENCES, SUMMARY, dht_bounds
 from benchmarks.tools import Unusable
 
 FOLDER = "bench-results/headline"
-# The bounds for many cores compare dht with itself, so they are recorded apart from the comparisons with peers.
+# The bounds for many cores are not measured rates, so they are recorded apart from the other rows.
 BOUNDS_FILE = "bench-results/bounds.json"
 BOUNDS_PAGE = "docs/dht/many-cores.md"
 BEGIN = "<!-- written by scripts/bench: begin -->\n"
@@ -115,22 +115,23 @@ def line(*cells: object) -> str:
 
 
 def split_bounds(run: Run) -> tuple[Run, Run]:
-    """Returns the rows that bound the speed-up from many cores, and all other rows."""
+    """Returns the rows that bound the rate with many cores, and all other rows."""
     bounds = {name: result for name, result in run.items() if name.startswith(dht_bounds.PREFIX)}
     return bounds, {name: result for name, result in run.items() if name not in bounds}
 
 
 def bounds_table(run: Run, has_titles: bool) -> str:
-    """Returns the median bound of each row. The shares are empty if the run lacks the row for PING."""
-    rounds = {name: result.figures[PER_CPU_SECOND].rounds for name, result in run.items()}
-    control = rounds.get(dht_bounds.CONTROL)
-    text = "| load | µs on one core | bound | range of the rounds | share of PING's bound |\n|---|--:|--:|--:|--:|\n"
-    for name, bounds in rounds.items():
-        _, one_core = run[name].samples.values()
-        micros = number(1e6 / median(sample[PER_CPU_SECOND] for sample in one_core))
-        share = f"{median(bounds) / median(control):.2f}" if control else ""
-        label = run[name].title if has_titles else name
-        text += line(label, micros, f"{median(bounds):.1f}", f"{min(bounds):.1f}–{max(bounds):.1f}", share)
+    """Returns the median and the range of each server's rates. A cell is empty if the row lacks that server."""
+
+    def cell(samples: list[Sample]) -> str:
+        rates = [sample[PER_CPU_SECOND] / 1000 for sample in samples]
+        return f"{number(median(rates))} ({number(min(rates))}–{number(max(rates))})" if rates else ""
+
+    text = line("1,000 requests per second", f"bound with {dht_bounds.THREADS} threads", "one core", "Valkey")
+    text += "|---|--:|--:|--:|\n"
+    for name, result in run.items():
+        cells = (cell(result.samples.get(server, [])) for server in dht_bounds.CONTESTANTS)
+        text += line(result.title if has_titles else name, *cells)
     return text
 
 

@@ -258,15 +258,17 @@ def test_row_without_a_peer_is_recorded_with_its_medians(root):
     assert "(`scheduler-leaders`) | recovery, ms | scheduler 7.00 |" in (root / "docs/benchmarks.md").read_text()
 
 
-def test_bounds_are_recorded_apart_as_medians_and_shares_of_ping(root):
-    def bound(*rounds):
-        rates = {"dht": [each * 500_000 for each in rounds], "dht on one core": [500_000] * len(rounds)}
+def test_bounds_are_recorded_apart_as_rates_with_their_ranges(root):
+    def bound(*rounds, **peers):
+        rates = {"dht": [each * 500_000 for each in rounds], "dht on one core": [500_000] * len(rounds), **peers}
         samples = {name: [{ratios.PER_CPU_SECOND: rate} for rate in each] for name, each in rates.items()}
         return dataclasses.replace(result([1]), samples=samples)
 
-    run = {"dht-bound-ping": bound(9, 10, 16), "dht-bound-get": bound(1, 6, 7), "dht-core-get": result([130] * 3)}
-    results.record(run, root)
-    assert "| GET | 2.00 | 6.0 | 1.0–7.0 | 0.60 |" in (root / results.BOUNDS_PAGE).read_text()
+    run = {"dht-bound-get": bound(1, 6, 7, Valkey=[4e5, 2e5, 3e5]), "dht-bound-restart": bound(2, 2, 2)}
+    results.record(run | {"dht-core-get": result([130] * 3)}, root)
+    page = (root / results.BOUNDS_PAGE).read_text()
+    assert "| GET | 3,000 (500–3,500) | 500 (500–500) | 300 (200–400) |" in page
+    assert "| GET | 1,000 (1,000–1,000) | 500 (500–500) |  |" in page
     assert list(results.load(root / results.FOLDER / "result.json")) == ["dht-core-get"]
 
 

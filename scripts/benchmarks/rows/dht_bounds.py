@@ -1,13 +1,14 @@
-"""Measures a bound on the speed-up of dht from many cores, with only one CPU.
+"""Measures a bound on the rate of dht with many cores, with only one CPU.
 
 A server can be no faster than its busiest thread. Each row therefore counts the requests per CPU-second of that thread,
-for a server with many threads and for a server with one. The ratio is the bound. It ignores waits for locks, the disk
-and the network, and the cache lines that would move between CPUs. docs/dht/many-cores.md explains how to read it.
+for dht with many threads, for dht with one, and for Valkey. The bound ignores waits for locks, the disk and the
+network, and the cache lines that would move between CPUs. docs/dht/many-cores.md explains how to read it.
 """
 
 import contextlib
 import os
 import random
+import re
 import signal
 import socket
 from collections.abc import Callable, Iterator
@@ -20,15 +21,14 @@ from support.resp import Wire, encoded
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from benchmarks.clusters import THREE, Dht
+from benchmarks.clusters import THREE, Dht, Valkey
 from benchmarks.ratios import PER_CPU_SECOND, Sample
 from benchmarks.servers import ONE_CORE, store
-from benchmarks.setups import Experiment, Row, Setup
+from benchmarks.setups import Experiment, Row, Setup, tool_of
 from benchmarks.testbed import CPUS, Server, Testbed, announced, ask
 
 PREFIX = "dht-bound-"
-# PING needs no other core, so its bound is the method's result for perfect scaling.
-CONTROL = f"{PREFIX}ping"
+CONTESTANTS = ["dht", "dht" + ONE_CORE, "Valkey"]
 THREADS = 16
 CONNECTIONS_PER_THREAD = 64
 KEYS = 20_000
@@ -37,6 +37,8 @@ FILL_DEPTH = 5000
 # In a command, this word stands for a random key. It has the length of such a key.
 KEY = "k######"
 VALUE = "x" * 100
+
+Start = Callable[[Testbed, str], Server]
 
 
 @contextlib.contextmanager
@@ -47,25 +49,36 @@ def server_environment(threads: int) -> Iterator[None]:
         yield
 
 
-def start_on_one_cpu(start: Callable[[Testbed], Server], bed: Testbed, name: str, threads: int = THREADS) -> Server:
+def start_on_one_cpu(start: Start, bed: Testbed, name: str, threads: int = THREADS) -> Server:
     """Starts a contestant. Until the testbed ends, this script shares its CPU, and no woken thread preempts another."""
     bed.callback(os.sched_setaffinity, 0, CPUS)
     bed.callback(os.sched_setscheduler, 0, os.sched_getscheduler(0), os.sched_getparam(0))
     os.sched_setaffinity(0, bed.cpus)
     os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
     with server_environment(1 if name.endswith(ONE_CORE) else threads):
-        server = start(bed)
+        server = start(bed, tool_of(name))
     write_keys(server, KEYS)
     return server
 
 
-def three_nodes(bed: Testbed) -> Server:
+def three_nodes(bed: Testbed, tool: str) -> Server:
     """Returns a cluster whose first process is the leader."""
-    cluster = Dht(bed)
-    for node in THREE:
-        # A suspension must not cause an election. The backlog is small so that it is full early, as in a long run.
-        cluster.add(node, "--election-timeout", "2s", "--replication-backlog", "8mb")
-    leader = cluster.settle()
+    cluster: Dht | Valkey
+    if tool == "dht":
+        cluster = Dht(bed)
+        for node in THREE:
+            # A suspension must not cause an election. The backlog is small so that it is full early, as in a long run.
+            cluster.add(node, "--election-timeout", "2s", "--replication-backlog", "8mb")
+        leader = cluster.settle()
+    else:
+        cluster = Valkey(bed)
+        for node in THREE:
+            cluster.start(node)
+        until(cluster.has_replicas, "the replicas")
+        for address in cluster.addresses.values():
+            # Another thread then syncs, so the busiest one does as little as it can.
+            assert ask(address, "CONFIG", "SET", "appendfsync", "everysec") == b"OK"
+        leader = cluster.primary
     host, port = cluster.addresses[leader]
     return Server([cluster.processes[node] for node in sorted(THREE, key=lambda node: node != leader)], port, host=host)
 
@@ -86,7 +99,9 @@ def write_keys(server: Server, count: int) -> None:
 
 
 def core_count(server: Server) -> int:
-    return int(ask(server.address, "INFO", "cpu").partition(b"\ncores:")[2].split()[0])
+    """Returns 1 for Valkey, which lacks the field."""
+    found = re.search(rb"\ncores:(\d+)", ask(server.address, "INFO", "cpu"))
+    return int(found[1]) if found else 1
 
 
 def cpu_seconds_by_thread(process: Process) -> dict[str, float]:
@@ -176,12 +191,11 @@ def row(name: str, title: str, load: Callable[[Testbed, Server], Sample]) -> Row
     return Experiment(PREFIX + name, title, load, "")
 
 
-def setup(title: str, start: Callable[[Testbed], Server], *rows: Row) -> Setup:
-    return Setup(title, ["dht", "dht" + ONE_CORE], partial(start_on_one_cpu, start), list(rows), has_one_core=True)
+def setup(title: str, start: Start, *rows: Row, contestants: list[str] = CONTESTANTS) -> Setup:
+    return Setup(title, contestants, partial(start_on_one_cpu, start), list(rows), has_one_core=True)
 
 
-in_memory = partial(store, name="dht")
-with_log = partial(in_memory, durability="batch")
+with_log = partial(store, durability="batch")
 small_sets = partial(bursts, f"SET {KEY} {VALUE}", depth=16)
 large_sets = partial(bursts, f"SET {KEY} {'x' * 4000}", keys=2000)
 
@@ -189,7 +203,7 @@ large_sets = partial(bursts, f"SET {KEY} {'x' * 4000}", keys=2000)
 SETUPS = [
     setup(
         "in memory",
-        in_memory,
+        store,
         row("ping", "PING", partial(bursts, "PING", batches=32_768)),
         row("get", "GET", partial(bursts, f"GET {KEY}")),
         row("get16", "GET, depth 16", partial(bursts, f"GET {KEY}", depth=16)),
@@ -199,7 +213,7 @@ SETUPS = [
     ),
     setup("with a log", with_log, row("log-set16", "SET, depth 16", small_sets)),
     setup("with a log", with_log, row("log-4kb", "SET of 4 kB", large_sets)),
-    setup("with a log", with_log, row("restart", "a restart with 500,000 keys", restart)),
+    setup("with a log", with_log, row("restart", "a restart with 500,000 keys", restart), contestants=CONTESTANTS[:2]),
     setup("leader of three", three_nodes, row("leader-set16", "SET, depth 16", small_sets)),
     setup("leader of three", three_nodes, row("leader-4kb", "SET of 4 kB", large_sets)),
     setup("follower", three_nodes, row("follower-set16", "SET, depth 16", partial(small_sets, node=1))),
