@@ -66,6 +66,7 @@ async fn listen(address: SocketAddr, logs: Logs) -> io::Result<()> {
 }
 
 async fn serve_client(mut client: TcpStream, logs: Logs) -> io::Result<()> {
+    // The loop ends at a shutdown, or at the end of the input.
     while let Some(line) = until_shutdown(client.next_line(LINE_BYTES_MAX)).await.and_then(Result::transpose)
     {
         let reply = match line {
