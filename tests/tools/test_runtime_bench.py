@@ -3,6 +3,9 @@
 import subprocess
 
 import pytest
+from benchmarks import testbed
+from benchmarks.rows.library_tasks import operations
+from benchmarks.rows.runtime import start
 from support.installs import cargo_output
 from support.programs import ROOT
 
@@ -33,3 +36,14 @@ def test_wrong_reply_fails_the_run(program, kind, actual):
     done = run(program, "--runtimes=tokio", "--servers", "echo", "http", *external)
     assert done.returncode == 1 and "wrong reply" in done.stderr
     assert "| other " not in done.stdout
+
+
+@pytest.mark.parametrize("runtime", ["Ringwise", "tokio", "glommio", "monoio", "compio"])
+def test_wrong_page_fails_the_row(program, runtime):
+    with testbed.Testbed({"runtime_bench": str(program.parent)}, testbed.CPUS[:1], 0.05) as bed:
+        server = start(bed, runtime, "reads")
+        [pages] = bed.folder.glob("*/runtime-bench-pages")
+        with pages.open("r+b") as file:
+            file.write(b"wrong")
+        with pytest.raises(AssertionError, match="wrong page"):
+            operations(bed, server, tasks=1, batch=1)

@@ -1,14 +1,9 @@
 //! Calls between two cores on the runtimes that have only channels.
 
-use crate::operations::Runtime;
+use crate::operations::{Runtime, answer};
 use core_affinity::CoreId;
 use std::{cell::RefCell, collections::VecDeque, io, rc::Rc, thread};
 use tokio::sync::{mpsc, oneshot};
-
-/// The work of a call.
-pub fn answer(number: u64) -> u64 {
-    !number
-}
 
 /// Starts the thread of the core that answers.
 pub fn start_core(cpu: CoreId, run: impl FnOnce() -> io::Result<()> + Send + 'static) {

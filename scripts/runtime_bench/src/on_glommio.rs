@@ -139,7 +139,7 @@ impl Runtime for Glommio {
             runtime()?.run(async {
                 let (arrived, replies) = (arrived.connect().await, replies.connect().await);
                 while let Some(number) = arrived.recv().await {
-                    replies.try_send(calls::answer(number))?;
+                    replies.try_send(operations::answer(number))?;
                 }
                 Ok(())
             })

@@ -1,12 +1,12 @@
 //! The servers on Ringwise, with its default settings.
 
 use crate::background::Background;
+use crate::bulk;
 use crate::files::{self, FileSender, TestFile};
 use crate::http;
 use crate::operations::{self, Operation, Runtime};
 use crate::server::Workload;
 use crate::storage::{LOG_PATH, PAGE_BYTES, PAGES_PATH, check_page};
-use crate::{bulk, calls};
 use hyper_util::rt::TokioIo;
 use ringwise::app::{App, Core, TcpStream, copy_bidirectional};
 use ringwise::fs::{AlignedBuffer, File};
@@ -110,7 +110,10 @@ impl Runtime for Ringwise {
     async fn caller(_: core_affinity::CoreId) -> io::Result<impl AsyncFn(u64) -> u64 + Clone + 'static> {
         let shards = Sharded::start_on_each_core(async |_| Ok(())).await?;
         Ok(async move |number| {
-            shards.call_partition(1, async move |()| Ok(calls::answer(number))).await.expect("a call failed")
+            shards
+                .call_partition(1, async move |()| Ok(operations::answer(number)))
+                .await
+                .expect("a call failed")
         })
     }
 

@@ -4,7 +4,7 @@
 //! the client has closed its side, the server makes its last checks and replies once more. A wrong result ends the process with a panic.
 
 use crate::bulk::Stream;
-use crate::{calls, storage};
+use crate::storage;
 use std::{io, str};
 
 const DONE: &[u8] = b"+";
@@ -22,12 +22,17 @@ pub enum Operation {
 pub trait Runtime: 'static {
     /// Starts a task at once, and returns its output.
     fn spawn<T: 'static>(task: impl Future<Output = T> + 'static) -> impl Future<Output = T> + 'static;
-    /// Returns a function that runs [`calls::answer`] on another core.
+    /// Returns a function that runs [`answer`] on another core.
     async fn caller(cpu: core_affinity::CoreId) -> io::Result<impl AsyncFn(u64) -> u64 + Clone + 'static>;
     /// Returns a function that reads the page at an offset with direct I/O, and passes it to [`storage::check_page`].
     async fn page_reader() -> io::Result<impl AsyncFnMut(u64) -> io::Result<()> + Clone + 'static>;
     /// Creates the log, and returns a function that writes bytes at an offset and calls `fdatasync`.
     async fn log_writer() -> io::Result<impl AsyncFn(Vec<u8>, u64) -> io::Result<()> + 'static>;
+}
+
+/// The work of a call.
+pub fn answer(number: u64) -> u64 {
+    !number
 }
 
 pub async fn serve<R: Runtime>(mut client: impl Stream, operation: Operation) -> io::Result<()> {
@@ -38,10 +43,8 @@ pub async fn serve<R: Runtime>(mut client: impl Stream, operation: Operation) ->
         }
         Operation::Call(cpu) => {
             let call = R::caller(cpu).await?;
-            repeat::<R>(&mut client, async move |number| {
-                assert_eq!(call(number).await, calls::answer(number))
-            })
-            .await?;
+            repeat::<R>(&mut client, async move |number| assert_eq!(call(number).await, answer(number)))
+                .await?;
         }
         Operation::Read => {
             let mut read = R::page_reader().await?;
