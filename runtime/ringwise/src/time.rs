@@ -6,6 +6,7 @@ mod instant;
 mod interval;
 mod sleep;
 mod timeout;
+mod wall_clock;
 
 pub use instant::Instant;
 pub use interval::{Interval, MissedTickBehavior, interval, interval_at};
@@ -13,6 +14,7 @@ pub use sleep::{Sleep, sleep, sleep_until};
 #[doc(no_inline)]
 pub use std::time::Duration;
 pub use timeout::{timeout, timeout_at};
+pub use wall_clock::system_time;
 
 /// The error of a timeout.
 pub mod error {
