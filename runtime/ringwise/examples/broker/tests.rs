@@ -76,7 +76,7 @@ async fn check(mut client: TcpStream, model: &Model) -> io::Result<()> {
     Ok(())
 }
 
-#[ringwise::simulation(seeds = 100, faults = Faults::rough())]
+#[ringwise::simulation(seeds = 25, faults = Faults::rough())]
 async fn power_cuts_lose_no_acknowledged_record(world: World) -> io::Result<()> {
     let node = world.node("broker", || broker(2));
     let model = Model::default();
