@@ -222,8 +222,8 @@ async fn dropped_write_is_withdrawn_from_the_queue_of_its_group() {
         let mut writes = Vec::from_iter((0..5).map(|offset| Box::pin(file.write_all_at(&[1], offset))));
         let cx = &mut Context::from_waker(Waker::noop());
         assert!(writes.iter_mut().all(|write| write.as_mut().poll(cx).is_pending()));
-        writes.remove(3);
-        writes.remove(0);
+        drop(writes.remove(3));
+        drop(writes.remove(0));
         for write in writes {
             write.await?;
         }
