@@ -70,12 +70,15 @@ def background_seconds(client: socket.socket, request: bytes) -> float:
 
 def beside_background(bed: Testbed, server: Server, count: int, micros: int, pause_seconds_max: float) -> Sample:
     """Keeps a request in flight on each connection, apart from random pauses. The first requests are a warm-up."""
-    request, pauses, latencies = bytes([micros]), random.Random(bed.seed), []
+    request = bytes([micros])
+    pauses = random.Random(bed.seed)
+    latencies: list[float] = []
+    sent: dict[socket.socket, float] = {}
     with connections(server, count) as clients:
         for client in clients:
             client.sendall(request)
         first = last = max(background_seconds(client, request) for client in clients)
-        began, sent = time.monotonic(), {}
+        began = time.monotonic()
         while len(latencies) < 2 or time.monotonic() < began + bed.seconds:
             for client in clients:
                 if client in sent:
