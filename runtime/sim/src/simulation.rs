@@ -250,7 +250,7 @@ impl<S: Service> Simulation<S> {
             setup,
         };
         if checks.varies_order {
-            simulation.vary_timing();
+            variation::vary_timing(&mut simulation.setup.faults, simulation.rngs.seed.stream("timing"));
         }
         for node in 0..simulation.setup.nodes {
             simulation.add_node(NodeId(node));

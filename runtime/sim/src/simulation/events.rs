@@ -59,7 +59,7 @@ pub(super) enum Event {
 pub(super) enum NodeEvent {
     /// A core takes its turn.
     Turn(CoreId),
-    /// A [planned](Simulation::plan_aimed_crash) kill or power cut is due.
+    /// A kill or power cut that follows a change to a directory is due.
     AimedCrash,
     /// A waker makes a timer expire.
     TimerWoken(CoreId, TimerId),

@@ -2,8 +2,9 @@
 //! the nodes converge afterwards.
 
 use super::Simulation;
-use super::events::Event;
+use super::events::{Event, NodeEvent};
 use core::time::Duration;
+use machine::file_io::FileRequest;
 use machine::{NodeId, Service};
 
 /// The kinds of node fault.
@@ -20,6 +21,10 @@ enum NodeFault {
 /// A flapping link is cut and repaired this many times. The time from one cut or repair to the next is at most `FLAP_MAX`.
 const FLAPS: u8 = 5;
 const FLAP_MAX: Duration = Duration::from_millis(700);
+
+/// An aimed crash comes after at most this many changes to directories, and at most this long after the last one.
+const CHANGES_BEFORE_CRASH_MAX: u64 = 64;
+const AIMED_CRASH_DELAY_MAX: Duration = Duration::from_millis(2);
 
 impl<S: Service> Simulation<S> {
     pub(super) fn schedule_node_fault(&mut self) {
@@ -115,5 +120,44 @@ impl<S: Service> Simulation<S> {
                 self.restart(node);
             }
         }
+    }
+
+    /// Follows half of the random kills and power cuts with another one, which comes just after the node has created, renamed or removed a
+    /// file. Recoveries and compactions do that, and are too brief for a random time to hit them.
+    fn plan_aimed_crash(&mut self, node: NodeId) {
+        let rng = &mut self.rngs.faults;
+        if self.checks.varies_order && rng.below(2) == 0 {
+            let changes = 1 + (rng.below(CHANGES_BEFORE_CRASH_MAX) >> rng.below(7));
+            self.node_mut(node).changes_before_crash = changes;
+        }
+    }
+
+    pub(super) fn count_towards_crash(&mut self, node: NodeId, request: &FileRequest) {
+        let is_change = match request {
+            FileRequest::Open(_, _, flags) => flags.changes_file(),
+            FileRequest::Change(..) => true,
+            FileRequest::Access(..) | FileRequest::Close(_) | FileRequest::Query(..) => false,
+        };
+        let left = &mut self.node_mut(node).changes_before_crash;
+        if is_change && *left > 0 {
+            *left -= 1;
+            if *left == 0 {
+                let at = self.time + self.random_duration(AIMED_CRASH_DELAY_MAX);
+                self.schedule_on(node, at, NodeEvent::AimedCrash);
+            }
+        }
+    }
+
+    pub(super) fn inject_aimed_crash(&mut self, node: NodeId) {
+        if self.faults_stopped {
+            return;
+        }
+        if self.setup.faults.cut_power {
+            self.power_cut(node)
+        } else {
+            self.kill(node)
+        }
+        let downtime = self.random_duration(self.setup.faults.heal_max);
+        self.plan_restart(node, downtime);
     }
 }

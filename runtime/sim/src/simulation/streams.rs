@@ -3,6 +3,7 @@
 
 use super::Simulation;
 use super::events::Event;
+use super::variation::draw_cut;
 use crate::context::{Conn, Ends};
 use crate::direct_socket::Calls;
 use crate::net::{Owner, Packet, move_front};
@@ -65,7 +66,7 @@ impl<S: Service> Simulation<S> {
         // The `reset` fault does not apply to the pipes of child processes.
         let is_pipe = wire.ends.iter().any(|end| matches!(end, Owner::Child(..)));
         let size = if self.inject_fault(self.setup.faults.cut, "fault: cut packet") {
-            self.draw_cut(available.min(PACKET_MAX))
+            draw_cut(available.min(PACKET_MAX), self.checks.varies_order, &mut self.rngs.network)
         } else {
             available.min(PACKET_MAX)
         };

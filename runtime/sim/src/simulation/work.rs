@@ -4,6 +4,7 @@
 
 use super::Simulation;
 use super::events::NodeEvent;
+use super::variation::draw_work_nanos;
 use crate::context::CoreReport;
 use core::ops::RangeInclusive;
 use core::time::Duration;
@@ -49,7 +50,13 @@ impl<S: Service> Simulation<S> {
         {
             pool.busy += 1;
             let (shortest, longest) = self.work_duration.clone().into_inner();
-            let duration = Duration::from_nanos(self.draw_work_nanos(nanos(shortest), nanos(longest)));
+            let rng = &mut self.rngs.work;
+            let duration = Duration::from_nanos(draw_work_nanos(
+                nanos(shortest),
+                nanos(longest),
+                self.checks.varies_order,
+                rng,
+            ));
             self.schedule_on(node, self.time + duration, NodeEvent::WorkEnds(core, ticket, work));
         }
     }
