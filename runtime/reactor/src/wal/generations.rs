@@ -86,7 +86,7 @@ impl Generations {
                 generation.refuse_if_core_is_missing()?;
             }
             if generations.last().is_none_or(|last| last.cores != cores || last.is_older_than(version)) {
-                generations.last().map_or(Ok(()), Generation::sync).map_err(wrong)?;
+                generations.last().map_or(Ok(()), Generation::sync_names).map_err(wrong)?;
                 let number = generations.last().map_or(1, Generation::next_number);
                 let path = data.join(directory_name(number, cores));
                 create_private_folder(&path).map_err(wrong)?;
@@ -318,16 +318,9 @@ impl Generation {
         })
     }
 
-    /// Syncs what a killed process may have left in the page cache. The next generation builds on these logs, but only reads them. Files
-    /// that cannot be opened are skipped here, because recovery reports them later.
-    fn sync(&self) -> io::Result<()> {
-        for core in 0..self.cores {
-            let names = segment_names(&self.path, core)?;
-            names
-                .iter()
-                .flat_map(|name| File::open(self.path.join(name)))
-                .try_for_each(|file| file.sync_all())?;
-        }
+    /// Syncs the names of segments that a killed process may have left unsynced. The next generation builds on these logs, but only reads
+    /// them. Their contents are synced when they are dropped from the page cache.
+    fn sync_names(&self) -> io::Result<()> {
         File::open(&self.path)?.sync_all()
     }
 
