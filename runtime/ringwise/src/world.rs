@@ -132,6 +132,7 @@ impl World {
 
     /// Ends the random faults, heals all partitions, frees full disks, and starts the nodes that are down. Call it before you check that
     /// the system has recovered. A node that [may fail](Node::allow_errors) can still exit for an earlier fault, so restart it afterwards.
+    /// The varied delays and cuts of packets end too.
     pub async fn stop_faults(&self) {
         self.0.act(|sim| sim.stop_faults()).await;
     }

@@ -74,8 +74,8 @@ impl Runs {
         Self { checks: Checks { varies_order, ..self.checks }, ..self }
     }
 
-    /// Runs the first seed twice, and fails the test with the first step that differs. A seed can repeat a failure only if none does. A
-    /// seed that `RINGWISE_SEED` selects runs only once.
+    /// Runs the first seed twice, and fails the test with the first step that differs. A seed repeats a failure only if the test is
+    /// deterministic. A seed that `RINGWISE_SEED` selects runs only once.
     #[must_use]
     pub fn check_determinism(self, keeps_steps: bool) -> Self {
         Self { checks: Checks { keeps_steps, ..self.checks }, ..self }

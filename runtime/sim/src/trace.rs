@@ -19,8 +19,18 @@ const COMPARED_MAX: usize = 500_000;
 const STEPS_BEFORE_DIFFERENCE: usize = 5;
 
 /// The steps that concern a whole node, whose `who` is that node. For a link, `detail` is the other node.
-const NODE_STEPS: [&str; 8] =
-    ["power cut", "kill", "exit", "restart", "pause", "wall clock moved", "disk filled", "disk freed"];
+const NODE_STEPS: [&str; 10] = [
+    "power cut",
+    "kill",
+    "exit",
+    "restart",
+    "pause",
+    "wall clock moved",
+    "disk filled",
+    "disk freed",
+    "failed write",
+    "failed sync",
+];
 const LINK_STEPS: [&str; 2] = ["link cut", "link cut one way"];
 
 /// One step.

@@ -186,7 +186,10 @@ fn a_panic_anywhere_fails_the_test_unless_it_is_allowed() {
                 spawn(async move { assert!(place != "task", "planted") });
                 spawn_blocking(move || assert!(place != "closure", "planted"));
                 let shards = Sharded::start(2, async |_| Ok(())).await?;
-                drop(shards.call("key", async move |()| Ok(assert!(place != "shard", "planted"))));
+                drop(shards.call("key", async move |()| {
+                    assert!(place != "shard", "planted");
+                    Ok(())
+                }));
                 assert!(place != "main", "planted");
                 pending::<io::Result<()>>().await
             });

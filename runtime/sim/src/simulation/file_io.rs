@@ -73,6 +73,7 @@ impl<S: Service> Simulation<S> {
             && (self.inject_fault(self.setup.faults.disk_fails, "fault: disk failed")
                 || self.core_mut(node, core).context.log.failed)
         {
+            self.note(None, if is_sync { "failed sync" } else { "failed write" }, u64::from(node.0), 0);
             DiskState::Failed
         } else if !needs_space {
             DiskState::Free(u64::MAX)

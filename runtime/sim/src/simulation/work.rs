@@ -63,7 +63,9 @@ impl<S: Service> Simulation<S> {
 
     pub(super) fn finish_work(&mut self, node: NodeId, core: CoreId, ticket: Ticket, work: Work) {
         self.core_mut(node, core).context.pending_work -= 1;
-        self.report_work(node, core, ticket, work.run());
+        let result = work.run();
+        self.check_for_panic(node);
+        self.report_work(node, core, ticket, result);
         self.node_mut(node).pool.busy -= 1;
         self.start_next_work(node);
     }
