@@ -178,6 +178,8 @@ pub(super) struct Connection {
     pub(super) has_short_queue: bool,
     /// Whether that limit has been lifted, because a flush had to wait.
     pub(super) has_long_queue: bool,
+    /// The number of the latest period in which a task has sent, and the low bits of `sent_bytes` at its start.
+    pub(super) send_period: (u32, u32),
     /// Whether a task waits until the kernel has all output.
     pub(super) awaits_flush: bool,
     /// Whether the next `on_writable` is due only when no output is left. This implies `is_over_high`.
@@ -222,6 +224,7 @@ impl Connection {
             is_nonblocking: false,
             has_short_queue: false,
             has_long_queue: false,
+            send_period: (0, 0),
             awaits_flush: false,
             awaits_drain: false,
             sent_at: None,

@@ -10,13 +10,16 @@ use crate::context::{CoreContext, PendingEvent, deliver};
 use crate::turn::Core;
 use machine::direct_io::{ReadMode, Report};
 use machine::task_sockets::{Socket, SocketEvent, TaskSockets};
-use machine::{Address, ConnId, Event, ListenerId, Service};
+use machine::{Address, ConnId, Event, Instant, ListenerId, Service};
 use std::collections::VecDeque;
 use std::mem::{replace, take};
 use std::sync::Arc;
 
 /// A task that writes and flushes in a loop continues this often in one turn. The other sockets and the timers are served next.
 const FLUSH_ROUNDS_MAX: usize = 4;
+/// A client is fast if it takes this much within one period. That is far more than the default buffers of a client that does not read.
+const FAST_READER_BYTES: u32 = 4 << 20;
+const FAST_READER_PERIOD_NANOS: u64 = 250_000_000;
 
 impl<M> TaskSockets for CoreContext<M> {
     fn bind(&mut self, at: Address, is_tls: bool) -> ListenerId {
@@ -53,8 +56,10 @@ impl<M> TaskSockets for CoreContext<M> {
         let Some(conn) = self.connections.usable(id) else { return };
         if report.sent > 0 {
             conn.sent_at = Some(self.now.at);
+            conn.sent_bytes += u64::from(report.sent);
+            conn.follow_pressure(self.budget.pressure);
+            conn.follow_fast_reader(self.now.at);
         }
-        conn.sent_bytes += u64::from(report.sent);
         conn.read_mode = read_mode;
         if report.awaits_drain {
             conn.awaits_drain = true;
@@ -89,6 +94,21 @@ impl<M> TaskSockets for CoreContext<M> {
 }
 
 impl Connection {
+    /// Lifts the limit on unsent bytes for a fast client, so that the kernel still has output while the core is busy. Pressure on the buffer
+    /// budget [restores](Self::follow_pressure) a limit.
+    fn follow_fast_reader(&mut self, now: Instant) {
+        let current @ (period, sent) =
+            ((now.nanos() / FAST_READER_PERIOD_NANOS) as u32, self.sent_bytes as u32);
+        if period != self.send_period.0 {
+            self.send_period = current;
+        } else if sent.wrapping_sub(self.send_period.1) >= FAST_READER_BYTES {
+            self.send_period = current;
+            if self.is_accepted && !self.has_short_queue {
+                self.fd.iter().for_each(enlarge_send_queue);
+            }
+        }
+    }
+
     /// Whether the kernel has all output. The output of a failed connection is empty too, but it has been discarded.
     fn is_flushed(&self) -> bool {
         matches!((&self.state, self.owner, self.os_error), (State::Open, Owner::Service, None))
