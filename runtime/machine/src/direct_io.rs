@@ -4,10 +4,13 @@
 //! without TLS offer this. The reactor and the simulator both implement it.
 
 use std::io::{self, IoSlice};
+use std::num::NonZeroU16;
 use std::os::fd::BorrowedFd;
 
 /// Input counts as bulk data if this much arrives at once. It is the default size of a receive buffer.
 pub const BULK_BYTES_MIN: usize = 16 * 1024;
+/// The bound of [`Report::mark`]. Higher marks were slower in the benchmark, and the kernel enlarges the receive buffer for a mark.
+pub const MARK_MAX: usize = 256 * 1024;
 
 /// Recognizes a bulk transfer. A receive of bulk data adds `WEIGHT` to a score, and any other receive subtracts 1. The transfer begins when
 /// the score reaches `SCORE_MAX`, and ends when it reaches 0.
@@ -65,7 +68,7 @@ pub struct Spliced {
     pub rest: Vec<u8>,
 }
 
-/// The results of direct calls that the runtime does not know yet.
+/// The results of direct calls that the runtime does not know yet, and the task's current mark.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     pub received: u32,
@@ -74,5 +77,8 @@ pub struct Report {
     /// Requests `on_writable` for the time when the runtime has no output left.
     pub awaits_drain: bool,
     /// The kernel reports the error of a socket only once, so the runtime would not see it.
-    pub error: Option<i32>,
+    pub error: Option<NonZeroU16>,
+    /// A waiting task needs no `Readable` until the socket holds this many bytes, is full, or has ended (`SO_RCVLOWAT`). The runtime
+    /// ignores the mark under buffer pressure. A mark above the bytes that the task still lacks could hang the connection.
+    pub mark: u32,
 }

@@ -236,6 +236,8 @@ pub(crate) struct Conn {
     /// `None` unless the connection is a task's TCP stream without TLS.
     pub(crate) direct: Option<Arc<DirectSocket>>,
     pub(crate) read_mode: ReadMode,
+    /// The bytes for which a waiting task lets the socket collect input.
+    pub(crate) mark: usize,
     /// Whether the next `on_writable` is due only when no output is left. This implies `was_high`.
     pub(crate) awaits_drain: bool,
 }

@@ -104,7 +104,11 @@ impl DirectSocket {
         let calls = core::mem::take(&mut view.calls);
         assert!(!view.is_corked, "a task has left its socket corked");
         assert_eq!(
-            (report.received as usize, report.sent as usize, report.error),
+            (
+                report.received as usize,
+                report.sent as usize,
+                report.error.map(|number| i32::from(number.get()))
+            ),
             (calls.received, calls.sent.len(), calls.error),
             "a report differs from the task's direct calls"
         );

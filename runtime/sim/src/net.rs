@@ -80,11 +80,6 @@ impl Flow {
         self.in_flight_bytes + self.arrived.len()
     }
 
-    /// Returns whether a receive would find bytes or the end of the input.
-    pub(crate) fn is_readable(&self) -> bool {
-        !self.arrived.is_empty() || self.fin_arrived
-    }
-
     /// Returns the delivery progress of this direction. `unread` is the number of unread bytes in the other direction.
     pub(crate) fn progress(&self, unread: usize) -> Progress {
         let all_sent = self.waiting.is_empty() && self.in_flight_bytes == 0;
@@ -131,6 +126,12 @@ impl Wire {
             window,
             closing: [Closing::default(); 2],
         }
+    }
+
+    /// Returns whether a poll at this side would report input. As on Linux, the end of the input and a full window override the `mark`.
+    pub(crate) fn is_readable(&self, side: usize, mark: usize) -> bool {
+        let flow = &self.flows[1 - side];
+        flow.fin_arrived || flow.arrived.len() >= mark.min(flow.in_window() + self.room(1 - side)).max(1)
     }
 
     /// Returns how many further bytes from this side fit into the peer's window.

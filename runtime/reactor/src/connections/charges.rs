@@ -85,12 +85,12 @@ impl<M> Buffers for CoreContext<M> {
     }
 
     /// Cancels the multishot receives, each of which could deliver hundreds of kilobytes to a paused connection. They are
-    /// submitted again as receives of one buffer.
+    /// submitted again as receives of one buffer. Removes the marks of tasks, behind which input would wait uncounted.
     fn on_pressure_begins(&mut self) {
         for id in self.connections.ids() {
-            if let Some(conn) = self.connections.usable(id)
-                && matches!(conn.receive, Receive::Anything)
-            {
+            let Some(conn) = self.connections.usable(id) else { continue };
+            conn.set_mark(0);
+            if matches!(conn.receive, Receive::Anything) {
                 conn.receive = Receive::Cancelled;
                 self.ring.cancel(tag(Op::Receive, id));
             }

@@ -133,6 +133,8 @@ pub(super) struct Connection {
     pub(super) state: State,
     pub(super) receive: Receive,
     pub(super) read_mode: ReadMode,
+    /// The socket's `SO_RCVLOWAT`, or 0 for the default. Only a waiting task may have a mark.
+    pub(super) mark: u32,
     pub(super) streaming: Streaming,
     /// Whether the latest receive found no buffer, so that input may be waiting in the socket.
     pub(super) was_starved: bool,
@@ -199,6 +201,7 @@ impl Connection {
             state,
             receive: Receive::Nothing,
             read_mode: ReadMode::Runtime,
+            mark: 0,
             streaming: Streaming::default(),
             was_starved: false,
             failure: None,

@@ -47,6 +47,7 @@ pub(super) struct Detached {
 
 impl Detached {
     pub(super) fn of(conn: Connection) -> Option<Self> {
+        debug_assert_eq!(conn.mark, 0, "the other core would not know of the mark");
         let tls = match conn.tls {
             Some(tls) => Some((tls.stream.into_send()?, tls.plaintext, tls.has_sent_close)),
             None => None,

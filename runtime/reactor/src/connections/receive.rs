@@ -27,6 +27,9 @@ impl<M> CoreContext<M> {
     /// Starts or cancels the receive request, depending on whether the connection wants input.
     pub(crate) fn update_receive(&mut self, id: ConnId) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
+        if conn.mark > 0 && !conn.has_waiting_reader() {
+            conn.set_mark(0);
+        }
         let fd = conn.raw();
         let is_polled = conn.is_polled(self.budget.pressure);
         match (&conn.receive, conn.wants_input()) {

@@ -74,10 +74,18 @@ pub(super) fn lacks_source_address(to: &SockAddr) -> bool {
 }
 
 pub(super) fn enable_option(fd: RawFd, level: libc::c_int, name: libc::c_int) -> io::Result<()> {
-    let on: libc::c_int = 1;
+    set_option(fd, level, name, 1)
+}
+
+pub(super) fn set_option(
+    fd: RawFd,
+    level: libc::c_int,
+    name: libc::c_int,
+    value: libc::c_int,
+) -> io::Result<()> {
     let size = size_of::<libc::c_int>() as libc::socklen_t;
-    // SAFETY: the pointer and `size` describe the local `on`.
-    let result = unsafe { libc::setsockopt(fd, level, name, (&raw const on).cast(), size) };
+    // SAFETY: the pointer and `size` describe the local `value`.
+    let result = unsafe { libc::setsockopt(fd, level, name, (&raw const value).cast(), size) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 

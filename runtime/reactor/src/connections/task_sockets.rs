@@ -5,12 +5,12 @@
 
 use super::Connections;
 use super::connection::{Connection, Owner, SendRoom, State, WriteHalf};
-use super::socket::enlarge_send_queue;
+use super::socket::{enlarge_send_queue, set_option};
 use crate::context::{CoreContext, PendingEvent, deliver};
 use crate::turn::Core;
-use machine::direct_io::{ReadMode, Report};
+use machine::direct_io::{MARK_MAX, ReadMode, Report};
 use machine::task_sockets::{Socket, SocketEvent, TaskSockets};
-use machine::{Address, ConnId, Event, Instant, ListenerId, Service};
+use machine::{Address, BufferPressure, ConnId, Event, Instant, ListenerId, Service};
 use std::collections::VecDeque;
 use std::mem::{replace, take};
 use std::sync::Arc;
@@ -61,13 +61,15 @@ impl<M> TaskSockets for CoreContext<M> {
             conn.follow_fast_reader(self.now.at);
         }
         conn.read_mode = read_mode;
+        let may_mark = conn.has_waiting_reader() && self.budget.pressure == BufferPressure::Low;
+        conn.set_mark(if may_mark { report.mark } else { 0 });
         if report.awaits_drain {
             conn.awaits_drain = true;
             conn.is_over_high = true;
             self.mark_dirty(id);
         }
         if let Some(number) = report.error {
-            self.fail_socket(id, &std::io::Error::from_raw_os_error(number));
+            self.fail_socket(id, &std::io::Error::from_raw_os_error(number.get().into()));
         }
         self.update_receive(id);
     }
@@ -94,6 +96,18 @@ impl<M> TaskSockets for CoreContext<M> {
 }
 
 impl Connection {
+    /// A lower mark also completes a poll that is in flight, if the socket holds that much.
+    pub(super) fn set_mark(&mut self, mark: u32) {
+        if mark != self.mark {
+            assert!(mark as usize <= MARK_MAX, "a task has reported too high a mark");
+            // If a sandbox refuses the option, every byte wakes the task.
+            if set_option(self.raw(), libc::SOL_SOCKET, libc::SO_RCVLOWAT, mark.max(1) as libc::c_int).is_ok()
+            {
+                self.mark = mark;
+            }
+        }
+    }
+
     /// Lifts the limit on unsent bytes for a fast client, so that the kernel still has output while the core is busy. Pressure on the buffer
     /// budget [restores](Self::follow_pressure) a limit.
     fn follow_fast_reader(&mut self, now: Instant) {

@@ -7,6 +7,7 @@ mod address;
 mod charge;
 mod connection;
 mod copy;
+mod exact_read;
 mod failure;
 mod input;
 mod listener;

@@ -2,9 +2,9 @@
 
 use super::{CoreReport, Request, ResetState, SimContext};
 use crate::direct_socket::DirectSocket;
-use machine::direct_io::{DirectIo, ReadMode, Report};
+use machine::direct_io::{DirectIo, MARK_MAX, ReadMode, Report};
 use machine::task_sockets::{Socket, SocketEvent, SocketOption, TaskSockets, no_ip_address};
-use machine::{Address, ConnId, ListenerId, errno};
+use machine::{Address, BufferPressure, ConnId, ListenerId, errno};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -60,6 +60,9 @@ impl<M> TaskSockets for SimContext<M> {
         let Some(found) = self.conns.get_mut(conn.0) else { return };
         let calls = found.direct.as_ref().expect("the socket has direct calls").take_calls(report);
         found.set_read_mode(mode);
+        let mark_max = if mode == ReadMode::Runtime { 0 } else { MARK_MAX };
+        assert!(report.mark as usize <= mark_max, "a task has reported too high a mark");
+        found.mark = if self.budget.pressure == BufferPressure::Low { report.mark as usize } else { 0 };
         if report.sent > 0 {
             found.sent_at = Some(self.now.at);
         }

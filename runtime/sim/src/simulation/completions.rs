@@ -227,12 +227,14 @@ impl<S: Service> Simulation<S> {
         direct.set_cut_per_mille(if self.faults_stopped { 0 } else { self.setup.faults.cut });
         let is_backlogged = context.is_backlogged();
         let Some(found) = context.conn(conn).filter(|found| found.gone.is_none()) else { return };
-        let Some(flow) = found.ends.and_then(|ends| Some(&self.wires.get(ends.wire)?.flows[1 - ends.side]))
+        let Some((wire, side)) = found.ends.and_then(|ends| Some((self.wires.get(ends.wire)?, ends.side)))
         else {
             return;
         };
+        let flow = &wire.flows[1 - side];
         // The runtime first delivers what it has already received.
-        let is_due = flow.is_readable() && !is_backlogged && !found.just_paused && found.slack == 0;
+        let is_due =
+            wire.is_readable(side, found.mark) && !is_backlogged && !found.just_paused && found.slack == 0;
         match found.read_mode {
             ReadMode::Task => direct.offer_input(flow),
             ReadMode::WaitingTask if is_due => {
@@ -241,6 +243,9 @@ impl<S: Service> Simulation<S> {
                 self.call(node, core, "on_bytes readable", (conn.to_bits(), 0), |shard, out| {
                     shard.on_socket_event(SocketEvent::Readable(conn), out)
                 });
+            }
+            ReadMode::WaitingTask if (1..found.mark).contains(&flow.arrived.len()) => {
+                self.counts.count("input waited below a mark");
             }
             ReadMode::WaitingTask | ReadMode::Runtime => {}
         }
@@ -272,7 +277,7 @@ impl<S: Service> Simulation<S> {
         let flow = &wire.flows[1 - ends.side];
         let may_read = found.is_reading() || found.slack > 0 || found.just_paused;
         if (may_read && !flow.arrived.is_empty())
-            || (found.read_mode == ReadMode::WaitingTask && flow.is_readable())
+            || (found.read_mode == ReadMode::WaitingTask && wire.is_readable(ends.side, found.mark))
         {
             context.activate(conn);
         }

@@ -154,6 +154,8 @@ impl Connection {
         if self.reading == Reading::Paused {
             self.reading = Reading::Resuming;
         }
+        self.direct.await_bytes(count - self.input.bytes().len());
+        assert!(self.input.bytes().len() + self.direct.mark() <= count, "the mark would hang the reader");
         register(&mut self.reader, waker)
     }
 

@@ -37,6 +37,10 @@ impl Unread {
         result
     }
 
+    pub(super) fn prepend(&mut self, bytes: &[u8]) {
+        *self = Self { buffer: [bytes, self.bytes()].concat(), consumed: 0 };
+    }
+
     #[inline]
     fn release_if_empty(&mut self) {
         if self.bytes().is_empty() {

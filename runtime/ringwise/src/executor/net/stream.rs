@@ -1,4 +1,4 @@
-//! The streams that tasks read and write. No future here holds input, so dropping one loses none.
+//! The streams that tasks read and write. Dropping one of their futures loses no input.
 
 use super::connection::{CHUNK_MAX, Connection, SharedConnection};
 use super::input::Unread;
@@ -172,19 +172,6 @@ macro_rules! reading {
                 poll_fn(|cx| self.0.change(|connection| connection.poll_blob(cx.waker())))
             }
 
-            /// Waits for exactly `count` bytes. They are buffered meanwhile, so check a count from the peer against a limit.
-            ///
-            /// # Errors
-            /// Fails with `UnexpectedEof` if the input ends earlier.
-            pub fn next_bytes(&mut self, count: usize) -> impl Future<Output = io::Result<Vec<u8>>> + Unpin {
-                poll_fn(move |cx| self.0.poll_exact(count, cx))
-            }
-
-            /// Like [`next_bytes`](Self::next_bytes), but fills a buffer. Returns its length.
-            pub fn read_exact(&mut self, into: &mut [u8]) -> impl Future<Output = io::Result<usize>> + Unpin {
-                poll_fn(|cx| self.0.poll_fill(into, cx))
-            }
-
             /// Waits for a line, and returns it without its `\n` or `\r\n`. Returns `None` at the end of the input.
             ///
             /// # Errors
@@ -312,20 +299,6 @@ impl Owner {
     pub(super) fn poll_chunk(&self, cx: &Context<'_>) -> Poll<io::Result<Option<Vec<u8>>>> {
         self.change(|connection| connection.poll_take(CHUNK_MAX, cx.waker()))
             .map_ok(|chunk| (!chunk.is_empty()).then_some(chunk))
-    }
-
-    fn poll_fill(&self, into: &mut [u8], cx: &Context<'_>) -> Poll<io::Result<usize>> {
-        let count = into.len();
-        let filled = self.poll_input(count, cx, |input| {
-            (input.bytes().len() >= count).then(|| input.consume(count, |bytes| into.copy_from_slice(bytes)))
-        });
-        Poll::Ready(ready!(filled)?.map(|()| count).ok_or_else(|| ErrorKind::UnexpectedEof.into()))
-    }
-
-    fn poll_exact(&self, count: usize, cx: &Context<'_>) -> Poll<io::Result<Vec<u8>>> {
-        let bytes =
-            self.poll_input(count, cx, |input| (input.bytes().len() >= count).then(|| input.take(count)));
-        Poll::Ready(ready!(bytes)?.ok_or_else(|| ErrorKind::UnexpectedEof.into()))
     }
 
     /// `searched` is the number of unread bytes that are known to contain no line ending.

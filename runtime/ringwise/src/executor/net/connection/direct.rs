@@ -5,15 +5,19 @@
 //!
 //! Bytes stay in order because only one side uses each direction at a time. The task receives only between `Readable` and its next change
 //! of the [`ReadMode`], and sends only while the kernel has all earlier output.
+//!
+//! A task that waits for a known number of bytes sets a [mark](Report::mark), so that it is not woken for each packet. A mark that is too
+//! high would hang the connection. Every wait therefore replaces it, and the end of the read removes it.
 
 use super::{CHUNK_MAX, Connection, Flush, Reading, Writing, length_of, register, wake};
 use crate::executor::net::output::Output;
 use crate::executor::net::spare;
-use machine::direct_io::{BULK_BYTES_MIN, BulkDetector, DirectIo, ReadMode, Report};
+use machine::direct_io::{BULK_BYTES_MIN, BulkDetector, DirectIo, MARK_MAX, ReadMode, Report};
 use machine::task_sockets::Socket;
 use machine::{ConnId, Context};
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem::{replace, take};
+use std::num::NonZeroU16;
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Poll, Waker, ready};
@@ -65,6 +69,19 @@ impl Direct {
         self.has_changed |= take(&mut self.mode) != ReadMode::Runtime;
     }
 
+    /// Sets the mark for a reader that can do nothing until `missing` further bytes arrive. Only a bulk transfer gets one.
+    #[inline]
+    pub(super) fn await_bytes(&mut self, missing: usize) {
+        let is_worthwhile = self.mode == ReadMode::WaitingTask && missing >= BULK_BYTES_MIN;
+        let mark = if is_worthwhile { missing.min(MARK_MAX) as u32 } else { 0 };
+        self.has_changed |= replace(&mut self.report.mark, mark) != mark;
+    }
+
+    #[inline]
+    pub(super) fn mark(&self) -> usize {
+        self.report.mark as usize
+    }
+
     /// Accounts for a receive of up to `wanted` bytes, and returns how many have arrived.
     fn after_receive(&mut self, result: io::Result<usize>, wanted: usize) -> usize {
         assert!(self.mode == ReadMode::Task, "a task has received while the runtime may be receiving");
@@ -74,9 +91,11 @@ impl Direct {
         self.burst += count as u32;
         self.cautious_receives =
             if count == 0 { CAUTIOUS_RECEIVES } else { self.cautious_receives.saturating_sub(1) };
+        // The bytes up to the mark are likely to be there.
+        let is_cautious = self.cautious_receives > 0 && self.burst >= self.report.mark;
         if has_ended || !self.detector.count_receive(count, true) {
             self.mode = ReadMode::Runtime;
-        } else if count < wanted || self.cautious_receives > 0 || self.burst as usize >= BURST_MAX {
+        } else if count < wanted || is_cautious || self.burst as usize >= BURST_MAX {
             // The runtime withholds its report while too much is queued for another core or for the disk.
             self.mode = ReadMode::WaitingTask;
         }
@@ -94,7 +113,8 @@ impl Direct {
         self.has_changed = true;
         result.unwrap_or_else(|error| {
             if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) {
-                self.report.error = self.report.error.or(error.raw_os_error());
+                let number = error.raw_os_error().and_then(|number| NonZeroU16::new(number as u16));
+                self.report.error = self.report.error.or(number);
             }
             0
         })
@@ -118,6 +138,34 @@ impl Connection {
     pub(in crate::executor::net) fn read_directly(&mut self, into: &mut [u8]) -> usize {
         assert!(!self.has_input(), "a direct read would overtake buffered input");
         self.direct.after_receive(calls(&self.socket).receive(into), into.len())
+    }
+
+    /// Moves the buffered input and then that of the socket to the start of `into`, if that saves a copy. Returns the number of bytes.
+    /// A caller that cannot use them must [give them back](Self::end_exact_read).
+    #[inline]
+    pub(in crate::executor::net) fn fill_directly(&mut self, into: &mut [u8]) -> usize {
+        let buffered = self.input.bytes().len();
+        // A read that is cancelled in a loop would move a long input back and forth each time.
+        if !self.may_receive() || buffered + READ_MIN > into.len() || buffered > MARK_MAX {
+            return 0;
+        }
+        self.input.consume(buffered, |bytes| into[..buffered].copy_from_slice(bytes));
+        let mut filled = buffered;
+        while self.may_receive() && into.len() - filled >= READ_MIN {
+            let end = into.len().min(filled + BURST_MAX);
+            filled += self.read_directly(&mut into[filled..end]);
+        }
+        filled
+    }
+
+    /// Removes the mark, and puts the bytes of an unfinished read back in front of the input.
+    #[inline]
+    pub(in crate::executor::net) fn end_exact_read(&mut self, unused: &[u8]) {
+        self.direct.await_bytes(0);
+        if !unused.is_empty() {
+            self.keep_lent_input();
+            self.input.prepend(unused);
+        }
     }
 
     /// Receives into the stream's buffer, which a task can then take without a copy.
@@ -281,7 +329,9 @@ impl Connection {
         );
         self.direct.has_changed = false;
         self.uncork();
-        cx.task_sockets().report_direct_io(id, self.direct.mode, take(&mut self.direct.report));
+        let mark = if self.direct.mode == ReadMode::Runtime { 0 } else { self.direct.report.mark };
+        let report = replace(&mut self.direct.report, Report { mark, ..Report::default() });
+        cx.task_sockets().report_direct_io(id, self.direct.mode, Report { mark, ..report });
         if self.writing == Writing::Open {
             wake(&mut self.writer);
         }
