@@ -56,7 +56,7 @@ pub trait DirectIo {
     /// socket.
     fn splice(&self, to: &dyn DirectIo, count_max: usize) -> Option<io::Result<Spliced>>;
 
-    /// Returns the descriptor in non-blocking mode, which splice(2) needs, or `None` in a simulation.
+    /// Returns the descriptor in non-blocking mode, which splice(2) and sendfile(2) need, or `None` in a simulation.
     fn nonblocking(&self) -> Option<BorrowedFd<'_>>;
 }
 
@@ -76,6 +76,8 @@ pub struct Report {
     pub sends: u16,
     /// Requests `on_writable` for the time when the runtime has no output left.
     pub awaits_drain: bool,
+    /// The socket has refused a send, so that `on_writable` must also wait until the socket has room.
+    pub is_full: bool,
     /// The kernel reports the error of a socket only once, so the runtime would not see it.
     pub error: Option<NonZeroU16>,
     /// A waiting task needs no `Readable` until the socket holds this many bytes, is full, or has ended (`SO_RCVLOWAT`). The runtime

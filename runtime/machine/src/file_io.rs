@@ -11,6 +11,8 @@ use crate::blob::Blob;
 use core::fmt::Debug;
 use core::ops::Range;
 use std::ffi::OsString;
+use std::io;
+use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -181,6 +183,10 @@ pub trait CachedReads: Debug + Send + Sync {
 
     /// Appends up to `count_max` bytes, without initializing their memory first.
     fn append(&self, to: &mut Vec<u8>, count_max: usize, offset: u64) -> Option<usize>;
+
+    /// Sends at least one of `count` bytes to a non-blocking socket, without a copy. Returns `None` unless all of them are known to be in
+    /// the page cache. An error concerns the socket.
+    fn send(&self, to: BorrowedFd<'_>, count: usize, offset: u64) -> Option<io::Result<usize>>;
 }
 
 /// The request determines the variant. Each accessor panics for the other variants.

@@ -11,6 +11,7 @@ mod open_options;
 mod positional;
 mod read_dir;
 mod request;
+mod send_file;
 mod traits;
 
 pub use aligned::AlignedBuffer;

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd as _, RawFd};
 
-pub(super) fn send_file(socket: RawFd, file: &File, offset: u64, length: usize) -> io::Result<usize> {
+pub(crate) fn send_file(socket: RawFd, file: &File, offset: u64, length: usize) -> io::Result<usize> {
     let mut offset = offset as libc::off_t;
     // SAFETY: the kernel writes only to `offset`. SIGPIPE is ignored.
     match unsafe { libc::sendfile(socket, file.as_raw_fd(), &raw mut offset, length) } {

@@ -68,6 +68,9 @@ impl<M> TaskSockets for CoreContext<M> {
             conn.is_over_high = true;
             self.mark_dirty(id);
         }
+        if report.is_full {
+            self.wait_for_send_room(id);
+        }
         if let Some(number) = report.error {
             self.fail_socket(id, &std::io::Error::from_raw_os_error(number.get().into()));
         }

@@ -1,13 +1,19 @@
 //! An open file, and the calls on it that cannot wait for a disk.
 
+use crate::connections::send_file;
 use crate::syscall::{FileSystem, append_from, check};
 use machine::Instant;
 use machine::file_io::{CachedReads, FileLock, OpenFlags};
 use std::fs::{File, FileType};
-use std::io;
-use std::os::fd::AsRawFd;
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The number of cachestat(2) on all architectures that Ringwise supports.
+const SYS_CACHESTAT: libc::c_long = 451;
+/// The distance between the bytes that are read to check that a range is not still being loaded.
+const PROBE_DISTANCE: usize = 256 * 1024;
 
 /// A local file system.
 #[derive(Clone, Copy, Debug)]
@@ -98,13 +104,34 @@ impl OpenFile {
         unsafe { libc::preadv2(self.file.as_raw_fd(), &raw const part, 1, offset.cast_signed(), flags) }
     }
 
+    /// Returns whether sendfile(2), which has no flag like `RWF_NOWAIT`, would find a range in the page cache.
+    fn is_cached(&self, count: usize, offset: u64) -> bool {
+        let end = offset + count as u64;
+        // cachestat(2) also counts the pages for which a read from the disk is under way.
+        self.volume.is_some_and(|volume| volume.is_in_memory || self.has_pages(offset, end))
+            && (offset..end).rev().step_by(PROBE_DISTANCE).all(|at| self.read(&mut [0], at) == Some(1))
+    }
+
+    /// Returns false before Linux 6.5, and if the process neither owns the file nor may write to it.
+    fn has_pages(&self, start: u64, end: u64) -> bool {
+        let range = [start, end - start];
+        let mut counts = [0_u64; 5];
+        // SAFETY: the arrays have the layouts of `cachestat_range` and `cachestat`. `sysconf` takes no memory.
+        let (result, page_bytes) = unsafe {
+            let result =
+                libc::syscall(SYS_CACHESTAT, self.file.as_raw_fd(), &raw const range, &raw mut counts, 0);
+            (result, libc::sysconf(libc::_SC_PAGESIZE) as u64)
+        };
+        result == 0 && counts[0] == end.div_ceil(page_bytes) - start / page_bytes
+    }
+
     fn check_read(&self, result: io::Result<usize>, offset: u64) -> Option<usize> {
         match result {
             // Linux 5.9 and 5.10 can return 0 before the end of the file.
             Ok(0) => self.file.metadata().is_ok_and(|found| found.len() <= offset).then_some(0),
             Ok(count) => Some(count),
             Err(error) => {
-                self.lacks_cached_reads.store(error.kind() != io::ErrorKind::WouldBlock, Ordering::Relaxed);
+                self.lacks_cached_reads.store(error.kind() != ErrorKind::WouldBlock, Ordering::Relaxed);
                 None
             }
         }
@@ -125,5 +152,45 @@ impl CachedReads for OpenFile {
         let result =
             unsafe { append_from(to, count_max, |into| self.read_to(into, count_max, offset, flags)) };
         self.check_read(result, offset)
+    }
+
+    fn send(&self, to: BorrowedFd<'_>, count: usize, offset: u64) -> Option<io::Result<usize>> {
+        let result =
+            self.is_cached(count, offset).then(|| send_file(to.as_raw_fd(), &self.file, offset, count))?;
+        match result.as_ref().map_err(io::Error::kind) {
+            // These errors concern the file, or a sandbox that forbids the call.
+            Err(
+                ErrorKind::UnexpectedEof
+                | ErrorKind::InvalidInput
+                | ErrorKind::Unsupported
+                | ErrorKind::PermissionDenied,
+            ) => None,
+            Ok(_) | Err(_) => Some(result),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::paths;
+    use super::*;
+    use std::os::unix::fs::FileExt;
+
+    #[test]
+    fn range_with_a_missing_page_is_not_cached() {
+        const PART: usize = 64 * 1024;
+        let path = std::env::temp_dir().join(format!("cached-ranges-{}", std::process::id()));
+        let file = File::create(&path).unwrap();
+        let opened = paths::open(&path, OpenFlags { read: true, ..OpenFlags::default() }).unwrap();
+        std::fs::remove_file(path).unwrap();
+        // The page cache has nothing for a hole that was never read.
+        for offset in [0, 2 * PART as u64] {
+            file.write_all_at(&[7; PART], offset).unwrap();
+        }
+        let is_in_memory = opened.volume.is_some_and(|volume| volume.is_in_memory);
+        assert_eq!(opened.is_cached(3 * PART, 0), is_in_memory);
+        assert!(!opened.is_cached(PART + 1, 2 * PART as u64), "the range exceeds the file");
+        let can_tell = opened.has_pages(0, 1) && opened.read(&mut [0], 0).is_some();
+        assert_eq!(opened.is_cached(PART - 1, 1), is_in_memory || can_tell);
     }
 }

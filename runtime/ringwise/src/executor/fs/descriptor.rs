@@ -69,8 +69,13 @@ impl Descriptor {
     }
 
     fn with_cache(&self, read: impl FnOnce(&dyn CachedReads) -> Option<usize>) -> Option<usize> {
-        let reads = self.cached_reads.as_deref().filter(|_| self.queue.allows_cached_read(self.id))?;
+        let reads = self.cache().filter(|_| !self.queue.is_burst_over())?;
         read(reads).inspect(|count| self.queue.count_cached_read(*count))
+    }
+
+    /// Returns `None` if reads must pass through the queue.
+    pub(in crate::executor) fn cache(&self) -> Option<&dyn CachedReads> {
+        self.cached_reads.as_deref().filter(|_| self.queue.may_bypass(Some(self.id)))
     }
 
     pub(crate) async fn yield_after_burst(&self) {

@@ -136,9 +136,9 @@ impl FileQueue {
         Rc::new(Target { file: Some((id, self.clone())), syncs: RefCell::default(), caller: None })
     }
 
-    /// Returns whether a read may bypass the queue.
-    pub(super) fn allows_cached_read(&self, file: FileId) -> bool {
-        !self.is_burst_over() && !self.0.has_ended.get() && self.abandoned_changes(Some(file)).is_empty()
+    /// Returns whether a call that reads this file, or any file, may bypass the queue.
+    pub(super) fn may_bypass(&self, file: Option<FileId>) -> bool {
+        !self.0.has_ended.get() && self.abandoned_changes(file).is_empty()
     }
 
     pub(super) fn count_cached_read(&self, count: usize) {

@@ -3,6 +3,7 @@
 use super::connection::{CHUNK_MAX, Connection, SharedConnection};
 use super::input::Unread;
 use super::requests::{Request, Requests};
+use crate::executor::fs::Descriptor;
 use crate::executor::run_queue::yield_once;
 use machine::task_sockets::Socket;
 use machine::{Address, Blob, Dial, TlsSession};
@@ -211,6 +212,10 @@ macro_rules! writing {
                     }
                     Poll::Ready(Ok(()))
                 })
+            }
+
+            pub(crate) fn poll_send_file(&self, file: &Descriptor, offset: u64, length: usize, cx: &Context<'_>) -> Poll<io::Result<usize>> {
+                self.0.change(|connection| connection.poll_send_file(file, offset, length, cx.waker()))
             }
 
             /// Waits until [`try_write`](Self::try_write) has a result. Only one task at a time may wait to write.

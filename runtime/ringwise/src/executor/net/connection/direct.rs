@@ -10,6 +10,7 @@
 //! high would hang the connection. Every wait therefore replaces it, and the end of the read removes it.
 
 use super::{CHUNK_MAX, Connection, Flush, Reading, Writing, length_of, register, wake};
+use crate::executor::fs::Descriptor;
 use crate::executor::net::output::Output;
 use crate::executor::net::spare;
 use machine::direct_io::{BULK_BYTES_MIN, BulkDetector, DirectIo, MARK_MAX, ReadMode, Report};
@@ -254,6 +255,51 @@ impl Connection {
         }
     }
 
+    /// Waits until the kernel has all output, and has room for more if it has refused a send. Unlike a flush, this wait keeps the kernel's
+    /// limit on unsent bytes.
+    fn poll_drained(&mut self, waker: &Waker) -> Poll<io::Result<()>> {
+        self.direct.writes_bulk = true;
+        if (self.flush != Flush::Complete || self.direct.report.is_full) && self.writing == Writing::Open {
+            self.writing = Writing::Blocked;
+            self.direct.report.awaits_drain = true;
+            self.direct.has_changed = true;
+        }
+        self.poll_writable(waker).map_ok(|()| self.assert_drained())
+    }
+
+    /// Sends up to `length` bytes of a file from the page cache, and returns their number. After 0, the caller must read and write them.
+    pub(in crate::executor::net) fn poll_send_file(
+        &mut self,
+        file: &Descriptor,
+        offset: u64,
+        length: usize,
+        waker: &Waker,
+    ) -> Poll<io::Result<usize>> {
+        let Some(cache) = file.cache().filter(|_| self.direct.is_possible && length >= WRITE_MIN) else {
+            return Poll::Ready(Ok(0));
+        };
+        loop {
+            if self.poll_drained(waker)?.is_pending() {
+                self.direct.stop_reading();
+                return Poll::Pending;
+            }
+            let room = BURST_MAX.saturating_sub(self.direct.report.sent as usize);
+            if room == 0 {
+                return register(&mut self.writer, waker);
+            }
+            let socket = calls(&self.socket).nonblocking();
+            let Some(result) = socket.and_then(|socket| cache.send(socket, length.min(room), offset)) else {
+                return Poll::Ready(Ok(0));
+            };
+            self.direct.report.is_full =
+                result.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+            let sent = self.direct.after_send(result);
+            if !self.direct.report.is_full {
+                return Poll::Ready(Ok(sent));
+            }
+        }
+    }
+
     /// Passes input to another connection within the kernel, and returns its length. After 0, the caller must read as usual.
     pub(in crate::executor::net) fn poll_splice(
         &mut self,
@@ -263,14 +309,7 @@ impl Connection {
         if !(self.may_receive() && !self.has_input() && to.direct.is_possible) {
             return Poll::Ready(Ok(0));
         }
-        to.direct.writes_bulk = true;
-        if to.flush != Flush::Complete && to.writing == Writing::Open {
-            to.writing = Writing::Blocked;
-            to.direct.report.awaits_drain = true;
-            to.direct.has_changed = true;
-        }
-        ready!(to.poll_writable(waker))?;
-        to.assert_drained();
+        ready!(to.poll_drained(waker))?;
         let Some(result) = calls(&self.socket).splice(calls(&to.socket), SPLICE_MAX) else {
             return Poll::Ready(Ok(0));
         };
