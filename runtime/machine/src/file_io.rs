@@ -13,7 +13,7 @@ use core::ops::Range;
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::BorrowedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -187,6 +187,15 @@ pub trait CachedReads: Debug + Send + Sync {
     /// Sends at least one of `count` bytes to a non-blocking socket, without a copy. Returns `None` unless all of them are known to be in
     /// the page cache. An error concerns the socket.
     fn send(&self, to: BorrowedFd<'_>, count: usize, offset: u64) -> Option<io::Result<usize>>;
+}
+
+/// Opens and closes files without a request, where that is known not to wait.
+pub trait KnownFiles {
+    /// Opens a regular file only for reading, like [`FileRequest::Open`]. After `None`, the caller must make that request.
+    fn open(&self, id: FileId, path: &Path) -> Option<Arc<dyn CachedReads>>;
+
+    /// Closes a file that has no request in flight. After false, the caller must request [`FileRequest::Close`].
+    fn close(&self, id: FileId) -> bool;
 }
 
 /// The request determines the variant. Each accessor panics for the other variants.

@@ -7,7 +7,7 @@
 
 use crate::buffer_pressure::BufferPressure;
 use crate::event::Address;
-use crate::file_io::FileRequest;
+use crate::file_io::{FileRequest, KnownFiles};
 use crate::id::{ListenerId, LogPosition};
 use crate::reply_queue::Ticket;
 use crate::shortage::ReserveRequest;
@@ -15,6 +15,7 @@ use crate::udp::{UdpId, UdpRequest};
 use core::fmt::Display;
 use core::time::Duration;
 use std::net::SocketAddr;
+use std::rc::Rc;
 
 /// The result of [`Context::runtime_requests`](crate::Context::runtime_requests).
 pub trait RuntimeRequests {
@@ -78,6 +79,14 @@ pub trait RuntimeStatus {
     /// Returns the total time for which the CPUs that the process may use have been idle, or `None` if it is unknown. The resolution is
     /// 10 ms. This method reads a file of the kernel, which takes tens of microseconds.
     fn idle_cpu_time(self) -> Option<Duration>;
+
+    /// Returns `None` if every file needs a request, as in a simulation.
+    fn known_files(self) -> Option<Rc<dyn KnownFiles>>
+    where
+        Self: Sized,
+    {
+        None
+    }
 
     /// Returns whether a simulation asks the service to choose randomly wherever it promises no order.
     fn varies_order(self) -> bool

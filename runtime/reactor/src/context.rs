@@ -513,6 +513,10 @@ impl<M> RuntimeStatus for &CoreContext<M> {
     fn idle_cpu_time(self) -> Option<Duration> {
         cpu_time::idle()
     }
+
+    fn known_files(self) -> Option<std::rc::Rc<dyn machine::file_io::KnownFiles>> {
+        Some(self.files.table.clone())
+    }
 }
 
 impl<M> CoreContext<M> {

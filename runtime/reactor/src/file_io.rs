@@ -7,20 +7,20 @@ mod known_paths;
 pub(crate) mod open_file;
 mod paths;
 mod requests;
+mod table;
 
 use crate::io_uring::{Op, Tag};
-use known_paths::KnownPaths;
-use machine::file_io::{AlignedBlocks, FileId};
+use machine::file_io::AlignedBlocks;
 use machine::{Blob, Slab, Ticket};
 use open_file::OpenFile;
-use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
+use table::FileTable;
 
 #[derive(Default)]
 pub(crate) struct Files {
-    open: BTreeMap<FileId, Arc<OpenFile>>,
+    pub(crate) table: Rc<FileTable>,
     in_ring: Slab<RingRequest>,
-    known_paths: KnownPaths,
     own_calls: OwnCalls,
     /// A thread holds a clone while it rewrites a whole file. The core awaits these calls, because an exit would leave the file truncated.
     rewrites: Arc<()>,

@@ -6,7 +6,7 @@ use crate::context::{CoreContext, PendingEvent};
 use crate::lifecycle::commands::{CoreCommand, FileOutcome};
 use crate::syscall::allocate;
 use crate::thread_pool::SYSTEM_CALLS;
-use machine::file_io::{CachedReads, FileAccess, FileId, FileReply, FileRequest, PathChange, PathQuery};
+use machine::file_io::{FileAccess, FileId, FileReply, FileRequest, PathChange, PathQuery};
 use machine::{Blob, Ticket};
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
@@ -23,13 +23,6 @@ impl<M> CoreContext<M> {
     pub(crate) fn start_file_request(&mut self, ticket: Ticket, request: FileRequest) {
         match request {
             FileRequest::Open(id, path, flags) => {
-                if flags.is_read_only()
-                    && !flags.direct
-                    && let Some((file, _)) = self.files.known_paths.open(&path, self.now.at)
-                {
-                    let reply = self.add_file(id, file);
-                    return self.reply_from_core(ticket, reply);
-                }
                 let report_blocking = self.blocking_reporter(ticket);
                 self.call_on_thread(ticket, move || {
                     if flags.changes_file() && !flags.regular_only {
@@ -40,7 +33,7 @@ impl<M> CoreContext<M> {
             }
             FileRequest::Access(id, access) => self.access_file(ticket, id, access),
             FileRequest::Close(id) => {
-                let file = self.files.open.remove(&id);
+                let file = self.files.table.open.borrow_mut().remove(&id);
                 // The thread that closes the file could be overtaken by a request for its lock.
                 if let Some(file) = file.as_ref().filter(|file| file.may_be_locked.load(Ordering::Relaxed)) {
                     let _ = file.try_lock(None);
@@ -87,7 +80,7 @@ impl<M> CoreContext<M> {
 
     fn read_whole_file(&mut self, ticket: Ticket, path: PathBuf) {
         if self.files.own_calls(self.counters.turns).bytes < OWN_BYTES_MAX
-            && let Some(bytes) = self.files.known_paths.read(&path, self.now.at)
+            && let Some(bytes) = { self.files.table.known_paths.borrow().read(&path, self.now.at) }
         {
             self.files.own_calls.bytes += bytes.len();
             return self.reply_from_core(ticket, FileReply::Bytes(bytes));
@@ -98,16 +91,9 @@ impl<M> CoreContext<M> {
         });
     }
 
-    fn add_file(&mut self, id: FileId, file: OpenFile) -> FileReply {
-        let file = Arc::new(file);
-        let reads = file.volume.filter(|_| !file.is_direct).map(|_| file.clone() as Arc<dyn CachedReads>);
-        let reply = FileReply::Opened(paths::kind_of(file.kind), reads);
-        self.files.open.insert(id, file);
-        reply
-    }
-
     fn access_file(&mut self, ticket: Ticket, id: FileId, access: FileAccess) {
-        let open = self.files.open.get(&id).expect("a service accesses only open files").clone();
+        let open =
+            self.files.table.open.borrow().get(&id).expect("a service accesses only open files").clone();
         let fd = open.file.as_raw_fd();
         // A request for a FIFO or a terminal might never complete. In the ring, it would keep the core from exiting.
         let has_offsets = open.kind.is_file() || open.kind.is_block_device();
@@ -264,12 +250,12 @@ impl<M> CoreContext<M> {
         let reply = outcome.map(|outcome| match outcome {
             FileOutcome::Opened(id, path, file) => {
                 if file.is_read_only {
-                    self.files.known_paths.update(path, file.volume);
+                    self.files.table.known_paths.borrow_mut().update(path, file.volume);
                 }
-                self.add_file(id, file)
+                FileReply::Opened(paths::kind_of(file.kind), self.files.table.insert(id, file))
             }
             FileOutcome::Contents(bytes, path, volume) => {
-                self.files.known_paths.update(path, volume);
+                self.files.table.known_paths.borrow_mut().update(path, volume);
                 FileReply::Bytes(bytes)
             }
             FileOutcome::Reply(reply) => reply,

@@ -7,6 +7,8 @@ use ringwise::sim::{self, Simulation};
 use ringwise::{Blob, NodeId, Runtime, fs, spawn};
 use std::io::{self, Write as _};
 use std::path::PathBuf;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 const ROUNDS: usize = 200;
@@ -103,16 +105,42 @@ async fn path_that_was_opened_before_shows_every_change() -> io::Result<()> {
 }
 
 #[ringwise::test]
+async fn known_file_opens_and_closes_within_a_poll() -> io::Result<()> {
+    let path = temporary_path("reopened");
+    fs::write(&path, "known").await?;
+    let _first = fs::File::open(&path).await?;
+    let descriptors = || {
+        let links = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        links
+            .filter(|link| {
+                link.path().read_link().is_ok_and(|target| target.ends_with(path.file_name().unwrap()))
+            })
+            .count()
+    };
+    // A lookup misses the kernel's cache if another process changes a directory at that moment.
+    let poll_open = |_| match pin!(fs::File::open(&path)).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => Some(result),
+        Poll::Pending => None,
+    };
+    let second = (0..10).find_map(poll_open).expect("the open has waited")?;
+    assert_eq!(descriptors(), 2);
+    drop(second);
+    assert_eq!(descriptors(), 1);
+    fs::remove_file(&path).await
+}
+
+#[ringwise::test]
 async fn loops_over_a_cached_file_let_sockets_run() -> io::Result<()> {
     let file = Core::current().open_file("Cargo.toml").await?;
     let reading = spawn(async move { while file.read_at(&mut [0], 0).await.is_ok() {} });
     let opening = spawn(async { while fs::read("Cargo.toml").await.is_ok() {} });
+    let reopening = spawn(async { while fs::File::open("Cargo.toml").await.is_ok() {} });
     let (mut from, mut to) = pair().await?;
     for _ in 0..20 {
         from.write_all(b"!").await?;
         to.next_bytes(1).await?;
     }
-    assert!(!reading.is_finished() && !opening.is_finished());
+    assert!(!reading.is_finished() && !opening.is_finished() && !reopening.is_finished());
     Ok(())
 }
 

@@ -1,7 +1,6 @@
 //! The single reads, writes and syncs of an open file.
 
 use super::requests::{FileQueue, Target};
-use crate::executor::run_queue::yield_once;
 use machine::Blob;
 use machine::errno::{EINVAL, ENOSPC};
 use machine::file_io::{
@@ -38,8 +37,13 @@ impl Descriptor {
         flags: OpenFlags,
         queue: &FileQueue,
     ) -> io::Result<Self> {
+        let known =
+            if flags.is_read_only() && !flags.direct { queue.open_known(id, path).await } else { None };
         let target = queue.new_target(id);
-        let reply = queue.execute(FileRequest::Open(id, path.into(), flags), target.clone()).await?;
+        let reply = match known {
+            Some(reads) => FileReply::Opened(FileKind::Regular, Some(reads)),
+            None => queue.execute(FileRequest::Open(id, path.into(), flags), target.clone()).await?,
+        };
         let FileReply::Opened(kind, cached_reads) = reply else {
             panic!("the reply does not match its request")
         };
@@ -79,10 +83,7 @@ impl Descriptor {
     }
 
     pub(crate) async fn yield_after_burst(&self) {
-        if self.queue.is_burst_over() {
-            yield_once().await;
-            self.queue.begin_burst();
-        }
+        self.queue.yield_after_burst().await;
     }
 
     pub(crate) async fn request_part(

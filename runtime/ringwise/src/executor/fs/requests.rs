@@ -4,20 +4,22 @@ use super::background_writes::BackgroundWrites;
 use super::group_queues::{GroupQueues, Permit};
 use super::shared_syncs::SharedSyncs;
 use crate::executor::oneshot::{self, Sender};
+use crate::executor::run_queue::yield_once;
 use crate::executor::runtime_ended;
 use crate::executor::signal::Signal;
 use crate::executor::wait_list::WaitList;
 use machine::errno::{EIO, Errno};
-use machine::file_io::{FileAccess, FileId, FileReply, FileRequest};
-use machine::{Context, RuntimeRequests, Slab, Ticket};
+use machine::file_io::{CachedReads, FileAccess, FileId, FileReply, FileRequest, KnownFiles};
+use machine::{Context, RuntimeRequests, RuntimeStatus, Slab, Ticket};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
+use std::path::Path;
 use std::rc::Rc;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 /// Further requests of a core wait in their futures. This bounds the buffers and threads that a slow disk can occupy.
 const DEFAULT_IN_FLIGHT_MAX: usize = 64;
-/// A task yields when its core has read this many bytes from the page cache. A short read counts as [`CACHED_READ_BYTES_MIN`].
+/// A task yields when its core has read this many bytes from the page cache. An open or a short read counts as [`CACHED_READ_BYTES_MIN`].
 const BURST_BYTES_MAX: usize = 512 * 1024;
 const CACHED_READ_BYTES_MIN: usize = 8 * 1024;
 
@@ -36,6 +38,8 @@ struct Requests {
     /// The number of requests in flight with [`Effect::Change`].
     changes: Cell<usize>,
     background_writes: Rc<BackgroundWrites>,
+    /// Is set by the first request to open a file.
+    known_files: RefCell<Option<Rc<dyn KnownFiles>>>,
     burst_bytes: Cell<usize>,
     has_ended: Cell<bool>,
 }
@@ -104,6 +108,7 @@ impl FileQueue {
     /// Fails all current and later requests.
     pub(in crate::executor) fn end(&self) {
         self.0.has_ended.set(true);
+        self.0.known_files.take();
         let fail = |reply: ReplySender, target: &Target| {
             reply.send(Err(runtime_ended()));
             target.syncs.borrow_mut().end(Err(EIO));
@@ -141,6 +146,19 @@ impl FileQueue {
         !self.0.has_ended.get() && self.abandoned_changes(file).is_empty()
     }
 
+    /// Opens a file for reading within the task's poll. After `None`, the caller must make a request.
+    pub(super) async fn open_known(&self, id: FileId, path: &Path) -> Option<Arc<dyn CachedReads>> {
+        self.0.known_files.borrow().as_ref()?;
+        self.yield_after_burst().await;
+        self.wait_for_background_writes().await;
+        let known = self.0.known_files.borrow();
+        known
+            .as_ref()
+            .filter(|_| self.may_bypass(None))?
+            .open(id, path)
+            .inspect(|_| self.count_cached_read(0))
+    }
+
     pub(super) fn count_cached_read(&self, count: usize) {
         self.0.burst_bytes.update(|bytes| bytes + count.max(CACHED_READ_BYTES_MIN));
     }
@@ -149,8 +167,11 @@ impl FileQueue {
         self.0.burst_bytes.get() >= BURST_BYTES_MAX
     }
 
-    pub(super) fn begin_burst(&self) {
-        self.0.burst_bytes.set(0);
+    pub(super) async fn yield_after_burst(&self) {
+        if self.is_burst_over() {
+            yield_once().await;
+            self.0.burst_bytes.set(0);
+        }
     }
 
     pub(super) async fn execute(&self, request: FileRequest, target: Rc<Target>) -> io::Result<FileReply> {
@@ -247,6 +268,9 @@ impl FileQueue {
         if let FileRequest::Access(_, FileAccess::Sync { is_data }) = &mut request {
             *is_data = target.syncs.borrow_mut().begin();
         }
+        if let FileRequest::Open(..) = request {
+            self.0.known_files.replace(cx.runtime_status().known_files());
+        }
         let effect = Effect::of(&request);
         self.0.changes.update(|count| count + usize::from(effect == Effect::Change));
         let key = self.0.in_flight.borrow_mut().insert(InFlight {
@@ -321,7 +345,9 @@ impl Target {
 
 impl Drop for Target {
     fn drop(&mut self) {
-        if let Some((id, queue)) = &self.file {
+        if let Some((id, queue)) = &self.file
+            && !queue.0.known_files.borrow().as_ref().is_some_and(|known| known.close(*id))
+        {
             queue.queue_unawaited(FileRequest::Close(*id), Rc::default());
         }
     }
