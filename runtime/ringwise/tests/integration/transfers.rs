@@ -2,6 +2,9 @@
 //! cores. The sizes vary, so streams keep changing between the runtime's buffers and direct calls. Freed buffers are
 //! [poisoned](crate::allocator).
 
+mod kernel_queues;
+mod known_lengths;
+mod send_file;
 mod simulated;
 
 use crate::allocator::{POISON, empty_quarantine};
@@ -10,6 +13,7 @@ use ringwise::net::{TcpListener, TcpStream, UnixListener};
 use ringwise::{Blob, CoreId, Rng, Seed, sleep, spawn, timeout};
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
@@ -49,21 +53,31 @@ async fn send(mut to: WriteHalf, mut rest: &[u8], mut rng: Rng) -> io::Result<()
     to.shutdown().await
 }
 
-async fn receive(mut from: ReadHalf, mut expected: &[u8], mut rng: Rng) -> io::Result<()> {
+async fn receive(mut from: ReadHalf, expected: &[u8], mut rng: Rng) -> io::Result<()> {
+    receive_part(&mut from, expected, &mut rng).await?;
+    assert_eq!(from.next_chunk().await?, None);
+    Ok(())
+}
+
+async fn receive_part(from: &mut ReadHalf, mut expected: &[u8], rng: &mut Rng) -> io::Result<()> {
     // A blob must stay intact while further input arrives.
     let mut kept = (Blob::from(Vec::new()), expected);
     while !expected.is_empty() {
         assert!(kept.1.starts_with(&kept.0), "a blob has changed");
-        let mut buffer = vec![POISON; size(&mut rng).min(expected.len())];
-        let method = rng.below(5);
+        let mut buffer = vec![POISON; size(rng).min(expected.len())];
+        let method = rng.below(6);
         let read = async {
             match method {
                 0 => from.read(&mut buffer).await,
-                1 => AsyncReadExt::read(&mut from, &mut buffer).await,
+                1 => AsyncReadExt::read(from, &mut buffer).await,
                 2 => from.read_exact(&mut buffer).await,
                 3 => {
                     kept = (from.read_owned().await?.expect("the input has ended early"), expected);
                     buffer = kept.0.to_vec();
+                    Ok(buffer.len())
+                }
+                4 => {
+                    buffer = from.next_bytes(buffer.len()).await?;
                     Ok(buffer.len())
                 }
                 _ => {
@@ -72,12 +86,11 @@ async fn receive(mut from: ReadHalf, mut expected: &[u8], mut rng: Rng) -> io::R
                 }
             }
         };
-        if let Some(count) = disturbed(&mut rng, read).await.transpose()? {
+        if let Some(count) = disturbed(rng, read).await.transpose()? {
             assert!(count > 0, "the input has ended early");
             expected = expected.strip_prefix(&buffer[..count]).expect("wrong bytes have arrived");
         }
     }
-    assert_eq!(from.next_chunk().await?, None);
     Ok(())
 }
 
@@ -130,6 +143,12 @@ async fn pair(listener: &TcpListener, address: SocketAddr, rng: &mut Rng) -> io:
     Ok(ends)
 }
 
+/// Returns the dialled and the accepted end of a connection with the default buffers.
+async fn plain_pair() -> io::Result<[TcpStream; 2]> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    Ok([TcpStream::connect(listener.local_addr()?).await?, listener.accept().await?.0])
+}
+
 /// Sends data over a Unix socket, which the runtime reads even if it carries bulk data.
 async fn through_unix_socket(data: Rc<[u8]>, seed: Seed) -> io::Result<()> {
     let path = std::env::temp_dir().join(format!("ringwise-transfers-{}.sock", Core::current().random()));
@@ -140,6 +159,13 @@ async fn through_unix_socket(data: Rc<[u8]>, seed: Seed) -> io::Result<()> {
     let output = data.clone();
     spawn(async move { send(writer, &output, seed.stream("send")).await });
     receive(reader, &data, seed.stream("receive")).await
+}
+
+/// Removes a synced file from the page cache.
+fn evict(path: &Path) -> io::Result<()> {
+    let input = format!("if={}", path.display());
+    assert!(Command::new("dd").args([&input, "iflag=nocache", "count=0"]).output()?.status.success());
+    Ok(())
 }
 
 /// Writes and reads random parts of a file. The kernel may still be using the buffers of cancelled calls.
@@ -153,8 +179,7 @@ async fn through_file(data: Rc<[u8]>, mut rng: Rng) -> io::Result<()> {
         if round % 20 == 0 && path.exists() {
             // A real file leaves the page cache, so that its reads go to the driver.
             file.sync_data().await?;
-            let input = format!("if={}", path.display());
-            assert!(Command::new("dd").args([&input, "iflag=nocache", "count=0"]).output()?.status.success());
+            evict(&path)?;
         }
         let offset = rng.below(data.len() as u64);
         let part = &data[offset as usize..data.len().min(offset as usize + size(&mut rng))];
@@ -203,6 +228,8 @@ async fn run(seed: u64, length: usize, is_over_budget: bool) -> io::Result<()> {
     let file = spawn(through_file(data.clone(), Seed::new(seed).stream("file")));
     // A Unix socket has no reset, so the reader could not tell a writer that the budget has ended from a loss.
     if !is_over_budget {
+        known_lengths::exchange(&data, Seed::new(seed)).await?;
+        send_file::ranges(data.clone(), Seed::new(seed)).await?;
         through_unix_socket(data, Seed::new(seed)).await?;
     }
     file.await??;

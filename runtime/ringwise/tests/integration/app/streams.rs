@@ -243,9 +243,16 @@ async fn connect_without_an_app() -> std::io::Result<()> {
     let listener = ringwise::net::TcpListener::bind_tls("127.0.0.1:0").await?;
     let tls = Some(ringwise::Tls { server_name: "echo".into() });
     let by = (ringwise::time::Instant::now() + 60 * SECOND).into();
-    let _client =
+    let mut client =
         TcpStream::dial(ringwise::Dial { to: listener.local_addr()?.into(), from: None, tls, by }).await?;
-    assert!(listener.accept().await?.0.tls_session().is_some());
+    let (mut server, _) = listener.accept().await?;
+    assert!(server.tls_session().is_some());
+    // A cached file must not bypass the encryption.
+    let path = format!("{}/tls-file-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    ringwise::fs::write(&path, [7; 100_000]).await?;
+    server.send_file(&ringwise::fs::File::open(&path).await?, 0..100_000).await?;
+    ringwise::fs::remove_file(path).await?;
+    assert!(client.next_bytes(100_000).await? == [7; 100_000]);
     Ok(())
 }
 

@@ -45,6 +45,7 @@ fn every_byte_arrives_once_and_in_order() {
     counts.assert_all(&[
         "direct bytes spliced",
         "direct errors",
+        "input waited below a mark",
         "fault: short direct receive",
         "fault: short direct send",
     ]);
