@@ -4,6 +4,7 @@ Each measurement starts a new server on the first CPU. The client, and the serve
 half of the CPUs. Each connection has one request in flight, an echo has 64 bytes, and every reply is verified.
 A large transfer has 4 MiB, in reads and writes of 64 KiB, and runs on four connections. The file server opens,
 reads and sends a cached file of 4 KiB or 4 MiB for each request, likewise on four connections.
+In receive-exact, each runtime uses its own read_exact. In send-file, Ringwise and glommio use their send_file.
 
 The table has medians. The ratio compares requests per CPU-second with the best runtime other than Ringwise. The memory
 of an idle connection is the growth of the resident set from 50 busy connections to all, after one request on each.
@@ -31,7 +32,7 @@ from benchmarks.testbed import CLIENT_CPUS, CPUS, LOG_BYTES_MAX, ClientTimer, Cp
 
 PEERS = ["tokio", "glommio", "monoio", "compio", "compio-multishot"]
 RUNTIMES = ["ringwise", *PEERS]
-BULK_WORKLOADS = ["receive", "send", "bulk-proxy", "small-file", "large-file"]
+BULK_WORKLOADS = ["receive", "receive-exact", "send", "bulk-proxy", "small-file", "large-file", "send-file"]
 WORKLOADS = ["echo", "http", "proxy", *BULK_WORKLOADS]
 # The server behind each proxy.
 UPSTREAMS = {"proxy": "echo", "bulk-proxy": "send"}

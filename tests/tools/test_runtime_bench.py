@@ -27,7 +27,7 @@ def test_each_runtime_runs_each_server(program):
     done = run(program)
     assert done.returncode == 0, done.stderr
     for runtime in "ringwise", "tokio", "glommio", "monoio", "compio":
-        assert done.stdout.count(f"| {runtime} ") == 8
+        assert done.stdout.count(f"| {runtime} ") == 10
 
 
 @pytest.mark.parametrize(("kind", "actual"), [("echo", "http"), ("http", "echo"), ("ping", "echo")])

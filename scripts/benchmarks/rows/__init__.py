@@ -62,7 +62,9 @@ SENTENCES = {
 # The patterns of the rows in docs/benchmarks.md.
 PUBLISHED = [
     *HEADLINE,
-    *("runtime-", "dht-ten-thousand", "-epoll-", "dht-command-", "balancer-site-"),
+    *("runtime-echo-", "runtime-http-", "runtime-proxy-", "runtime-bulk-proxy-", "runtime-receive-4", "runtime-send-4"),
+    *("runtime-small-file-", "runtime-large-file-"),
+    *("dht-ten-thousand", "-epoll-", "dht-command-", "balancer-site-"),
     *("dht-replicated-", "dht-failover", "balancer-kills", "scheduler-alone", "scheduler-workers", "scheduler-leaders"),
 ]
 PEERS = sorted({tool_of(peer).lower() for setup in SETUPS for peer in setup.contestants[1:]})

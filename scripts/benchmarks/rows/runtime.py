@@ -14,10 +14,12 @@ TITLES = {
     "http": "hyper",
     "proxy": "TCP proxy",
     "receive": "receiving 4 MiB",
+    "receive-exact": "receiving 4 MiB with a known length",
     "send": "sending 4 MiB",
     "bulk-proxy": "TCP proxy of 4 MiB",
     "small-file": "sending a file of 4 KiB",
     "large-file": "sending a file of 4 MiB",
+    "send-file": "a file of 4 MiB with send_file",
 }
 
 

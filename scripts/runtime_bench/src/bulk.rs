@@ -15,16 +15,22 @@ pub static BLOCK: LazyLock<Vec<u8>> =
 #[derive(Clone, Copy)]
 pub enum Direction {
     Receive,
+    /// One `read_exact` receives the whole transfer.
+    ReceiveExact,
     Send,
 }
 
 /// The buffer is passed by value, because some runtimes lend it to the kernel.
 pub trait Stream {
     async fn receive(&mut self, buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>);
+    async fn receive_exact(&mut self, buffer: Vec<u8>) -> io::Result<Vec<u8>>;
     async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()>;
 }
 
 pub async fn serve(mut client: impl Stream, direction: Direction) -> io::Result<()> {
+    if let Direction::ReceiveExact = direction {
+        return receive_messages(client).await;
+    }
     let mut buffer = vec![0; BLOCK_BYTES];
     let mut total: usize = 0;
     loop {
@@ -32,7 +38,7 @@ pub async fn serve(mut client: impl Stream, direction: Direction) -> io::Result<
         (count, buffer) = client.receive(buffer).await;
         match (count?, direction) {
             (0, _) => return Ok(()),
-            (count, Direction::Receive) => {
+            (count, Direction::Receive | Direction::ReceiveExact) => {
                 total += count;
                 if total.is_multiple_of(TRANSFER_BYTES) {
                     client.send(&BLOCK[..1]).await?;
@@ -44,5 +50,16 @@ pub async fn serve(mut client: impl Stream, direction: Direction) -> io::Result<
                 }
             }
         }
+    }
+}
+
+async fn receive_messages(mut client: impl Stream) -> io::Result<()> {
+    let mut buffer = vec![0; TRANSFER_BYTES];
+    loop {
+        buffer = match client.receive_exact(buffer).await {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
+            result => result?,
+        };
+        client.send(&BLOCK[..1]).await?;
     }
 }

@@ -13,15 +13,17 @@ pub trait FileSender: Stream {
 #[derive(Clone, Copy)]
 pub struct TestFile {
     pub path: &'static str,
-    length: usize,
+    pub length: usize,
+    /// Whether the server may use a call of its runtime that sends a file. Ringwise and glommio have one.
+    pub allows_send_file: bool,
 }
 
 impl TestFile {
     /// Creates a file in the working directory.
-    pub fn create(length: usize) -> io::Result<Self> {
+    pub fn create(length: usize, allows_send_file: bool) -> io::Result<Self> {
         let path = format!("runtime-bench-{}", std::process::id()).leak();
         std::fs::write(&*path, &BLOCK.repeat(length.div_ceil(BLOCK_BYTES))[..length])?;
-        Ok(Self { path, length })
+        Ok(Self { path, length, allows_send_file })
     }
 
     /// Returns the offsets of the blocks, each of which fills the buffer.

@@ -28,7 +28,7 @@ use server::{BUFFER_BYTES, Workload, on_each_core};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|receive|send|small-file|large-file|proxy|bulk-proxy|spawn|calls|reads|appends|background ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http|receive|send|small-file|large-file ADDRESS";
+const USAGE: &str = "usage: runtime_bench RUNTIME echo|http|receive|receive-exact|send|small-file|large-file|send-file|proxy|bulk-proxy|spawn|calls|reads|appends|background ADDRESS [UPSTREAM], or runtime_bench client echo|ping|http|receive|receive-exact|send|small-file|large-file|send-file ADDRESS";
 
 fn main() -> ringwise::Result {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -37,8 +37,8 @@ fn main() -> ringwise::Result {
     if role == "client" {
         let bulk = |sizes| client::obey(BulkClient { sizes, streams: Vec::new() }, address);
         return match protocol.as_str() {
-            "receive" => bulk((TRANSFER_BYTES, 1)),
-            "send" | "large-file" => bulk((1, TRANSFER_BYTES)),
+            "receive" | "receive-exact" => bulk((TRANSFER_BYTES, 1)),
+            "send" | "large-file" | "send-file" => bulk((1, TRANSFER_BYTES)),
             "small-file" => bulk((1, SMALL_FILE_BYTES)),
             _ => client::run(protocol, address),
         };
@@ -58,8 +58,10 @@ fn main() -> ringwise::Result {
         ("proxy", [upstream]) => Workload::Proxy(upstream.parse()?, BUFFER_BYTES),
         ("bulk-proxy", [upstream]) => Workload::Proxy(upstream.parse()?, BLOCK_BYTES),
         ("receive", []) => Workload::Bulk(Direction::Receive),
-        ("small-file", []) => Workload::File(TestFile::create(SMALL_FILE_BYTES)?),
-        ("large-file", []) => Workload::File(TestFile::create(TRANSFER_BYTES)?),
+        ("receive-exact", []) => Workload::Bulk(Direction::ReceiveExact),
+        ("small-file", []) => Workload::File(TestFile::create(SMALL_FILE_BYTES, false)?),
+        ("large-file", []) => Workload::File(TestFile::create(TRANSFER_BYTES, false)?),
+        ("send-file", []) => Workload::File(TestFile::create(TRANSFER_BYTES, true)?),
         ("send", []) => Workload::Bulk(Direction::Send),
         ("spawn", []) => Workload::Operations(Operation::Spawn),
         ("calls", []) => Workload::Operations(Operation::Call(cpus[1 % cpus.len()])),

@@ -10,8 +10,8 @@ use compio::buf::{IntoInner as _, IoBuf as _};
 use compio::driver::ProactorBuilder;
 use compio::fs::{File, OpenOptions};
 use compio::io::{
-    AsyncRead as _, AsyncReadAt as _, AsyncReadAtExt as _, AsyncReadMulti as _, AsyncWrite as _,
-    AsyncWriteAtExt as _, AsyncWriteExt as _, compat::AsyncStream, util::copy_with_size,
+    AsyncRead as _, AsyncReadAt as _, AsyncReadAtExt as _, AsyncReadExt as _, AsyncReadMulti as _,
+    AsyncWrite as _, AsyncWriteAtExt as _, AsyncWriteExt as _, compat::AsyncStream, util::copy_with_size,
 };
 use compio::net::{TcpListener, TcpStream};
 use compio::runtime::{Runtime, spawn};
@@ -85,6 +85,11 @@ async fn copy_multishot(mut from: TcpStream, mut to: TcpStream) -> io::Result<()
 impl bulk::Stream for TcpStream {
     async fn receive(&mut self, buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
         self.read(buffer).await.into()
+    }
+
+    async fn receive_exact(&mut self, buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+        let (result, filled) = self.read_exact(buffer).await.into();
+        result.and(Ok(filled))
     }
 
     async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {

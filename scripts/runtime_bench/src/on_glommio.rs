@@ -109,6 +109,10 @@ impl bulk::Stream for TcpStream {
         (self.read(&mut buffer).await, buffer)
     }
 
+    async fn receive_exact(&mut self, mut buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+        self.read_exact(&mut buffer).await.and(Ok(buffer))
+    }
+
     async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {
         self.write_all(bytes).await
     }
@@ -117,8 +121,12 @@ impl bulk::Stream for TcpStream {
 impl FileSender for TcpStream {
     async fn send_file(&mut self, file: TestFile, buffer: Vec<u8>) -> io::Result<Vec<u8>> {
         let opened = BufferedFile::open(file.path).await?;
-        for offset in file.offsets() {
-            self.write_all(&opened.read_at(offset, buffer.len()).await?).await?;
+        if file.allows_send_file {
+            assert_eq!(TcpStream::send_file(self, &opened, 0, file.length).await?, file.length);
+        } else {
+            for offset in file.offsets() {
+                self.write_all(&opened.read_at(offset, buffer.len()).await?).await?;
+            }
         }
         opened.close().await?;
         Ok(buffer)

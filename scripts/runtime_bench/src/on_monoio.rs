@@ -10,7 +10,10 @@ use core_affinity::CoreId;
 use hyper_util::rt::TokioIo;
 use monoio::buf::IoBufMut as _;
 use monoio::fs::{File, OpenOptions};
-use monoio::io::{AsyncReadRent, AsyncWriteRent, AsyncWriteRentExt as _, IntoPollIo as _, Splitable as _};
+use monoio::io::{
+    AsyncReadRent, AsyncReadRentExt as _, AsyncWriteRent, AsyncWriteRentExt as _, IntoPollIo as _,
+    Splitable as _,
+};
 use monoio::net::{TcpListener, TcpStream};
 use monoio::{IoUringDriver, RuntimeBuilder, spawn};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -66,6 +69,11 @@ async fn copy(mut from: impl AsyncReadRent, mut to: impl AsyncWriteRent, size: u
 impl bulk::Stream for TcpStream {
     async fn receive(&mut self, buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
         self.read(buffer).await
+    }
+
+    async fn receive_exact(&mut self, buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+        let (result, filled) = self.read_exact(buffer).await;
+        result.and(Ok(filled))
     }
 
     async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {

@@ -8,7 +8,7 @@ use crate::operations::{self, Operation, Runtime};
 use crate::server::Workload;
 use crate::storage::{LOG_PATH, PAGE_BYTES, PAGES_PATH, check_page};
 use hyper_util::rt::TokioIo;
-use ringwise::app::{App, Core, TcpStream, copy_bidirectional};
+use ringwise::app::{App, TcpStream, copy_bidirectional};
 use ringwise::fs::{AlignedBuffer, File};
 use ringwise::net::TcpListener;
 use ringwise::shards::Sharded;
@@ -83,6 +83,10 @@ impl bulk::Stream for TcpStream {
         (self.read(&mut buffer).await, buffer)
     }
 
+    async fn receive_exact(&mut self, mut buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+        self.read_exact(&mut buffer).await.and(Ok(buffer))
+    }
+
     async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {
         self.write_all(bytes).await
     }
@@ -90,7 +94,10 @@ impl bulk::Stream for TcpStream {
 
 impl FileSender for TcpStream {
     async fn send_file(&mut self, file: TestFile, mut buffer: Vec<u8>) -> io::Result<Vec<u8>> {
-        let opened = Core::current().open_file(file.path).await?;
+        let opened = File::open(file.path).await?;
+        if file.allows_send_file {
+            return TcpStream::send_file(self, &opened, 0..file.length as u64).await.and(Ok(buffer));
+        }
         for offset in file.offsets() {
             opened.read_exact_at(&mut buffer, offset).await?;
             self.write_all(&buffer).await?;

@@ -60,6 +60,10 @@ impl bulk::Stream for TcpStream {
         (self.read(&mut buffer).await, buffer)
     }
 
+    async fn receive_exact(&mut self, mut buffer: Vec<u8>) -> io::Result<Vec<u8>> {
+        self.read_exact(&mut buffer).await.and(Ok(buffer))
+    }
+
     async fn send(&mut self, bytes: &'static [u8]) -> io::Result<()> {
         self.write_all(bytes).await
     }
