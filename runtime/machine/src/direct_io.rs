@@ -74,6 +74,8 @@ pub struct Report {
     pub received: u32,
     pub sent: u32,
     pub sends: u16,
+    /// Whether the sent bytes came from a splice.
+    pub is_relayed: bool,
     /// Requests `on_writable` for the time when the runtime has no output left.
     pub awaits_drain: bool,
     /// The socket has refused a send, so that `on_writable` must also wait until the socket has room.

@@ -58,7 +58,10 @@ impl<M> TaskSockets for CoreContext<M> {
             conn.sent_at = Some(self.now.at);
             conn.sent_bytes += u64::from(report.sent);
             conn.follow_pressure(self.budget.pressure);
-            conn.follow_fast_reader(self.now.at);
+            // With a long queue, the benchmark's proxy lost a fifth of its throughput.
+            if !report.is_relayed {
+                conn.follow_fast_reader(self.now.at);
+            }
         }
         conn.read_mode = read_mode;
         let may_mark = conn.has_waiting_reader() && self.budget.pressure == BufferPressure::Low;

@@ -3,7 +3,7 @@
 use super::{plain_pair, send_file};
 use ringwise::app::App;
 use ringwise::fs;
-use ringwise::net::TcpStream;
+use ringwise::net::{TcpStream, copy_bidirectional};
 use ringwise::{Blob, Runtime, sleep, spawn, timeout};
 use std::io;
 use std::time::Duration;
@@ -88,6 +88,17 @@ async fn check_download(uses_send_file: bool) -> io::Result<()> {
     Ok(())
 }
 
+async fn check_relay() -> io::Result<()> {
+    let ([mut client, mut front], [mut back, mut origin]) = (plain_pair().await?, plain_pair().await?);
+    let queues = queues(&front);
+    spawn(async move { origin.write_all(&vec![7; 256 * BLOCK_BYTES]).await });
+    spawn(async move { copy_bidirectional(&mut front, &mut back).await });
+    client.set_recv_buffer_size(100_000)?;
+    take(&mut client, 128, Duration::ZERO).await?;
+    assert!(queues().0 <= LIMITED_QUEUE_MAX, "the client of a relay holds {:?}", queues());
+    Ok(())
+}
+
 async fn check_mark() -> io::Result<()> {
     for _ in 0..ATTEMPTS_MAX {
         let [mut client, mut server] = plain_pair().await?;
@@ -121,6 +132,7 @@ mod stalled_download_holds_little_unless_it_was_fast {
     fn on_a_real_core() {
         super::run(super::check_download(false));
         super::run(super::check_download(true));
+        super::run(super::check_relay());
     }
 }
 

@@ -315,6 +315,7 @@ impl Connection {
         };
         let received = result.map(|spliced| {
             to.direct.after_send(spliced.sent);
+            to.direct.report.is_relayed = true;
             to.write(spliced.rest);
             spliced.received
         });
