@@ -121,6 +121,7 @@ impl Group {
             self.handle_ready(ready, log);
             self.request_read_index();
         }
+        self.release_used_offer();
         self.parts.complete.clear();
         let applied = self.reported.applied;
         for id in self.reads.ready(applied) {
@@ -355,8 +356,13 @@ impl Group {
         for member in self.parts.overdue(self.time.now) {
             self.raft().report_snapshot(member, SnapshotStatus::Failure);
         }
-        // Release the offered snapshot after its transfers have ended. An offer that the library has not used yet is
-        // kept.
+    }
+
+    /// Releases the offered snapshot after its transfers have ended. An offer that the library has not used yet is kept.
+    ///
+    /// The library must have no pending messages. A pending `MsgSnapshot` needs the offer to start its transfer, and the library sends no
+    /// entries to that follower until the transfer has succeeded or failed.
+    fn release_used_offer(&mut self) {
         if self.reported.is_offer_used && self.parts.sending.is_empty() {
             self.reported.is_offer_used = false;
             self.raft().mut_store().offer = None;

@@ -1,7 +1,7 @@
-//! Tests leases, streamed snapshots, incremental replay and message sizes, on groups that exchange messages directly. The simulations
+//! Tests leases, snapshots, incremental replay and message sizes, on groups that exchange messages directly. The simulations
 //! of `dht` cover the same features with faults.
 
-use consensus::{ArchivedMessage, Change, Config, Effect, Group, Replay, Role};
+use consensus::{ArchivedMessage, Change, Config, Effect, Group, Message, Replay, Role};
 use core::time::Duration;
 use machine::{Instant, LogPosition, NodeId, Seed};
 use rkyv::rancor::Error;
@@ -15,6 +15,9 @@ struct Node {
     applied: Vec<Vec<u8>>,
     ready_reads: usize,
     is_isolated: bool,
+    /// While this is set, the node's messages wait in `outbox`.
+    is_delayed: bool,
+    outbox: Vec<(NodeId, Message)>,
 }
 
 struct Network {
@@ -52,7 +55,15 @@ impl Network {
         let seed = Seed::new(self.seed).derive("node", node.into());
         let mut group = Group::resume(NodeId(node), replay, Config::default(), seed, self.now);
         group.enable_leases();
-        Node { group, disk, applied, ready_reads: 0, is_isolated: false }
+        Node {
+            group,
+            disk,
+            applied,
+            ready_reads: 0,
+            is_isolated: false,
+            is_delayed: false,
+            outbox: Vec::new(),
+        }
     }
 
     fn restart(&mut self, node: u16) {
@@ -93,13 +104,14 @@ impl Network {
                 node.group.on_logged(self.now, LogPosition(node.disk.len() as u64));
                 for effect in effects {
                     match effect {
-                        Effect::Send { to, message } if !node.is_isolated => {
-                            sent.push((NodeId(from), to, message))
-                        }
+                        Effect::Send { to, message } if !node.is_isolated => node.outbox.push((to, message)),
                         Effect::Committed { bytes, .. } => node.applied.push(bytes.into()),
                         Effect::ReadReady { .. } => node.ready_reads += 1,
                         _ => {}
                     }
+                }
+                if !node.is_delayed {
+                    sent.extend(node.outbox.drain(..).map(|(to, message)| (NodeId(from), to, message)));
                 }
             }
             for (from, to, message) in sent {
@@ -159,6 +171,30 @@ fn a_follower_needs_a_snapshot_only_if_its_entries_were_trimmed() {
     }
     network.propose(b"later");
     assert_eq!(network.nodes[2].applied, [&b"missed"[..], b"later"]);
+}
+
+#[test]
+fn follower_catches_up_if_it_needs_a_snapshot_just_as_another_transfer_ends() {
+    let mut network = Network::new(0);
+    for node in [1, 2] {
+        network.change(Change::Learner(NodeId(node)));
+    }
+    network.nodes[2].is_delayed = true;
+    network.run(SECOND / 5);
+    network.nodes[0].group.offer_snapshot(network.now, b"state".to_vec());
+    let deadline = network.now + SECOND;
+    while network.nodes[1].group.committed() == 0 {
+        assert!(network.now < deadline, "node 1 got no snapshot");
+        network.run(STEP);
+    }
+
+    // The leader receives the last acknowledgement of node 1 and the heartbeat responses of node 2 between two calls of `effects`.
+    network.nodes[2].is_delayed = false;
+    network.run(SECOND);
+    network.propose(b"later");
+    for node in [1, 2] {
+        assert_eq!(network.nodes[node].applied, [b"later"], "node {node}");
+    }
 }
 
 #[test]
