@@ -92,20 +92,35 @@ fn next_leader_sends_an_unsent_assignment_as_the_same_attempt() {
     });
 }
 
+/// Kills the worker of a running job, and checks that the second attempt runs on another worker. Returns how long the move took.
+fn move_job(cluster: &mut Cluster, before_kill: impl FnOnce(&mut Cluster)) -> Result<Duration, String> {
+    cluster.submit(job(6000), None);
+    until_job(cluster, "it runs", |job| job.state == JobState::Running)?;
+    let worker = cluster.leaders_job(0).and_then(|job| job.worker).ok_or("nobody has it")?;
+    before_kill(cluster);
+    kill(cluster, worker);
+    let died = cluster.simulation.now();
+    until_job(cluster, "it runs elsewhere", |job| {
+        job.state == JobState::Running && job.worker != Some(worker)
+    })?;
+    assert_eq!(cluster.leaders_job(0).map(|job| job.attempt), Some(2));
+    Ok(cluster.simulation.now().since(died))
+}
+
 #[test]
 fn job_runs_on_another_worker_within_two_seconds_after_its_worker_dies() {
     over_seeds(|mut cluster| {
-        cluster.submit(job(6000), None);
-        until_job(&mut cluster, "it runs", |job| job.state == JobState::Running)?;
-        let worker = cluster.leaders_job(0).and_then(|job| job.worker).ok_or("nobody has it")?;
-        kill(&mut cluster, worker);
-        let died = cluster.simulation.now();
-        until_job(&mut cluster, "it runs elsewhere", |job| {
-            job.state == JobState::Running && job.worker != Some(worker)
-        })?;
-        let took = cluster.simulation.now().since(died);
+        // The bound assumes healthy disks and links. Three commits follow the lease of 1.5 s, and `Faults::rough` can delay each by 300 ms.
+        let took = move_job(&mut cluster, |cluster| cluster.simulation.stop_faults())?;
         assert!(took <= Duration::from_secs(2), "moving the job to another worker took {took:?}");
-        assert_eq!(cluster.leaders_job(0).map(|job| job.attempt), Some(2));
+        settle(&mut cluster)
+    });
+}
+
+#[test]
+fn job_of_a_dead_worker_moves_despite_slow_disks_and_links() {
+    over_seeds(|mut cluster| {
+        move_job(&mut cluster, |_| {})?;
         settle(&mut cluster)
     });
 }
