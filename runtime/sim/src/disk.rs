@@ -94,6 +94,8 @@ pub(crate) struct Log {
     watermark: Watermark,
     /// The end of the log when this process last began a snapshot.
     attempted_at: LogPosition,
+    /// The bytes of records that may follow `attempted_at` without waiting for the snapshot. It is `None` if space is not measured.
+    margin_bytes: Option<u64>,
     /// The result of `Context::is_snapshot_needed`.
     pub(crate) needs_snapshot: bool,
 }
@@ -165,7 +167,14 @@ impl Log {
 
     /// Returns whether a commit can begin and has something to write.
     pub(crate) fn wants_commit(&self) -> bool {
-        !self.busy && !self.failed && self.next > self.claimed
+        !self.busy && !self.failed && self.next > self.claimed && !self.holds_records()
+    }
+
+    /// As in the reactor, records wait if they would take the space that a snapshot needs. Here they wait for its current write.
+    fn holds_records(&self) -> bool {
+        self.snapshot_write.is_some()
+            && self.claimed >= self.attempted_at
+            && self.margin_bytes.is_some_and(|margin| self.next.0 - self.attempted_at.0 > margin)
     }
 
     pub(crate) fn wants_snapshot_write(&self) -> bool {
@@ -197,7 +206,11 @@ impl Log {
         let log = self.record_bytes();
         let since_attempt = log.min(self.next.0 - self.attempted_at.0);
         let usage = DiskUse { free, snapshot: bytes_of(&self.snapshot), log, since_attempt };
-        self.needs_snapshot = self.parts.is_empty() && self.saving.is_empty() && usage.needs_snapshot();
+        let is_saving = !self.parts.is_empty() || !self.saving.is_empty();
+        self.needs_snapshot = !is_saving && usage.needs_snapshot();
+        if !is_saving {
+            self.margin_bytes = Some(free.checked_sub(usage.snapshot).unwrap_or(free) / 4);
+        }
     }
 
     pub(crate) fn begin(&mut self, lying: bool) {
