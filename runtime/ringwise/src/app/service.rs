@@ -1,4 +1,4 @@
-//! The service that runs an [`App`]. It passes each [event](events) to its executor or to its other [parts](parts).
+//! The service that runs an [`App`]. It passes each [event](events) to its executor or to its other [parts].
 
 mod events;
 mod parts;

@@ -27,7 +27,7 @@ pub fn block_on<F: IntoFuture>(future: F) -> Result<F::Output, ExitError> {
     Builder::new().block_on(future)
 }
 
-/// Chooses the cores of a runtime for [tasks](crate::guide::tasks). The defaults are those of [`block_on`](crate::block_on).
+/// Chooses the cores of a runtime for [tasks](crate::guide::tasks). The defaults are those of [`block_on`].
 ///
 /// ```
 /// let runtime = ringwise::Builder::new().cores(4).pinned(true);
@@ -75,7 +75,7 @@ impl Builder {
         Self { tls: Some(config), ..self }
     }
 
-    /// Like [`block_on`](crate::block_on), with these settings.
+    /// Like [`block_on`], with these settings.
     ///
     /// # Errors
     /// Fails if the runtime cannot start or continue, or if the caller is a task.
