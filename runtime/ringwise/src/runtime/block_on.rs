@@ -14,14 +14,16 @@ pub(crate) type PlainService = crate::app::AppService;
 pub(crate) type PlainService = crate::executor::service::TaskService;
 pub(crate) type PlainConfig = <PlainService as Service>::Config;
 
-#[expect(private_bounds, reason = "all methods are private")]
-impl<C: Program> Runtime<C> {
+impl<C> Runtime<C> {
     /// Runs the future as the main task of the service `T`, whose default name is `kind`.
     pub(super) fn block_on_as<T: Service<Config = C>, F: IntoFuture>(
         mut self,
         kind: &'static str,
         future: F,
-    ) -> Result<F::Output, ExitError> {
+    ) -> Result<F::Output, ExitError>
+    where
+        C: Program,
+    {
         if LocalCore::try_current().is_some() {
             return Err(ExitError::misuse("a task cannot call `block_on`: await the future instead"));
         }

@@ -4,10 +4,12 @@ use super::Runtime;
 use crate::executor::{Process, Program};
 use reactor::{ExitError, RuntimeConfig, Signals, fatal};
 
-#[expect(private_bounds, reason = "all methods are private")]
-impl<C: Program> Runtime<C> {
+impl<C> Runtime<C> {
     /// Adapts the program to real cores. Returns its process, and the signals that the run must use.
-    pub(super) fn prepare_tasks(&mut self) -> Result<(Process, Signals), ExitError> {
+    pub(super) fn prepare_tasks(&mut self) -> Result<(Process, Signals), ExitError>
+    where
+        C: Program,
+    {
         // The threads and programs that a task starts would inherit the one CPU of a pinned core.
         self.settings.pinned &= self.pins_tasks || !self.settings.cores.is_empty();
         let (process, signals) = Process::real();
@@ -21,7 +23,10 @@ impl<C: Program> Runtime<C> {
         self,
         name: &'static str,
         run: impl FnOnce(RuntimeConfig<C>) -> Result<(), ExitError>,
-    ) -> Result<(), ExitError> {
+    ) -> Result<(), ExitError>
+    where
+        C: Program,
+    {
         #[cfg(feature = "tokio-runtime")]
         let run = |settings| crate::executor::tokio_runtime::run_beside(settings, run);
         let (settings, _metrics) = self.prepare(name)?;
