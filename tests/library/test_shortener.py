@@ -66,7 +66,7 @@ def test_failed_webhook_is_logged_and_does_not_fail_the_request(tmp_path):
     with shortener(tmp_path, f"http://127.0.0.1:{claim()}") as (process, base):
         assert send("POST", f"{base}/links", json=LINK).status_code == 201
         stop(process)
-        assert "a spawned task failed" in process.logged()
+        assert "the webhook has failed" in process.logged()
 
 
 def test_pipelined_requests_are_answered_after_a_half_close(tmp_path):
