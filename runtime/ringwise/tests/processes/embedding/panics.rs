@@ -2,19 +2,43 @@
 
 use super::End::Status;
 use super::{runtime, serve};
-use ringwise::app::App;
+use ringwise::app::{App, HttpError};
 use ringwise::{ConnId, Context, CoreId, Input, Service};
 use std::future::pending;
 use std::time::Duration;
 use std::{panic, thread};
 
 super::cases! {
+    error_of_a_spawned_task_is_only_logged => Status(0), "a spawned task failed: planted\n";
     app_survives_the_panics_of_tasks_and_threads => Status(0), "task\nclosure\nthread\nafterwards\n";
     panic_of_a_service_is_fatal_despite_a_later_hook_and_a_stuck_core => Status(101), "caught\nservice\n";
     panic_of_a_server_on_another_thread_is_fatal => Status(101), "on_ready\n";
     panic_of_a_core_is_an_error_of_block_on => Status(0), "state\nstate\n";
     panic_in_on_ready_reaches_the_caller_of_block_on => Status(0), "on_ready\n";
     panic_in_on_ready_leaves_try_run_after_the_cores => Status(0), "dropped\ndropped\nreturned\n";
+}
+
+struct PrintErrors;
+
+impl log::Log for PrintErrors {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        println!("{}", record.args());
+    }
+
+    fn flush(&self) {}
+}
+
+fn error_of_a_spawned_task_is_only_logged() {
+    log::set_logger(&PrintErrors).unwrap();
+    log::set_max_level(log::LevelFilter::Error);
+    serve(async |core| {
+        core.spawn(async { Err(HttpError::new(500, "planted")) });
+        Ok(())
+    });
 }
 
 fn set_hook() {
