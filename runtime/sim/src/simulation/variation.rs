@@ -1,4 +1,4 @@
-//! What the seeds of [`Runs::vary_order`](crate::Runs::vary_order) vary beyond those of other simulations. Without that setting, nothing
+//! Draws the additional delays and cuts of [`Runs::vary_order`](crate::Runs::vary_order). Without that setting, nothing
 //! here draws another random number.
 //!
 //! The usual durations lie in narrow ranges, in which one message never overtakes a chain of three. Real ones have long tails. Each seed

@@ -1,4 +1,4 @@
-//! What the log, its snapshots and the blob store keep after a fault. Each test lists all outcomes that some seed produces.
+//! Checks the log, its snapshots and the blob store after a fault. Each test lists all outcomes that some seed produces.
 
 use machine::{
     BlobEvent, BlobKey, BlobRequest, ConnId, Context, CoreId, Input, LogPosition, NodeId, Recovered,
@@ -12,7 +12,7 @@ const NODE: NodeId = NodeId(0);
 const KEY: BlobKey = BlobKey([1; 32]);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// What the service does when it starts with an empty log.
+/// The action of a service that starts with an empty log.
 #[derive(Clone, Copy)]
 enum Action {
     Append,
