@@ -199,6 +199,15 @@ def test_a_download_into_the_directory_is_no_restore(tmp_path, ending, change):
     assert value(volume) == b"new"
 
 
+def test_a_download_during_a_slow_start_is_no_restore(tmp_path):
+    slowly = ["strace", "-D", "-o", "/dev/null", "-e", "inject=inotify_add_watch:delay_enter=1s"]
+    volume = Volume(tmp_path / "data").start(under=slowly)
+    volume.download_into_place().write("SET", "key", "new").kill()
+    next_tick()
+    NO_RESTORES["mode"](volume.dump, volume.path)
+    assert value(volume) == b"new"
+
+
 @pytest.mark.parametrize("place", [os.rename, shutil.copy2], ids=["mv", "cp -p"])
 def test_a_download_that_is_put_in_place_is_restored(tmp_path, place):
     volume = Volume(tmp_path / "data").start().write("SET", "key", "old").save().download(tmp_path / "backup")

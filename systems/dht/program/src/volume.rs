@@ -105,11 +105,14 @@ impl<'a> Volume<'a> {
     pub(crate) fn on_recovered(&self) -> impl FnOnce() + use<> {
         let data = self.files.data.map(Path::to_owned);
         let has_recovered = self.has_recovered.clone();
-        let dumps = self.dumps.clone();
+        // The cores already serve clients when the step runs.
+        let downloads = self.dumps.clone().and_then(DumpFiles::watch_downloads);
         move || {
             has_recovered.store(true, Ordering::Relaxed);
             data.iter().for_each(|data| Marker::write(OwnLog(data), false));
-            dumps.into_iter().for_each(DumpFiles::watch_downloads);
+            if let Some(downloads) = downloads {
+                downloads.start();
+            }
         }
     }
 

@@ -18,6 +18,7 @@ use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use cli::process::logs::{self, Level};
 use dht::FullConfig;
 use dht::dumps::{DumpDirectory, DumpFile, DumpPlan, DumpSettings, SaveIntervals};
+use downloads::Watch;
 use dump::Dump;
 use machine::WallTime;
 use reactor::ExitError;
@@ -150,10 +151,8 @@ impl DumpFiles {
     }
 
     /// Without inotify, the next start relies on the change time of a download.
-    pub(super) fn watch_downloads(self: Arc<Self>) {
-        if self.record.is_some() && self.role.is_none() {
-            drop(downloads::watch(self));
-        }
+    pub(super) fn watch_downloads(self: Arc<Self>) -> Option<Watch> {
+        (self.record.is_some() && self.role.is_none()).then(|| Watch::new(self).ok())?
     }
 
     /// If this record is lost, the next start compares the log with the mark of the last dump instead.

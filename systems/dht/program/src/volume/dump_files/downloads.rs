@@ -11,30 +11,44 @@ use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::io::Errno;
 use std::io;
 use std::mem::MaybeUninit;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 /// This holds an event with the longest file name.
 const EVENT_BYTES: usize = 1024;
 
-/// Starts a thread that sleeps until a file of the directory has been written.
-pub(super) fn watch(files: Arc<DumpFiles>) -> io::Result<()> {
-    let events = inotify::init(CreateFlags::CLOEXEC)?;
-    inotify::add_watch(&events, &files.directory, WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO)?;
-    let run = move || {
+/// Collects the events of the directory from its creation on, so a download that ends before [`start`](Self::start) is not missed.
+pub(in crate::volume) struct Watch {
+    events: OwnedFd,
+    files: Arc<DumpFiles>,
+}
+
+impl Watch {
+    pub(super) fn new(files: Arc<DumpFiles>) -> io::Result<Self> {
+        let events = inotify::init(CreateFlags::CLOEXEC)?;
+        inotify::add_watch(&events, &files.directory, WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO)?;
+        Ok(Self { events, files })
+    }
+
+    /// Starts a thread that sleeps until a file of the directory has been written.
+    pub(in crate::volume) fn start(self) {
+        drop(std::thread::Builder::new().name("dht-downloads".to_owned()).spawn(|| self.run()));
+    }
+
+    fn run(self) {
         let mut buffer = [MaybeUninit::uninit(); EVENT_BYTES];
-        let mut reader = inotify::Reader::new(events, &mut buffer);
-        let rdb_name = files.settings().snapshot_name().as_bytes();
+        let mut reader = inotify::Reader::new(self.events, &mut buffer);
+        let rdb_name = self.files.settings().snapshot_name().as_bytes();
         loop {
             match reader.next() {
                 Ok(event) if event.file_name().is_some_and(|name| name.to_bytes() == rdb_name) => {
-                    record(&files)
+                    record(&self.files)
                 }
                 Ok(_) | Err(Errno::INTR) => {}
                 Err(_) => return,
             }
         }
-    };
-    std::thread::Builder::new().name("dht-downloads".to_owned()).spawn(run).map(drop)
+    }
 }
 
 fn record(files: &DumpFiles) {
