@@ -200,6 +200,21 @@ def test_a_module_of_the_client_counts_as_it_was_imported(copies):
     assert copies.call("copyable", then=f"Pool().submit(tasks.copyable).result()\n{change}{reload}") == "2 by name"
 
 
+def test_code_that_autoreload_has_replaced_is_never_silently_stale(copies):
+    copies.serve()
+    replace = """
+assert Pool().submit(tasks.copyable).result() == "1 by name"
+path, scope = pathlib.Path(tasks.__file__), {}
+path.write_text(path.read_text().replace("{RATE} by", "new by").replace("return RATE\\n", "return 'new'\\n"))
+exec(path.read_text(), scope)
+tasks.copyable.__code__, tasks.uncopyable.__code__ = scope["copyable"].__code__, scope["uncopyable"].__code__
+__import__("time").sleep(ringwise.manifest.EDIT_CHECK_SECONDS_MAX)
+"""
+    assert copies.call("copyable", then=replace).startswith("new by")
+    edit(copies.client / "store/tasks.py", FILES["store/tasks.py"])
+    assert copies.call("uncopyable", then=replace) == "1, differs: store.tasks"
+
+
 def test_a_program_can_insist_on_copies(copies):
     copies.serve()
     then = "import cloudpickle, store\ncloudpickle.register_pickle_by_value(store)\ntasks.RATE = 5"

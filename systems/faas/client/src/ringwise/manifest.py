@@ -2,6 +2,7 @@
 
 The project consists of the packages outside site-packages and the standard library that the program has imported or
 may import. An imported module has the hash that its file had at the import, because that is the code that runs here.
+After an edit of the file that is unknown, so the module matches no worker's until it is imported again.
 """
 
 from __future__ import annotations
@@ -27,6 +28,9 @@ from .nested import RELAY
 ENTRIES_MAX = 20_000
 # The kernel rounds a process's start time down to 10 ms, and Python takes longer than that to start.
 START_SLACK_SECONDS = 0.02
+# Looking for edited files takes at most this share of the time of a program that submits without a pause.
+EDIT_CHECK_SHARE = 0.02
+EDIT_CHECK_SECONDS_MAX = 0.1
 # These two values stand in for a hash. See project.py of the worker.
 UNCHECKED, UNKNOWN = "", "unknown"
 
@@ -98,7 +102,8 @@ class Project:
         self.started = _start_time()
         self.imported: dict[str, str] = {}  # The hash of each file when it was imported.
         self.files: dict[str, str] = {}  # The latest result of `imported_files`.
-        self.reloads = 0  # How often a file has been imported again after an edit.
+        self.reloads = 0  # How often the code of an imported file may have changed.
+        self.next_edit_check = 0.0
         self.module_count = 0  # The size of `sys.modules` when `latest` was built, or 0 if it is outdated.
         self.latest = Manifest({}, b"", b"")
         self.sent: dict[str, tuple[str, str]] = {}  # The path and source of the modules that functions import.
@@ -135,6 +140,18 @@ class Project:
         self.files = files
         return files
 
+    def _notice_edits(self) -> None:
+        """Forgets the hashes of edited files, because IPython's autoreload replaces their code without an import."""
+        if (began := time.monotonic()) < self.next_edit_check:
+            return
+        cpu_began = time.thread_time()
+        for path in self.files.values():
+            if self.imported[path] != UNKNOWN and _read(path)[0] not in (self.imported[path], UNKNOWN):
+                self.imported[path], self.module_count = UNKNOWN, 0
+                self.reloads += 1
+        pause = (time.thread_time() - cpu_began) / EDIT_CHECK_SHARE
+        self.next_edit_check = began + min(pause, EDIT_CHECK_SECONDS_MAX)
+
     def include(self, sources: dict[str, tuple[str, str]]) -> None:
         """Ensures that the manifest covers the current version of the modules that a function imports."""
         if not sources.items() <= self.sent.items():
@@ -142,10 +159,12 @@ class Project:
             self.manifest()
 
     def manifest(self) -> Manifest:
-        """Returns the manifest, which is built again after each import."""
+        """Returns the manifest, which is built again after each import or edit."""
         if RELAY is not None:  # The tasks that a task submits belong to the project of that task.
             self.latest = Manifest(*RELAY.manifest)
-        elif self.module_count != len(sys.modules):
+            return self.latest
+        self._notice_edits()
+        if self.module_count != len(sys.modules):
             count, hashes = len(sys.modules), self._hashes()
             packed = zlib.compress(json.dumps(hashes, sort_keys=True).encode())
             prefix = b"\x80\x04Vringwise.manifest\n0B" + struct.pack("<I", len(packed)) + packed + b"0"
