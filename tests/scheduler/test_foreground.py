@@ -230,3 +230,31 @@ def test_replaced_containers_run_no_occurrence_twice(node, full):
         times = (node.home / name).read_text().split()
         assert len(times) == len(set(times)) > replacements
     assert first_job in [record["job"] for record in node.status("echo")["jobs"][0]["recent"]]
+
+
+@pytest.mark.parametrize("is_init", [False, True], ids=["plain", "PID 1"])
+def test_sigquit_stops_it_as_it_stops_supercronic(node, is_init):
+    job = f"trap 'echo stopping; exit 0' TERM; grep SigBlk /proc/self/status; {AWAIT_GATE}"
+    process = cron(node, f"@reboot {job}", prefix=container("true") if is_init else ())
+    assert int(logged(process, r"SigBlk:\s+(\w+)")[1], 16) == 0
+    children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
+    os.kill(int(children.read_text()) if is_init else process.pid, signal.SIGQUIT)
+    assert process.wait(WAIT_SECONDS_MAX) == 0 and "] stopping" in process.logged()
+
+
+@pytest.mark.parametrize(
+    "setup",
+    [
+        "cp zone /etc/localtime",
+        "cp zone /etc/localtime; echo Etc/UTC > /etc/timezone",
+        "ln -s /usr/share/zoneinfo/Etc/UTC /etc/localtime; mount --bind zone /etc/localtime",
+        "ln -s /usr/share/zoneinfo/Europe/Berlin /etc/localtime; mount --bind zone /etc/localtime",
+        "echo Etc/UTC > /etc/timezone; export TZ=JST-9",
+    ],
+    ids=["copy", "outdated name", "mount onto UTC", "mount onto a city", "TZ without a name"],
+)
+def test_schedules_have_the_zone_that_date_shows(node, setup):
+    (node.home / "zone").write_bytes(Path("/usr/share/zoneinfo/Asia/Tokyo").read_bytes())
+    prefix = container(f"mount -t tmpfs none /etc; unset TZ; {setup}")
+    process = cron(node, f"{EVERY_SECOND} echo $(date +%:z) $SCHEDULED_TIME", prefix=prefix)
+    assert logged(process, r"\[echo\] (\S+) \S+(\S{6})\n").groups() == ("+09:00", "+09:00")

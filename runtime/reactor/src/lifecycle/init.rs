@@ -5,7 +5,7 @@
 
 use super::fatal::ExitError;
 use crate::syscall::check;
-use libc::{SIGCHLD, SIGHUP, SIGINT, SIGTERM, SIGUSR2};
+use libc::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR2};
 use std::fs::{self, File};
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -30,7 +30,7 @@ pub fn fork_if_init() -> Result<(), ExitError> {
     if std::process::id() != 1 || fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() > 1) {
         return Ok(());
     }
-    let awaited = signal_set(&[SIGCHLD, SIGTERM, SIGINT, SIGHUP, SIGUSR2]);
+    let awaited = signal_set(&[SIGCHLD, SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR2]);
     // SAFETY: the set is initialised, and no other thread can hold a lock during the fork.
     let forked = unsafe {
         libc::signal(SIGCHLD, libc::SIG_DFL);
@@ -43,7 +43,7 @@ pub fn fork_if_init() -> Result<(), ExitError> {
         std::process::exit(wait_for(program, &awaited));
     }
     HAS_FORKED.store(true, Ordering::Relaxed);
-    // SIGHUP and SIGUSR2 stay blocked, so they do not end the container of a program that does not handle them.
+    // SIGHUP, SIGQUIT and SIGUSR2 stay blocked, so they do not end the container of a program that does not handle them.
     let unblocked = signal_set(&[SIGCHLD, SIGTERM, SIGINT]);
     // SAFETY: the set is initialised, and `setpgid` takes only integers.
     unsafe {

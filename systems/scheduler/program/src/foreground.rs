@@ -47,6 +47,9 @@ pub(super) fn run(args: Cron) -> Result<(), ExitError> {
     logs::want(serve.common.log_level, serve.common.log_format);
     // Scripts send this signal to make supercronic reload its file.
     let _ = SigSet::from(Signal::SIGUSR2).thread_block();
+    // PID 1 leaves this signal blocked. Until the node starts, there is nothing to drain.
+    let quit = SigSet::from(Signal::SIGQUIT);
+    let _ = quit.thread_unblock();
     let crontab = FollowedCrontab::open(args.file, args.overlapping, serve.common.drain_timeout)?;
     if args.test {
         crontab.listing().for_each(|line| logs::print(&line));
@@ -79,7 +82,10 @@ pub(super) fn run(args: Cron) -> Result<(), ExitError> {
         options.work.auth_file.clone(),
         DialOptions::default(),
     );
+    let _ = quit.thread_block();
     node::run_with(&options, NodeKind::Server, move |ready| {
+        // SIGQUIT is the stop signal of base images such as nginx and php-fpm.
+        std::thread::spawn(move || quit.wait().map(|_| reactor::terminate()));
         std::thread::spawn(move || {
             let on_loaded = || {
                 logs::announce(&ready);

@@ -3,6 +3,7 @@
 
 mod convert;
 mod kept_names;
+mod machine_zone;
 mod names;
 mod random;
 pub(super) mod supercronic;
@@ -12,6 +13,7 @@ use super::submit::read_text;
 use clap::Args;
 use cli::process::logs::{self, Level, print};
 use convert::{Remark, Source, convert};
+use machine_zone::machine_zone;
 pub(super) use names::slug;
 use reactor::ExitError;
 use std::fs::read_to_string;
@@ -150,14 +152,6 @@ fn current_user(accounts: &[Account<'_>]) -> Option<String> {
     let uid = std::fs::metadata("/proc/self").ok()?.uid();
     let listed = accounts.iter().find(|account| account.uid == uid).map(|account| account.name.to_owned());
     Some(listed.or_else(|| std::env::var("LOGNAME").ok()).unwrap_or_else(|| uid.to_string()))
-}
-
-fn machine_zone() -> Option<String> {
-    match jiff::tz::TimeZone::try_system() {
-        // The zone has no name if /etc/localtime is a copy instead of a link.
-        Ok(zone) => zone.iana_name().map(str::to_owned).or_else(|| read_trimmed("/etc/timezone")),
-        Err(_) => Some("UTC".to_owned()),
-    }
 }
 
 /// Debian's cron ignores the `PATH` of /etc/environment. Other systems get that value, because some of them, such as Ubuntu, use it.

@@ -6,7 +6,7 @@
 use super::super::report::entries;
 use super::convert::Remark;
 use super::kept_names::{Line, kept_names};
-use super::machine_zone;
+use super::machine_zone::machine_zone;
 use super::names::job_names;
 use super::syntax::{shorten_names, split_word, unquote};
 use crate::cron::CRONTAB_VARIABLE;
