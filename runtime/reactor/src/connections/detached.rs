@@ -38,6 +38,7 @@ pub(super) struct Detached {
     pub(super) reset: ResetState,
     is_over_high: bool,
     is_accepted: bool,
+    has_short_queue: bool,
     /// The bytes that the service has charged to the buffer budget, if the connection counts towards it.
     pub(super) service_bytes: Option<usize>,
     has_rx_timestamps: bool,
@@ -64,6 +65,7 @@ impl Detached {
             reset: conn.reset,
             is_over_high: conn.is_over_high,
             is_accepted: conn.is_accepted,
+            has_short_queue: conn.has_short_queue,
             service_bytes: conn.charge.map(|charge| charge.service_bytes),
             has_rx_timestamps: conn.has_rx_timestamps,
             sent_at: conn.sent_at,
@@ -86,6 +88,7 @@ impl Detached {
             _permit: self.permit,
             is_over_high: self.is_over_high,
             is_accepted: self.is_accepted,
+            has_short_queue: self.has_short_queue,
             has_rx_timestamps: self.has_rx_timestamps,
             sent_at: self.sent_at,
             sent_bytes: self.sent_bytes,

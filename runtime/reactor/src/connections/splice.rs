@@ -2,11 +2,12 @@
 //!
 //! All relays of a core share one pipe, so a relay needs no further descriptors. The pipe is always emptied before a call returns.
 
+use super::send_calls::{is_reset, is_sigpipe_ignored};
 use machine::direct_io::Spliced;
 use std::cell::Cell;
 use std::io::{self, PipeReader, PipeWriter, Read as _};
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
-use std::ptr::{null, null_mut};
+use std::ptr::null_mut;
 
 /// A pipe holds one fragment for each page of its size, however short the fragment is.
 const PIPE_BYTES: libc::c_int = 256 * 1024;
@@ -29,9 +30,8 @@ pub(super) fn relay(
         let sent = splice(reader.as_fd(), to, received);
         let mut rest = vec![0; received - sent.as_ref().unwrap_or(&0)];
         reader.read_exact(&mut rest).expect("the pipe holds the bytes that were not sent");
-        // A splice that has moved any bytes discards the socket's error. A reset would then look like the end of that socket's input.
-        let is_reset = sent.is_ok() && !rest.is_empty() && socket2::SockRef::from(&to).peer_addr().is_err();
-        let sent = if is_reset { Err(machine::errno::ECONNRESET.into()) } else { sent };
+        let has_failed = sent.is_ok() && !rest.is_empty() && is_reset(to);
+        let sent = if has_failed { Err(machine::errno::ECONNRESET.into()) } else { sent };
         Spliced { received, sent, rest }
     });
     PIPE.set(Some((reader, writer)));
@@ -39,15 +39,8 @@ pub(super) fn relay(
     (!matches!(number, Some(libc::ENOSYS | libc::EPERM | libc::EINVAL))).then_some(result)
 }
 
-/// splice(2) has no `MSG_NOSIGNAL`, so it is used only if SIGPIPE is ignored, which is Rust's default.
 fn new_pipe() -> Option<(PipeReader, PipeWriter)> {
-    // SAFETY: the structure is valid when zeroed, and the call only reads the signal's action.
-    let action = unsafe {
-        let mut action: libc::sigaction = std::mem::zeroed();
-        libc::sigaction(libc::SIGPIPE, null(), &raw mut action);
-        action.sa_sigaction
-    };
-    let (reader, writer) = if action == libc::SIG_IGN { io::pipe().ok()? } else { return None };
+    let (reader, writer) = if is_sigpipe_ignored() { io::pipe().ok()? } else { return None };
     // SAFETY: no memory is passed. If the user's pipes have reached their limit, the default size stays.
     unsafe { libc::fcntl(writer.as_raw_fd(), libc::F_SETPIPE_SZ, PIPE_BYTES) };
     Some((reader, writer))

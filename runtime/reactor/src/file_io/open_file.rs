@@ -1,6 +1,6 @@
 //! An open file, and the calls on it that cannot wait for a disk.
 
-use crate::connections::send_file;
+use crate::connections::{is_reset, is_sigpipe_ignored, send_file};
 use crate::syscall::{FileSystem, append_from, check};
 use machine::Instant;
 use machine::file_io::{CachedReads, FileLock, OpenFlags};
@@ -155,8 +155,8 @@ impl CachedReads for OpenFile {
     }
 
     fn send(&self, to: BorrowedFd<'_>, count: usize, offset: u64) -> Option<io::Result<usize>> {
-        let result =
-            self.is_cached(count, offset).then(|| send_file(to.as_raw_fd(), &self.file, offset, count))?;
+        let is_possible = is_sigpipe_ignored() && self.is_cached(count, offset);
+        let result = is_possible.then(|| send_file(to.as_raw_fd(), &self.file, offset, count))?;
         match result.as_ref().map_err(io::Error::kind) {
             // These errors concern the file, or a sandbox that forbids the call.
             Err(
@@ -165,6 +165,7 @@ impl CachedReads for OpenFile {
                 | ErrorKind::Unsupported
                 | ErrorKind::PermissionDenied,
             ) => None,
+            Ok(sent) if *sent < count && is_reset(to) => Some(Err(machine::errno::ECONNRESET.into())),
             Ok(_) | Err(_) => Some(result),
         }
     }
@@ -175,6 +176,25 @@ mod tests {
     use super::super::paths;
     use super::*;
     use std::os::unix::fs::FileExt;
+
+    #[test]
+    fn a_file_is_not_sent_while_sigpipe_would_end_the_process() {
+        const VARIABLE: &str = "RINGWISE_TEST_DEFAULT_SIGPIPE";
+        // The action of a signal is the same for all threads, so the test repeats itself in a process of its own.
+        if std::env::var_os(VARIABLE).is_none() {
+            let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+            let output = command.arg("while_sigpipe_would_end").env(VARIABLE, "1").output().unwrap();
+            return assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+        }
+        let path = std::env::temp_dir().join(format!("default-sigpipe-{}", std::process::id()));
+        std::fs::write(&path, [7; 4096]).unwrap();
+        let opened = paths::open(&path, OpenFlags { read: true, ..OpenFlags::default() }).unwrap();
+        std::fs::remove_file(path).unwrap();
+        let (socket, _) = std::os::unix::net::UnixStream::pair().unwrap();
+        // SAFETY: the call takes only integers.
+        unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
+        assert!(opened.send(std::os::fd::AsFd::as_fd(&socket), 4096, 0).is_none());
+    }
 
     #[test]
     fn range_with_a_missing_page_is_not_cached() {
