@@ -18,7 +18,7 @@ use crate::exchange::import::redis_files::{FileSettings, RedisFile};
 use cli::process::logs::{self, Level};
 use dht::FullConfig;
 use dht::dumps::{DumpDirectory, DumpFile, DumpPlan, DumpSettings, SaveIntervals};
-use downloads::Watch;
+use downloads::DownloadWatcher;
 use dump::Dump;
 use machine::WallTime;
 use reactor::ExitError;
@@ -151,8 +151,8 @@ impl DumpFiles {
     }
 
     /// Without inotify, the next start relies on the change time of a download.
-    pub(super) fn watch_downloads(self: Arc<Self>) -> Option<Watch> {
-        (self.record.is_some() && self.role.is_none()).then(|| Watch::new(self).ok())?
+    pub(super) fn watch_downloads(self: Arc<Self>) -> Option<DownloadWatcher> {
+        (self.record.is_some() && self.role.is_none()).then(|| DownloadWatcher::new(self).ok())?
     }
 
     /// If this record is lost, the next start compares the log with the mark of the last dump instead.

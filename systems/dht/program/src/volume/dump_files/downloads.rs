@@ -18,12 +18,12 @@ use std::sync::Arc;
 const EVENT_BYTES: usize = 1024;
 
 /// Collects the events of the directory from its creation on, so a download that ends before [`start`](Self::start) is not missed.
-pub(in crate::volume) struct Watch {
+pub(in crate::volume) struct DownloadWatcher {
     events: OwnedFd,
     files: Arc<DumpFiles>,
 }
 
-impl Watch {
+impl DownloadWatcher {
     pub(super) fn new(files: Arc<DumpFiles>) -> io::Result<Self> {
         let events = inotify::init(CreateFlags::CLOEXEC)?;
         inotify::add_watch(&events, &files.directory, WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO)?;
