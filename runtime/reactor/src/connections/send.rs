@@ -20,8 +20,9 @@ use std::sync::Arc;
 /// reading is recorded as the time of every send in the batch. Each send takes microseconds, so the recorded times are
 /// accurate only if the batch is small.
 const SENDS_PER_CLOCK_READING: usize = 8;
-/// The number of sends in one batch when receive timestamps are disabled. One system call submits the whole batch.
-const SENDS_PER_CALL: usize = 1024;
+/// One flush handles at most this many connections, which takes about 5 ms. The others keep their order, and wait for the next turn. A turn
+/// handles fewer completions, so only an event that writes to many connections reaches this bound.
+const FLUSHED_MAX: usize = 1024;
 /// In one turn, at most this many chunks of a connection's output are encrypted and sent. At about 48 KiB per chunk, that is 1.5 MB. The
 /// rest waits for a later turn.
 const ENCRYPTED_SENDS_MAX: usize = 32;
@@ -183,8 +184,9 @@ impl<M> CoreContext<M> {
         let mut dirty = std::mem::take(&mut self.connections.dirty);
         let mut results = std::mem::take(&mut self.connections.send_results);
         let has_timestamps = self.connections.rx_timestamps.is_some();
-        let most = if has_timestamps { SENDS_PER_CLOCK_READING } else { SENDS_PER_CALL };
-        for some in dirty.chunks(most) {
+        let most = if has_timestamps { SENDS_PER_CLOCK_READING } else { FLUSHED_MAX };
+        let count = dirty.len().min(FLUSHED_MAX);
+        for some in dirty[..count].chunks(most) {
             self.connections.flushed_at = clock::instant();
             let queued = some.iter().filter(|id| self.flush_one(**id, some.len() > 1)).count();
             if queued > 0 {
@@ -199,13 +201,20 @@ impl<M> CoreContext<M> {
             }
         }
         if self.connections.reports_flushes {
-            self.connections.collect_flushed(&dirty, &mut self.pending);
+            self.connections.collect_flushed(&dirty[..count], &mut self.pending);
         }
         self.connections.send_results = results;
-        // Reuse the list's allocation. Connections marked during the flush wait for the next turn.
-        dirty.clear();
-        std::mem::swap(&mut dirty, &mut self.connections.dirty);
-        self.connections.dirty.append(&mut dirty);
+        // Connections that were marked during the flush wait behind those that it has not reached.
+        dirty.drain(..count);
+        dirty.append(&mut self.connections.dirty);
+        self.connections.dirty = dirty;
+    }
+
+    /// Flushes every connection that waits for a flush, for a core that may have no further turn.
+    pub(crate) fn flush_all_connections(&mut self) {
+        for _ in 0..self.connections.dirty.len().div_ceil(FLUSHED_MAX) {
+            self.flush_connections();
+        }
     }
 
     /// Sends one connection's output. If the output is contiguous and other connections are being flushed too, the send

@@ -86,6 +86,7 @@ impl<S: Service> Core<S> {
         loop {
             self.cx.now = clock::now();
             self.flush();
+            self.cx.flush_all_connections();
             if !should_continue(self) {
                 return;
             }

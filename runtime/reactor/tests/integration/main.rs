@@ -1,5 +1,6 @@
 //! Tests that run services on real cores within this process.
 
+mod broadcasts;
 mod dials;
 mod half_closed_clients;
 mod long_events;
