@@ -68,6 +68,7 @@ pub(crate) struct Client {
     connections: Connections,
     sessions: streams::Sessions,
     dialler: Dialler,
+    dials_in_turn: usize,
     /// Present only if the target is a cluster.
     routing: Option<ClusterRouting>,
     map_queries: MapQueries,
@@ -83,6 +84,8 @@ pub(crate) struct Client {
     redis: Option<Box<RedisRequests>>,
     pacing: Pacing,
     pacing_timer: Option<Instant>,
+    /// The number of requests that were in flight when this turn of the event loop began.
+    in_flight_before_turn: usize,
     window: MeasurementWindow,
     /// The number of measured requests for which `pacing` has returned a due time.
     taken: u64,
@@ -125,6 +128,7 @@ impl Service for Client {
             connections: Connections::new(load, connections as usize, load.pipeline as usize, nodes.max(1)),
             sessions: streams::Sessions::new(load),
             dialler: Dialler::new(load, connections as u32, core, cores, now),
+            dials_in_turn: 0,
             routing: load.slot_owners.as_ref().map(|owners| ClusterRouting::new(&load.targets, owners)),
             map_queries: MapQueries::new(load),
             resend_queue: VecDeque::new(),
@@ -134,6 +138,7 @@ impl Service for Client {
             redis: RedisRequests::new(load, core, cores),
             pacing: Pacing::Closed,
             pacing_timer: None,
+            in_flight_before_turn: 0,
             window: MeasurementWindow { start: Instant::ZERO, from: Instant::ZERO, until: None },
             taken: 0,
             requests_left: load.requests.map(|requests| Load::share(requests, core, cores)),
@@ -303,6 +308,11 @@ impl Service for Client {
             RAMP_TIMER => self.dial(cx),
             _ => {}
         }
+    }
+
+    fn on_turn_end(&mut self, cx: &mut impl Context<Message = Message>) {
+        self.dials_in_turn = 0;
+        self.defer_requests(cx);
     }
 
     /// Called when the agents on all machines are ready.

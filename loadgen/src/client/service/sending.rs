@@ -10,9 +10,11 @@ use crate::options::OperationKind;
 use crate::plan::{NextRequest, Operation, Stage, value_size, write_key, write_value};
 use machine::{ConnId, Context, Instant};
 
-/// The maximum number of requests that one call to `send_due` sends. The rest are sent in the next event loop turn, after pending replies
-/// are read.
+/// The maximum number of requests that one call to `send_due` sends. A timer sends the rest.
 const BURST_MAX: usize = 1024;
+/// In an open loop, one turn of the event loop adds at most this many pipelines to the requests in flight. A turn reads only about 64
+/// connections. If it sent every request that is due, a generator that has fallen behind would leave more and more replies unread.
+const TURN_GROWTH_MAX: usize = 16;
 /// Preloading limits its requests in flight so that their values add up to at most this many bytes. One request is always allowed.
 const PRELOAD_BYTES: usize = 8 << 20;
 
@@ -83,6 +85,9 @@ impl Client {
             if !self.has_room() {
                 return self.open_resting(cx);
             }
+            if self.is_turn_full(cx.now()) {
+                return;
+            }
             let Some((due, measured)) = self.take_due(cx) else { return };
             if self.is_replay() {
                 self.replay_next(due, measured, cx);
@@ -92,6 +97,22 @@ impl Client {
             self.send(Request::new(operation, due, cx.now(), measured), cx);
         }
         self.set_pacing_timer(cx.now(), cx);
+    }
+
+    /// Returns whether further requests must wait for the next turn. They do not at the end of the run, where they would stay unsent.
+    #[inline]
+    fn is_turn_full(&self, now: Instant) -> bool {
+        self.pacing.is_open_loop()
+            && self.in_flight() >= self.in_flight_before_turn + TURN_GROWTH_MAX * self.load.pipeline as usize
+            && self.window.until.is_none_or(|until| now < until)
+    }
+
+    /// Lets the next turn send the requests that this turn had no room for.
+    pub(super) fn defer_requests(&mut self, cx: &mut impl Context<Message = Message>) {
+        if self.stage == Stage::Running && self.is_turn_full(cx.now()) {
+            self.set_pacing_timer(cx.now(), cx);
+        }
+        self.in_flight_before_turn = self.in_flight();
     }
 
     /// Takes the next request if one is due. Returns its due time and whether it is measured. Call this only when `has_room` returns

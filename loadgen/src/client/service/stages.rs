@@ -16,6 +16,9 @@ use std::time::Duration;
 const OVERDUE_TICKS: u64 = 100;
 /// The delay between announcing a stage and beginning it, so that every core receives the message in time.
 const START_AHEAD: Duration = Duration::from_millis(10);
+/// The maximum number of dials in one turn of the event loop before the run. The next event or tick continues. If an earlier run has left
+/// thousands of ports in TIME_WAIT, the kernel can search for half a millisecond to find the port of each dial.
+const TURN_DIALS_MAX: usize = 8;
 /// The number of requests that preloading keeps in flight, across all connections of a core.
 const PRELOAD_IN_FLIGHT: usize = 64;
 /// The time limit for reading the keys back after the run. If a server was killed during the run, it usually restarts within this time.
@@ -44,7 +47,7 @@ impl Client {
     }
 
     pub(super) fn dial(&mut self, cx: &mut impl Context<Message = Message>) {
-        loop {
+        while self.stage != Stage::Connecting || self.dials_in_turn < TURN_DIALS_MAX {
             match self.dialler.next(cx.now()) {
                 NextDial::Now(index) => {
                     if let Some(node) = self.retired_node(index) {
@@ -52,6 +55,7 @@ impl Client {
                         self.dialler.on_dial_ended();
                         continue;
                     }
+                    self.dials_in_turn += 1;
                     let to = self.cluster_node(index).map(|node| node.address);
                     let conn =
                         self.sessions.dial(dial(&self.load, index, to, cx.now() + self.load.timeout), cx);

@@ -200,6 +200,41 @@ fn server_stall_adds_to_the_response_time_of_every_request_due_during_it() {
 }
 
 #[test]
+fn the_connections_of_a_run_are_dialled_in_small_steps() {
+    let mut test = Test::new(Load { connections: 200, ..load() }, 1, Server::default(), Faults::none());
+    let (mut before, mut growth_max) = (0, 0);
+    test.until(|simulation| {
+        let connections = &simulation.shard(NODE, CoreId(0)).connections;
+        let dialled = (0..200).filter(|index| connections.conn(*index).is_some()).count();
+        growth_max = growth_max.max(dialled - std::mem::replace(&mut before, dialled));
+        dialled == 200
+    });
+    assert_eq!(growth_max, 8);
+}
+
+#[test]
+fn a_generator_that_has_fallen_behind_catches_up_in_small_steps() {
+    let load = Load { rate: per_second(10_000), connections: 1000, duration: Some(seconds(1)), ..load() };
+    let mut test = Test::new(load, 1, Server::default(), Faults::none());
+    let progress = |simulation: &Simulation<Client>| {
+        let client = simulation.shard(NODE, CoreId(0));
+        (client.taken, client.in_flight())
+    };
+    test.until(|simulation| progress(simulation).0 >= 1000);
+    test.simulation.pause(NODE, Duration::from_millis(50));
+    let (mut before, mut growth_max) = (progress(&test.simulation).1, 0);
+    test.until(|simulation| {
+        let (taken, in_flight) = progress(simulation);
+        growth_max = growth_max.max(in_flight.saturating_sub(std::mem::replace(&mut before, in_flight)));
+        taken >= 3000
+    });
+    assert_eq!(growth_max, 16);
+    let (result, _) = test.result();
+    assert_eq!((result.answered, result.errors.sum()), (10_000, 0));
+    assert!(result.latencies.response.max() < 55_000, "{}", result.latencies.response.max());
+}
+
+#[test]
 fn requests_unsent_at_the_end_are_counted() {
     let load = Load { rate: per_second(1_000), duration: Some(seconds(2)), ..load() };
     let delay = Duration::from_millis(20);
