@@ -14,7 +14,7 @@ from support.waiting import until
 
 from benchmarks.clients import benchmark_rate, run_jobs, spin_until, start_benchmark
 from benchmarks.loads import KEYS, fill, idle, p99, paced, rates, throughput
-from benchmarks.ratios import BYTES, HIT_RATIO, MILLISECONDS, Sample
+from benchmarks.ratios import BYTES, HIT_RATIO, MILLISECONDS, PER_SECOND, Sample
 from benchmarks.rows.faas import celery_worker, tasks
 from benchmarks.servers import IO_THREADS, ONE_CORE, STORES, on_epoll, store
 from benchmarks.setups import Experiment, Row, Setup, Slow, SlowSpecial, Special, Tier, Undivided
@@ -28,6 +28,8 @@ IDLE_CLIENTS = 10_000
 CACHE_BATCH = 100
 ZIPF_EXPONENT = 0.99
 OWNERS_PORTS = "dht through the port of each key's core"
+# The maximum rate of each Valkey program with 10,000 connections. It is measured once, so all rounds have the same load.
+VALKEY_RATES: dict[str, float] = {}
 
 gets = partial(throughput, options="--mix get=1")
 sets = partial(throughput, options="--mix set=1")
@@ -138,6 +140,25 @@ def routed_store(bed: Testbed, name: str) -> Server:
     return server
 
 
+def tail_store(bed: Testbed, name: str, policy: int = os.SCHED_OTHER) -> Server:
+    """Starts a store for `tail`. Until the testbed ends, new servers and clients have this scheduling policy."""
+    if bed.tools["Valkey"] not in VALKEY_RATES:
+        valkey = store(bed, "Valkey")
+        VALKEY_RATES[bed.tools["Valkey"]] = ten_thousand(bed, valkey)[PER_SECOND]
+        valkey.processes[0].kill_tree()
+    bed.callback(os.sched_setscheduler, 0, os.sched_getscheduler(0), os.sched_getparam(0))
+    with contextlib.suppress(PermissionError):
+        os.sched_setscheduler(0, policy, os.sched_param(os.sched_get_priority_min(policy)))
+    return store(bed, name)
+
+
+def tail(bed: Testbed, server: Server) -> Sample:
+    """Returns the p99 with 10,000 connections at half of Valkey's maximum rate."""
+    rate = math.ceil(VALKEY_RATES[bed.tools["Valkey"]] / 2)
+    sample = p99(bed, server, f"--rate {rate} -c 10000 --timeout 30s", length=5)
+    return sample | {"offered per second": rate, "real-time priority": os.sched_getparam(0).sched_priority}
+
+
 def snapshot_store(bed: Testbed, name: str) -> Server:
     """Starts dht with its default log, or a peer without one. Each then restarts from its snapshot."""
     return store(bed, name, "batch" if name == "dht" else None)
@@ -168,6 +189,12 @@ SETUPS = [
         SlowSpecial("dht-paced-10000", "20,000 requests per second on 10,000 connections",
                 partial(paced, rate=20_000, connections=10_000, options="--arrival poisson --timeout 30s", length=10)),
         Slow("dht-skew", "p99 at 30,000 per second, zipfian keys", partial(p99, options="-r 30k --key-choice zipfian")),
+    ]),
+    Setup("one core", ["dht", "Valkey"], tail_store, has_one_core=True, tools="Valkey", rows=[
+        SlowSpecial("dht-tail-shared", "p99 with 10,000 connections at half of Valkey's rate", tail),
+    ]),
+    Setup("one core", ["dht", "Valkey"], partial(tail_store, policy=os.SCHED_RR), has_one_core=True, tools="Valkey", rows=[
+        SlowSpecial("dht-tail-realtime", "p99 with 10,000 connections, with real-time priority", tail),
     ]),
     Setup("epoll, all cores", THREADED_STORES, on_epoll(store), [
         Special("dht-epoll-get", "GET", gets),
