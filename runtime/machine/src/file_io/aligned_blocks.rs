@@ -74,7 +74,7 @@ impl AlignedBlocks {
     pub fn extend(&mut self, bytes: &[u8]) {
         let from = self.length;
         self.set_len(from + bytes.len());
-        self.bytes_mut()[from..].copy_from_slice(bytes);
+        copy(&mut self.bytes_mut()[from..], bytes);
     }
 
     /// Returns the bytes, including the padding.
@@ -103,6 +103,23 @@ impl std::fmt::Debug for AlignedBlocks {
     }
 }
 
+/// Like `copy_from_slice`, but avoids a slow case of AMD's Zen 3.
+///
+/// glibc copies more than 2 KiB with `rep movsb`. That instruction copies 3 GB/s instead of 40 if the target's offset in its page is 1 to
+/// 31 bytes beyond the source's. The case is common, because a long record has its own pages, and follows a short prefix in its block.
+#[inline]
+fn copy(target: &mut [u8], source: &[u8]) {
+    const PAGE: usize = 4096;
+    const PIECE_MAX: usize = 2048;
+    let distance = target.as_ptr().addr().wrapping_sub(source.as_ptr().addr()) % PAGE;
+    if source.len() <= PIECE_MAX || !(1..32).contains(&distance) {
+        return target.copy_from_slice(source);
+    }
+    for (target, source) in target.chunks_mut(PIECE_MAX).zip(source.chunks(PIECE_MAX)) {
+        target.copy_from_slice(source);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,5 +138,16 @@ mod tests {
         blocks.clear();
         blocks.extend(b"x");
         assert_eq!(blocks.whole()[..2], [b'x', 0]);
+    }
+
+    #[test]
+    fn long_bytes_are_appended_intact_at_any_distance_within_a_page() {
+        let mut source = AlignedBlocks::zeros(5000);
+        source.bytes_mut().iter_mut().zip((1..=251).cycle()).for_each(|(byte, value)| *byte = value);
+        for offset in 0..40 {
+            let mut blocks = AlignedBlocks::zeros(offset);
+            blocks.extend(source.bytes());
+            assert_eq!(&blocks.bytes()[offset..], source.bytes(), "{offset}");
+        }
     }
 }
