@@ -43,8 +43,9 @@ pub(crate) use input_buffer::InputBuffer;
 use machine::id::Key;
 use machine::{ConnId, CoreId, Instant, Progress, ShardInfo, Slab, User};
 use rx_timestamps::RxTimestamps;
-pub(crate) use send_calls::{is_reset, is_sigpipe_ignored, send_file};
+pub(crate) use send_calls::send_file;
 pub(crate) use socket::{disconnect_reason, limit_unsent, tcp_info};
+pub(crate) use splice::{is_reset, is_sigpipe_ignored};
 use std::os::fd::{AsFd as _, BorrowedFd};
 
 /// The maximum number and size of empty output buffers that are kept for reuse.

@@ -4,23 +4,7 @@ use super::connection::Kind;
 use super::output_buffer::SLICES_MAX;
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd as _, BorrowedFd, RawFd};
-
-/// splice(2) and sendfile(2) have no `MSG_NOSIGNAL`, so tasks use them only if SIGPIPE is ignored, which is Rust's default.
-pub(crate) fn is_sigpipe_ignored() -> bool {
-    // SAFETY: the structure is valid when zeroed, and the call only reads the signal's action.
-    unsafe {
-        let mut action: libc::sigaction = std::mem::zeroed();
-        libc::sigaction(libc::SIGPIPE, std::ptr::null(), &raw mut action);
-        action.sa_sigaction == libc::SIG_IGN
-    }
-}
-
-/// Must be asked after a short splice(2) or sendfile(2). Such a call discards the socket's error if it has moved any bytes, and a reset
-/// would then look like the end of the socket's input.
-pub(crate) fn is_reset(socket: BorrowedFd<'_>) -> bool {
-    socket2::SockRef::from(&socket).peer_addr().is_err()
-}
+use std::os::fd::{AsRawFd as _, RawFd};
 
 pub(crate) fn send_file(socket: RawFd, file: &File, offset: u64, length: usize) -> io::Result<usize> {
     let mut offset = offset as libc::off_t;

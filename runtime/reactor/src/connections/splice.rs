@@ -2,7 +2,6 @@
 //!
 //! All relays of a core share one pipe, so a relay needs no further descriptors. The pipe is always emptied before a call returns.
 
-use super::send_calls::{is_reset, is_sigpipe_ignored};
 use machine::direct_io::Spliced;
 use std::cell::Cell;
 use std::io::{self, PipeReader, PipeWriter, Read as _};
@@ -14,6 +13,22 @@ const PIPE_BYTES: libc::c_int = 256 * 1024;
 
 thread_local! {
     static PIPE: Cell<Option<(PipeReader, PipeWriter)>> = const { Cell::new(None) };
+}
+
+/// splice(2) and sendfile(2) have no `MSG_NOSIGNAL`, so tasks use them only if SIGPIPE is ignored, which is Rust's default.
+pub(crate) fn is_sigpipe_ignored() -> bool {
+    // SAFETY: the structure is valid when zeroed, and the call only reads the signal's action.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGPIPE, std::ptr::null(), &raw mut action);
+        action.sa_sigaction == libc::SIG_IGN
+    }
+}
+
+/// Must be asked after a short splice(2) or sendfile(2). Such a call discards the socket's error if it has moved any bytes, and a reset
+/// would then look like the end of the socket's input.
+pub(crate) fn is_reset(socket: BorrowedFd<'_>) -> bool {
+    socket2::SockRef::from(&socket).peer_addr().is_err()
 }
 
 /// Both sockets must be non-blocking. Returns `None` if there is no pipe, or if the call is unusable in a sandbox.
