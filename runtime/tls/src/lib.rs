@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod aes_gcm;
 mod blocking;
 mod certificate;
 mod cluster_authority;

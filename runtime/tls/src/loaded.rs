@@ -6,7 +6,7 @@ use crate::errors::describe_certificate;
 use crate::key_exchange::{EveryGroup, ServerConfigs};
 use crate::resolver::Resolver;
 use crate::trust::{Authorities, ClientVerifier, ServerChecks, ServerVerifier, verify_both_roles};
-use crate::{cluster_authority, pem};
+use crate::{aes_gcm, cluster_authority, pem};
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::server::danger::ClientCertVerifier;
@@ -34,7 +34,7 @@ impl Loaded {
     pub(crate) fn read(config: TlsConfig) -> Result<Self, String> {
         refuse_shared_authority(&config)?;
         let mut loader = Loader {
-            crypto: aws_lc_rs::default_provider().into(),
+            crypto: aes_gcm::provider().into(),
             expiries: Vec::new(),
             recorded_files: BTreeSet::new(),
             hosts: Vec::new(),

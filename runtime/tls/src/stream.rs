@@ -3,6 +3,7 @@
 //! Complete records are decrypted in the reactor's receive buffer. Only an incomplete record is kept, and its memory is
 //! freed when the rest arrives, so an idle connection has no buffers.
 
+use crate::aes_gcm::{self, LENT_BYTES_MIN};
 use crate::errors::{describe, name_advice, refusal_for_plain_client};
 use crate::key_exchange::ServerConfigs;
 use crate::{certificate, resolver};
@@ -215,7 +216,7 @@ impl<E: Endpoint> RustlsStream<E> {
         }
     }
 
-    /// Appends the records that `write` produces for `plaintext_len` bytes.
+    /// Appends the records that `write` produces. They are expected to hold `plaintext_len` bytes.
     fn write_records(
         &mut self,
         plaintext_len: usize,
@@ -284,7 +285,15 @@ impl<E: Endpoint> Stream for RustlsStream<E> {
     }
 
     fn encrypt(&mut self, plaintext: &[u8], records: &mut Vec<u8>) -> Result<(), String> {
-        self.write_records(plaintext.len(), records, |traffic, into| traffic.encrypt(plaintext, into))
+        let encrypt =
+            |traffic: &mut WriteTraffic<'_, E::Data>, into: &mut [u8]| traffic.encrypt(plaintext, into);
+        if plaintext.len() >= LENT_BYTES_MIN
+            && self.endpoint.common().negotiated_cipher_suite().is_some_and(aes_gcm::is_replaced)
+        {
+            aes_gcm::seal_into(records, plaintext.len(), |output| self.write_records(0, output, encrypt))
+        } else {
+            self.write_records(plaintext.len(), records, encrypt)
+        }
     }
 
     fn close(&mut self, records: &mut Vec<u8>) -> Result<(), String> {

@@ -29,14 +29,14 @@ impl KeyShareSelector for First {
     }
 }
 
-struct Site {
-    ours: Arc<Credentials>,
+pub(crate) struct Site {
+    pub(crate) ours: Arc<Credentials>,
     certificate: CertificateDer<'static>,
     key: PrivateKeyDer<'static>,
 }
 
 impl Site {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let words = "req -x509 -newkey ed25519 -nodes -subj /CN=site -addext subjectAltName=DNS:site \
                      -addext basicConstraints=CA:FALSE -keyout key -out cert";
@@ -51,12 +51,16 @@ impl Site {
         }
     }
 
-    fn client(&self, groups: &[Group], keys: &'static First, record_bytes: Option<usize>) -> Connection {
+    pub(crate) fn client_config(&self, crypto: impl Into<Arc<CryptoProvider>>) -> ClientConfig {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone()).unwrap();
         let builder =
-            ClientConfig::builder_with_provider(provider(groups)).with_safe_default_protocol_versions();
-        let mut config = builder.unwrap().with_root_certificates(roots).with_no_client_auth();
+            ClientConfig::builder_with_provider(crypto.into()).with_safe_default_protocol_versions();
+        builder.unwrap().with_root_certificates(roots).with_no_client_auth()
+    }
+
+    fn client(&self, groups: &[Group], keys: &'static First, record_bytes: Option<usize>) -> Connection {
+        let mut config = self.client_config(provider(groups));
         config.kx_selector = keys;
         config.max_fragment_size = record_bytes;
         ClientConnection::new(config.into(), "site".try_into().unwrap()).unwrap().into()
@@ -67,7 +71,7 @@ fn provider(groups: &[Group]) -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups: groups.to_vec(), ..default_provider() })
 }
 
-fn output_of(peer: &mut Connection) -> Vec<u8> {
+pub(crate) fn output_of(peer: &mut Connection) -> Vec<u8> {
     let mut records = Vec::new();
     while peer.write_tls(&mut records).unwrap() > 0 {}
     records

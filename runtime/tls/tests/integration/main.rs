@@ -2,6 +2,7 @@
 
 mod https;
 mod key_exchange;
+mod records;
 
 use ringwise::prelude::*;
 use ringwise::sim::{self, Client, Faults, Say};
