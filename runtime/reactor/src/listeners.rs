@@ -15,6 +15,7 @@ pub(crate) mod in_use;
 pub(crate) mod policy;
 mod shortage;
 mod socket;
+mod turnover;
 mod unix_socket;
 
 use crate::lifecycle::fatal::ExitError;
@@ -31,6 +32,7 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
+use turnover::Turnover;
 
 pub(crate) struct Listeners {
     pub(crate) addresses: ListenAddresses,
@@ -49,6 +51,7 @@ pub(crate) struct Listeners {
     /// After each accept, this core compares its number of connections with that of a few consecutive cores. The next
     /// comparison begins at the core whose index is this core's index plus this offset.
     next_compared: usize,
+    turnover: Turnover,
     /// The cores that get the connections of a listener that accepts for all cores.
     pub(crate) accepting_cores: Range<u16>,
 }
@@ -117,6 +120,7 @@ impl Listeners {
             closing: BTreeMap::new(),
             accepting: 0,
             next_compared: 0,
+            turnover: Turnover::default(),
             accepting_cores: 0..1,
         }
     }

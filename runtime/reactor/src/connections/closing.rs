@@ -19,6 +19,9 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+/// If a close leaves at most this much output, the output and the FIN share a packet. For a longer transfer, one packet does not matter.
+const CORKED_BYTES_MAX: usize = 16 * 1024;
+
 impl<M> CoreContext<M> {
     /// Closes a connection after sending its queued output.
     pub(crate) fn close_gracefully(&mut self, id: ConnId) {
@@ -32,6 +35,14 @@ impl<M> CoreContext<M> {
             if conn.is_task_stream() { Closing::brief(self.now.at) } else { Closing::new(self.now.at) };
         let first_look = closing.first_look(self.limits.flush);
         conn.state = State::Flushing(Box::new(closing));
+        if conn.kind == Kind::Socket
+            && conn.has_sendable_output()
+            && conn.unsent_bytes() <= CORKED_BYTES_MAX
+            && let Some(fd) = &conn.fd
+        {
+            // The kernel holds the last packet back until the FIN joins it. A Unix socket lacks this option.
+            let _ = socket2::SockRef::from(fd).set_tcp_cork(true);
+        }
         conn.input = UnconsumedInput::default();
         self.runtime_timers.set(RuntimeTimer::Connection(id), first_look);
         self.update_receive(id);

@@ -26,6 +26,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The largest tolerated difference between the connection counts of two cores. If the accepting core's count exceeds
 /// that of the least busy core by more than this, the accepting core passes the new connection to that core.
 const IMBALANCE_MAX: usize = 1;
+/// Each connection that has [just ended](super::turnover) on the accepting core raises that tolerance by one, up to this many.
+const TURNOVER_MAX: usize = 16;
 /// After an accept, the connection counts of at most this many cores are compared, because reading each count costs a
 /// cache miss. On a machine with more cores, consecutive accepts look at different cores.
 const COMPARED_MAX: usize = 4;
@@ -354,9 +356,14 @@ impl<M> CoreContext<M> {
     }
 
     /// Compares up to `COMPARED_MAX` cores that share this listener. Returns the least busy of them if that core has fewer connections than
-    /// this core, by a margin of more than `IMBALANCE_MAX`, or if this core must not keep the connection.
+    /// this core, by more than the tolerated difference, or if this core must not keep the connection.
     fn choose_other_core(&mut self, listener: u32) -> Option<CoreId> {
-        let Listener { shared_by, acceptor, .. } = &self.listeners.all[listener as usize];
+        let Listener { shared_by, acceptor, unix_socket, .. } = &self.listeners.all[listener as usize];
+        // Differences even out only if the kernel spreads the connections over a socket for each core.
+        let turnover = match (acceptor, unix_socket) {
+            (Acceptor::EachCore, None) => self.listeners.turnover.ended(self.now.at, self.connections.len()),
+            (Acceptor::EachCore, Some(_)) | (Acceptor::FirstCore, _) => 0,
+        };
         let cores = self.channels.handles();
         let allowed = match (acceptor, &self.listeners.accepting_cores) {
             (Acceptor::EachCore, _) => 0..cores.len(),
@@ -369,7 +376,7 @@ impl<M> CoreContext<M> {
             .map(|position| allowed.start + position % allowed.len())
             .filter(|core| shared_by.has(*core));
         let least = sharing.take(COMPARED_MAX).min_by_key(|core| load(*core))?;
-        let is_clear = load(least) + IMBALANCE_MAX < self.connections.len()
+        let is_clear = load(least) + IMBALANCE_MAX + turnover.min(TURNOVER_MAX) < self.connections.len()
             || !allowed.contains(&self.shard.core.index());
         (least != self.shard.core.index() && is_clear).then_some(CoreId(least as u16))
     }
@@ -420,6 +427,7 @@ impl<M> CoreContext<M> {
         } else {
             policy.tls
         };
+        self.listeners.turnover.count_accept();
         self.add_client(fd, Opened::Accepted { listener: *id, from, identity: None }, tls, permit);
     }
 }
