@@ -31,6 +31,16 @@ WARM_UP_SECONDS = 0.05
 PACED_REQUESTS_MIN = 5
 # The time that a server gets to finish its work before it counts as idle.
 SETTLE_SECONDS = 1
+# wrk must negotiate the same key exchange with every server, whichever groups the system prefers. If it offers a key for
+# P-384, some servers accept that and others ask for P-256, and its own CPU time for P-384 then limits the rate.
+OPENSSL_CONFIG = """openssl_conf = init
+[init]
+ssl_conf = ssl
+[ssl]
+system_default = defaults
+[defaults]
+Groups = X25519:P-256
+"""
 
 
 def utilization(readings: Readings, start: float, seconds: float) -> float:
@@ -155,7 +165,9 @@ def wrk(
     options = f"-c{connections} -t{threads} -d{CLIENT_SECONDS_MAX} {options} {server.url(has_tls)}{path}"
     client_timer = ClientTimer(bed, server) if is_bulk else None
     timer = CpuTimer(server)
-    client = start_client(bed, [bed.tools["wrk"], *shlex.split(options)])
+    config = bed.folder / "openssl.cnf"
+    config.write_text(OPENSSL_CONFIG)
+    client = start_client(bed, ["env", f"OPENSSL_CONF={config}", bed.tools["wrk"], *shlex.split(options)])
     # wrk accepts only whole seconds as its duration. It is therefore stopped with SIGINT, after which it still prints its
     # report. It installs its signal handler once it has started its threads.
     spin_until(lambda: client.poll() is not None or catches(client.pid, signal.SIGINT), "the start of wrk")
