@@ -115,8 +115,8 @@ def test_options_apply_to_one_call(site, tasks):
         call(tasks.evaluate.options(timeout=0.05), "__import__('time').sleep(600)")
     with pytest.raises(ringwise.ServiceError, match="priority"):
         tasks.echo.apply_async([1], priority=99)
-    with pytest.raises(TypeError, match="no option bind"):
-        tasks.app.task(abs, bind=True)
+    with pytest.raises(TypeError, match="no option colour"):
+        tasks.app.task(abs, colour=True)
 
 
 def test_a_task_submits_a_task(tasks):

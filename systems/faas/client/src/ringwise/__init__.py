@@ -15,34 +15,42 @@ from .app import App, Task
 from .app_result import TaskResult
 from .client import Client
 from .errors import (
+    MaxRetriesExceededError,
     NoServiceError,
     NotFoundError,
     PicklingError,
     RemoteError,
     RemoteTraceback,
+    Retry,
     ServiceError,
+    SoftTimeLimitExceeded,
     TlsError,
     TokenError,
 )
 from .function import Function
 from .futures import TaskFuture
 from .groups import Group
+from .running import current_task
 
 __all__ = [
     "App",
     "Client",
     "Function",
     "Group",
+    "MaxRetriesExceededError",
     "NoServiceError",
     "NotFoundError",
     "PicklingError",
     "RemoteError",
     "RemoteTraceback",
+    "Retry",
     "ServiceError",
+    "SoftTimeLimitExceeded",
     "Task",
     "TaskFuture",
     "TaskResult",
     "TlsError",
     "TokenError",
     "__version__",
+    "current_task",
 ]

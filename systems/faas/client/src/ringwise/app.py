@@ -26,6 +26,7 @@ from .connection import sentence
 from .errors import NoServiceError, PicklingError, ServiceError, TlsError
 from .function import TaskOptions
 from .pickling import text
+from .running import RunningTask
 
 T = TypeVar("T")
 Hook = TypeVar("Hook", bound="Callable[[], Any]")
@@ -78,14 +79,17 @@ class App:
     def task(self, *, name: str | None = None, **options: Any) -> Callable[[Callable[..., T]], Task[T]]: ...
 
     def task(self, function: Callable[..., Any] | None = None, *, name: str | None = None, **options: Any) -> Any:
-        """Registers a function as `name`, by default MODULE.FUNCTION. It takes all `TaskOptions` except `env`."""
+        """Registers a function as `name`, by default MODULE.FUNCTION.
+
+        It takes all `TaskOptions` except `env`, and Celery's options, such as `bind` and `soft_time_limit`.
+        """
         if function is None:
             return functools.partial(self.task, name=name, **options)
         task = Task(self, function, _checked_name(name or f"{_importable(function.__module__)}.{function.__name__}"))
-        task._set_options(options)
+        task._set_options(task._define(options))
         if _origin(self.tasks.get(task.name, function)) != _origin(function):
             raise ValueError(f"two functions have the task name {task.name}: pass another name=")
-        self.tasks[task.name] = function
+        self.tasks[task.name] = task
         return task
 
     def on_process_start(self, hook: Hook) -> Hook:
@@ -139,7 +143,7 @@ class App:
             )
 
 
-class Task(Generic[T]):
+class Task(RunningTask, Generic[T]):
     """A function of an `App`. Calling it runs it in this process, and `delay` runs it on a worker."""
 
     def __init__(self, app: App, function: Callable[..., T], name: str) -> None:
@@ -148,7 +152,7 @@ class Task(Generic[T]):
         self._options = TaskOptions()
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> T:
-        return self.function(*args, **kwargs)
+        return self.function(*self._arguments(args), **kwargs)
 
     def __repr__(self) -> str:
         return f"<ringwise task {self.name}>"
@@ -203,6 +207,7 @@ class Task(Generic[T]):
         return TaskResult(chosen, app._connections, app._outage_timeout, is_verified=task_id is None)
 
     def _set_options(self, options: dict[str, Any]) -> None:
+        options = self._translate(options)
         if unknown := options.keys() - OPTIONS:
             raise TypeError(f"a task has no option {min(unknown)}: the options are {', '.join(OPTIONS)}")
         self._options = self._options.changed_by(TaskOptions(**options))
@@ -221,6 +226,7 @@ def _importable(module: str) -> str:
 
 def _origin(function: Callable[..., Any]) -> tuple[str, object]:
     """Identifies a function even if its module is executed twice."""
+    function = function.function if isinstance(function, Task) else function
     return _importable(function.__module__), getattr(function, "__qualname__", function)
 
 

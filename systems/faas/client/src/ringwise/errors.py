@@ -45,3 +45,22 @@ class RemoteTraceback(Exception):
 
     def __str__(self) -> str:
         return f'\n"""\n{self.text.rstrip()}\n"""'
+
+
+class Retry(Exception):
+    """A task has called `retry`, and runs again after `countdown` seconds. `exc` is the exception that it passed."""
+
+    def __init__(self, exc: BaseException | None = None, countdown: float = 0) -> None:
+        super().__init__(exc, countdown)
+        self.exc, self.countdown = exc, countdown
+
+    def __str__(self) -> str:
+        return f"retry in {self.countdown:g} s" + ("" if self.exc is None else f" after {self.exc!r}")
+
+
+class MaxRetriesExceededError(Exception):
+    """A task has called `retry` without an exception, and has no retries left."""
+
+
+class SoftTimeLimitExceeded(Exception):
+    """Raised in a task that has run for its `soft_time_limit`. The task may catch it, and clean up or return."""
