@@ -1,8 +1,12 @@
 """A service with a token, and the workers of an application from the directory `apps`."""
 
+import os
+import runpy
 import shutil
 import subprocess
+import types
 from pathlib import Path
+from unittest import mock
 
 from support.ports import claim
 from support.processes import Process, ready
@@ -33,6 +37,11 @@ class AppSite:
             "PYTHONDONTWRITEBYTECODE": "1",
             "DATABASE_PATH": str(folder / "real.db"),
         }
+
+    def imported(self) -> types.SimpleNamespace:
+        """Returns the globals of the application's module, as a client of this service."""
+        with mock.patch.dict(os.environ, self.variables):
+            return types.SimpleNamespace(**runpy.run_path(str(self.folder / f"{self.module}.py"), run_name=self.module))
 
     def spawn_worker(self, *options: object, address: str = "", **variables: str) -> Process:
         command = [FAAS, "worker", 1, address or self.service.keys["dispatch"], "--auth-file", self.tokens, *options]

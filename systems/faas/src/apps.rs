@@ -42,10 +42,30 @@ impl FunctionKind {
     }
 }
 
-/// Returns the label of the workers that can run an application's function from `queue`. No argument may contain a space.
+/// Returns the label of the workers that can run an application's function from `queue`, which must be a [word](is_word).
 pub(crate) fn label(app: &str, function: &str, queue: Option<&str>) -> Box<str> {
     let queue = queue.map(|queue| format!(" {queue}")).unwrap_or_default();
-    format!("{LABEL_PREFIX}{app} {function}{queue}").into()
+    format!("{LABEL_PREFIX}{} {}{queue}", encode_name(app), encode_name(function)).into()
+}
+
+/// Whether `text` has no comma, space or control character.
+pub(crate) fn is_word(text: &str) -> bool {
+    !text.contains(|c: char| c == ',' || c.is_whitespace() || c.is_control())
+}
+
+/// Encodes a name for a label. A word stays as it is, because stored functions and older workers have such labels. Any other name
+/// becomes a JSON string after an extra space, so that it cannot be mistaken for a word that begins with a quote.
+fn encode_name(name: &str) -> String {
+    if is_word(name) { name.to_owned() } else { format!(" {}", serde_json::Value::from(name)) }
+}
+
+/// Splits an encoded name from the rest of a label. A JSON string keeps its quotes.
+fn split_name(text: &str) -> Option<(&str, &str)> {
+    let Some(quoted) = text.strip_prefix(' ') else { return text.split_once(' ').or(Some((text, ""))) };
+    let mut strings = serde_json::Deserializer::from_str(quoted).into_iter::<String>();
+    strings.next()?.ok()?;
+    let (name, rest) = quoted.split_at(strings.byte_offset());
+    Some((name, rest.strip_prefix(' ').unwrap_or(rest)))
 }
 
 /// Whether workers of this kind serve an application.
@@ -55,11 +75,36 @@ pub(crate) fn is_app(kind: &WorkerKind) -> bool {
 
 /// Explains that no worker has `label`. Returns `None` if the label does not belong to an application.
 pub(crate) fn explain_missing(label: &str) -> Option<String> {
-    let mut words = label.strip_prefix(LABEL_PREFIX)?.split(' ');
-    let (app, function) = (words.next()?, words.next()?);
-    let option = words.next().map(|queue| format!(" --label {queue}")).unwrap_or_default();
+    let (app, rest) = split_name(label.strip_prefix(LABEL_PREFIX)?)?;
+    let (function, queue) = split_name(rest)?;
+    let option = if queue.is_empty() { String::new() } else { format!(" --label {queue}") };
     Some(format!(
         "no connected worker of the application {app} takes {function}: start `faas worker --app MODULE{option}` with code that \
          imports this task"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_of_words_keep_their_stored_form() {
+        assert_eq!(&*label("shop", "a/b:\"ü%20", Some("mail")), "app shop a/b:\"ü%20 mail");
+    }
+
+    #[test]
+    fn a_name_with_a_space_differs_from_a_name_and_a_queue() {
+        let spaced = label("shop", "send mail", None);
+        assert_ne!(spaced, label("shop", "send", Some("mail")));
+        assert_ne!(spaced, label("shop", "\"send", Some("mail\"")));
+        assert_ne!(spaced, label("shop send", "mail", None));
+    }
+
+    #[test]
+    fn explanation_quotes_names_that_are_not_words() {
+        let reason = explain_missing(&label("my shop", "a\" b\n", Some("mail"))).expect("the label is valid");
+        assert!(reason.contains(r#"application "my shop" takes "a\" b\n": start"#), "{reason}");
+        assert!(reason.contains("--app MODULE --label mail`"), "{reason}");
+    }
 }

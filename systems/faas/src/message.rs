@@ -246,7 +246,7 @@ pub struct CallOptions {
     /// The delay before the first retry. It doubles with each retry.
     pub retry_delay_ms: u32,
     /// The delay before the first attempt.
-    pub delay_ms: u32,
+    pub delay_ms: u64,
     /// The priority, from -10 to 10. Higher priorities run first.
     pub priority: i8,
     /// Whether the client can fetch large parts of the result by hash.

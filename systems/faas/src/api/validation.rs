@@ -238,7 +238,7 @@ mod tests {
             &format!(r#"{{"function_id":"{ID}","payload":"","timeout_s":"soon"}}"#),
             &["body.timeout_s: type_error.float"],
         );
-        let wrong = r#""retries":-1,"retry_delay_s":-1,"delay_s":1e9,"priority":1.5,"data":["x",7]"#;
+        let wrong = r#""retries":-1,"retry_delay_s":-1,"delay_s":1e10,"priority":1.5,"data":["x",7]"#;
         check(
             &format!(r#"{{"function_id":"{ID}","payload":"",{wrong}}}"#),
             &[

@@ -38,6 +38,8 @@ pub(crate) enum Record<'a> {
     Output { id: Uuid, output: &'a str, traceback: &'a str, error: &'a str, data: &'a [[u8; 32]] },
     /// A task's options and the large data of its arguments. It precedes the `Task` record.
     Options { id: Uuid, options: CallOptions, data: &'a [[u8; 32]] },
+    /// A delay that does not fit into the 32 bits of the preceding `Options` record, which then holds the highest value that fits.
+    LongDelay { id: Uuid, delay_ms: u64 },
     /// A task has raised an exception `retried` times, and runs again at or after `not_before`.
     RetryLater { id: Uuid, retried: u16, not_before: u64 },
     /// The Python version that pickled a function. It follows the `Function` record.
@@ -78,6 +80,9 @@ pub(super) fn of_call(id: Uuid, call: &Call, accepted: u64, key: &[u8], mut writ
     let Call { function, timeout_ms, ref payload, options, ref data, ref links } = *call;
     if options != CallOptions::default() || !data.is_empty() {
         write(&Record::Options { id, options, data: &hashes(data) });
+    }
+    if options.delay_ms > u32::MAX.into() {
+        write(&Record::LongDelay { id, delay_ms: options.delay_ms });
     }
     if let Some(links) = links {
         write(&Record::Links { id, accepted, links: &links.to_bytes() });
@@ -139,10 +144,11 @@ impl Record<'_> {
             }
             Self::Options { id, options, data } => {
                 let CallOptions { retries, retry_delay_ms, delay_ms, priority, reads_data } = options;
-                let delays = [retry_delay_ms, delay_ms].map(u32::to_le_bytes);
+                let delays = [retry_delay_ms, delay_ms.try_into().unwrap_or(u32::MAX)].map(u32::to_le_bytes);
                 let (retries, last) = (retries.to_le_bytes(), [priority as u8, u8::from(reads_data)]);
                 put(10, &uuid(id), &[&retries, delays.as_flattened(), &last, data.as_flattened()]);
             }
+            Self::LongDelay { id, delay_ms } => put(30, &uuid(id), &[&delay_ms.to_le_bytes()]),
             Self::RetryLater { id, retried, not_before } => {
                 put(11, &uuid(id), &[&retried.to_le_bytes(), &not_before.to_le_bytes()]);
             }
@@ -224,7 +230,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
             let options = CallOptions {
                 retries: rest.u16()?,
                 retry_delay_ms: rest.u32()?,
-                delay_ms: rest.u32()?,
+                delay_ms: rest.u32()?.into(),
                 priority: rest.byte()? as i8,
                 reads_data: rest.flag()?,
             };
@@ -239,6 +245,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Record<'_>, InvalidBody> {
         20 => Record::LeftGroup { id },
         24 => Record::Reserved { id },
         25 => Record::Unreserved { id },
+        30 => Record::LongDelay { id, delay_ms: rest.u64()? },
         _ => return Err("unknown record kind"),
     })
 }
@@ -266,6 +273,7 @@ mod tests {
             Record::Key { id, at: 3, key: b"key" },
             Record::Output { id, output: "1\n", traceback: "", error: "Å", data: &[[7; 32], [8; 32]] },
             Record::Options { id, options, data: &[[9; 32]] },
+            Record::LongDelay { id, delay_ms: 1 << 40 },
             Record::RetryLater { id, retried: 3, not_before: 1 << 50 },
             Record::Python { id: function, python: "3.11" },
             Record::Settings { id: function, settings: b"settings" },

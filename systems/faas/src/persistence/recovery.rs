@@ -104,6 +104,11 @@ impl Store {
             Record::Options { id, options, data } if is_own(id) => {
                 self.recovery.options.insert(id, (options, ids(data)));
             }
+            Record::LongDelay { id, delay_ms } => {
+                if let Some((options, _)) = self.recovery.options.get_mut(&id) {
+                    options.delay_ms = delay_ms;
+                }
+            }
             Record::Links { id, accepted, links } if is_own(id) => {
                 self.recovery
                     .links

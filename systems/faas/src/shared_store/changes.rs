@@ -131,7 +131,7 @@ fn options(call: &Call) -> Option<Value> {
         ("priority", i64::from(priority)),
         ("retries", retries.into()),
         ("retry_delay", i64::from(retry_delay_ms) * 1000),
-        ("delay", i64::from(delay_ms) * 1000),
+        ("delay", delay_ms.cast_signed() * 1000),
         ("level", if level > VERSION { level.into() } else { 0 }),
     ];
     let mut options = object(numbers.map(|(name, number)| (name, (number != 0).then_some(number))));

@@ -24,7 +24,7 @@ impl Tasks {
         self.data_uses.add(&call.data);
         let key = self.tasks.next_key();
         let stage = Stage::Queued(self.enqueue(key, &call));
-        let delay_us = u64::from(call.options.delay_ms) * 1000;
+        let delay_us = call.options.delay_ms * 1000;
         let not_before = if delay_us > 0 { accepted + delay_us } else { 0 };
         let times = Times { accepted, ..Times::default() };
         let task = Task {

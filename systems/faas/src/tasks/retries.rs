@@ -81,7 +81,7 @@ impl Tasks {
         let Some(task) = self.get(id) else { return };
         let whole = match task.retried.checked_sub(1) {
             Some(earlier) => backoff(task.call.options.retry_delay_ms, earlier),
-            None => Duration::from_millis(task.call.options.delay_ms.into()),
+            None => Duration::from_millis(task.call.options.delay_ms),
         };
         let left = Duration::from_micros(task.not_before.saturating_sub(now.wall.micros())).min(whole);
         if !left.is_zero() {

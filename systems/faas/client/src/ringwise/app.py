@@ -231,6 +231,6 @@ def _origin(function: Callable[..., Any]) -> tuple[str, object]:
 
 
 def _checked_name(name: str) -> str:
-    if not 0 < len(name.encode()) <= NAME_BYTES_MAX or not name.isprintable() or " " in name or "," in name:
-        raise ValueError(f"the name {name!r} must have 1 to {NAME_BYTES_MAX} bytes, and no comma or space")
+    if not 0 < len(name.encode()) <= NAME_BYTES_MAX:
+        raise ValueError(f"the name {name!r} must have 1 to {NAME_BYTES_MAX} bytes")
     return name

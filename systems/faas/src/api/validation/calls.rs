@@ -12,8 +12,12 @@ use serde_json::Value;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The longest timeout and the longest delay of a task, in seconds: a week.
+/// The longest timeout and the longest retry delay of a task, in seconds: a week.
 const SECONDS_MAX: f64 = 7.0 * 24.0 * 3600.0;
+
+/// The longest delay before a task's first attempt, in seconds: 100 years. The shared store's script computes the start time in
+/// microseconds as a floating-point number, which is exact until the year 2255.
+const DELAY_SECONDS_MAX: f64 = 36_525.0 * 24.0 * 3600.0;
 
 /// The maximum number of retries after an exception.
 const RETRIES_MAX: u16 = 1000;
@@ -113,7 +117,7 @@ impl<'b> ExecuteBody<'b> {
         let options = CallOptions {
             retries: self.retries.unwrap_or(0),
             retry_delay_ms: milliseconds(self.retry_delay_s.unwrap_or(0.0))?,
-            delay_ms: milliseconds(self.delay_s.unwrap_or(0.0))?,
+            delay_ms: delay_milliseconds(self.delay_s.unwrap_or(0.0))?,
             priority: self.priority.unwrap_or(0),
             reads_data: self.data.is_some(),
         };
@@ -152,6 +156,10 @@ fn is_group_name(name: &str) -> bool {
 
 fn milliseconds(seconds: f64) -> Option<u32> {
     (0.0..=SECONDS_MAX).contains(&seconds).then_some((seconds * 1000.0) as u32)
+}
+
+fn delay_milliseconds(seconds: f64) -> Option<u64> {
+    (0.0..=DELAY_SECONDS_MAX).contains(&seconds).then_some((seconds * 1000.0) as u64)
 }
 
 /// Parses the body of `POST /execute_function`.
@@ -208,7 +216,7 @@ fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Cal
     let mut seconds = |name, least| errors.number(fields, &under(name), (least, SECONDS_MAX));
     let timeout = seconds("timeout_s", Bound::Excluded(0.0));
     let retry_delay = seconds("retry_delay_s", Bound::Included(0.0));
-    let delay = seconds("delay_s", Bound::Included(0.0));
+    let delay = errors.number(fields, &under("delay_s"), (Bound::Included(0.0), DELAY_SECONDS_MAX));
     let retries = errors.integer(fields, &under("retries"), (0, RETRIES_MAX.into()));
     let priority = errors.integer(fields, &under("priority"), ((-PRIORITY_MAX).into(), PRIORITY_MAX.into()));
     let data = match fields.get("data") {
@@ -224,7 +232,7 @@ fn call(fields: &Fields, place: &[&str], errors: &mut FieldErrors) -> Option<Cal
     let options = CallOptions {
         retries: retries.unwrap_or(0) as u16,
         retry_delay_ms: milliseconds(retry_delay),
-        delay_ms: milliseconds(delay),
+        delay_ms: delay.and_then(delay_milliseconds).unwrap_or(0),
         priority: priority.unwrap_or(0) as i8,
         reads_data: fields.get("data").is_some_and(Value::is_array),
     };

@@ -6,7 +6,7 @@ use crate::apps;
 use crate::functions::{FunctionSettings, RateLimit, RetryFilter};
 use serde_json::Value;
 
-/// The maximum length of the worker label in the `queue` field, in bytes.
+/// The maximum length of the worker label in the `queue` field, and of the names in an application, in bytes.
 const LABEL_MAX: usize = 255;
 
 /// The maximum number of environment variables, and the maximum bytes of all their names and values.
@@ -57,9 +57,8 @@ pub(crate) fn app_function(body: &[u8]) -> Result<(String, FunctionSettings), Va
     let mut errors = FieldErrors::default();
     let [app, name] = ["app", "name"].map(|field| {
         let text = value[field].as_str().unwrap_or_default();
-        if !is_label(text) {
-            let message =
-                format!("a name must have 1 to {LABEL_MAX} bytes, and no comma, space or control character");
+        if !(1..=LABEL_MAX).contains(&text.len()) {
+            let message = format!("a name must have 1 to {LABEL_MAX} bytes");
             errors.add(&["body", field], &message, "value_error.name");
         }
         text
@@ -97,8 +96,7 @@ fn classes(value: &Value, field: &str, count_min: usize, errors: &mut FieldError
 }
 
 fn is_label(text: &str) -> bool {
-    (1..=LABEL_MAX).contains(&text.len())
-        && !text.contains(|c: char| c == ',' || c.is_whitespace() || c.is_control())
+    (1..=LABEL_MAX).contains(&text.len()) && apps::is_word(text)
 }
 
 /// Returns the variables, sorted by name. Error messages never include a variable's value, because the value may be a secret.
