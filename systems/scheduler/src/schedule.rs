@@ -5,7 +5,6 @@
 
 mod position;
 mod spec;
-mod timetable;
 
 pub(crate) use position::{CATCH_UP_MAX, Occurrence, Occurrences, Position, REWIND_AFTER_MS, Step};
 pub(crate) use spec::{MissedPolicy, OverlapPolicy, ScheduleSpec};

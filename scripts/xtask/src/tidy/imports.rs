@@ -28,6 +28,7 @@ const TABLE: &[Row] = &[
     Row { name: "wire", may: &["machine"], in_tests: &[] },
     Row { name: "consensus", may: &["machine"], in_tests: &["sim", "wire"] },
     Row { name: "peers", may: &["machine", "wire"], in_tests: &["sim"] },
+    Row { name: "timetable", may: &[], in_tests: &[] },
     Row { name: "sim", may: &["machine"], in_tests: &["reactor", "wire"] },
     Row { name: "reactor", may: &["machine", "wire"], in_tests: &[] },
     Row { name: "tls", may: &["machine", "reactor"], in_tests: &["ringwise"] },
@@ -95,7 +96,7 @@ const TABLE: &[Row] = &[
 /// neither on another system nor on a crate that performs I/O.
 const SYSTEM: Row = Row {
     name: "a system",
-    may: &["machine", "state", "wire", "web", "consensus", "peers"],
+    may: &["machine", "state", "wire", "web", "consensus", "peers", "timetable"],
     in_tests: &["sim"],
 };
 

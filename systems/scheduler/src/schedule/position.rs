@@ -7,8 +7,8 @@
 //! those periods again.
 
 use super::spec::{MissedPolicy, ScheduleSpec};
-use super::timetable::{DAY_MS, Timetable};
 use serde::{Deserialize, Serialize};
+use timetable::{DAY_MS, Timetable};
 
 /// The maximum number of occurrences that one step starts. If more are due, the older ones are reported as missed.
 pub(crate) const CATCH_UP_MAX: usize = 100;

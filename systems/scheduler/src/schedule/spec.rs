@@ -1,7 +1,7 @@
 //! The definition of a schedule, as the API receives it and the log stores it.
 
-use super::timetable::{Timetable, check_schedule, is_reboot};
 use serde::{Deserialize, Serialize};
+use timetable::{Timetable, check_schedule, is_reboot};
 
 /// After a gap of up to this length, Debian's cron starts all runs that it has missed.
 const CRON_SHORT_GAP_MS: u64 = 5 * 60 * 1000;

@@ -1,5 +1,7 @@
 //! The instants at which a cron expression occurs in a time zone. All times are Unix milliseconds.
 //!
+//! This crate is internal. `scheduler` and `faas` share it.
+//!
 //! `croner` finds the matching local times, and `jiff` supplies the zone's offsets. This file adds the two rules of
 //! Vixie cron that depend on whether a field starts with `*`:
 //!
@@ -7,6 +9,8 @@
 //! - If the minute or the hour starts with `*`, the expression occurs whenever the local clock matches it, even in an hour that a
 //!   daylight-saving change repeats. Otherwise it specifies fixed times of day. If a daylight-saving change repeats such a time, the
 //!   expression occurs only once. If a change skips such a time, the expression occurs at the moment of the change.
+
+#![forbid(unsafe_code)]
 
 use croner::Cron;
 use croner::parser::CronParser;
@@ -17,7 +21,8 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 /// The maximum length of an expression, in bytes. It is enough for an expression that lists every value of every field.
 const EXPRESSION_MAX: usize = 1000;
 
-pub(super) const DAY_MS: u64 = 24 * 3600 * 1000;
+/// The length of a day without a daylight-saving change.
+pub const DAY_MS: u64 = 24 * 3600 * 1000;
 
 const FIELD_NAMES: [&str; 7] = [
     "second (0-59)",
@@ -46,21 +51,29 @@ pub fn ever_matches(cron: &str, timezone: &str) -> Result<bool, String> {
     Ok(Timetable::parse(cron, timezone)?.next_after(0).is_some() || is_reboot(cron))
 }
 
-pub(super) fn is_reboot(cron: &str) -> bool {
+/// Whether the expression is `@reboot`.
+#[must_use]
+pub fn is_reboot(cron: &str) -> bool {
     cron.trim().eq_ignore_ascii_case("@reboot")
 }
 
-#[derive(Debug)]
-pub(crate) struct Timetable {
+/// A cron expression in a time zone.
+#[derive(Clone, Debug)]
+pub struct Timetable {
     cron: Cron,
     zone: TimeZone,
-    pub(super) has_fixed_times: bool,
+    /// Whether neither the minute nor the hour starts with `*`.
+    pub has_fixed_times: bool,
     /// `@reboot` occurs at no time.
     is_reboot: bool,
 }
 
 impl Timetable {
-    pub(super) fn parse(expression: &str, timezone: &str) -> Result<Self, String> {
+    /// Parses a cron expression and the IANA name of a time zone.
+    ///
+    /// # Errors
+    /// Returns a message for the user if the expression is invalid, or if the zone is unknown.
+    pub fn parse(expression: &str, timezone: &str) -> Result<Self, String> {
         if expression.len() > EXPRESSION_MAX {
             return Err(format!("a cron expression may have at most {EXPRESSION_MAX} bytes"));
         }
@@ -79,7 +92,8 @@ impl Timetable {
     }
 
     /// Returns the first occurrence after `after_ms`.
-    pub(crate) fn next_after(&self, after_ms: u64) -> Option<u64> {
+    #[must_use]
+    pub fn next_after(&self, after_ms: u64) -> Option<u64> {
         let next = match self.has_fixed_times {
             _ if self.is_reboot => None,
             true => self.next_fixed_time(timestamp(after_ms)),
@@ -121,7 +135,8 @@ impl Timetable {
 
     /// Counts the occurrences after `after_ms`, up to and including `until_ms`. It needs only one search for each day, even if the
     /// expression matches every second.
-    pub(super) fn count(&self, mut after_ms: u64, until_ms: u64) -> u64 {
+    #[must_use]
+    pub fn count(&self, mut after_ms: u64, until_ms: u64) -> u64 {
         let pattern = &self.cron.pattern;
         let fields = [&pattern.hours, &pattern.minutes, &pattern.seconds].map(|field| field.values());
         let mut count = 0;
@@ -138,7 +153,8 @@ impl Timetable {
     }
 
     /// Formats a time as in RFC 3339, with the zone's offset.
-    pub(crate) fn format(&self, at_ms: u64) -> String {
+    #[must_use]
+    pub fn format(&self, at_ms: u64) -> String {
         let at = timestamp(at_ms);
         at.display_with_offset(self.zone.to_offset(at)).to_string()
     }
