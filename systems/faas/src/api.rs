@@ -25,6 +25,7 @@ use crate::dispatch::Dispatcher;
 use crate::message::{Cx, DispatchMessage, Message, OutputQuery, Requester, Response, TaskRequest, Verdict};
 use crate::persistence::{AfterCommit, Store};
 use crate::shared_store::SharedStore;
+use crate::task_routes::Sender;
 use crate::tasks::Waiters;
 use crate::uuid::Uuid;
 use broadcast_query::BroadcastQuery;
@@ -56,8 +57,8 @@ pub(crate) struct Api {
     /// The HTTP server. The service forwards connection events to it.
     pub http: HttpServer<Endpoint>,
     role: Role,
-    /// The connections on which workers forward the API requests that running tasks make. The set may include closed connections.
-    relays: BTreeSet<ConnId>,
+    /// The connections on which workers send their own API requests or those of running tasks. The map may include closed connections.
+    relays: BTreeMap<ConnId, Sender>,
     /// The unanswered requests with a read-only token whose responses may contain the errors of tasks.
     redacted: BTreeSet<RequestId>,
     /// Handles all requests if the service uses a shared store (Redis, Valkey or `dht`). `None` with the embedded store.
@@ -87,7 +88,7 @@ impl Api {
         Self {
             http: routes::http_server(&config, role),
             role,
-            relays: BTreeSet::new(),
+            relays: BTreeMap::new(),
             redacted: BTreeSet::new(),
             shared,
             waiters: Waiters::default(),

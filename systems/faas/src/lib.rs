@@ -26,6 +26,7 @@
 //! | the Python code that runs functions, and its sandbox | [`python`], `restrictions` |
 //! | tasks that a worker resumes in its next session | `dispatch::resuming`, `tasks::resuming` |
 //! | tasks that submit tasks | `worker::pool::relay`, `worker::pool::sizing` |
+//! | periodic tasks | `worker::schedule`, `worker::periodic` |
 //! | the output of running tasks | `live_output` |
 //! | log lines about failed and interrupted tasks | `failure_log` |
 

@@ -118,8 +118,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Cx) {
-        if let Some(from) = self.dispatcher.release_relay(conn, input) {
-            self.api.on_relay_open(conn, &from, cx);
+        if let Some((from, sender)) = self.dispatcher.release_relay(conn, input) {
+            self.api.on_relay_open(conn, &from, sender, cx);
         }
         if self.api.http.owns(conn) {
             self.api.on_bytes(conn, input, &mut self.dispatcher, cx);

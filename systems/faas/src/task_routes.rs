@@ -3,6 +3,14 @@
 //! A task can submit tasks, and can use the tasks, groups and large data whose IDs or names it knows. It cannot list anything,
 //! and it must never reach the routes under `/app`, whose tasks have no sandbox.
 
+/// The sender of the HTTP requests on a connection to the dispatch port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sender {
+    Task,
+    /// The worker of an application, which submits periodic tasks. It may use only the routes under `/app`.
+    Worker,
+}
+
 /// Checks that a task may use this route. The error is a message for the task.
 pub(crate) fn check(method: &str, path: &str) -> Result<(), String> {
     if is_allowed(method, path) {

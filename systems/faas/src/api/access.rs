@@ -6,19 +6,25 @@ use super::responses::refusal;
 use super::routes::Endpoint;
 use crate::apps::{self, FunctionKind};
 use crate::message::Response;
-use crate::task_routes;
+use crate::task_routes::{self, Sender};
 use machine::{Address, ConnId, Context};
 use serde_json::Value;
 use web::{Request, ResponseBody};
 
 impl Api {
-    /// Takes over a connection that a worker has opened to the workers' port, in order to forward the API requests that a task makes.
-    pub(crate) fn on_relay_open(&mut self, conn: ConnId, from: &Address, cx: &mut impl Context) {
+    /// Takes over a connection that a worker has opened to the workers' port, for its own API requests or those of a task.
+    pub(crate) fn on_relay_open(
+        &mut self,
+        conn: ConnId,
+        from: &Address,
+        sender: Sender,
+        cx: &mut impl Context,
+    ) {
         self.http.on_open_from(conn, from, cx);
-        self.relays.insert(conn);
+        self.relays.insert(conn, sender);
         // The HTTP server does not report the connections that it closes, so remove them from `relays` periodically.
         if self.relays.len() > 2 * self.http.len() {
-            self.relays.retain(|conn| self.http.owns(*conn));
+            self.relays.retain(|conn, _| self.http.owns(*conn));
         }
     }
 
@@ -29,12 +35,16 @@ impl Api {
         {
             self.redacted.insert(request.id);
         }
-        if self.relays.contains(&request.id.conn()) {
+        let sender = self.relays.get(&request.id.conn()).copied();
+        let is_app = request.to.function_kind() == FunctionKind::App;
+        if sender == Some(Sender::Task) {
             task_routes::check(request.head.method.as_str(), request.head.path())
                 .map_err(|why| refusal(405, &why))
-        } else if request.to.function_kind() == FunctionKind::App && self.config.tokens.is_empty() {
+        } else if sender == Some(Sender::Worker) && !is_app {
+            Err(refusal(405, "a worker may only submit the tasks of an application"))
+        } else if is_app && self.config.tokens.is_empty() {
             Err(refusal(403, apps::NEEDS_TOKENS))
-        } else if self.role.has_api() || request.to == Endpoint::Readiness {
+        } else if self.role.has_api() || sender.is_some() || request.to == Endpoint::Readiness {
             Ok(())
         } else {
             Err(refusal(404, "a dispatcher serves only /metrics, /healthz and /readyz: use `faas serve`"))

@@ -8,9 +8,11 @@ use super::responses::{DISK_FULL, queue_full, refusal, too_large};
 use super::routes::Endpoint;
 use super::submissions::Reply;
 use super::{Api, requests};
+use crate::apps::FunctionKind;
 use crate::message::{Cx, Message, Requester, Response, pack};
 use crate::persistence::Store;
 use crate::tasks::Submission;
+use crate::uuid::Uuid;
 use machine::{Blob, Peer};
 use web::Request;
 
@@ -38,8 +40,7 @@ impl Api {
             return Ok(());
         };
         check_key(key)?;
-        // The same key and function always map to the same task.
-        let key = [&single.call.function.0.to_be_bytes()[..], key].concat();
+        let key = [&key_scope(&single).0.to_be_bytes()[..], key].concat();
         let owner = store.ownership.owner_of_key(&key);
         if owner == cx.core() {
             self.on_execute(requester, single, &key, wait_ms, store, cx);
@@ -124,6 +125,15 @@ impl Api {
         let full = store.tasks.is_full(count + store.staged.count, bytes + store.staged.bytes, limits);
         full.map_or(Ok(()), |full| Err(queue_full(full, limits, LIMIT_SCOPE)))
     }
+}
+
+/// Returns the ID that is combined with the idempotency key of a single call. The same key and scope always map to the same task.
+///
+/// The workers that submit the same occurrence of a periodic task may have different function IDs, for example if a deployment has changed
+/// the task's options. The scope of an application's call is therefore the task ID, if the call has one.
+pub(super) fn key_scope(single: &Submission) -> Uuid {
+    let function = single.call.function;
+    single.id.filter(|_| FunctionKind::of(function) == FunctionKind::App).unwrap_or(function)
 }
 
 /// Checks the length of an idempotency key.

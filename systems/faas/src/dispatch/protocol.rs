@@ -93,6 +93,9 @@ pub const OPENING: usize = 8;
 /// connection carries plain HTTP.
 pub(crate) const RELAY_OPENING: [u8; OPENING] = *b"RWFW\x01\0\x01\0";
 
+/// Like [`RELAY_OPENING`], for the requests with which the worker itself submits periodic tasks. A task cannot choose the opening.
+pub(crate) const APP_OPENING: [u8; OPENING] = *b"RWFW\x01\0\x02\0";
+
 /// If a function's mean run time exceeds this many microseconds, the function's tasks go only to free slots, and are never queued on a
 /// worker. This value must be well below the timeout after which a worker returns its queued tasks to the service.
 pub(crate) const RESERVED_RUN_MAX_US: u64 = 25_000;

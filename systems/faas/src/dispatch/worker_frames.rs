@@ -11,6 +11,7 @@ use crate::data::{self, DataId, add_piece};
 use crate::functions::split_classes;
 use crate::live_output::OutputPiece;
 use crate::message::Cx;
+use crate::task_routes::Sender;
 use crate::tasks::{Attempt, AttemptResult, Outcome, TaskOutput};
 use crate::{apps, pickle};
 use machine::{Address, Blob, ConnId, Context, Input, User};
@@ -32,15 +33,23 @@ impl Dispatcher {
         cx.write(conn, &opening);
     }
 
-    /// Checks whether a worker has opened this new connection to relay a task's HTTP requests. If so, removes the connection from the
-    /// dispatcher, so that the REST interface can take it over, and returns the peer's address.
-    pub(crate) fn release_relay(&mut self, conn: ConnId, input: &mut Input<'_>) -> Option<Address> {
-        if !input.bytes().starts_with(&protocol::RELAY_OPENING) || self.workers.get(&conn)?.has_opened {
+    /// Checks whether a worker has opened this new connection for HTTP requests. If so, removes the connection from the
+    /// dispatcher, so that the REST interface can take it over, and returns the peer's address and the sender of the requests.
+    pub(crate) fn release_relay(&mut self, conn: ConnId, input: &mut Input<'_>) -> Option<(Address, Sender)> {
+        let sender = match *input.bytes().first_chunk()? {
+            protocol::RELAY_OPENING => Sender::Task,
+            protocol::APP_OPENING => Sender::Worker,
+            _ => return None,
+        };
+        if self.workers.get(&conn)?.has_opened {
             return None;
         }
         input.consume(protocol::OPENING);
         let from = self.workers.remove(&conn)?.from;
-        Some(from.map_or_else(|| Address::Unix("".into()), |ip| Address::Ip(SocketAddr::new(ip, 0))))
+        Some((
+            from.map_or_else(|| Address::Unix("".into()), |ip| Address::Ip(SocketAddr::new(ip, 0))),
+            sender,
+        ))
     }
 
     pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Cx) {

@@ -22,7 +22,14 @@ def load(target: str) -> Any:
         importlib.import_module("django.utils.module_loading").autodiscover_modules("tasks")
         close_django_connections()
         app.task_contexts.insert(0, fresh_django_connections)
+    if hasattr(app, "set_current"):  # An import may have created another application.
+        app.set_current()
     return app
+
+
+def periodic_tasks(app: Any) -> list[dict[str, Any]]:
+    """Describes the periodic tasks for `worker/schedule.rs`. An older client has none."""
+    return [entry.describe(app) for entry in getattr(app, "periodic_tasks", {}).values()]
 
 
 def find(target: str) -> Any:

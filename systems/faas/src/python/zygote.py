@@ -257,13 +257,14 @@ def serve_app(config: dict[str, Any]) -> None:
     reset_interpreter([os.getcwd(), *config["pythonpath"]])
     try:
         app = app_loader.load(config["app"])
+        periodic = app_loader.periodic_tasks(app)
     except BaseException as error:
         traceback.print_exc()
         send_event("failed " + message_of(error))
         os._exit(3)
     if config.get("describe"):
         with open(EVENTS, "w") as events:
-            print(json.dumps({"name": app.name, "tasks": list(app.tasks)}), file=events)
+            print(json.dumps({"name": app.name, "tasks": list(app.tasks), "periodic": periodic}), file=events)
         os._exit(0)
     gc.collect()
     gc.freeze()

@@ -1,6 +1,7 @@
 //! The configuration of a worker.
 
 use super::data_files::Files;
+use super::schedule::Schedule;
 use crate::dispatch::WorkerMode;
 use core::time::Duration;
 use machine::Address;
@@ -61,11 +62,14 @@ pub struct Settings {
     /// The application that the worker serves. If it is set, `labels` must come from `App::labels`.
     #[doc(hidden)]
     pub app: Option<App>,
+    /// The periodic tasks of the application.
+    #[doc(hidden)]
+    pub schedules: Vec<Schedule>,
 }
 
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
-        Self { config, other_services: Vec::new(), labels: Vec::new(), app: None }
+        Self { config, other_services: Vec::new(), labels: Vec::new(), app: None, schedules: Vec::new() }
     }
 }
 

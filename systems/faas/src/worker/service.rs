@@ -4,6 +4,7 @@
 use super::config::{Config, Settings};
 use super::function_cache::{CachedFunction, FunctionCache};
 use super::incoming_task::IncomingTask;
+use super::periodic::Periodic;
 use super::pool::SlotPool;
 use super::service_connection::{ServiceConnection, WINDOW};
 use super::slot::{AssignedTask, KillReason};
@@ -35,6 +36,7 @@ pub struct Worker<C = Config> {
     pool: SlotPool,
     functions: FunctionCache,
     incoming: IncomingTask,
+    periodic: Periodic,
     relay_listener: Option<ListenerId>,
     timer_at: Option<Instant>,
     /// During shutdown, the time at which running tasks are killed.
@@ -59,6 +61,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
             ),
             functions: FunctionCache::default(),
             incoming: IncomingTask::default(),
+            periodic: Periodic::new(settings.schedules, cx.wall_time().millis()),
             relay_listener: None,
             timer_at: None,
             stop_at: None,
@@ -98,6 +101,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
         if self.pool.service.conn() == Some(conn) {
             self.on_service_bytes(conn, input, cx);
+        } else if self.periodic.owns(conn) {
+            self.periodic.on_bytes(input, &self.pool.config, cx);
         } else {
             self.pool.on_bytes(conn, input, cx);
         }
@@ -115,6 +120,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {
         if self.pool.service.conn() == Some(conn) {
             self.lose_service("the service closed the connection or cannot be reached", cx);
+        } else if self.periodic.owns(conn) {
+            self.periodic.on_close(&self.pool.config, cx);
         } else {
             self.pool.on_close(conn, cx);
         }
@@ -167,8 +174,9 @@ impl<C> Worker<C> {
         }
         let pool = self.pool.poll(cx);
         let service = self.poll_service(cx);
+        let periodic = self.periodic.poll(&self.pool.service, &self.pool.config, cx);
         let stop = self.stop_at.and_then(|at| self.finish(at, cx));
-        if let Some(due) = [pool, service, stop].into_iter().flatten().min()
+        if let Some(due) = [pool, service, periodic, stop].into_iter().flatten().min()
             && self.timer_at.is_none_or(|at| due < at)
         {
             self.timer_at = Some(due);
@@ -209,6 +217,9 @@ impl<C> Worker<C> {
         if self.pool.held() == 0 && (self.pool.service.kept.len() == 0 || is_unreachable) {
             if !self.pool.stop_applications(cx) && stop_at > cx.now() {
                 return Some(self.pool.poll(cx).map_or(stop_at, |due| due.min(stop_at)));
+            }
+            if let Some(until) = self.periodic.delay_exit(stop_at, &self.pool.config, cx) {
+                return Some(until);
             }
             if let Some(conn) = self.pool.service.conn() {
                 cx.close(conn);

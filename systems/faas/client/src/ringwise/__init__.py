@@ -11,7 +11,7 @@ A web application or another deployed program uses `App` instead, which works li
 """
 
 from ._version import __version__
-from .app import App, Task
+from .app import App, Task, shared_task
 from .app_result import TaskResult
 from .client import Client
 from .errors import (
@@ -53,4 +53,5 @@ __all__ = [
     "TokenError",
     "__version__",
     "current_task",
+    "shared_task",
 ]

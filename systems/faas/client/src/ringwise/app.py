@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import copy
 import datetime
@@ -14,16 +15,18 @@ import pickle
 import sys
 import time
 import uuid
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, MutableMapping
 from typing import Any, Generic, TypeVar, overload
 
 from . import task_ids
 from .addresses import Service
 from .app_connections import Connections
+from .app_eager import EagerWorker, is_on
+from .app_periodic import PeriodicTask, check_worker, checked_schedule
 from .app_result import TaskResult
 from .client import URL
 from .connection import sentence
-from .errors import NoServiceError, PicklingError, ServiceError, TlsError
+from .errors import NoServiceError, NotFoundError, PicklingError, ServiceError, TlsError
 from .function import TaskOptions
 from .pickling import text
 from .running import RunningTask
@@ -35,13 +38,21 @@ PROTOCOL = 5  # The newest pickle protocol that every supported Python reads.
 NAME_BYTES_MAX = 255
 OPTIONS = tuple(name for name in TaskOptions._fields if name != "env")
 
+_shared_tasks: dict[str, Task[Any]] = {}
+_current_app: App | None = None
+
 
 class App:
     """The tasks of an application. It connects on first use, and threads and forked processes may share it.
 
     Workers with the same `name` share the tasks, and import the modules in `include` to find them. `url` and `token`
     have the same meaning and defaults as for `Client`, and TLS is configured by the variables RINGWISE_TLS_*.
-    A request to an unavailable or full service is retried for `outage_timeout` seconds.
+    A request to an unavailable or full service is retried for `outage_timeout` seconds. `timezone` is the default for
+    the cron expressions of periodic tasks.
+
+    With `task_always_eager`, every task runs in the calling process, as with `Task.apply`. With
+    `task_eager_propagates`, such a call also raises the task's exception. Both are attributes too. While they are None,
+    RINGWISE_TASK_ALWAYS_EAGER and RINGWISE_TASK_EAGER_PROPAGATES apply, from Django's settings or else the environment.
     """
 
     def __init__(
@@ -52,19 +63,27 @@ class App:
         *,
         include: Iterable[str] = (),
         outage_timeout: float = 5.0,
+        timezone: str = "UTC",
+        task_always_eager: bool | None = None,
+        task_eager_propagates: bool | None = None,
     ) -> None:
         if not outage_timeout > 0:
             raise ValueError("outage_timeout must be a positive number of seconds")
-        # Workers of any later release read these five attributes. See app_loader.py and app_slot.py of the worker.
+        # Workers of any later release read these six attributes. See app_loader.py and app_slot.py of the worker.
         self.name = _checked_name(_importable(name))
         self.include = [include] if isinstance(include, str) else list(include)
-        self.tasks: dict[str, Callable[..., Any]] = {}
+        self.tasks: MutableMapping[str, Task[Any]] = collections.ChainMap({}, _shared_tasks)
+        self.periodic_tasks: dict[str, PeriodicTask] = {}
         self.process_hooks: list[Callable[[], object]] = []
         self.task_contexts: list[Callable[[], contextlib.AbstractContextManager[Any]]] = []
+        self.timezone = timezone
+        self.task_always_eager, self.task_eager_propagates = task_always_eager, task_eager_propagates
+        self._eager = EagerWorker()
         service = Service(url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN"))
         self._connections = Connections(service)
         self._outage_timeout = outage_timeout
         self._function_ids: dict[str, str] = {}  # The keys are the bodies of the registrations.
+        self.set_current()
 
     def __repr__(self) -> str:
         return f"<ringwise.App {self.name}>"
@@ -85,12 +104,43 @@ class App:
         """
         if function is None:
             return functools.partial(self.task, name=name, **options)
-        task = Task(self, function, _checked_name(name or f"{_importable(function.__module__)}.{function.__name__}"))
-        task._set_options(task._define(options))
-        if _origin(self.tasks.get(task.name, function)) != _origin(function):
-            raise ValueError(f"two functions have the task name {task.name}: pass another name=")
+        task = _new_task(self, function, name, options, self.tasks)
         self.tasks[task.name] = task
         return task
+
+    def set_current(self) -> None:
+        """Makes this the application to which shared tasks are submitted. A new `App` and a worker call this."""
+        global _current_app
+        _current_app = self
+
+    def add_periodic_task(
+        self,
+        schedule: str | float | datetime.timedelta,
+        task: Task[Any] | str,
+        args: Iterable[Any] = (),
+        kwargs: Mapping[str, Any] | None = None,
+        *,
+        name: str | None = None,
+        timezone: str | None = None,
+        options: Mapping[str, Any] | None = None,
+    ) -> None:
+        """Makes the workers submit a task, or the task with this name, at the times of a schedule.
+
+        `schedule` is a cron expression, or an interval in seconds that is counted from 1970. `name` identifies the
+        schedule among the workers, and defaults to the task's name. A worker does not start if the schedule is invalid.
+        """
+        check_worker()
+        if isinstance(task, Task):
+            options = {**task._overrides, **(options or {})}
+            task = task.name
+        elif not isinstance(task, str):
+            raise TypeError(f"a periodic task needs a task or its name, not {task!r}")
+        if isinstance(args, (str, bytes)):
+            raise TypeError(f"args must be a tuple, as in args=({args!r},)")
+        name = name or task
+        entry = PeriodicTask(name, checked_schedule(schedule), timezone, task, tuple(args), kwargs or {}, options or {})
+        if self.periodic_tasks.setdefault(name, entry) != entry:
+            raise ValueError(f"two periodic tasks have the name {name!r}: pass another name=")
 
     def on_process_start(self, hook: Hook) -> Hook:
         """Makes each worker process call `hook()` after it has been forked, and before its first task."""
@@ -104,7 +154,15 @@ class App:
 
     def result(self, task_id: str | uuid.UUID) -> TaskResult[Any]:
         """Returns the handle of a task that any process has submitted."""
-        return TaskResult(task_ids.parse(task_id), self._connections, self._outage_timeout, is_verified=False)
+        task_id = task_ids.parse(task_id)
+        if task_id in self._eager.results:
+            return self._eager.results[task_id]
+        if self._is_eager():
+            raise NotFoundError(f"the task {task_id} has not run in this process, which is in the eager mode")
+        return TaskResult(task_id, self._connections, self._outage_timeout, is_verified=False)
+
+    def _is_eager(self) -> bool:
+        return is_on(self.task_always_eager, "RINGWISE_TASK_ALWAYS_EAGER")
 
     def _submit(self, registration: str, call: dict[str, Any]) -> None:
         known = self._function_ids.get(registration)
@@ -146,10 +204,22 @@ class App:
 class Task(RunningTask, Generic[T]):
     """A function of an `App`. Calling it runs it in this process, and `delay` runs it on a worker."""
 
-    def __init__(self, app: App, function: Callable[..., T], name: str) -> None:
+    def __init__(self, app: App | None, function: Callable[..., T], name: str) -> None:
         functools.update_wrapper(self, function)
-        self.app, self.function, self.name = app, function, name
+        self._app, self.function, self.name = app, function, name
         self._options = TaskOptions()
+        self._overrides: dict[str, Any] = {}  # The arguments of `options`.
+
+    @property
+    def app(self) -> App:
+        """The task's application. For a shared task, it is the current one."""
+        app = self._app or _current_app
+        if app is None:
+            raise RuntimeError(
+                f"the shared task {self.name} needs an App: import the module that creates it, for example in the "
+                "__init__.py of the project"
+            )
+        return app
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> T:
         return self.function(*self._arguments(args), **kwargs)
@@ -161,6 +231,7 @@ class Task(RunningTask, Generic[T]):
         """Returns the same task with other options, as in `send.options(priority=5).delay(3)`."""
         task = copy.copy(self)
         task._set_options(options)
+        task._overrides = {**self._overrides, **self._translate(options)}
         return task
 
     def submit(self, /, *args: Any, **kwargs: Any) -> TaskResult[T]:
@@ -197,14 +268,46 @@ class Task(RunningTask, Generic[T]):
         if countdown is not None:
             options["delay"] = max(countdown, 0)
         task, app = self.options(**options) if options else self, self.app
-        try:
-            payload = pickle.dumps((tuple(args or ()), dict(kwargs or {})), PROTOCOL)
-        except Exception as error:
-            raise PicklingError(f"the arguments of {self.name} cannot be pickled: {error}") from error
+        if app._is_eager():
+            return task.apply(args, kwargs, task_id=task_id)
+        registration, call = task._request(app, args, kwargs)
         # `task_ids.new` keeps random bits, which the children of a fork without Python's handlers would share.
         chosen = str(uuid.uuid4()) if task_id is None else task_ids.parse(task_id)
-        app._submit(task._registration, {**task._fields, "task_id": chosen, "payload": text(payload)})
+        app._submit(registration, {**call, "task_id": chosen})
         return TaskResult(chosen, app._connections, app._outage_timeout, is_verified=task_id is None)
+
+    def apply(
+        self,
+        args: Iterable[Any] | None = None,
+        kwargs: Mapping[str, Any] | None = None,
+        *,
+        task_id: str | uuid.UUID | None = None,
+        throw: bool | None = None,
+    ) -> TaskResult[T]:
+        """Runs a call in this process as a worker would, with the hooks and retries, but without delays or time limits.
+
+        If the task fails, `throw` decides whether its exception is raised here. It defaults to `task_eager_propagates`.
+        """
+        app = self.app
+        result = app._eager.run(app, self, task_ids.parse(task_id or uuid.uuid4()), self._payload(args, kwargs))
+        throw = app.task_eager_propagates if throw is None else throw
+        if result.error is not None and is_on(throw, "RINGWISE_TASK_EAGER_PROPAGATES"):
+            raise result.error
+        return result
+
+    def _payload(self, args: Iterable[Any] | None, kwargs: Mapping[str, Any] | None) -> bytes:
+        try:
+            return pickle.dumps((tuple(args or ()), dict(kwargs or {})), PROTOCOL)
+        except Exception as error:
+            raise PicklingError(f"the arguments of {self.name} cannot be pickled: {error}") from error
+
+    def _request(
+        self, app: App, args: Iterable[Any] | None, kwargs: Mapping[str, Any] | None
+    ) -> tuple[str, dict[str, Any]]:
+        """Returns the body of the function's registration, and the fields of a call except for its IDs."""
+        if app.name not in self._registrations:
+            self._registrations[app.name] = json.dumps({"app": app.name, "name": self.name, **self._settings})
+        return self._registrations[app.name], {**self._fields, "payload": text(self._payload(args, kwargs))}
 
     def _set_options(self, options: dict[str, Any]) -> None:
         options = self._translate(options)
@@ -213,7 +316,42 @@ class Task(RunningTask, Generic[T]):
         self._options = self._options.changed_by(TaskOptions(**options))
         self._options.check()
         self._fields = self._options.fields()
-        self._registration = json.dumps({"app": self.app.name, "name": self.name, **self._options.settings()})
+        self._settings = self._options.settings()
+        self._registrations: dict[str, str] = {}  # The keys are the names of applications.
+
+
+@overload
+def shared_task(function: Callable[..., T], *, name: str | None = None, **options: Any) -> Task[T]: ...
+
+
+@overload
+def shared_task(*, name: str | None = None, **options: Any) -> Callable[[Callable[..., T]], Task[T]]: ...
+
+
+def shared_task(function: Callable[..., Any] | None = None, *, name: str | None = None, **options: Any) -> Any:
+    """Like `App.task`, for a module that does not import the application.
+
+    The task belongs to every `App` of the process, and is submitted to the latest one. See `App.set_current`.
+    """
+    if function is None:
+        return functools.partial(shared_task, name=name, **options)
+    task = _new_task(None, function, name, options, _current_app.tasks if _current_app else _shared_tasks)
+    _shared_tasks[task.name] = task
+    return task
+
+
+def _new_task(
+    app: App | None,
+    function: Callable[..., T],
+    name: str | None,
+    options: dict[str, Any],
+    others: Mapping[str, Task[Any]],
+) -> Task[T]:
+    task = Task(app, function, _checked_name(name or f"{_importable(function.__module__)}.{function.__name__}"))
+    task._set_options(task._define(options))
+    if _origin(others.get(task.name, function)) != _origin(function):
+        raise ValueError(f"two functions have the task name {task.name}: pass another name=")
+    return task
 
 
 def _importable(module: str) -> str:

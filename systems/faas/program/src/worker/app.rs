@@ -2,11 +2,11 @@
 
 use cli::process::logs::{self, Level};
 use faas::python;
-use faas::worker::{App, Config, Settings};
+use faas::worker::{App, Config, Schedule, Settings};
 use reactor::ExitError;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Changes the settings of an ordinary worker to those of a worker for the application at `target`.
 pub(super) fn configure(settings: &mut Settings, target: &str) -> Result<(), ExitError> {
@@ -22,6 +22,8 @@ pub(super) fn configure(settings: &mut Settings, target: &str) -> Result<(), Exi
         App { target: target.into(), directory: directory.to_string_lossy().into(), env: environment() };
     let description = describe(&app, &settings.config).map_err(|error| failure(error.to_string()))?;
     settings.labels = App::labels(&description, &settings.labels).map_err(failure)?;
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    settings.schedules = Schedule::parse_all(&description, now_ms).map_err(failure)?;
     settings.app = Some(app);
     // The limits are not applied, so the message about a crash must not name them.
     let limits = &mut settings.config.slot_limits;

@@ -1,6 +1,6 @@
 //! The requests that change the shared store. Each request becomes one `Operation` on the store, and the reply determines the response.
 
-use crate::api::execute::{BATCH_PREFIX, check_key};
+use crate::api::execute::{BATCH_PREFIX, check_key, key_scope};
 use crate::api::routes::Endpoint;
 use crate::api::submissions::digest_of_ids;
 use crate::api::task_requests::CANCEL_MAX;
@@ -73,8 +73,8 @@ pub(super) fn submit(
         (requests::batch(&request.body, config)?, None, BATCH_PREFIX.to_vec())
     } else {
         let single = requests::call(request, config)?;
-        let function = single.call.function.text().to_vec();
-        (vec![single], Some(requests::wait_ms(request, config)?), function)
+        let scope = key_scope(&single).text().to_vec();
+        (vec![single], Some(requests::wait_ms(request, config)?), scope)
     };
     check_limit(calls.iter().map(|it| it.call.inputs().len()).sum(), INPUTS_MAX, "inputs")?;
     let chosen: Vec<Option<Uuid>> = calls.iter().map(|call| call.id).collect();

@@ -1,0 +1,204 @@
+"""The eager mode: runs a task in the calling process as a worker would, but without a service, delays and time limits."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import inspect
+import logging
+import os
+import pickle
+import sys
+from collections.abc import Iterator
+from typing import Any, TypeVar, cast
+
+from .app_result import TaskResult
+from .errors import Retry
+from .function import TaskOptions, class_names
+
+T = TypeVar("T")
+
+# `App.result` finds this many of the latest results.
+RESULTS_MAX = 10_000
+# Retries have no delay here, so a task with `max_retries=None` would otherwise hang its test.
+RETRIES_MAX = 1000
+
+LOG = logging.getLogger("ringwise.task")
+
+_WORDS = {"1": True, "true": True, "yes": True, "on": True, "0": False, "false": False, "no": False, "off": False}
+
+
+def is_on(value: bool | None, name: str) -> bool:
+    """Returns `value`, or else Django's setting `name`, or else the environment variable `name`."""
+    found: object = value
+    if found is None:
+        settings = getattr(sys.modules.get("django.conf"), "settings", None)
+        if settings is not None and (settings.configured or os.environ.get("DJANGO_SETTINGS_MODULE")):
+            found = getattr(settings, name, None)
+    if found is None:
+        found = os.environ.get(name)
+    if not found or not isinstance(found, str):
+        return bool(found)
+    if found.lower() not in _WORDS:
+        raise ValueError(f"{name} must be true or false, not {found!r}")
+    return _WORDS[found.lower()]
+
+
+class EagerResult(TaskResult[T]):
+    """The result of a task that has run in this process."""
+
+    def __init__(self, task_id: str) -> None:
+        self.id = self.task_id = task_id
+        self.error: BaseException | None = None
+        self.pickled: bytes | None = None
+        self.attempts = 0
+        self.progress: list[tuple[str, Any]] = []
+        """The `state` and `meta` of each call of `update_state`."""
+
+    def status(self) -> dict[str, Any]:
+        state = "FAILED" if self.error is not None else "RUNNING" if self.pickled is None else "COMPLETED"
+        return {"task_id": self.id, "status": state, "attempts": self.attempts}
+
+    def get(self, timeout: float | None = None) -> T:
+        if self.error is not None:
+            raise self.error
+        if self.pickled is None:
+            raise concurrent.futures.TimeoutError(f"the task {self.id} is still RUNNING")
+        return cast(T, pickle.loads(self.pickled))
+
+    result = get
+
+    def cancel(self) -> bool:
+        return False
+
+    def _on_progress(self, state: str, meta: Any) -> None:
+        self.progress.append((state, pickle.loads(pickle.dumps(meta))))
+
+
+class EagerWorker:
+    """Stands in for the service and the worker of one `App`."""
+
+    def __init__(self) -> None:
+        self.results: dict[str, EagerResult[Any]] = {}
+        self.pid = self.hooks_run = 0
+        # As in a worker's process, coroutines share a loop. A task that starts while that loop is in use gets another.
+        self.idle_loops: list[asyncio.AbstractEventLoop] = []
+
+    def __del__(self) -> None:
+        for loop in self.idle_loops:
+            loop.close()
+
+    def run(self, app: Any, task: Any, task_id: str, payload: bytes) -> EagerResult[Any]:
+        """Runs a task with its retries, unless `task_id` has already run."""
+        result: EagerResult[Any] = EagerResult(task_id)
+        if (known := self.results.setdefault(task_id, result)) is not result:
+            return known
+        if len(self.results) > RESULTS_MAX:
+            self.results.pop(next(iter(self.results)), None)
+        if _is_in_event_loop():  # Neither another loop nor Django's synchronous queries could run in this thread.
+            with concurrent.futures.ThreadPoolExecutor(1) as thread:
+                thread.submit(self._run, app, task, payload, result).result()
+        else:
+            self._run(app, task, payload, result)
+        return result
+
+    def _run(self, app: Any, task: Any, payload: bytes, result: EagerResult[Any]) -> None:
+        self._start_process(app)
+        for retries in range(RETRIES_MAX + 1):
+            result.attempts += 1
+            try:
+                result.pickled = _pickled_result(self._attempt(app, task, payload, result))
+                return
+            except Retry as retry:
+                LOG.warning("task %s[%s] is retried", task.name, result.id, exc_info=retry.exc)
+            except (Exception, SystemExit, asyncio.CancelledError) as error:
+                LOG.exception("task %s[%s] raised an exception", task.name, result.id)
+                if not _may_retry(task._options, retries, error):
+                    result.error = error
+                    return
+        result.error = RuntimeError(f"{task.name} was retried {RETRIES_MAX} times, which is the eager mode's limit")
+
+    def _start_process(self, app: Any) -> None:
+        """Runs the hooks of `on_process_start` that have not run in this process."""
+        if self.pid != os.getpid():
+            self.pid, self.idle_loops = os.getpid(), []
+            self.hooks_run = len(app.process_hooks) if "ringwise_slot" in sys.modules else 0
+        while self.hooks_run < len(app.process_hooks):
+            self.hooks_run += 1  # The hook may itself submit a task.
+            try:
+                self._finished(app.process_hooks[self.hooks_run - 1]())
+            except BaseException:
+                self.hooks_run -= 1
+                raise
+
+    def _attempt(self, app: Any, task: Any, payload: bytes, result: EagerResult[Any]) -> Any:
+        with contextlib.ExitStack() as contexts:
+            contexts.enter_context(_variables(FAAS_TASK_ID=result.id, FAAS_ATTEMPT=str(result.attempts)))
+            for context in app.task_contexts:
+                # A worker adds a context that closes Django's connections, which the calling task is still using.
+                if not getattr(context, "__module__", "").startswith("ringwise_slot."):
+                    contexts.enter_context(context())
+            try:
+                args, kwargs = pickle.loads(payload)
+            except Exception as error:
+                raise RuntimeError(f"the arguments cannot be loaded: {error}") from error
+            with task._attempt(result.id, result.attempts - 1, args, kwargs, result._on_progress, is_eager=True):
+                return self._finished(task(*args, **kwargs))
+
+    def _finished(self, value: Any) -> Any:
+        """Runs a coroutine or generator to its end."""
+        if inspect.isgenerator(value):
+            return list(value)
+        if inspect.isasyncgen(value):
+            value = _items(value)
+        if not inspect.iscoroutine(value):
+            return value
+        try:
+            loop = self.idle_loops.pop()
+        except IndexError:
+            loop = asyncio.new_event_loop()
+        try:
+            return loop.run_until_complete(value)
+        finally:
+            self.idle_loops.append(loop)
+
+
+async def _items(values: Any) -> list[Any]:
+    return [value async for value in values]
+
+
+def _is_in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+@contextlib.contextmanager
+def _variables(**values: str) -> Iterator[None]:
+    before = {name: os.environ[name] for name in values if name in os.environ}
+    os.environ.update(values)
+    try:
+        yield
+    finally:
+        for name in values:
+            os.environ.pop(name, None)
+        os.environ.update(before)
+
+
+def _pickled_result(value: Any) -> bytes:
+    try:
+        return pickle.dumps(value)
+    except Exception as error:
+        raise RuntimeError(f"the result, of type {type(value).__name__}, cannot be pickled: {error}") from error
+
+
+def _may_retry(options: TaskOptions, retries: int, error: BaseException) -> bool:
+    """Applies `retries`, `retry_on` and `dont_retry_on` as the service does in `functions/retry_filter.rs`."""
+    names = {f"{kind.__module__}.{kind.__qualname__}" for kind in type(error).__mro__}
+    names |= {name.rpartition(".")[2] for name in names}
+    is_included = options.retry_on is None or not names.isdisjoint(class_names(options.retry_on))
+    is_excluded = not names.isdisjoint(class_names(options.dont_retry_on))
+    return is_included and not is_excluded and retries < options.fields().get("retries", 0)
