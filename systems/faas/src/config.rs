@@ -55,11 +55,20 @@ pub struct Settings {
     pub role: Role,
     /// Writes a warning to the operator's log.
     pub log_warning: fn(&str),
+    /// How long a termination signal delays the shutdown for remote workers that are stopping too, or `None` for no delay.
+    #[doc(hidden)]
+    pub stopping_workers_timeout: Option<Duration>,
 }
 
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
-        Self { shared_store: None, role: Role::Both, log_warning: config.log_line, config }
+        Self {
+            shared_store: None,
+            role: Role::Both,
+            log_warning: config.log_line,
+            stopping_workers_timeout: None,
+            config,
+        }
     }
 }
 

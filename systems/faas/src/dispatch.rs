@@ -16,6 +16,7 @@ mod reserve;
 mod resuming;
 mod sending;
 mod starts;
+mod stopping;
 mod urgent_tasks;
 mod worker_frames;
 mod worker_registry;
@@ -38,6 +39,7 @@ use offers::Offers;
 use resuming::Resuming;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use stopping::Stopping;
 use urgent_tasks::UrgentTasks;
 use web::Logins;
 
@@ -52,6 +54,7 @@ pub(crate) struct Dispatcher {
     urgent: UrgentTasks,
     offers: Offers,
     resuming: Resuming,
+    stopping: Stopping,
     confirmations: Confirmations,
     /// Whether all tasks are in a shared store, such as Redis, instead of being owned by the cores.
     pub has_shared_store: bool,
@@ -87,6 +90,7 @@ impl Dispatcher {
             lending: Lending::new(cx.shard().cores),
             offers: Offers::default(),
             resuming: Resuming::default(),
+            stopping: Stopping::default(),
             confirmations: Confirmations::default(),
             has_shared_store: false,
             shared_events: Vec::new(),
@@ -132,6 +136,6 @@ impl Dispatcher {
     }
 
     pub(crate) fn is_busy(&self) -> bool {
-        self.workers.values().any(|worker| worker.tasks() > 0 || !worker.unacked.is_empty())
+        self.workers.values().any(Worker::is_busy)
     }
 }

@@ -59,6 +59,8 @@ pub enum Message {
     Room { tasks: u32, kinds: Vec<WorkerKind> },
     /// A message that only concerns the dispatchers, which assign tasks to each core's workers.
     Dispatch(DispatchMessage),
+    /// The sender has received a termination signal, or its reason for delaying the shutdown has changed.
+    StopDelay(StopDelay),
     /// Lends one of the sender's tasks to the receiver's workers.
     LendTask { task: u128, attempt: u32, call: PackedCall },
     /// Returns an unstarted borrowed task to its owner, because the sender's workers have no room for it.
@@ -164,6 +166,27 @@ pub enum DispatchMessage {
     Started { task: u128, attempt: u32 },
     /// New output of an attempt of the receiver's task.
     Output { task: u128, attempt: u32, offset: u64, text: String },
+}
+
+/// The reason for which a core delays the shutdown after a termination signal. See `dispatch/stopping.rs`.
+#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopDelay {
+    /// The shutdown may begin.
+    None,
+    /// Workers have tasks, and the signal has only just arrived.
+    ShortTasks,
+    /// Workers that are stopping too have tasks.
+    StoppingWorkers,
+}
+
+impl From<&ArchivedStopDelay> for StopDelay {
+    fn from(it: &ArchivedStopDelay) -> Self {
+        match it {
+            ArchivedStopDelay::None => Self::None,
+            ArchivedStopDelay::ShortTasks => Self::ShortTasks,
+            ArchivedStopDelay::StoppingWorkers => Self::StoppingWorkers,
+        }
+    }
 }
 
 /// The priority of a core's next task. See `dispatch/urgent_tasks.rs`.

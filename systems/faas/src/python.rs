@@ -15,6 +15,7 @@ pub const SOURCE: &str = include_str!("python/__init__.py");
 pub(crate) const MODULES: &str = concat!(
     module!("restrictions"),
     module!("processes"),
+    module!("termination"),
     module!("records"),
     module!("versions"),
     module!("limits"),

@@ -202,6 +202,16 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
         self.after_event(cx);
     }
 
+    fn delays_shutdown(config: &C) -> bool {
+        config.clone().into().stopping_workers_timeout.is_some()
+    }
+
+    fn on_termination_signal(&mut self, cx: &mut impl Cx) {
+        self.dispatcher
+            .on_termination_signal(self.settings.stopping_workers_timeout.unwrap_or_default(), cx.now());
+        self.after_event(cx);
+    }
+
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Cx) {
         self.is_shutting_down = true;
         self.dispatcher.on_shutdown(by);
@@ -297,6 +307,7 @@ impl<C> Faas<C> {
                 dispatcher.on_room(from, tasks.to_native(), kinds);
             }
             ArchivedMessage::Dispatch(message) => dispatcher.on_message(from, message, cx),
+            ArchivedMessage::StopDelay(delay) => dispatcher.on_stop_delay(from, delay.into()),
             ArchivedMessage::LendTask { .. } => dispatcher.on_lent_task(from, message, blob),
             ArchivedMessage::ReturnTask { task, attempt: number } => {
                 dispatcher.on_returned_task(from, attempt(task, number), cx);
@@ -410,6 +421,7 @@ impl<C> Faas<C> {
         if let Some(store) = api.shared_store() {
             store.lend(dispatcher, cx.now());
         }
+        let stop = dispatcher.poll_stop(cx);
         dispatcher.assign_tasks(cx);
         let recheck = dispatcher.store.recheck_at();
         let leases = dispatcher.poll_leases(cx);
@@ -434,7 +446,7 @@ impl<C> Faas<C> {
         let due = [
             pause, recheck, leases, shared, data, expiry, inputs, permits, start, snapshot, followers, waits,
         ];
-        let due = due.into_iter().flatten().chain(self.report_at).min();
+        let due = due.into_iter().flatten().chain(self.report_at).chain(stop).min();
         if due != self.timer_at
             && (due.is_none() || self.timer_at.is_none_or(|at| Some(at) > due || at <= cx.now()))
         {

@@ -242,13 +242,13 @@ impl<C: Clone> MainThread<'_, C> {
         }
         state.count_termination(self.signals);
         match state.ends_at {
-            _ if self.is_shutdown_delayed => self.command_all(|| CoreCommand::TerminationSignal),
-            Some(at) => state.ends_at = Some(self.end_sooner(at)),
             // During recovery there is no work to finish, and recovery may take a long time, so abort it.
             None if self.give_up_start("the process received a termination signal") => {
                 state.ends_at = Some(Instant::now());
                 return ControlFlow::Break(());
             }
+            _ if self.is_shutdown_delayed => self.command_all(|| CoreCommand::TerminationSignal),
+            Some(at) => state.ends_at = Some(self.end_sooner(at)),
             None => state.ends_at = Some(self.stop_accepting(self.config.shutdown_timeout)),
         }
         ControlFlow::Continue(())

@@ -27,9 +27,9 @@ pub(super) const HELP: Help = Help {
         },
         Page {
             commands: "worker",
-            common: "pull push app label python preload slot-memory-mib mount allow-network auth-file config",
+            common: "pull push app label queues python preload slot-memory-mib mount allow-network auth-file config",
             headings: &[
-                ("Slots", "pythonpath slot-* data-cache-mib"),
+                ("Slots", "pythonpath max-tasks-per-child slot-* data-cache-mib"),
                 ("Sandbox", "hide allow-unrestricted"),
             ],
         },

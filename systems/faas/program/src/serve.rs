@@ -442,6 +442,9 @@ fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitEr
         log_line: |line| logs::say(Level::Info, line),
     });
     let kills_tasks = has_local_workers || (data.is_none() && shared_store.is_none());
+    let has_remote_workers = cli.mode != Mode::Local && role != Role::Api;
+    settings.stopping_workers_timeout =
+        (has_remote_workers && !kills_tasks).then(|| drain::timeout(common.drain_timeout, true));
     settings.role = role;
     settings.shared_store = shared_store;
     settings.log_warning = |line| logs::say(Level::Warn, line);

@@ -18,6 +18,7 @@ use files::WorkerFiles;
 use machine::Address;
 use reactor::{ExitError, ProcessSupervisor, RuntimeConfig};
 use std::fs::Permissions;
+use std::num::NonZeroUsize;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -67,6 +68,14 @@ pub struct Worker {
     /// Also run the functions whose queue has this name. For several, repeat the option or separate them with commas
     #[arg(long, env = "RINGWISE_LABEL", value_delimiter = ',', value_name = "NAME", value_parser = label)]
     label: Vec<String>,
+    /// Run only the application's tasks in these queues, and not those without a queue. As in Celery, the name `celery` also stands for the
+    /// tasks without a queue. For several, repeat the option or separate them with commas. Needs --app
+    #[arg(short = 'Q', long, env = "RINGWISE_QUEUES", value_delimiter = ',', value_name = "NAME", value_parser = label)]
+    #[arg(requires = "app", conflicts_with = "label")]
+    queues: Vec<String>,
+    /// Replace a slot's process after it has run this many tasks, which frees any memory that they have leaked [default: no limit]
+    #[arg(long, env = "RINGWISE_MAX_TASKS_PER_CHILD", value_name = "COUNT")]
+    max_tasks_per_child: Option<NonZeroUsize>,
     #[command(flatten)]
     dial: DialOptions,
     #[command(flatten)]
@@ -284,8 +293,10 @@ pub fn work(cli: &Worker) -> Result<(), ExitError> {
     let mut settings = Settings::from(config);
     settings.other_services = cli.service[1..].iter().map(|service| service.at.clone()).collect();
     settings.labels = cli.label.iter().map(|label| label.as_str().into()).collect();
+    settings.log_warning = |line| logs::say(Level::Warn, line);
+    settings.tasks_per_process_max = cli.max_tasks_per_child;
     if let Some(target) = &cli.app {
-        app::configure(&mut settings, target)?;
+        app::configure(&mut settings, target, &app::queues(&cli.label, &cli.queues))?;
     } else if cli.sandbox.hide_whole.is_empty() {
         // Only `faas serve` passes `--hide-whole`, and it has checked the sandbox itself.
         check_sandbox(settings.config.clone(), directory.path())?;

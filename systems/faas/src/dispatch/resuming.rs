@@ -28,7 +28,7 @@ pub(super) const RECONNECT_WAIT: Duration = Duration::from_millis(500);
 
 /// During shutdown, a worker that can resume its tasks is disconnected after at most this delay. The delay lets short tasks finish, so that
 /// their waiting clients get their results.
-const HAND_OFF_DELAY: Duration = Duration::from_secs(1);
+pub(super) const HAND_OFF_DELAY: Duration = Duration::from_secs(1);
 
 /// Once the shared store has been unreachable for this long, the service disconnects remote workers and refuses their registrations, so
 /// that they try other services.
@@ -196,7 +196,8 @@ impl Dispatcher {
     pub(super) fn hand_off(&mut self, cx: &mut impl Cx) -> Option<Instant> {
         if let Some(deadline) = self.shutdown_by.filter(|_| self.config.is_durable || self.has_shared_store) {
             let delay = HAND_OFF_DELAY.min(deadline.since(cx.now()) / 2);
-            self.resuming.hand_off_at.get_or_insert(cx.now() + delay);
+            let latest = self.stopping.deadline().unwrap_or(deadline);
+            self.resuming.hand_off_at.get_or_insert(latest.min(cx.now() + delay));
         }
         let at = self.resuming.hand_off_at.or(self.turn_away_at())?;
         if at > cx.now() {

@@ -115,6 +115,7 @@ impl Dispatcher {
             Frame::Heartbeat(heartbeat) => {
                 let is_busy = worker.active_tasks() > 0;
                 worker.is_leaving = heartbeat.is_leaving || (worker.is_leaving && is_busy);
+                worker.is_stopping = heartbeat.is_leaving;
                 worker.is_full &= is_busy;
                 self.scratch.clear();
                 protocol::write_heartbeat(&mut self.scratch, heartbeat);

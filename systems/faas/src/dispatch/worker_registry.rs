@@ -37,6 +37,10 @@ pub(crate) struct Worker {
     pub(super) requested: u32,
     /// The worker is shutting down. It gets no tasks until it requests more or has finished all of its tasks.
     pub(super) is_leaving: bool,
+    /// The worker's last heartbeat has reported that it is shutting down. Unlike `is_leaving`, this outlasts the worker's tasks.
+    pub(super) is_stopping: bool,
+    /// The service is about to shut down, so the worker gets no tasks.
+    pub(super) is_paused: bool,
     /// The worker has returned a task for lack of room. It gets no tasks until it requests more, or one of its tasks ends or blocks.
     pub(super) is_full: bool,
     /// The number of the worker's tasks that wait for other tasks, and therefore occupy no slot.
@@ -139,6 +143,8 @@ impl Worker {
             has_opened: false,
             requested: 0,
             is_leaving: false,
+            is_stopping: false,
+            is_paused: false,
             is_full: false,
             blocked: 0,
             is_congested: false,
@@ -198,6 +204,7 @@ impl Worker {
     /// unknown, only free slots count.
     pub(crate) fn room(&self, run_us: Option<u64>) -> u32 {
         let is_ready = !self.is_leaving
+            && !self.is_paused
             && !self.is_full
             && !self.is_congested
             && !self.sender.is_waiting()

@@ -38,7 +38,7 @@ import traceback
 import types
 from typing import Any
 
-from . import account, app_loader, pickling, processes
+from . import account, app_loader, pickling, processes, termination
 from .app_slot import AppSlot
 from .live_output import OutputFile
 from .nested import RELAY
@@ -79,6 +79,7 @@ class Zygote:
         for end in (wake, waker):
             os.set_blocking(end, False)
         self.child_handler = signal.signal(signal.SIGCHLD, lambda *_: None) or signal.SIG_DFL
+        self.termination_handler = termination.protect_zygote()
         signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
         poll = select.poll()
         poll.register(COMMANDS, select.POLLIN)
@@ -167,6 +168,7 @@ class Zygote:
                 processes.show_name(f"first of slot {launch}")
                 processes.run_as_init(lambda status: send_event(f"ended {launch} {describe_status(status)}"))
             signal.signal(signal.SIGCHLD, self.child_handler)
+            termination.protect_slot(self.termination_handler)
             if self.app:
                 os.closerange(COMMANDS, EVENTS + 1)
                 AppSlot(self.config, self.app).serve(launch, secret, printed.recalls)

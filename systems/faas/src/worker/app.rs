@@ -25,11 +25,12 @@ impl App {
         )
     }
 
-    /// Returns the labels of a worker that serves `queues`, given the zygote's description of the application.
+    /// Returns the labels of a worker that serves `queues`, given the zygote's description of the application. `None` stands for the tasks
+    /// without a queue.
     ///
     /// # Errors
     /// Returns the reason if the import failed, or if the application has no tasks or too many.
-    pub fn labels(description: &str, queues: &[Box<str>]) -> Result<Vec<Box<str>>, String> {
+    pub fn labels(description: &str, queues: &[Option<&str>]) -> Result<Vec<Box<str>>, String> {
         let Description { name, tasks } = serde_json::from_str(description).map_err(|_| {
             match zygote::parse_event(description.trim_end()) {
                 Some(zygote::ZygoteEvent::Failed(why)) => why.into_string(),
@@ -37,13 +38,13 @@ impl App {
             }
         })?;
         let mut labels = Vec::new();
-        for queue in queues.iter().map(|queue| Some(&**queue)).chain([None]) {
+        for &queue in queues {
             labels.extend(tasks.iter().map(|task| apps::label(&name, task, queue)));
         }
         match labels.len() {
             0 => Err("the application has no tasks: list their modules in App(include=[...])".to_owned()),
             1..=ITEMS_MAX => Ok(labels),
-            _ => Err(format!("a worker may have {ITEMS_MAX} tasks, and each --label counts them again")),
+            _ => Err(format!("a worker may have {ITEMS_MAX} tasks, and each queue counts them again")),
         }
     }
 }

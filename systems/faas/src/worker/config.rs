@@ -3,6 +3,7 @@
 use super::data_files::Files;
 use super::schedule::Schedule;
 use crate::dispatch::WorkerMode;
+use core::num::NonZeroUsize;
 use core::time::Duration;
 use machine::Address;
 use std::sync::Arc;
@@ -65,11 +66,25 @@ pub struct Settings {
     /// The periodic tasks of the application.
     #[doc(hidden)]
     pub schedules: Vec<Schedule>,
+    /// A slot's process is replaced after it has run this many tasks.
+    #[doc(hidden)]
+    pub tasks_per_process_max: Option<NonZeroUsize>,
+    /// Writes a warning to the operator's log.
+    #[doc(hidden)]
+    pub log_warning: fn(&str),
 }
 
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
-        Self { config, other_services: Vec::new(), labels: Vec::new(), app: None, schedules: Vec::new() }
+        Self {
+            log_warning: config.log_line,
+            config,
+            other_services: Vec::new(),
+            labels: Vec::new(),
+            app: None,
+            schedules: Vec::new(),
+            tasks_per_process_max: None,
+        }
     }
 }
 

@@ -27,6 +27,7 @@ use crate::data::DataId;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Heartbeat, Report, ReturnReason};
 use crate::pickle;
 use crate::uuid::Uuid;
+use core::num::NonZeroUsize;
 use machine::blob::BLOB_MIN;
 use machine::{Blob, ConnId, Context, Instant, Metrics, Rng};
 use relay::Relay;
@@ -46,6 +47,7 @@ pub(super) struct SlotPool {
     /// The cache of large task data, which all slots share.
     pub data: DataFiles,
     slots: Vec<Slot>,
+    tasks_per_process_max: usize,
     pub zygote: Zygote,
     pub relay: Relay,
     /// The number of running tasks that are waiting for other tasks.
@@ -75,9 +77,16 @@ struct Counts {
 }
 
 impl SlotPool {
-    pub(super) fn new(config: Config, service: ServiceConnection, zygote: Zygote, secrets: Rng) -> Self {
+    pub(super) fn new(
+        config: Config,
+        tasks_per_process_max: Option<NonZeroUsize>,
+        service: ServiceConnection,
+        zygote: Zygote,
+        secrets: Rng,
+    ) -> Self {
         Self {
             slots: (0..config.slots).map(|_| Slot::default()).collect(),
+            tasks_per_process_max: tasks_per_process_max.map_or(usize::MAX, NonZeroUsize::get),
             data: DataFiles::new(config.files.clone(), &config.directory, config.data_bytes_max),
             config,
             service,
@@ -149,7 +158,9 @@ impl SlotPool {
     /// Picks a slot for a task, preferring an idle slot. If none is idle and the function is quick, picks
     /// the least loaded of the slots that are running quick tasks.
     fn free_slot(&self, task: &AssignedTask, now: Instant) -> Option<usize> {
-        let ready = || self.slots.iter().enumerate().filter(|(_, slot)| slot.accepts(task));
+        let accepts =
+            |slot: &Slot| slot.accepts(task) && slot.finished + slot.sent.len() < self.tasks_per_process_max;
+        let ready = || self.slots.iter().enumerate().filter(|(_, slot)| accepts(slot));
         if let Some((at, _)) = ready().find(|(_, slot)| slot.sent.is_empty())
             && (self.slots.len() <= self.places() || self.free_places() > 0)
         {

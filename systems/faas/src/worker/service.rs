@@ -41,6 +41,9 @@ pub struct Worker<C = Config> {
     timer_at: Option<Instant>,
     /// During shutdown, the time at which running tasks are killed.
     stop_at: Option<Instant>,
+    /// During shutdown, the time at which the worker stops waiting for acknowledgements. It leaves time to log the undelivered results.
+    give_up_at: Instant,
+    log_warning: fn(&str),
     is_done: bool,
     config_type: PhantomData<fn(C)>,
 }
@@ -55,6 +58,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
         Self {
             pool: SlotPool::new(
                 settings.config,
+                settings.tasks_per_process_max,
                 service,
                 Zygote::new(settings.app),
                 cx.seed().stream("secrets"),
@@ -65,6 +69,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
             relay_listener: None,
             timer_at: None,
             stop_at: None,
+            give_up_at: Instant::ZERO,
+            log_warning: settings.log_warning,
             is_done: false,
             config_type: PhantomData,
         }
@@ -148,7 +154,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = ()>) {
         let span = by.since(cx.now());
-        self.stop_at = Some(cx.now() + span.saturating_sub(STOP_BEFORE_END.min(span / 2)));
+        let margin = STOP_BEFORE_END.min(span / 2);
+        self.stop_at = Some(cx.now() + (span - margin));
+        self.give_up_at = cx.now() + (span - margin / 4);
         self.pool.on_shutdown();
         self.pool.service.send_heartbeat(self.pool.heartbeat(), cx);
         self.after_event(cx);
@@ -214,7 +222,8 @@ impl<C> Worker<C> {
         }
         // If the worker is disconnected, it keeps trying to reconnect and deliver its reports until `stop_at`.
         let is_unreachable = stop_at <= cx.now() && self.pool.service.session().is_none();
-        if self.pool.held() == 0 && (self.pool.service.kept.len() == 0 || is_unreachable) {
+        let is_settled = self.pool.held() == 0 && (self.pool.service.kept.len() == 0 || is_unreachable);
+        if is_settled || self.give_up_at <= cx.now() {
             if !self.pool.stop_applications(cx) && stop_at > cx.now() {
                 return Some(self.pool.poll(cx).map_or(stop_at, |due| due.min(stop_at)));
             }
@@ -225,15 +234,15 @@ impl<C> Worker<C> {
                 cx.close(conn);
             }
             for task in self.pool.service.kept.finished_tasks() {
-                (self.pool.config.log_line)(&format!(
-                    "task {task} has ended, but may run again, because the service is unreachable: stop workers before their service"
+                (self.log_warning)(&format!(
+                    "task {task} has ended, but may run again, because no service has stored its result within --drain-timeout"
                 ));
             }
             self.is_done = true;
             cx.shutdown_complete();
             return None;
         }
-        (stop_at > cx.now()).then_some(stop_at)
+        Some(if stop_at > cx.now() { stop_at } else { self.give_up_at })
     }
 
     /// Disconnects from the service. Tasks keep running, unless the service's version does not support resuming them.
@@ -342,6 +351,9 @@ impl<C> Worker<C> {
             return self.pool.drop_all();
         }
         let held = self.pool.service.join(self.pool.open_attempts(), cx);
+        if self.stop_at.is_some() {
+            self.pool.service.send_heartbeat(self.pool.heartbeat(), cx);
+        }
         if held > 0 {
             log_line(&format!("tasks to resume from the previous connection: {held}"));
         }

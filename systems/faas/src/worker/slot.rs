@@ -13,7 +13,7 @@ use crate::dispatch::protocol::{AttemptEnd, FailureKind, Report, ReturnReason, S
 use crate::tasks::TaskInput;
 use crate::uuid::Uuid;
 use core::time::Duration;
-use machine::{Blob, ConnId, Instant};
+use machine::{Blob, ConnId, Context, Instant};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -149,6 +149,8 @@ pub(super) struct Slot {
     pub since: Instant,
     /// The sequence number of the last task that was sent to the process.
     pub last_sequence: u64,
+    /// The number of tasks that the process has finished.
+    pub finished: usize,
     pub recall: Recall,
     /// How many inputs of the last task in `sent` have yet to be written to the connection.
     pub inputs_left: usize,
@@ -260,6 +262,14 @@ impl Slot {
         }
         self.stage = Stage::Ending;
         is_first && self.gone.is_none()
+    }
+
+    /// Closes the connection of an idle process, which then exits. The worker kills it if that takes longer than `LINGER`.
+    pub(super) fn disconnect(&mut self, cx: &mut impl Context) {
+        if let Some(conn) = self.conn {
+            cx.close(conn);
+        }
+        self.on_conn_closed(cx.now());
     }
 
     pub(super) fn on_conn_closed(&mut self, now: Instant) {

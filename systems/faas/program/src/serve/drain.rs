@@ -1,4 +1,4 @@
-//! The default of `--drain-timeout`, which depends on whether the end of the service kills tasks.
+//! The default of `--drain-timeout`, which depends on whether the service must wait for running tasks.
 
 use clap::Arg;
 use cli::options::values;
@@ -19,13 +19,14 @@ pub(super) fn with_default(arg: Arg) -> Arg {
     let parse = |text: &str| if text == "default" { Ok(UNSET) } else { values::span(text) };
     arg.default_value("default").hide_default_value(true).value_parser(parse).help(
         "How long running tasks and requests may take to finish after SIGTERM \
-         [default: 80s with local workers or --store memory, otherwise 10s, because remote tasks outlive the service]",
+         [default: 80s with local workers, with --store memory and for workers that are stopping too, otherwise 10s, because remote \
+         tasks outlive the service]",
     )
 }
 
-pub(super) fn timeout(given: Duration, kills_tasks: bool) -> Duration {
+pub(super) fn timeout(given: Duration, waits_for_tasks: bool) -> Duration {
     match given {
-        UNSET if kills_tasks => TASKS,
+        UNSET if waits_for_tasks => TASKS,
         UNSET => REQUESTS,
         _ => given,
     }

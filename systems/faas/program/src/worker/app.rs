@@ -8,8 +8,21 @@ use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
+/// The queue in which Celery puts the tasks that name none.
+const DEFAULT_QUEUE: &str = "celery";
+
+/// Returns the queues that a worker serves, given its `--label` and `--queues`. `None` stands for the tasks without a queue.
+pub(super) fn queues<'a>(labels: &'a [String], only: &'a [String]) -> Vec<Option<&'a str>> {
+    let has_default = only.is_empty() || only.iter().any(|queue| queue == DEFAULT_QUEUE);
+    labels.iter().chain(only).map(|queue| Some(queue.as_str())).chain(has_default.then_some(None)).collect()
+}
+
 /// Changes the settings of an ordinary worker to those of a worker for the application at `target`.
-pub(super) fn configure(settings: &mut Settings, target: &str) -> Result<(), ExitError> {
+pub(super) fn configure(
+    settings: &mut Settings,
+    target: &str,
+    queues: &[Option<&str>],
+) -> Result<(), ExitError> {
     if settings.config.token.is_empty() {
         return Err(ExitError::misuse(
             "--app runs tasks without a sandbox, so the worker and its service need --auth-file",
@@ -21,7 +34,7 @@ pub(super) fn configure(settings: &mut Settings, target: &str) -> Result<(), Exi
     let app =
         App { target: target.into(), directory: directory.to_string_lossy().into(), env: environment() };
     let description = describe(&app, &settings.config).map_err(|error| failure(error.to_string()))?;
-    settings.labels = App::labels(&description, &settings.labels).map_err(failure)?;
+    settings.labels = App::labels(&description, queues).map_err(failure)?;
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     settings.schedules = Schedule::parse_all(&description, now_ms).map_err(failure)?;
     settings.app = Some(app);

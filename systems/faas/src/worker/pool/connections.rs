@@ -50,6 +50,9 @@ impl SlotPool {
                 return input.consume(input.bytes().len());
             }
         }
+        if self.slots[at].stage == Stage::Ready && self.slots[at].finished >= self.tasks_per_process_max {
+            self.slots[at].disconnect(cx);
+        }
     }
 
     /// Attaches a connection to its slot. Returns `false` unless `hello` has the process number (`launch`) and the secret of a starting
@@ -76,6 +79,7 @@ impl SlotPool {
         let Some(task) = slot.sent.pop_front_if(is_match) else { return false };
         slot.output = OutputStream::default();
         slot.children.clear();
+        slot.finished += 1;
         let launch = slot.launch;
         slot.since = cx.now();
         self.last_progress = cx.now();

@@ -71,12 +71,11 @@ impl SlotPool {
             ChildEvent::Exited(status) => format!("it ended with status {status}"),
             ChildEvent::Killed(signal) => format!("it was ended by signal {signal}"),
         };
-        if !self.zygote.on_exit(child, now) || self.is_shutting_down {
+        if !self.zygote.on_exit(child, now) {
             return;
         }
-        (self.config.log_line)(&format!(
-            "the Python process that forks slots has exited ({why}); restarting it"
-        ));
+        let next = if self.is_shutting_down { "" } else { "; restarting it" };
+        (self.config.log_line)(&format!("the Python process that forks slots has exited ({why}){next}"));
         for slot in &mut self.slots {
             match slot.stage {
                 Stage::Absent(_) => {}

@@ -70,13 +70,10 @@ impl SlotPool {
 
     /// Stops an idle process. A process that may have exit handlers loses its connection, and is killed only if it then does not exit.
     fn stop_idle(&mut self, at: usize, cx: &mut impl Context) {
-        let slot = &mut self.slots[at];
-        match slot.conn {
-            Some(conn) if has_initializer(slot) => {
-                cx.close(conn);
-                slot.on_conn_closed(cx.now());
-            }
-            _ => self.kill(at, KillReason::Stopped, cx),
+        if has_initializer(&self.slots[at]) {
+            self.slots[at].disconnect(cx);
+        } else {
+            self.kill(at, KillReason::Stopped, cx);
         }
     }
 
