@@ -62,7 +62,7 @@ pub enum Message {
     /// The sender has received a termination signal, or its reason for delaying the shutdown has changed.
     StopDelay(StopDelay),
     /// Lends one of the sender's tasks to the receiver's workers.
-    LendTask { task: u128, attempt: u32, call: PackedCall },
+    LendTask { task: u128, attempt: u32, retried: u16, call: PackedCall },
     /// Returns an unstarted borrowed task to its owner, because the sender's workers have no room for it.
     ReturnTask { task: u128, attempt: u32 },
     /// The result of a task that the receiver lent to the sender.

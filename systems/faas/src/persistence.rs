@@ -332,8 +332,9 @@ impl Store {
         }
         self.count_unreported_start(result.attempt, holder);
         if result.outcome == Outcome::Failed
-            && self.tasks.may_retry(result, &self.functions)
-            && let Some((retried, not_before)) = self.tasks.retry_later(result.attempt, holder, cx.clocks())
+            && let Some(delay) = self.tasks.retry_delay(result, &self.functions)
+            && let Some((retried, not_before)) =
+                self.tasks.retry_later(result.attempt, holder, delay, cx.clocks())
         {
             let id = result.attempt.task;
             self.release_permit(id);

@@ -41,6 +41,9 @@ pub(crate) const MODULES: &str = concat!(
     module!("sandbox"),
     module!("slot"),
     module!("app_loader"),
+    module!("app_log"),
+    module!("app_progress"),
+    module!("soft_limit"),
     module!("app_slot"),
     module!("zygote"),
 );
@@ -58,7 +61,7 @@ macro_rules! client {
 /// The client package, which tasks import to submit tasks. The worker sends the package to the zygote together with the zygote's settings.
 pub(crate) const CLIENT: &[(&str, &str)] = client! {
     app app_connections app_eager app_periodic app_result
-    celery_options running
+    app_progress celery_options running
     __init__ _version addresses background backlog by_name calls children client connection data errors exiting forms function futures
     generators groups initializer inner_imports inspection kinds manifest mapping modules names nested notebook open_maps outcomes pickler
     pickling pool_errors progress registration states task_ids tasks tls tracking unchanged uncopyable variables

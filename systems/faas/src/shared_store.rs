@@ -341,8 +341,9 @@ impl SharedStore {
         let calls = reply.list();
         self.exchange.on_reply(reply.list(), !calls.is_empty(), cx.now());
         let running: Vec<u64> = reply.list().each(Reply::number).collect();
-        for (position, (attempt, call)) in (1..).zip(attempts.zip(calls.each(Reply::bytes))) {
-            self.loader.add(attempt, &call.into(), &mut self.attempts, dispatcher);
+        let calls = calls.each(Reply::bytes).zip(reply.list().each(Reply::number));
+        for (position, (attempt, (call, retried))) in (1..).zip(attempts.zip(calls)) {
+            self.loader.add(attempt, retried as u16, &call.into(), &mut self.attempts, dispatcher);
             if running.binary_search(&position).is_ok() {
                 self.attempts.mark_running(attempt);
             }

@@ -115,11 +115,16 @@ impl Dispatcher {
 
     /// Queues a task that another core has lent to this one.
     pub(crate) fn on_lent_task(&mut self, owner: CoreId, message: &ArchivedMessage, blob: Option<Blob>) {
-        let ArchivedMessage::LendTask { task, attempt, call } = message else { return };
+        let ArchivedMessage::LendTask { task, attempt, retried, call } = message else { return };
         let announced = &mut self.lending.announced[owner.index()];
         announced.left = announced.left.saturating_sub(1);
         let attempt = Attempt { task: Uuid(task.to_native()), number: attempt.to_native() };
-        self.borrow(LeasedTask { attempt, owner: Owner::Core(owner), call: Call::unpack(call, blob) });
+        self.borrow(LeasedTask {
+            attempt,
+            owner: Owner::Core(owner),
+            call: Call::unpack(call, blob),
+            retried: retried.to_native(),
+        });
     }
 
     /// Requeues a lent task that `core` has returned.
@@ -162,8 +167,12 @@ impl Dispatcher {
         let Some(task) = self.store.lease_next(LeaseHolder::Core(core), cx) else { return false };
         self.lending.room[core.index()] -= 1;
         let (call, blob) = task.call.pack();
-        let Attempt { task, number } = task.attempt;
-        cx.send_with_blob(Peer::Core(core), Message::LendTask { task: task.0, attempt: number, call }, blob);
+        let LeasedTask { attempt: Attempt { task, number }, retried, .. } = task;
+        cx.send_with_blob(
+            Peer::Core(core),
+            Message::LendTask { task: task.0, attempt: number, retried, call },
+            blob,
+        );
         true
     }
 

@@ -86,6 +86,9 @@ pub(crate) const VERSION_WITH_CLASSES: u16 = 4;
 /// lower version, because that service would send it the tasks of other clients.
 pub(crate) const VERSION_WITH_APPS: u16 = 5;
 
+/// The version in which an application's worker receives [`Task::retried`], and may request a retry (see `functions/retry_filter.rs`).
+pub(crate) const VERSION_WITH_RETRIES: u16 = 6;
+
 /// The size of the opening, in bytes.
 pub const OPENING: usize = 8;
 

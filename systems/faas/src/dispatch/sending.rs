@@ -189,6 +189,7 @@ fn send_tasks(
                 payload: &task.call.payload,
                 data: &hashes(&task.call.data),
                 reads_data: task.call.options.reads_data && worker.sender.takes_data(),
+                retried: worker.sender.knows_retries().then_some(task.retried),
             });
             if frame.length() > FRAME_BYTES {
                 break;

@@ -8,7 +8,7 @@ use super::worker_registry::{Worker, WorkerInfo};
 use super::{Dispatcher, LeaseEvent};
 use crate::config::FailureFormat;
 use crate::data::{self, DataId, add_piece};
-use crate::functions::split_classes;
+use crate::functions::{RETRY_REQUEST, split_classes};
 use crate::live_output::OutputPiece;
 use crate::message::Cx;
 use crate::task_routes::Sender;
@@ -193,7 +193,7 @@ impl Dispatcher {
             return Err("the worker belongs to another user, so it needs a token: see --auth-file".to_owned());
         }
         let version = registration.version;
-        if version == protocol::VERSION_WITH_APPS && config.tokens.is_empty() {
+        if version >= protocol::VERSION_WITH_APPS && config.tokens.is_empty() {
             return Err(apps::NEEDS_TOKENS.to_owned());
         }
         worker.sender.set_version(version);
@@ -234,7 +234,13 @@ impl Dispatcher {
                 worker.cancelled += u64::from(kind == protocol::FailureKind::Cancelled);
                 let (names, exception) = split_classes(exception, kind == FailureKind::TimedOut);
                 let function = lease.function.and_then(|id| self.store.functions.get(id));
-                if function.is_none_or(|function| !function.settings.retry_filter.is_empty()) {
+                let is_needed = if names.starts_with(RETRY_REQUEST) {
+                    // A sandboxed task must not be able to exceed the retries that its caller has allowed.
+                    worker.sender.knows_retries()
+                } else {
+                    function.is_none_or(|function| !function.settings.retry_filter.is_empty())
+                };
+                if is_needed {
                     classes = names.into();
                 }
                 let is_text = self.config.compatibility.failure_format == FailureFormat::Text;

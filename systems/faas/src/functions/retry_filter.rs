@@ -2,8 +2,16 @@
 //!
 //! The service never unpickles an exception. A slot therefore reports the names of the exception's class and of all its base classes, and
 //! the task's owner compares them with the names in the function's settings. Every list of names has one name on each line.
+//!
+//! An application's task can also request a retry, whatever its options are. Its slot then reports `retry MILLISECONDS` instead of names.
 
 use crate::encoding::BodyReader;
+use core::time::Duration;
+
+pub(crate) const RETRY_REQUEST: &str = "retry ";
+
+/// The longest delay that a task can request. The client and `shared_store/lua/attempts.lua` have the same limit.
+const REQUESTED_DELAY_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The opcodes PROTO 4 and BINBYTES, with which `python/exception_classes.py` begins the names. POP follows the names.
 const CLASSES_OPENING: &[u8] = b"\x80\x04B";
@@ -33,6 +41,11 @@ impl RetryFilter {
             |name: &str| classes.lines().any(|class| class == name || class.rsplit('.').next() == Some(name));
         (self.retry_on.is_empty() || self.retry_on.lines().any(has)) && !self.dont_retry_on.lines().any(has)
     }
+}
+
+/// If the reported `classes` are a request for a retry, returns its delay.
+pub(crate) fn requested_delay(classes: &str) -> Option<Duration> {
+    Some(Duration::from_millis(classes.strip_prefix(RETRY_REQUEST)?.parse().ok()?).min(REQUESTED_DELAY_MAX))
 }
 
 /// Splits the exception in a worker's report into the names of its classes and its pickle.

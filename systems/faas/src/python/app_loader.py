@@ -6,6 +6,7 @@ import contextlib
 import importlib
 import os
 import sys
+import threading
 from collections.abc import Iterator
 from typing import Any
 
@@ -21,7 +22,7 @@ def load(target: str) -> Any:
     if has_django:
         importlib.import_module("django.utils.module_loading").autodiscover_modules("tasks")
         close_django_connections()
-        app.task_contexts.insert(0, fresh_django_connections)
+        app.task_contexts.insert(0, FreshDjangoConnections().around_task)
     if hasattr(app, "set_current"):  # An import may have created another application.
         app.set_current()
     return app
@@ -62,13 +63,32 @@ def close_django_connections() -> None:
     importlib.import_module("django.core.cache").close_caches()
 
 
-@contextlib.contextmanager
-def fresh_django_connections() -> Iterator[None]:
+class FreshDjangoConnections:
     """Drops broken and expired database connections around a task, as Django does around a request."""
-    database = sys.modules["django.db"]
-    database.reset_queries()
-    database.close_old_connections()
-    try:
-        yield
-    finally:
-        database.close_old_connections()
+
+    def __init__(self) -> None:
+        self.database = importlib.import_module("django.db")
+        self.has_other_threads = False
+        importlib.import_module("django.db.backends.signals").connection_created.connect(self.on_connection)
+
+    def on_connection(self, **_: Any) -> None:
+        self.has_other_threads |= threading.current_thread() is not threading.main_thread()
+
+    @contextlib.contextmanager
+    def around_task(self) -> Iterator[None]:
+        self.refresh()
+        try:
+            yield
+        finally:
+            self.refresh()
+
+    def refresh(self) -> None:
+        if self.has_other_threads:
+            # Async code runs its queries in the one thread of `sync_to_async`, which has its own connections. That
+            # thread works in order, so there is no need to wait. It may still be busy after a soft time limit.
+            sys.modules["asgiref.sync"].SyncToAsync.single_thread_executor.submit(self.refresh_thread)
+        self.refresh_thread()
+
+    def refresh_thread(self) -> None:
+        self.database.reset_queries()
+        self.database.close_old_connections()

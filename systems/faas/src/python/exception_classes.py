@@ -14,5 +14,13 @@ def classes_prefix(error: BaseException) -> bytes:
         text = "\n".join([f"{each.__module__}.{each.__qualname__}" for each in type(error).__mro__[:-1]])
     except BaseException:  # A metaclass can run any code here.
         return b""
-    names = text.encode("utf-8", "replace")[:NAMES_BYTES_MAX]
+    return prefix(text.encode("utf-8", "replace")[:NAMES_BYTES_MAX])
+
+
+def retry_prefix(countdown: float) -> bytes:
+    """Like `classes_prefix`, but requests a retry after `countdown` seconds. Only an application may do that."""
+    return prefix(b"retry %d" % round(countdown * 1000))
+
+
+def prefix(names: bytes) -> bytes:
     return b"\x80\x04B" + len(names).to_bytes(4, "little") + names + b"0"

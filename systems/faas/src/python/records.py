@@ -5,7 +5,8 @@ Numbers are little-endian, sizes in parentheses are in bytes, and each record ha
 Hello, from the slot: launch number (8), which identifies the slot's process, and secret (16).
 
 Task, from the worker: task ID (16), attempt (4), function ID (16), flags (1), code length (4), code, and finally the
-pickled arguments. If the flag HAS_DATA is set, a count (2) and that many hashes (32 each) precede the arguments.
+pickled arguments. If the flag HAS_RETRIED is set, the number of retries so far (2) follows the code.
+If the flag HAS_DATA is set, a count (2) and that many hashes (32 each) precede the arguments.
 If HAS_ENV is set, a length (4) and the environment variables come next, each as NAME=VALUE and a zero byte. If
 HAS_INPUTS is set, the number of inputs (4) is the last field before the arguments. Each input follows the task as a
 record of its own, with a count (2) of hashes, the hashes, and a pickle.
@@ -41,7 +42,7 @@ RELAY = struct.Struct("<16sBB")
 
 COMPLETED, FAILED, PRINTED = 0, 1, 2
 RAISED, FUNCTION, ARGUMENTS, RESULT, OUTPUT = 1, 2, 3, 4, 8
-HAS_CODE, FORGET_OTHERS, HAS_DATA, READS_DATA, HAS_ENV, HAS_INPUTS = 1, 2, 4, 8, 16, 32
+HAS_CODE, FORGET_OTHERS, HAS_DATA, READS_DATA, HAS_ENV, HAS_INPUTS, HAS_RETRIED = 1, 2, 4, 8, 16, 32, 64
 
 MESSAGE_MAX = 4096
 HASH = 32
@@ -58,6 +59,7 @@ class Task(NamedTuple):
     payload: memoryview
     env: bytes
     inputs: Sequence[tuple[memoryview, list[str]]]
+    retried: int | None
 
 
 class Ended(NamedTuple):
@@ -86,6 +88,9 @@ def task_of(record: memoryview, following: Iterator[memoryview]) -> Task:
     at = TASK.size + length
     code, env, inputs = record[TASK.size : at], b"", []
     data: list[str] = []
+    retried = None
+    if flags & HAS_RETRIED:
+        retried, at = COUNT.unpack_from(record, at)[0], at + COUNT.size
     if flags & HAS_DATA:
         data, at = read_hashes(record, at)
     if flags & HAS_ENV:
@@ -97,7 +102,7 @@ def task_of(record: memoryview, following: Iterator[memoryview]) -> Task:
             each = next(following)
             hashes, start = read_hashes(each, 0)
             inputs.append((each[start:], hashes))
-    return Task(task, attempt, function, flags, code, data, record[at:], env, inputs)
+    return Task(task, attempt, function, flags, code, data, record[at:], env, inputs, retried)
 
 
 def read_hashes(record: memoryview, at: int) -> tuple[list[str], int]:

@@ -171,7 +171,7 @@ class Zygote:
             termination.protect_slot(self.termination_handler)
             if self.app:
                 os.closerange(COMMANDS, EVENTS + 1)
-                AppSlot(self.config, self.app).serve(launch, secret, printed.recalls)
+                AppSlot(self.config, self.app, printed).serve(launch, secret, printed.recalls)
             Slot(self.config, self.restrictions, self.sandbox.open_places, place, user).serve(launch, secret, printed)
         except BaseException as error:
             os.write(LOG, f"slot {launch}: {message_of(error)}\n".encode(errors="replace"))

@@ -31,6 +31,7 @@ enum Part {
 #[derive(Debug)]
 struct Claimed {
     attempt: Attempt,
+    retried: u16,
     call: Call,
     values: Vec<TaskInput>,
     /// The large data that the call or its inputs refer to. An ID is removed once its data has been found in the cache.
@@ -68,6 +69,7 @@ impl Loader {
     pub(super) fn add(
         &mut self,
         attempt: Attempt,
+        retried: u16,
         record: &Blob,
         attempts: &mut Attempts,
         dispatcher: &mut Dispatcher,
@@ -76,7 +78,7 @@ impl Loader {
         attempts.hold(attempt, call.as_ref().map(|call| call.function));
         let Some(call) = call else { return dispatcher.shared_events.push(lost(attempt)) };
         attempts.pin(attempt, &call.data, &mut dispatcher.store);
-        self.tasks.push(Claimed { attempt, data: call.data.to_vec(), call, values: Vec::new() });
+        self.tasks.push(Claimed { attempt, retried, data: call.data.to_vec(), call, values: Vec::new() });
     }
 
     /// Lends each fully loaded task to the dispatcher. For every other task, requests the next missing [`Part`].
@@ -97,7 +99,12 @@ impl Loader {
                     continue;
                 }
                 let call = task.call.with_values(task.values);
-                dispatcher.borrow(LeasedTask { attempt: task.attempt, owner: Owner::SharedStore, call });
+                dispatcher.borrow(LeasedTask {
+                    attempt: task.attempt,
+                    owner: Owner::SharedStore,
+                    call,
+                    retried: task.retried,
+                });
                 continue;
             };
             let is_arriving = matches!(part, Part::Data(id) if dispatcher.store.data.awaits_any(&[id]));

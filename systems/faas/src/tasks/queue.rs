@@ -172,7 +172,7 @@ impl Tasks {
         self.prefetched.insert(task.id, ());
         let attempt = Attempt { task: task.id, number: lease.attempt };
         let call = task.call.clone().with_values(self.inputs.values(task.id));
-        Some(LeasedTask { attempt, owner: Owner::Core(owner), call })
+        Some(LeasedTask { attempt, owner: Owner::Core(owner), call, retried: task.retried })
     }
 
     /// Marks a leased task as running, unless the lease has ended.

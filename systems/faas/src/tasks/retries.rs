@@ -4,7 +4,8 @@
 
 use super::Tasks;
 use super::task::{Attempt, AttemptResult, LastAttempt, LeaseHolder, Stage};
-use crate::functions::Functions;
+use crate::apps::FunctionKind;
+use crate::functions::{Functions, requested_delay};
 use crate::uuid::Uuid;
 use core::time::Duration;
 use machine::{Instant, Now};
@@ -34,34 +35,34 @@ impl Tasks {
         Some((lost, self.queue.tried(item)))
     }
 
-    /// Whether the task's function allows a retry after this type of exception.
-    pub(crate) fn may_retry(&self, result: &AttemptResult, functions: &Functions) -> bool {
-        let function = self.get(result.attempt.task).and_then(|task| functions.get(task.call.function));
-        function.is_none_or(|function| function.settings.retry_filter.allows(&result.classes))
+    /// Returns the delay before the retry of a failed attempt, or `None` if the task has neither requested a retry nor has one left for
+    /// this type of exception.
+    pub(crate) fn retry_delay(&self, result: &AttemptResult, functions: &Functions) -> Option<Duration> {
+        let task = self.get(result.attempt.task)?;
+        let (options, function) = (task.call.options, functions.get(task.call.function));
+        let is_allowed = task.retried < options.retries
+            && function.is_none_or(|function| function.settings.retry_filter.allows(&result.classes));
+        requested_delay(&result.classes)
+            .or_else(|| is_allowed.then(|| backoff(options.retry_delay_ms, task.retried)))
     }
 
     /// Schedules a retry of an attempt that raised an exception. Returns the number of retries so far and the end of
-    /// the backoff, in Unix microseconds. Returns `None` and changes nothing if the task has no retries left or the
-    /// lease has ended.
+    /// the backoff, in Unix microseconds. Returns `None` and changes nothing if the lease has ended.
     pub(crate) fn retry_later(
         &mut self,
         attempt: Attempt,
         holder: LeaseHolder,
+        delay: Duration,
         now: Now,
     ) -> Option<(u16, u64)> {
         let item = self.queue_key(attempt.task)?;
         let task = self.tasks.get_mut(*self.by_id.get(&attempt.task)?)?;
-        let options = task.call.options;
-        if task.retried >= options.retries {
+        if !self.queue.postpone(item, attempt.number, holder, now.at + delay) {
             return None;
         }
-        let doubled = backoff(options.retry_delay_ms, task.retried);
-        if !self.queue.postpone(item, attempt.number, holder, now.at + doubled) {
-            return None;
-        }
-        task.retried += 1;
+        task.retried = task.retried.saturating_add(1);
         task.last_attempt = LastAttempt::Reported;
-        task.not_before = (now.wall + doubled).micros();
+        task.not_before = (now.wall + delay).micros();
         self.counts.retried += 1;
         self.prefetched.remove(&attempt.task);
         Some((task.retried, task.not_before))
@@ -80,6 +81,8 @@ impl Tasks {
         let Some(item) = self.queue_key(id) else { return };
         let Some(task) = self.get(id) else { return };
         let whole = match task.retried.checked_sub(1) {
+            // The task may have chosen the delay, of which the log has only the end.
+            Some(_) if FunctionKind::of(task.call.function) == FunctionKind::App => Duration::MAX,
             Some(earlier) => backoff(task.call.options.retry_delay_ms, earlier),
             None => Duration::from_millis(task.call.options.delay_ms),
         };

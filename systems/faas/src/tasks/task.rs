@@ -390,6 +390,8 @@ pub(crate) struct LeasedTask {
     pub attempt: Attempt,
     pub owner: Owner,
     pub call: Call,
+    /// See `Task::retried`.
+    pub retried: u16,
 }
 
 impl LeasedTask {
@@ -413,7 +415,8 @@ pub(crate) struct AttemptResult {
     pub output: TaskOutput,
     /// The large data that the value refers to.
     pub data: Arc<[DataId]>,
-    /// The classes of the exception, for the function's `RetryFilter`. The list may be empty if the function has no filter.
+    /// The classes of the exception, for the function's `RetryFilter`, or a request for a retry. The list may be empty if the function
+    /// has no filter.
     pub classes: Box<str>,
 }
 

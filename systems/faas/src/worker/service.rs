@@ -381,6 +381,7 @@ impl<C> Worker<C> {
             inputs: self.incoming.take_inputs((task.id, task.attempt)),
             env: env.unwrap_or_default(),
             reads_data: task.reads_data,
+            retried: task.retried,
             timeout: task.timeout,
             received: cx.now(),
             sequence: 0,

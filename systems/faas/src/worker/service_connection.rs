@@ -6,7 +6,7 @@ use super::kept_reports::{KeptReport, KeptReports, ResultData};
 use super::zygote::PythonInfo;
 use crate::dispatch::protocol::{
     self, AnyFrame, Extension, FrameParts, FrameSender, Heartbeat, ITEMS_MAX, Registration, Report, Session,
-    VERSION_WITH_APPS, VERSION_WITH_CLASSES, next_frame,
+    VERSION_WITH_APPS, VERSION_WITH_CLASSES, VERSION_WITH_RETRIES, next_frame,
 };
 use crate::live_output::WINDOW_BYTES;
 use crate::uuid::Uuid;
@@ -146,7 +146,7 @@ impl ServiceConnection {
         let mut bytes = Vec::new();
         protocol::write_opening(&mut bytes);
         let registration = Registration {
-            version: if self.is_app { VERSION_WITH_APPS } else { VERSION_WITH_CLASSES },
+            version: if self.is_app { VERSION_WITH_RETRIES } else { VERSION_WITH_CLASSES },
             worker: self.worker,
             mode: config.mode,
             slots: config.slots,

@@ -62,6 +62,8 @@ pub(super) struct AssignedTask {
     pub env: Environment,
     /// Whether the task's result may refer to large data.
     pub reads_data: bool,
+    /// The number of retries so far, if the service has sent it.
+    pub retried: Option<u16>,
     /// The timeout. Zero means no timeout.
     pub timeout: Duration,
     pub received: Instant,

@@ -31,6 +31,7 @@ const HAS_DATA: u8 = 4;
 const READS_DATA: u8 = 8;
 const HAS_ENV: u8 = 16;
 const HAS_INPUTS: u8 = 32;
+const HAS_RETRIED: u8 = 64;
 
 /// The flag of a report. See `SlotReport::retires`.
 const RETIRES: u8 = 1;
@@ -102,10 +103,14 @@ pub(super) fn write_task(into: &mut Vec<u8>, assigned: &AssignedTask, (is_new, f
     let of_code = flag(is_new, HAS_CODE) | flag(forgets, FORGET_OTHERS);
     let of_parts = flag(!data.is_empty(), HAS_DATA)
         | flag(!env.is_empty(), HAS_ENV)
-        | flag(!inputs.is_empty(), HAS_INPUTS);
+        | flag(!inputs.is_empty(), HAS_INPUTS)
+        | flag(assigned.retried.is_some(), HAS_RETRIED);
     into.push(of_code | of_parts | flag(assigned.reads_data, READS_DATA));
     into.extend_from_slice(&(code.len() as u32).to_le_bytes());
     into.extend_from_slice(code);
+    if let Some(retried) = assigned.retried {
+        into.extend_from_slice(&retried.to_le_bytes());
+    }
     if !data.is_empty() {
         write_hashes(into, data);
     }

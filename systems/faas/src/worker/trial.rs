@@ -49,6 +49,7 @@ pub fn request() -> Vec<u8> {
         inputs: Default::default(),
         env: Default::default(),
         reads_data: false,
+        retried: None,
         timeout: Duration::ZERO,
         received: Instant::ZERO,
         sequence: 1,

@@ -174,6 +174,7 @@ impl Model {
                 payload: b"",
                 data: &[],
                 reads_data: false,
+                retried: None,
             });
             frame.end();
         }

@@ -8,7 +8,7 @@ import time
 import uuid
 from typing import Any, Generic, TypeVar, cast
 
-from . import inspection
+from . import app_progress, inspection
 from .app_connections import Connections
 from .connection import LOG, deadline, request_deadline, sentence
 from .errors import NotFoundError, ServiceError
@@ -47,12 +47,26 @@ class TaskResult(Generic[T]):
 
     @property
     def state(self) -> str:
-        """QUEUED, RUNNING, COMPLETED or FAILED."""
-        return str(self.status()["status"])
+        """QUEUED, RUNNING, COMPLETED or FAILED, or the state that the running task has passed to `update_state`."""
+        status = str(self.status()["status"])
+        return self._progress()[0] if status == "RUNNING" else status
+
+    @property
+    def info(self) -> Any:
+        """The `meta` that the running task has passed to `update_state`, or else None.
+
+        Once the task has ended, this is its result or its exception.
+        """
+        status = self.status()["status"]
+        if status == "RUNNING":
+            status, meta = self._progress()
+            if status not in ENDED or not self.ready():
+                return meta
+        return self._outcome(self._wait(math.inf)) if status in ENDED else None
 
     def ready(self) -> bool:
         """Whether the task has completed or failed."""
-        return self.state in ENDED
+        return self.status()["status"] in ENDED
 
     def get(self, timeout: float | None = None) -> T:
         """Waits for the task, even through an outage of a minute, and returns its result or raises its exception.
@@ -65,8 +79,8 @@ class TaskResult(Generic[T]):
             with deadline(request_deadline(timeout)):
                 report = self._wait(time.monotonic() + timeout)
         if report["status"] == "FAILED":
-            raise remote_exception(report["result"], [], report.get("error") or "", report.get("traceback") or "")
-        return cast(T, loaded(report["result"], []))
+            raise self._outcome(report)
+        return cast(T, self._outcome(report))
 
     result = get
 
@@ -78,6 +92,19 @@ class TaskResult(Generic[T]):
         if status not in (200, 409):
             raise (NotFoundError if status == 404 else ServiceError)(sentence(status, answer))
         return status == 200
+
+    def _outcome(self, report: dict[str, Any]) -> Any:
+        if report["status"] == "FAILED":
+            return remote_exception(report["result"], [], report.get("error") or "", report.get("traceback") or "")
+        return loaded(report["result"], [])
+
+    def _progress(self) -> tuple[str, Any]:
+        """Returns the state and `meta` of a task that `_status` has verified."""
+        seconds = self._outage_timeout
+        with self._connections.borrow() as connection:
+            answer = inspection.get(connection, f"/output/{self.id}", away_max=seconds, answer_min=seconds)
+        progress = app_progress.decode(answer["output"]) if answer["status"] == "RUNNING" else None
+        return progress or (answer["status"], None)
 
     def _status(self, **how: float) -> dict[str, Any]:
         with self._connections.borrow() as connection:

@@ -28,7 +28,7 @@ REPLACEMENTS = {
     "retry_policy": "use App(outage_timeout=...)",
     "routing_key": "use queue=",
     "serializer": "remove it, because arguments and results are always pickled",
-    "throws": "add a filter to the logger ringwise.task",
+    "throws": "add a filter to the logger ringwise.task, and use Sentry's ignore_errors",
 }
 
 

@@ -5,7 +5,8 @@ A worker, or the eager mode, runs one attempt as follows. The block raises `Retr
     with task._attempt(task_id, retries, args, kwargs, on_progress):
         value = task(*args, **kwargs)  # A coroutine must also be awaited within the block.
 
-Workers of any later release use `_attempt`, `soft_time_limit`, `SoftTimeLimitExceeded` and the attributes of `Retry`.
+Workers of any later release use `_attempt`, `_encode_progress`, `soft_time_limit`, `SoftTimeLimitExceeded`, and the
+attributes `retry`, `retry.exc` and `retry.countdown` of an attempt.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from . import app_progress
 from .celery_options import CeleryOptions, check_seconds
 from .errors import MaxRetriesExceededError, Retry, ServiceError, SoftTimeLimitExceeded
 
@@ -90,6 +92,7 @@ class RunningTask(CeleryOptions):
 
     MaxRetriesExceededError = MaxRetriesExceededError
     SoftTimeLimitExceeded = SoftTimeLimitExceeded
+    _encode_progress = staticmethod(app_progress.encode)
     name: str
 
     @property

@@ -7,7 +7,7 @@
 
 use super::{
     AnyFrame, DataPiece, Frame, HEADER, PART_MAX, VERSION_WITH_EXTENSIONS, VERSION_WITH_PARTS,
-    read_any_frame, write_data_head, write_part_head,
+    VERSION_WITH_RETRIES, read_any_frame, write_data_head, write_part_head,
 };
 use machine::blob::BLOB_MIN;
 use machine::{Blob, ConnId, Context};
@@ -45,6 +45,11 @@ impl FrameSender {
     /// Whether the peer accepts [`Extension`](super::Extension) frames.
     pub(crate) fn takes_extensions(&self) -> bool {
         self.version >= VERSION_WITH_EXTENSIONS
+    }
+
+    /// Whether the peer supports [`VERSION_WITH_RETRIES`].
+    pub(crate) fn knows_retries(&self) -> bool {
+        self.version >= VERSION_WITH_RETRIES
     }
 
     /// Whether any output is waiting for the connection to become writable.

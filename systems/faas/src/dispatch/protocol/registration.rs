@@ -1,7 +1,10 @@
 //! The first frame that a worker sends, with its identity and capacity.
 
 use super::frame_writer::FrameWriter;
-use super::{VERSION, VERSION_WITH_APPS, VERSION_WITH_CLASSES, VERSION_WITH_EXTENSIONS, VERSION_WITH_PARTS};
+use super::{
+    VERSION, VERSION_WITH_APPS, VERSION_WITH_CLASSES, VERSION_WITH_EXTENSIONS, VERSION_WITH_PARTS,
+    VERSION_WITH_RETRIES,
+};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
 
@@ -17,6 +20,11 @@ const SPEAKS_CLASSES: u16 = 1 << 13;
 
 /// Like `SPEAKS_PARTS`, for [`VERSION_WITH_APPS`].
 const SPEAKS_APPS: u16 = 1 << 12;
+
+/// Like `SPEAKS_PARTS`, for [`VERSION_WITH_RETRIES`].
+const SPEAKS_RETRIES: u16 = 1 << 11;
+
+const SPEAKS_ALL: u16 = SPEAKS_PARTS | SPEAKS_EXTENSIONS | SPEAKS_CLASSES | SPEAKS_APPS | SPEAKS_RETRIES;
 
 /// How a worker gets its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,7 +84,9 @@ impl<'a> Registration<'a> {
             restrictions: body.u16()?,
             remarks: body.text()?,
         };
-        if registration.restrictions & SPEAKS_APPS != 0 {
+        if registration.restrictions & SPEAKS_RETRIES != 0 {
+            registration.version = VERSION_WITH_RETRIES;
+        } else if registration.restrictions & SPEAKS_APPS != 0 {
             registration.version = VERSION_WITH_APPS;
         } else if registration.restrictions & SPEAKS_CLASSES != 0 {
             registration.version = VERSION_WITH_CLASSES;
@@ -85,7 +95,7 @@ impl<'a> Registration<'a> {
         } else if registration.restrictions & SPEAKS_PARTS != 0 {
             registration.version = VERSION_WITH_PARTS;
         }
-        registration.restrictions &= !(SPEAKS_PARTS | SPEAKS_EXTENSIONS | SPEAKS_CLASSES | SPEAKS_APPS);
+        registration.restrictions &= !SPEAKS_ALL;
         Ok(registration)
     }
 
@@ -96,6 +106,7 @@ impl<'a> Registration<'a> {
             VERSION_WITH_PARTS => SPEAKS_PARTS,
             VERSION_WITH_EXTENSIONS => SPEAKS_PARTS | SPEAKS_EXTENSIONS,
             VERSION_WITH_APPS => SPEAKS_PARTS | SPEAKS_EXTENSIONS | SPEAKS_CLASSES | SPEAKS_APPS,
+            VERSION_WITH_RETRIES => SPEAKS_ALL,
             _ => SPEAKS_PARTS | SPEAKS_EXTENSIONS | SPEAKS_CLASSES,
         };
         frame

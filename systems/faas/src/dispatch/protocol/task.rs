@@ -9,10 +9,11 @@ use crate::uuid::Uuid;
 use std::time::Duration;
 
 /// The flags of a task. `HAS_CODE` means that the function's code is included, `HAS_DATA` that data hashes follow the
-/// payload, and `READS_DATA` that the result may refer to data.
+/// payload, and `READS_DATA` that the result may refer to data. `HAS_RETRIED` means that the number of retries follows the flags.
 const HAS_CODE: u8 = 1;
 const HAS_DATA: u8 = 2;
 const READS_DATA: u8 = 4;
+const HAS_RETRIED: u8 = 8;
 
 /// One call of a function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +34,8 @@ pub struct Task<'a> {
     pub data: &'a [[u8; 32]],
     /// Whether the client can fetch large parts of the result by hash. Never set for a version 1 worker.
     pub reads_data: bool,
+    /// The number of retries after exceptions so far. Only a worker of version 6 or later receives it.
+    pub retried: Option<u16>,
 }
 
 impl<'a> Item<'a> for Task<'a> {
@@ -41,9 +44,10 @@ impl<'a> Item<'a> for Task<'a> {
         let function = body.uuid()?;
         let timeout = Duration::from_millis(body.u32()?.into());
         let flags = body.byte()?;
-        if flags & !(HAS_CODE | HAS_DATA | READS_DATA) != 0 {
+        if flags & !(HAS_CODE | HAS_DATA | READS_DATA | HAS_RETRIED) != 0 {
             return Err("a task has unknown flags");
         }
+        let retried = if flags & HAS_RETRIED != 0 { Some(body.u16()?) } else { None };
         let code = if flags & HAS_CODE != 0 { Some(body.bytes()?) } else { None };
         let payload = body.bytes()?;
         let data = if flags & HAS_DATA != 0 { body.hashes()? } else { &[] };
@@ -51,7 +55,7 @@ impl<'a> Item<'a> for Task<'a> {
             return Err("a task is flagged as having data, but lists no data IDs");
         }
         let reads_data = flags & READS_DATA != 0;
-        Ok(Self { id, attempt, function, timeout, code, payload, data, reads_data })
+        Ok(Self { id, attempt, function, timeout, code, payload, data, reads_data, retried })
     }
 }
 
@@ -60,7 +64,8 @@ impl Task<'_> {
     #[must_use]
     pub fn length(&self) -> usize {
         let data = if self.data.is_empty() { 0 } else { 2 + self.data.as_flattened().len() };
-        45 + self.code.map_or(0, |code| 4 + code.len()) + self.payload.len() + data
+        let retried = if self.retried.is_some() { 2 } else { 0 };
+        45 + retried + self.code.map_or(0, |code| 4 + code.len()) + self.payload.len() + data
     }
 }
 
@@ -81,7 +86,11 @@ impl<'v> TaskFrame<'v> {
         self.0.uuid(task.id).u32(task.attempt).uuid(task.function).u32(timeout);
         let has_data = if task.data.is_empty() { 0 } else { HAS_DATA };
         let reads_data = if task.reads_data { READS_DATA } else { 0 };
-        self.0.byte(u8::from(task.code.is_some()) | has_data | reads_data);
+        let has_retried = if task.retried.is_some() { HAS_RETRIED } else { 0 };
+        self.0.byte(u8::from(task.code.is_some()) | has_data | reads_data | has_retried);
+        if let Some(retried) = task.retried {
+            self.0.u16(retried);
+        }
         if let Some(code) = task.code {
             self.0.bytes(code);
         }

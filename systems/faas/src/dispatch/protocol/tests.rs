@@ -35,9 +35,10 @@ fn tasks() -> Vec<Task<'static>> {
         payload: b"arguments",
         data: &[],
         reads_data: false,
+        retried: None,
     };
     let second = Task { id: Uuid(8), attempt: 3, timeout: Duration::ZERO, code: None, payload: b"", ..first };
-    vec![first, second, Task { data: &[[1; 32], [2; 32]], reads_data: true, ..first }]
+    vec![first, second, Task { data: &[[1; 32], [2; 32]], reads_data: true, retried: Some(2), ..first }]
 }
 
 fn reports() -> Vec<Report<'static>> {

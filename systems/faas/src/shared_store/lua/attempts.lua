@@ -3,6 +3,8 @@
 --   output:ID   string: the end of the output that a running task has printed
 
 local RETRY_DELAY_MAX = 7 * 24 * 3600 * SECOND
+-- See functions/retry_filter.rs. The service counts the retries in 16 bits.
+local REQUESTED_DELAY_MAX, RETRIED_MAX = 365 * 24 * 3600 * SECOND, 65535
 
 -- Whether an attempt can still decide its task. A task keeps its `holder` when it is requeued because a worker or a
 -- service is unreachable, so the attempt stays open until the next one begins. An attempt with a higher number than
@@ -66,11 +68,15 @@ function reports.result(task, attempt)
   task.attempts = attempt
   local extra = task.extra
   local retried = extra.retried or 0
-  if state ~= 'failed' or retried >= (extra.retries or 0) or not may_retry(task, classes) then
+  local requested_ms = classes and tonumber(string.match(classes, '^retry (%d+)$') or '')
+  if requested_ms then
+    enqueue(task, now + math.min(requested_ms * SECOND / 1000, REQUESTED_DELAY_MAX))
+  elseif state == 'failed' and retried < (extra.retries or 0) and may_retry(task, classes) then
+    enqueue(task, now + backoff(extra.retry_delay or 0, retried, RETRY_DELAY_MAX))
+  else
     return finish(task, state, result)
   end
-  enqueue(task, now + backoff(extra.retry_delay or 0, retried, RETRY_DELAY_MAX))
-  task.holder, extra.retried = '', retried + 1
+  task.holder, extra.retried = '', math.min(retried + 1, RETRIED_MAX)
   add(totals, 'all_retried', 1)
 end
 

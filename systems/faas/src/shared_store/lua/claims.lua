@@ -69,6 +69,7 @@ local function claim_from(route, lane, called, count, free, claim)
         rates.record_start(called, task)
       end
       claim.ids[#claim.ids + 1], claim.attempts[#claim.attempts + 1] = id, task.attempts
+      claim.retried[#claim.ids] = task.extra.retried or 0
       claim.running[#claim.running + 1] = taken <= free and #claim.ids or nil
       claim.bytes = claim.bytes + task.call_bytes
       if claim.bytes >= CLAIM_BYTES then

@@ -46,7 +46,7 @@ local function held_attempts()
 end
 
 local function claim_tasks(request, kinds)
-  local claim, backlog, routes = { ids = {}, attempts = {}, running = {}, bytes = 0 }, {}, load_routes()
+  local claim, backlog, routes = { ids = {}, attempts = {}, running = {}, retried = {}, bytes = 0 }, {}, load_routes()
   for index, offer in ipairs(request.offers) do
     backlog[index] = claim_for(kinds[index], offer, request.short, routes, claim) and 1 or 0
   end
@@ -56,7 +56,7 @@ local function claim_tasks(request, kinds)
   end
   local hopeless = has_ordinary_worker and find_hopeless_route(routes)
   return {
-    table.concat(claim.ids), claim.attempts, get_all('call:', claim.ids), backlog, claim.running,
+    table.concat(claim.ids), claim.attempts, get_all('call:', claim.ids), backlog, claim.running, claim.retried,
     hopeless and { hopeless.name, live_kinds() } or false,
   }
 end

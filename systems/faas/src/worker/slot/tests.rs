@@ -20,6 +20,7 @@ fn task(id: u128) -> AssignedTask {
         inputs: Arc::default(),
         env: Arc::default(),
         reads_data: false,
+        retried: None,
         timeout,
         received: at(0),
         sequence: id as u64,

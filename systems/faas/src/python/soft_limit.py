@@ -1,0 +1,92 @@
+"""The soft time limit of an application's task, which raises an exception in the task so that it can clean up.
+
+A timer thread sends SIGUSR1 to the main thread, as Celery does, which leaves SIGALRM to the task. The signal's handler
+raises the exception in code that is executing. A suspended coroutine is cancelled instead, because an exception from
+the handler would leave the event loop without running the coroutine's `finally` blocks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import threading
+import types
+from collections.abc import Coroutine, Generator
+from typing import Any
+
+
+class SoftLimit:
+    """Limits the time of a `with` block."""
+
+    def __init__(self, seconds: float, error_class: type[Exception]) -> None:
+        self.error = error_class(f"the task ran longer than its soft_time_limit of {seconds:g} s")
+        self.timer = threading.Timer(seconds, self.expire)
+        self.is_due = self.is_cancelling = False
+        self.cancellation: BaseException | None = None
+        self.task: asyncio.Task[Any] | None = None
+
+    def __enter__(self) -> None:
+        self.previous_handler = signal.signal(signal.SIGUSR1, self.interrupt)
+        self.thread = threading.get_ident()
+        self.timer.start()
+
+    def __exit__(self, *_: object) -> None:
+        try:
+            self.timer.cancel()
+            self.timer.join()
+        finally:
+            signal.signal(signal.SIGUSR1, self.previous_handler or signal.SIG_DFL)
+
+    def expire(self) -> None:
+        self.is_due = True
+        signal.pthread_kill(self.thread, signal.SIGUSR1)
+
+    def interrupt(self, *_: object) -> None:
+        if not self.is_due:
+            return
+        self.is_due = False
+        if self.task is None:
+            raise self.error
+        if self.task.done():
+            return
+        loop = self.task.get_loop()
+        executing = asyncio.current_task(loop)
+        if executing is self.task:
+            raise self.error
+        # The task catches this as SoftTimeLimitExceeded. Locks and task groups clean up only after a CancelledError.
+        bases = type(self.error), asyncio.CancelledError
+        self.cancellation = type(bases[0].__name__, bases, {})(*self.error.args)
+        loop.call_soon_threadsafe(self.cancel, self.task)
+        if executing:  # A subtask may be blocking the loop.
+            raise self.cancellation
+
+    def cancel(self, task: asyncio.Task[Any]) -> None:
+        self.is_cancelling = task.cancel()
+
+    async def watch(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        """Awaits the task's coroutine."""
+        self.task = asyncio.current_task()
+        try:
+            return await self.drive(coroutine)
+        except asyncio.CancelledError as error:
+            if self.cancellation is None:
+                raise
+            raise self.error.with_traceback(error.__traceback__) from None
+
+    @types.coroutine
+    def drive(self, coroutine: Coroutine[Any, Any, Any]) -> Generator[Any, Any, Any]:
+        """Works like `await`, but replaces the CancelledError that `cancel` causes."""
+        thrown: BaseException | None = None
+        while True:
+            try:
+                future = coroutine.send(None) if thrown is None else coroutine.throw(thrown)
+            except StopIteration as stop:
+                return stop.value
+            try:
+                thrown = yield future
+            except BaseException as error:
+                thrown = error
+                if self.is_cancelling and isinstance(error, asyncio.CancelledError):
+                    thrown, self.is_cancelling = self.cancellation, False
+                    if self.task and hasattr(self.task, "uncancel"):  # Python 3.11 counts the cancellations.
+                        self.task.uncancel()
