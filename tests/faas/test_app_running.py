@@ -229,6 +229,18 @@ def test_a_backoff_doubles_up_to_its_maximum():
         assert raised.value.countdown == countdown
 
 
+def test_an_eager_result_has_the_state_and_info():
+    app = ringwise.App("eager")
+
+    @app.task(bind=True)
+    def read_own_progress(self):
+        self.update_state(state="PROGRESS", meta=1)
+        return app.result(self.request.id).state, app.result(self.request.id).info
+
+    assert read_own_progress.apply().info == ("PROGRESS", 1)
+    assert isinstance(read_own_progress.apply(["surplus"]).info, TypeError)
+
+
 def test_older_peers_are_named():
     task = ringwise.App("older").task(lambda self: self.retry(), bind=True)
     with pytest.raises(ringwise.ServiceError, match="service is too old"), task._attempt("id", None, (), {}, print):

@@ -69,8 +69,17 @@ class EagerResult(TaskResult[T]):
 
     result = get
 
+    @property
+    def info(self) -> Any:
+        if self.error is not None:
+            return self.error
+        return self._progress()[1] if self.pickled is None else self.get()
+
     def cancel(self) -> bool:
         return False
+
+    def _progress(self) -> tuple[str, Any]:
+        return self.progress[-1] if self.progress else ("RUNNING", None)
 
     def _on_progress(self, state: str, meta: Any) -> None:
         self.progress.append((state, pickle.loads(pickle.dumps(meta))))
