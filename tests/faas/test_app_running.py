@@ -146,7 +146,7 @@ def test_an_async_task_retries_and_reports_progress(tasks):
     assert outcome(tasks.export_async.delay("async", TEXT * 1000)) == "ValueError"
 
 
-@pytest.mark.parametrize("how", ["awaits", "blocks", "subtask awaits", "subtask blocks"])
+@pytest.mark.parametrize("how", ["awaits", "blocks", "subtask awaits", "subtask blocks", "thread"])
 def test_a_soft_time_limit_unwinds_an_async_task(tasks, how):
     assert outcome(tasks.slow_async.delay(how, how, False)) == "SoftTimeLimitExceeded"
     assert outcome(tasks.slow_async.delay(how, how, True)) == "caught"

@@ -9,6 +9,8 @@ import threading
 import time
 from pathlib import Path
 
+from asgiref.sync import sync_to_async
+
 if broker := os.environ.get("BROKER"):
     from celery import Celery, current_task
     from celery.exceptions import SoftTimeLimitExceeded
@@ -121,13 +123,17 @@ async def export_async(self, name, meta):
 async def slow_async(name, how, catches):
     async def wait():
         try:
-            hold("never") if "blocks" in how else await asyncio.Event().wait()
+            if "blocks" in how:
+                hold("never")
+            elif "thread" in how:
+                await sync_to_async(threading.Event().wait)()
+            await asyncio.Event().wait()
         finally:
             await asyncio.sleep(0)
             note(name, "inner")
 
     try:
-        await (asyncio.wait_for(asyncio.ensure_future(wait()), 600) if "subtask" in how else wait())
+        await (asyncio.ensure_future(wait()) if "subtask" in how else wait())
     except SoftTimeLimitExceeded:
         if catches:
             return "caught"

@@ -56,12 +56,15 @@ class SoftLimit:
         # The task catches this as SoftTimeLimitExceeded. Locks and task groups clean up only after a CancelledError.
         bases = type(self.error), asyncio.CancelledError
         self.cancellation = type(bases[0].__name__, bases, {})(*self.error.args)
-        loop.call_soon_threadsafe(self.cancel, self.task)
-        if executing:  # A subtask may be blocking the loop.
+        self.is_cancelling = True
+        if executing:  # A subtask may be blocking the loop. An earlier `cancel` would interrupt its clean-up.
+            executing.add_done_callback(self.cancel)
             raise self.cancellation
+        loop.call_soon_threadsafe(self.cancel)
 
-    def cancel(self, task: asyncio.Task[Any]) -> None:
-        self.is_cancelling = task.cancel()
+    def cancel(self, *_: object) -> None:
+        if self.task and self.is_cancelling:
+            self.task.cancel()
 
     async def watch(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         """Awaits the task's coroutine."""
@@ -87,6 +90,16 @@ class SoftLimit:
             except BaseException as error:
                 thrown = error
                 if self.is_cancelling and isinstance(error, asyncio.CancelledError):
-                    thrown, self.is_cancelling = self.cancellation, False
+                    self.is_cancelling = False
+                    thrown = self.error if awaits_asgiref(coroutine) else self.cancellation
                     if self.task and hasattr(self.task, "uncancel"):  # Python 3.11 counts the cancellations.
                         self.task.uncancel()
+
+
+def awaits_asgiref(coroutine: Any) -> bool:
+    """Whether a coroutine waits in `sync_to_async`, which would replace a CancelledError with a plain one."""
+    while isinstance(coroutine, types.CoroutineType):
+        if coroutine.cr_frame and coroutine.cr_frame.f_globals.get("__name__") == "asgiref.sync":
+            return True
+        coroutine = coroutine.cr_await
+    return False
