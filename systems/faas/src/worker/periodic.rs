@@ -171,7 +171,7 @@ impl Periodic {
     }
 
     pub(super) fn on_close(&mut self, config: &Config, cx: &mut impl Context) {
-        self.fail("the service has closed the connection, or is too old for periodic tasks", config, cx);
+        self.fail("the service has closed the connection", config, cx);
     }
 
     fn fail(&mut self, why: &str, config: &Config, cx: &mut impl Context) {
@@ -194,7 +194,7 @@ impl Periodic {
         &mut self,
         stop_at: Instant,
         config: &Config,
-        cx: &impl Context,
+        cx: &mut impl Context,
     ) -> Option<Instant> {
         let (ready_ms, ready_at) = *self.exit.get_or_insert_with(|| (cx.wall_time().millis(), cx.now()));
         let until = stop_at.min(ready_at + EXIT_DELAY_MAX);
@@ -206,6 +206,9 @@ impl Periodic {
                 "the periodic task {:?} was due, but the service has not accepted it: it runs only if another worker submits it",
                 cursor.schedule.name
             ));
+        }
+        if let Some(submission) = self.submission.take() {
+            cx.abort(submission.conn);
         }
         None
     }
@@ -233,7 +236,8 @@ impl Submission {
         let skipped = self.opening_left.min(input.bytes().len());
         input.consume(skipped);
         self.opening_left -= skipped;
-        if !self.decoder.read(input).map_err(|error| error.to_string())? {
+        // An older service refuses the opening with a frame of the workers' protocol.
+        if !self.decoder.read(input).map_err(|_| "the service is too old: upgrade it")? {
             return Ok(None);
         }
         let response =
