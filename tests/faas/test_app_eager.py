@@ -107,13 +107,15 @@ def test_result_is_found_by_its_id_and_has_the_progress(app):
     def work(self):
         self.update_state(state="PROGRESS", meta={"done": 1})
         runs.append(self.request.id)
-        return app.result(self.request.id).ready()
+        own = app.result(self.request.id)
+        return own.ready(), own.state, own.info
 
     task_id = str(uuid.uuid4())
     for _ in range(2):
         work.apply_async(task_id=task_id)
     result = app.result(task_id)
-    assert (runs, result.get(), result.progress) == ([task_id], False, [("PROGRESS", {"done": 1})])
+    assert (runs, result.state, result.progress) == ([task_id], "COMPLETED", [("PROGRESS", {"done": 1})])
+    assert result.get() == result.info == (False, "PROGRESS", {"done": 1})
     pytest.raises(ringwise.NotFoundError, app.result, uuid.uuid4())
 
 
@@ -124,6 +126,12 @@ def test_coroutines_run_even_within_an_event_loop(app):
         return levels and 1 + depth.delay(levels - 1).get()
 
     assert depth.delay(3).get() == 3
+
+
+def test_requested_retry_happens_even_if_a_context_suppresses_it(app):
+    app.around_task(lambda: contextlib.suppress(Exception))
+    task = app.task(name="second", bind=True)(lambda self: self.request.retries or self.retry())
+    assert task.delay().get() == 1
 
 
 def test_endless_retries_fail_instead_of_hanging(app):

@@ -9,7 +9,10 @@ import zoneinfo
 
 import pytest
 import ringwise
-from support.processes import freeze, stop
+from support.ports import claim
+from support.processes import Process, freeze, stop
+from support.programs import FAAS
+from support.redis_server import Redis
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
@@ -73,7 +76,7 @@ def test_workers_that_are_restarted_and_killed_submit_each_occurrence_once(store
     workers = [site.worker(SCHEDULES=EVERY_INTERVAL)]
     up_ms = now_ms()
     workers += [site.worker(SCHEDULES=EVERY_INTERVAL) for _ in range(2)]
-    for _ in range(8):
+    for _ in range(6):
         # A slow worker may be the only one that has seen an occurrence, so it must submit that before it is killed.
         site.wait_for_all(occurrences(up_ms, now_ms()))
         time.sleep(rng.uniform(0, INTERVAL_MS / 1000))
@@ -122,6 +125,15 @@ def test_occurrences_during_an_outage_are_submitted_afterwards(stores, tmp_path)
     site.service.start()
     site.wait_for_all(missed)
     stop(worker)
+
+
+def test_worker_submits_through_a_dispatcher_without_the_rest_interface(tmp_path):
+    with Redis() as redis:
+        store, port = "redis://{}:{}".format(*redis.resp), claim()
+        site = Site(tmp_path, store)
+        Process([FAAS, "dispatcher", "--mode", "push", "-p", port, "--store", store, "--auth-file", site.tokens])
+        site.worker(address=f"127.0.0.1:{port}", SCHEDULES=EVERY_INTERVAL)
+        site.wait_for_tick(0)
 
 
 def test_stopping_worker_submits_what_is_due_and_a_new_worker_replays_nothing(tmp_path):

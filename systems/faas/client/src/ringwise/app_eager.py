@@ -13,6 +13,7 @@ import sys
 from collections.abc import Iterator
 from typing import Any, TypeVar, cast
 
+from . import app_progress
 from .app_result import TaskResult
 from .errors import Retry
 from .function import TaskOptions, class_names
@@ -23,8 +24,6 @@ T = TypeVar("T")
 RESULTS_MAX = 10_000
 # Retries have no delay here, so a task with `max_retries=None` would otherwise hang its test.
 RETRIES_MAX = 1000
-
-LOG = logging.getLogger("ringwise.task")
 
 _WORDS = {"1": True, "true": True, "yes": True, "on": True, "0": False, "false": False, "no": False, "off": False}
 
@@ -82,7 +81,7 @@ class EagerResult(TaskResult[T]):
         return self.progress[-1] if self.progress else ("RUNNING", None)
 
     def _on_progress(self, state: str, meta: Any) -> None:
-        self.progress.append((state, pickle.loads(pickle.dumps(meta))))
+        self.progress.append(app_progress.decode(app_progress.encode(state, meta).decode()) or (state, meta))
 
 
 class EagerWorker:
@@ -116,16 +115,13 @@ class EagerWorker:
         self._start_process(app)
         for retries in range(RETRIES_MAX + 1):
             result.attempts += 1
-            try:
-                result.pickled = _pickled_result(self._attempt(app, task, payload, result))
+            error, retry = self._attempt(app, task, payload, result)
+            if error is None and retry is None:
                 return
-            except Retry as retry:
-                LOG.warning("task %s[%s] is retried", task.name, result.id, exc_info=retry.exc)
-            except (Exception, SystemExit, asyncio.CancelledError) as error:
-                LOG.exception("task %s[%s] raised an exception", task.name, result.id)
-                if not _may_retry(task._options, retries, error):
-                    result.error = error
-                    return
+            _log(task.name, result.id, error, retry)
+            if error is not None and retry is None and not _may_retry(task._options, retries, error):
+                result.error = error
+                return
         result.error = RuntimeError(f"{task.name} was retried {RETRIES_MAX} times, which is the eager mode's limit")
 
     def _start_process(self, app: Any) -> None:
@@ -141,19 +137,28 @@ class EagerWorker:
                 self.hooks_run -= 1
                 raise
 
-    def _attempt(self, app: Any, task: Any, payload: bytes, result: EagerResult[Any]) -> Any:
-        with contextlib.ExitStack() as contexts:
-            contexts.enter_context(_variables(FAAS_TASK_ID=result.id, FAAS_ATTEMPT=str(result.attempts)))
-            for context in app.task_contexts:
-                # A worker adds a context that closes Django's connections, which the calling task is still using.
-                if not getattr(context, "__module__", "").startswith("ringwise_slot."):
-                    contexts.enter_context(context())
-            try:
-                args, kwargs = pickle.loads(payload)
-            except Exception as error:
-                raise RuntimeError(f"the arguments cannot be loaded: {error}") from error
-            with task._attempt(result.id, result.attempts - 1, args, kwargs, result._on_progress, is_eager=True):
-                return self._finished(task(*args, **kwargs))
+    def _attempt(
+        self, app: Any, task: Any, payload: bytes, result: EagerResult[Any]
+    ) -> tuple[BaseException | None, Retry | None]:
+        """Stores the value of a successful attempt. Returns the exception of another, and the retry that it requests."""
+        value = attempt = error = None
+        try:
+            with contextlib.ExitStack() as contexts:
+                contexts.enter_context(_variables(FAAS_TASK_ID=result.id, FAAS_ATTEMPT=str(result.attempts)))
+                for context in app.task_contexts:
+                    # A worker adds a context that closes Django's connections, which the calling task is still using.
+                    if not getattr(context, "__module__", "").startswith("ringwise_slot."):
+                        contexts.enter_context(context())
+                args, kwargs = _loaded_arguments(payload)
+                attempt = task._attempt(result.id, result.attempts - 1, args, kwargs, result._on_progress, True)
+                contexts.enter_context(attempt)
+                value = self._finished(task(*args, **kwargs))
+            if not (attempt and attempt.retry):  # One of the contexts may have suppressed the request.
+                result.pickled = _pickled_result(value)
+        except (Exception, SystemExit, asyncio.CancelledError) as raised:  # noqa: BLE001
+            error = raised
+        retry = attempt.retry if attempt else None
+        return (retry.exc or retry.__context__) if retry and error in (retry, None) else error, retry
 
     def _finished(self, value: Any) -> Any:
         """Runs a coroutine or generator to its end."""
@@ -195,6 +200,24 @@ def _variables(**values: str) -> Iterator[None]:
         for name in values:
             os.environ.pop(name, None)
         os.environ.update(before)
+
+
+def _log(name: str, task_id: str, error: BaseException | None, retry: Retry | None) -> None:
+    """Writes the same record as the worker's `app_log.py`."""
+    logger, extra = logging.getLogger("ringwise.task"), {"task_name": name, "task_id": task_id}
+    event = f"is retried in {retry.countdown:g} s" if retry else "failed"
+    if error is None:
+        logger.info("Task %s[%s] %s", name, task_id, event, extra=extra)
+    else:
+        message = f"{type(error).__name__}: {error}"
+        logger.error("Task %s[%s] %s: %s", name, task_id, event, message, exc_info=error, extra=extra)
+
+
+def _loaded_arguments(payload: bytes) -> Any:
+    try:
+        return pickle.loads(payload)
+    except Exception as error:
+        raise RuntimeError(f"the arguments cannot be loaded: {error}") from error
 
 
 def _pickled_result(value: Any) -> bytes:
