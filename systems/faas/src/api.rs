@@ -4,6 +4,7 @@
 //! about the whole service, such as the list of workers, is broadcast to all cores.
 
 mod access;
+mod arguments;
 mod broadcast_query;
 mod data;
 mod execute;
@@ -191,6 +192,7 @@ impl Api {
                 let query = output::query(request, &self.config)?;
                 self.task_request(request, TaskRequest::Output(query), dispatcher, cx)?;
             }
+            Endpoint::TaskArguments => self.task_request(request, TaskRequest::Arguments, dispatcher, cx)?,
             Endpoint::ManyResults => self.many_results(request, &dispatcher.store, cx)?,
             Endpoint::CancelTasks | Endpoint::CancelQueued => {
                 self.cancel_tasks(request, &dispatcher.store, cx)?
@@ -202,7 +204,7 @@ impl Api {
             Endpoint::Tasks => self.list_tasks(request, cx)?,
             Endpoint::Workers => self.query_cores(request.id, broadcast_query::WORKERS, cx),
             Endpoint::Summary => self.query_cores(request.id, broadcast_query::SUMMARY, cx),
-            Endpoint::Groups | Endpoint::Group => self.query_groups(request, cx)?,
+            Endpoint::Groups | Endpoint::Group | Endpoint::Names => self.query_groups(request, cx)?,
             Endpoint::ForgetGroup => self.forget_group(request, cx),
             Endpoint::Functions => {
                 self.respond_here(request.id, 200, responses::functions(&dispatcher.store.functions), cx);

@@ -21,7 +21,7 @@ impl FailureLog {
 }
 
 /// Escapes control characters, so that text from a client or a task cannot forge log lines.
-fn one_line(text: &str) -> String {
+pub(crate) fn one_line(text: &str) -> String {
     let mut line = String::new();
     for character in text.chars().take(TEXT_CHARS_MAX) {
         if character.is_control() {

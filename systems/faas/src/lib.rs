@@ -29,6 +29,7 @@
 //! | periodic tasks | `worker::schedule`, `worker::periodic` |
 //! | the output of running tasks | `live_output` |
 //! | log lines about failed and interrupted tasks | `failure_log` |
+//! | the summary of tasks without a worker, and of evicted results | `summary` |
 
 #![forbid(unsafe_code)]
 
@@ -36,6 +37,7 @@ pub mod api;
 mod apps;
 pub mod base64;
 pub mod config;
+mod counts_by_name;
 mod data;
 pub mod dispatch;
 mod encoding;
@@ -52,6 +54,7 @@ mod redis;
 mod restrictions;
 mod service;
 mod shared_store;
+mod summary;
 mod task_routes;
 mod tasks;
 mod uuid;

@@ -127,6 +127,10 @@ pub enum Message {
     QueryGroups { number: u64, name: Option<String>, members_max: u64 },
     /// The reply to `QueryGroups`.
     GroupParts { number: u64, parts: Vec<GroupPart> },
+    /// Asks for the numbers of the receiver's tasks by function name and state. The reply is a `GroupParts`.
+    QueryNames { number: u64 },
+    /// The sender's part of the summary that core 0 logs. See `summary.rs`.
+    SummaryPart { unserved: Vec<(String, u64)>, evicted: u64 },
     /// Removes the receiver's tasks from a group. The reply is a `QueryPart`.
     ForgetGroup { number: u64, name: String },
     /// The sender's part of the reply to a query. `text` holds the formatted items, and `count` is the number of tasks
@@ -324,6 +328,8 @@ pub enum TaskRequest {
     Result(u64),
     /// Returns the output.
     Output(OutputQuery),
+    /// Returns the short form of a failed task's arguments.
+    Arguments,
     /// Cancels the task.
     Cancel,
     /// Retries a task that has used up its attempts.
@@ -349,6 +355,7 @@ impl From<&ArchivedTaskRequest> for TaskRequest {
                 attempt: query.attempt.to_native(),
                 wait_ms: query.wait_ms.to_native(),
             }),
+            ArchivedTaskRequest::Arguments => Self::Arguments,
             ArchivedTaskRequest::Cancel => Self::Cancel,
             ArchivedTaskRequest::Retry => Self::Retry,
         }

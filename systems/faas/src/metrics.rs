@@ -67,6 +67,7 @@ pub(crate) fn write(core: CoreId, api: &Api, dispatcher: &Dispatcher, into: &mut
         Some(shared) => (shared.store.counts(), Sizes::default()),
     };
     write_counts(counts, into);
+    api.shared.as_ref().map_or(&store.by_name, |shared| shared.store.counts_by_name()).write(into);
     into.counter("faas_logged_bytes_total", "bytes appended to the log", store.log.appended_bytes);
     into.gauge("faas_tasks_ready", "tasks waiting for a slot", sizes.ready as i64);
     into.gauge("faas_tasks_delayed", "tasks waiting for their start time or a retry", sizes.delayed as i64);

@@ -26,6 +26,7 @@ pub(crate) use log::AfterCommit;
 pub(crate) use submissions::{Part, PartCall, SubmissionId};
 
 use crate::config::{Config, Workers};
+use crate::counts_by_name::CountsByName;
 use crate::data::{DataId, DataStore};
 use crate::failure_log::FailureLog;
 use crate::functions::Functions;
@@ -103,6 +104,7 @@ pub(crate) struct Store {
     snapshot: Snapshot,
     recovery: Recovery,
     pub failure_log: FailureLog,
+    pub by_name: CountsByName,
 }
 
 impl Store {
@@ -133,6 +135,7 @@ impl Store {
             snapshot: Snapshot::default(),
             recovery: Recovery::default(),
             failure_log,
+            by_name: CountsByName::default(),
             config,
         }
     }
@@ -337,6 +340,9 @@ impl Store {
                 self.tasks.retry_later(result.attempt, holder, delay, cx.clocks())
         {
             let id = result.attempt.task;
+            if let Some((task, _)) = self.tasks.find(id) {
+                self.by_name.add_retried(self.functions.name(task.call.function), 1);
+            }
             self.release_permit(id);
             return self.log.append(&Record::RetryLater { id, retried, not_before }, None, cx);
         }
@@ -420,8 +426,10 @@ impl Store {
 
     fn log_end(&mut self, id: Uuid, cx: &mut impl Context) {
         if let Some((task, result)) = self.tasks.ending(id) {
+            let name = self.functions.name(task.call.function);
+            self.by_name.add_ended(name, result.outcome, 1);
             if matches!(result.outcome, Outcome::Failed | Outcome::Dead) {
-                self.failure_log.failed(id, self.functions.name(task.call.function), &result.output.error);
+                self.failure_log.failed(id, name, &result.output.error);
             }
             self.reservations.remove(id);
             record::of_result(task, result, |record| self.log.append(record, None, cx));

@@ -12,6 +12,7 @@ use crate::functions::{Function, FunctionSettings};
 use crate::message::{ArchivedMessage, Cx, Message, Requester, TaskRequest, unpack};
 use crate::metrics;
 use crate::redis::Redis;
+use crate::summary::Summaries;
 use crate::tasks::{Attempt, AttemptResult, Call, LeaseHolder, Submission};
 use crate::uuid::Uuid;
 use crate::worker_kinds::WorkerKind;
@@ -43,6 +44,7 @@ pub struct Faas<C = Config> {
     config: Arc<Config>,
     dispatcher: Dispatcher,
     api: Api,
+    summaries: Summaries,
     worker_listener: Option<ListenerId>,
     timer_at: Option<Instant>,
     is_shutting_down: bool,
@@ -64,6 +66,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
             dispatcher,
             api: Api::new(config.clone(), settings.role, shared),
             config,
+            summaries: Summaries::default(),
             worker_listener: None,
             timer_at: None,
             is_shutting_down: false,
@@ -389,6 +392,13 @@ impl<C> Faas<C> {
                     cx,
                 );
             }
+            ArchivedMessage::QueryNames { number } => {
+                Api::on_query_names((from, number.to_native()), &dispatcher.store, cx);
+            }
+            ArchivedMessage::SummaryPart { unserved, evicted } => {
+                let unserved = unserved.iter().map(|entry| (entry.0.as_str(), entry.1.to_native()));
+                self.summaries.on_part(unserved, evicted.to_native(), cx.now());
+            }
             ArchivedMessage::GroupParts { number, parts } => {
                 api.on_group_parts(number.to_native(), parts, cx)
             }
@@ -439,12 +449,14 @@ impl<C> Faas<C> {
         let data = dispatcher.store.poll_data(cx);
         let start = dispatcher.start_local_worker(cx);
         let snapshot = dispatcher.store.continue_snapshot(cx);
+        let summary = self.summaries.poll(&mut dispatcher.store, cx);
         let waits = api.next_due(cx.now());
         if self.report_at.take_if(|at| *at <= cx.now()).is_some() {
             dispatcher.report_unfinished();
         }
         let due = [
             pause, recheck, leases, shared, data, expiry, inputs, permits, start, snapshot, followers, waits,
+            summary,
         ];
         let due = due.into_iter().flatten().chain(self.report_at).chain(stop).min();
         if due != self.timer_at

@@ -32,6 +32,7 @@ pub(crate) use transfers::Transferred;
 pub(crate) use worker_list::WorkerList;
 
 use crate::config::{self, Config};
+use crate::counts_by_name::CountsByName;
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
 use crate::message::Cx;
@@ -154,6 +155,11 @@ impl SharedStore {
         let [accepted, completed, failed, cancelled, dead, lost, retried, late, expired] =
             self.session.own_counters;
         Counts { accepted, completed, failed, cancelled, dead, lost, retried, late, expired }
+    }
+
+    /// Like `counts`, for each function name.
+    pub(crate) fn counts_by_name(&self) -> &CountsByName {
+        &self.session.by_name
     }
 
     pub(crate) fn run(&mut self, operation: Operation) -> Ticket {

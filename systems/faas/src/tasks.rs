@@ -114,6 +114,8 @@ pub(crate) struct Tasks {
     /// process reported. If a counter dropped, Prometheus would assume that it had restarted from zero, and would count the recovered tasks
     /// a second time.
     recovered: Counts,
+    /// The number of results that were evicted before the end of their TTL, since the last summary.
+    pub evicted: u64,
     /// The references from tasks to large arguments and results.
     pub data_uses: DataUses,
 }

@@ -1,10 +1,12 @@
 //! `GET /groups`, and `GET` and `DELETE /groups/{name}`. A group is a named set of tasks, its *members*, which are spread over all cores.
 //! Each core summarizes the members that it owns, and the core that received the request merges these parts.
+//! `GET /names` counts the tasks of each function name in the same way.
 
-use super::responses::{self, GroupSummary};
+use super::responses::{self, GroupSummary, NAMES_MAX, is_listed_name};
 use super::routes::Endpoint;
 use super::{Api, broadcast_query, requests};
 use crate::message::{ArchivedGroupPart, Cx, GroupPart, Message, Response};
+use crate::persistence::Store;
 use crate::tasks::{StateName, Tasks};
 use crate::uuid::Uuid;
 use machine::CoreId;
@@ -18,6 +20,7 @@ pub(super) const GROUPS_MAX: usize = 10_000;
 #[derive(Debug)]
 pub(super) struct GroupQuery {
     request: RequestId,
+    endpoint: Endpoint,
     /// The requested group, or `None` for a listing.
     name: Option<String>,
     offset: usize,
@@ -38,13 +41,15 @@ impl Api {
         let (offset, limit) = if name.is_some() { requests::group_page(request)? } else { (0, 0) };
         self.last_query += 1;
         let members_max = offset.saturating_add(limit) as u64;
-        cx.send_to_all_cores(Message::QueryGroups {
-            number: self.last_query,
-            name: name.clone(),
-            members_max,
+        let number = self.last_query;
+        cx.send_to_all_cores(if request.to == Endpoint::Names {
+            Message::QueryNames { number }
+        } else {
+            Message::QueryGroups { number, name: name.clone(), members_max }
         });
         let query = GroupQuery {
             request: request.id,
+            endpoint: request.to,
             name,
             offset,
             limit,
@@ -76,6 +81,25 @@ impl Api {
         cx.send_to_core(from, Message::GroupParts { number, parts });
     }
 
+    /// Sends the numbers of this core's tasks by function name. The tasks of evicted functions are left out.
+    pub(crate) fn on_query_names((from, number): (CoreId, u64), store: &Store, cx: &mut impl Cx) {
+        let mut by_function: BTreeMap<Uuid, [u64; 8]> = BTreeMap::new();
+        for (task, state) in store.tasks.iter() {
+            by_function.entry(task.call.function).or_default()[state.name() as usize] += 1;
+        }
+        let mut by_name: BTreeMap<&str, [u64; 8]> = BTreeMap::new();
+        for (id, counts) in by_function {
+            let Some(function) = store.functions.get(id) else { continue };
+            let sums = by_name.entry(&function.name).or_default();
+            sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+        }
+        let part =
+            |(name, counts): (&str, _)| GroupPart { name: name.to_owned(), counts, ..GroupPart::default() };
+        let parts =
+            by_name.into_iter().filter(|(name, _)| is_listed_name(name)).take(NAMES_MAX).map(part).collect();
+        cx.send_to_core(from, Message::GroupParts { number, parts });
+    }
+
     /// Records one core's answer, and responds to the client once all answers have arrived.
     pub(crate) fn on_group_parts(&mut self, number: u64, parts: &[ArchivedGroupPart], cx: &mut impl Cx) {
         let Some(mut query) = self.group_queries.remove(&number) else { return };
@@ -86,6 +110,7 @@ impl Api {
             return;
         }
         let Response { status, body } = match (&query.name, query.groups.values().next()) {
+            (None, _) if query.endpoint == Endpoint::Names => responses::names(query.groups.values()),
             (None, _) => responses::groups(query.groups.values().take(GROUPS_MAX)),
             (Some(name), None) => responses::unknown_group(&self.config.compatibility, name),
             (Some(_), Some(group)) => {

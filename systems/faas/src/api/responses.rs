@@ -3,7 +3,9 @@
 mod groups;
 mod refusals;
 
-pub(super) use groups::{GroupSummary, group, group_forgotten, groups, unknown_group};
+pub(super) use groups::{
+    GroupSummary, NAMES_MAX, group, group_forgotten, groups, is_listed_name, names, unknown_group,
+};
 pub(super) use refusals::{
     already_ended, id_of_function, not_retriable, queue_full, too_large, too_many_functions,
 };

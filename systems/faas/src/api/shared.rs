@@ -10,7 +10,7 @@ use super::data::{self, Uploads};
 use super::groups::GROUPS_MAX;
 use super::responses::{self, refusal};
 use super::routes::Endpoint;
-use super::{Api, many_results, output, requests, validation};
+use super::{Api, arguments, many_results, output, requests, validation};
 use crate::config::{Config, Settings};
 use crate::data::DataId;
 use crate::dispatch::Dispatcher;
@@ -32,6 +32,7 @@ use web::{HttpEvent, Method, Request, RequestId};
 enum Pending {
     Change(Change),
     Status(Uuid),
+    Arguments(Uuid),
     Listing(Pages),
     Group(String),
     Workers,
@@ -159,6 +160,10 @@ impl SharedApi {
             Endpoint::TaskStatus => {
                 task_id().map(|id| Step::Run(Operation::status(id), Pending::Status(id)))?
             }
+            Endpoint::TaskArguments => {
+                let id = task_id()?;
+                Step::Run(Operation::payload_end(id, arguments::TAIL_BYTES), Pending::Arguments(id))
+            }
             Endpoint::TaskResult => {
                 let wait = Duration::from_millis(requests::wait_ms(request, &self.config)?);
                 Step::Wait(Subject::Result(task_id()?), wait)
@@ -191,6 +196,7 @@ impl SharedApi {
             Endpoint::Tasks => next_page(Pages::new(Listing::Tasks(requests::task_filter(request)?))),
             Endpoint::Groups => next_page(Pages::new(Listing::Groups(GROUPS_MAX))),
             Endpoint::Functions => next_page(Pages::new(Listing::Functions)),
+            Endpoint::Names => next_page(Pages::new(Listing::Names)),
             Endpoint::Workers => Step::Run(Operation::worker_lists(), Pending::Workers),
             Endpoint::Summary => Step::Run(Operation::worker_lists(), Pending::Summary),
         })
@@ -258,6 +264,7 @@ impl SharedApi {
                 changes::Finished::AwaitResult(id, wait) => Step::Wait(Subject::Result(id), wait),
             },
             Pending::Status(id) => views::status(id, reply, dispatcher.missing_worker(), config).into(),
+            Pending::Arguments(id) => views::arguments(id, reply, config).into(),
             Pending::Listing(mut pages) => {
                 if pages.add(reply) {
                     views::listing(pages, config).into()

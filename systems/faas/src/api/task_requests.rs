@@ -3,7 +3,7 @@
 use super::broadcast_query::Topic;
 use super::responses::{self, DISK_FULL, TaskView, refusal};
 use super::routes::Endpoint;
-use super::{Api, Reader, validation};
+use super::{Api, Reader, arguments, validation};
 use crate::dispatch::Dispatcher;
 use crate::message::{Cx, Message, Requester, Response, TaskRequest};
 use crate::persistence::{AfterCommit, Store};
@@ -65,6 +65,7 @@ impl Api {
                 return self.respond_or_wait(id, requester, wait_ms, &mut dispatcher.store, cx);
             }
             TaskRequest::Output(query) => return self.respond_output(id, (requester, query), dispatcher, cx),
+            TaskRequest::Arguments => arguments::response(state.name(), &task.call.payload),
             TaskRequest::Retry => {
                 let inputs = task.call.inputs().to_vec();
                 return self.on_retry(requester, id, inputs, &mut dispatcher.store, cx);

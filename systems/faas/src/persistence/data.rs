@@ -114,6 +114,7 @@ impl Store {
             if self.recovering_cores > 0 || self.watches.contains(id) {
                 continue;
             }
+            self.tasks.evicted += 1;
             self.tasks.remove(id);
             self.log.append(&Record::Removed { id }, None, cx);
         }

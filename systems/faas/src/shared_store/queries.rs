@@ -23,6 +23,12 @@ impl Operation {
         Self::new("status").text(id)
     }
 
+    /// The reply is the task's state and the last `bytes` bytes of its stored call, which ends with the payload. It is empty if the task
+    /// does not exist.
+    pub(crate) fn payload_end(id: Uuid, bytes: usize) -> Self {
+        Self::new("payload_end").text(id).text(bytes)
+    }
+
     /// Reads the text that a task has printed. The reply is an [`Output`].
     ///
     /// The caller has already read `offset` bytes of the output of attempt number `attempt`, and the reply omits those bytes. The store
@@ -175,6 +181,8 @@ pub(crate) enum Listing {
     Groups(usize),
     /// Each row has the ID, the description and the mean run time.
     Functions,
+    /// Each function has a row as in `Groups`, which counts the tasks of all functions with its name.
+    Names,
 }
 
 /// The cursor before the first page and after the last page.
@@ -199,6 +207,7 @@ impl Pages {
         match &self.listing {
             Listing::Groups(limit) => page("groups").text(limit),
             Listing::Functions => page("functions").text(u32::MAX),
+            Listing::Names => page("names").text(u32::MAX),
             Listing::Tasks(filter) => {
                 let states = StateName::ALL.into_iter().filter(|state| filter.states & state.bit() != 0);
                 let operation = page("tasks").text(filter.limit).text(filter.states.count_ones());

@@ -35,6 +35,7 @@ pub(super) const SOURCE: &str = concat!(
     "if operation == 'exchange' or operation == 'refuse' then\n",
     include_str!("lua/attempts.lua"),
     include_str!("lua/claims.lua"),
+    include_str!("lua/summary.lua"),
     include_str!("lua/exchange.lua"),
     "elseif operation == 'retry' then\n",
     include_str!("lua/retry.lua"),
@@ -161,7 +162,7 @@ impl Reply {
         core::array::from_fn(|_| list.number())
     }
 
-    pub(super) fn bytes(&mut self) -> Vec<u8> {
+    pub(crate) fn bytes(&mut self) -> Vec<u8> {
         if let Some(Value::Bytes(bytes)) = self.0.next() { bytes } else { Vec::new() }
     }
 

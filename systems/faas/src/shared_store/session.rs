@@ -2,9 +2,12 @@
 //! recurring operation in which a core reports results and claims tasks.
 
 use super::script::{self, Operation, Reply, split_ids};
+use super::worker_list::read_summary;
 use crate::config::{self, Limits};
+use crate::counts_by_name::CountsByName;
 use crate::failure_log::FailureLog;
 use crate::redis::{self, Condition, Problem, Redis, Value};
+use crate::tasks::Outcome;
 use crate::uuid::Uuid;
 use core::time::Duration;
 use machine::{Context, Instant};
@@ -81,6 +84,7 @@ pub(super) struct Session {
     pub totals: Totals,
     /// This core's contribution to `totals.counters`.
     pub own_counters: [u64; 9],
+    pub by_name: CountsByName,
     /// The earliest time at which the store has background work to do, according to the replies that have arrived since the last exchange
     /// began.
     pub work_due: Option<Instant>,
@@ -106,6 +110,7 @@ impl Session {
             events: VecDeque::new(),
             totals: Totals::default(),
             own_counters: [0; 9],
+            by_name: CountsByName::default(),
             work_due: None,
             is_full: false,
         }
@@ -235,6 +240,14 @@ impl Session {
             let log = if incident.text() == "failed" { FailureLog::failed } else { FailureLog::interrupted };
             log(self.failure_log, incident.id(), &incident.text(), &incident.text());
         }
+        for mut row in envelope.list().each(Reply::list) {
+            let name = row.text();
+            for outcome in [Outcome::Completed, Outcome::Failed, Outcome::Cancelled, Outcome::Dead] {
+                self.by_name.add_ended(&name, outcome, row.number());
+            }
+            self.by_name.add_retried(&name, row.number());
+        }
+        read_summary(envelope.list()).log(self.failure_log);
         reply
     }
 

@@ -2,6 +2,7 @@
 //! task waits.
 
 use super::script::Reply;
+use crate::summary::Summary;
 use crate::worker_kinds::{Needs, WorkerKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -47,13 +48,31 @@ pub(super) fn encode_kinds<'a>(kinds: impl Iterator<Item = &'a WorkerKind>) -> S
 /// no worker meets those needs, returns the route and the reason.
 pub(super) fn explain_route(mut reply: Reply) -> Option<(String, String)> {
     let route = reply.text();
-    let (version, python, label): (u16, String, String) = serde_json::from_str(&route).ok()?;
-    let lists =
-        reply.list().each(Reply::bytes).filter_map(|json| serde_json::from_slice::<Vec<Kind>>(&json).ok());
-    let kinds: Vec<WorkerKind> = lists
+    explain(&route, &read_kinds(reply.list())).map(|why| (route, why))
+}
+
+/// Reads the result of `take_summary` in `lua/summary.lua`. The summary is empty if none was due.
+pub(super) fn read_summary(mut reply: Reply) -> Summary {
+    let mut summary = Summary { evicted: reply.number(), ..Summary::default() };
+    let kinds = read_kinds(reply.list());
+    for mut row in reply.list().each(Reply::list) {
+        if let Some(why) = explain(&row.text(), &kinds) {
+            summary.add_unserved(why, row.number());
+        }
+    }
+    summary
+}
+
+fn read_kinds(reply: Reply) -> Vec<WorkerKind> {
+    let lists = reply.each(Reply::bytes).filter_map(|json| serde_json::from_slice::<Vec<Kind>>(&json).ok());
+    lists
         .flatten()
         .map(|Kind { level, python, labels }| WorkerKind { python, version: level, labels })
-        .collect();
+        .collect()
+}
+
+fn explain(route: &str, kinds: &[WorkerKind]) -> Option<String> {
+    let (version, python, label): (u16, String, String) = serde_json::from_str(route).ok()?;
     let [python, queue] = [&python, &label].map(|text| (!text.is_empty()).then_some(text.as_str()));
-    Needs { python, queue, version }.explain(kinds.iter()).map(|why| (route, why))
+    Needs { python, queue, version }.explain(kinds)
 }

@@ -143,6 +143,7 @@ impl Tasks {
             let until = oldest.since + limits.result_ttl;
             let next = if until <= now { Some(oldest.id) } else { self.ended.excess(limits) };
             let Some(id) = next else { return Some(until) };
+            self.evicted += u64::from(until > now);
             self.remove(id);
             removed(id);
         }

@@ -46,3 +46,25 @@ fn clock_steps_stall_no_task_and_lose_no_result_or_idempotency_key() {
     });
     counts.assert_all(&["clock set back", "clock set forward", "restart"]);
 }
+
+#[test]
+fn delay_of_years_ends_on_time_across_a_restart() {
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+    for_seeds(4, |seed| {
+        let mut played = Played::new(seed, 1 + (seed % 3) as u16, Limits::default());
+        let function = played.register(None);
+        let id = played.call(&function, json!({"delay_s": (800 * DAY).as_secs()}));
+        played.simulation.run_for(100 * DAY);
+        played.simulation.kill(NODE);
+        played.simulation.restart(NODE);
+        played.simulation.run_for(699 * DAY);
+        // A registration evicts the functions that have not been used for 90 days, unless a task needs them.
+        played.register(Some("3.11"));
+        assert_eq!(played.status(&id)["state"], "delayed");
+        played.simulation.run_for(DAY + SECOND);
+        let worker = played.worker("3.11.7");
+        let task = played.task(worker);
+        played.complete(worker, task, b"value");
+        assert_eq!(played.result(&id)["status"], "COMPLETED");
+    });
+}

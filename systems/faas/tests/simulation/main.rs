@@ -17,6 +17,7 @@ mod played;
 mod resuming;
 mod routing;
 mod scenario;
+mod summaries;
 mod torn_records;
 
 use scenario::{NODE, Scenario, WORKERS};

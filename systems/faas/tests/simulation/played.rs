@@ -42,7 +42,13 @@ pub(crate) fn function(name: &str, python: Option<&str>) -> Value {
 
 impl Played {
     pub(crate) fn new(seed: u64, cores: u16, limits: Limits) -> Self {
-        let setup = Setup::new(faas::Config { limits, ..config(Mode::Push) }).cores(cores).all_logs();
+        Self::with_log(seed, cores, limits, |_| {})
+    }
+
+    /// Like `new`, but passes each line of the service's log to `log_line`.
+    pub(crate) fn with_log(seed: u64, cores: u16, limits: Limits, log_line: fn(&str)) -> Self {
+        let setup =
+            Setup::new(faas::Config { limits, log_line, ..config(Mode::Push) }).cores(cores).all_logs();
         Self { simulation: Simulation::new(seed, setup), workers: Vec::new() }
     }
 

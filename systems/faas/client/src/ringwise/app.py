@@ -18,7 +18,7 @@ import uuid
 from collections.abc import Callable, Iterable, Mapping, MutableMapping
 from typing import Any, Generic, TypeVar, overload
 
-from . import task_ids
+from . import argument_text, task_ids
 from .addresses import Service
 from .app_connections import Connections
 from .app_eager import EagerWorker, is_on
@@ -53,6 +53,8 @@ class App:
     With `task_always_eager`, every task runs in the calling process, as with `Task.apply`. With
     `task_eager_propagates`, such a call also raises the task's exception. Both are attributes too. While they are None,
     RINGWISE_TASK_ALWAYS_EAGER and RINGWISE_TASK_EAGER_PROPAGATES apply, from Django's settings or else the environment.
+
+    With `show_arguments=False`, the service's page does not show the arguments of failed tasks.
     """
 
     def __init__(
@@ -66,6 +68,7 @@ class App:
         timezone: str = "UTC",
         task_always_eager: bool | None = None,
         task_eager_propagates: bool | None = None,
+        show_arguments: bool = True,
     ) -> None:
         if not outage_timeout > 0:
             raise ValueError("outage_timeout must be a positive number of seconds")
@@ -82,6 +85,7 @@ class App:
         service = Service(url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN"))
         self._connections = Connections(service)
         self._outage_timeout = outage_timeout
+        self._shows_arguments = show_arguments
         self._function_ids: dict[str, str] = {}  # The keys are the bodies of the registrations.
         self.set_current()
 
@@ -307,7 +311,11 @@ class Task(RunningTask, Generic[T]):
         """Returns the body of the function's registration, and the fields of a call except for its IDs."""
         if app.name not in self._registrations:
             self._registrations[app.name] = json.dumps({"app": app.name, "name": self.name, **self._settings})
-        return self._registrations[app.name], {**self._fields, "payload": text(self._payload(args, kwargs))}
+        args, kwargs = tuple(args or ()), dict(kwargs or {})
+        payload = self._payload(args, kwargs)
+        if app._shows_arguments:
+            payload += argument_text.trailer(args, kwargs)
+        return self._registrations[app.name], {**self._fields, "payload": text(payload)}
 
     def _set_options(self, options: dict[str, Any]) -> None:
         options = self._translate(options)

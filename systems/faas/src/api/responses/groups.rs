@@ -1,4 +1,4 @@
-//! The responses about named groups of tasks.
+//! The responses about named groups of tasks, and about the tasks of each function name.
 
 use super::{id_list, refusal};
 use crate::config::ApiCompatibility;
@@ -6,6 +6,10 @@ use crate::message::Response;
 use crate::tasks::StateName;
 use crate::uuid::Uuid;
 use serde_json::{Value, json};
+
+/// `GET /names` leaves out the names that sort after this many others, and names with more than this many bytes.
+pub(crate) const NAMES_MAX: usize = 2000;
+const NAME_BYTES_MAX: usize = 255;
 
 /// A group, and the number of its tasks in each state.
 #[derive(Clone, Debug, Default)]
@@ -51,6 +55,21 @@ impl GroupSummary {
 pub(crate) fn groups<'a>(groups: impl Iterator<Item = &'a GroupSummary>) -> Response {
     let groups: Value = groups.map(GroupSummary::json).collect();
     Response { status: 200, body: format!("{{\"groups\":{groups}}}").into_bytes() }
+}
+
+pub(crate) fn is_listed_name(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX
+}
+
+/// `GET /names`. The summaries must be sorted by name.
+pub(crate) fn names<'a>(names: impl Iterator<Item = &'a GroupSummary>) -> Response {
+    let rows = names
+        .filter(|each| is_listed_name(&each.name))
+        .map(GroupSummary::json)
+        .filter(|row| row["count"] != 0);
+    let row = |row: Value| json!({"name": row["name"], "count": row["count"], "counts": row["counts"]});
+    let names: Value = rows.take(NAMES_MAX).map(row).collect();
+    Response { status: 200, body: format!("{{\"names\":{names}}}").into_bytes() }
 }
 
 /// `GET /groups/{name}`.

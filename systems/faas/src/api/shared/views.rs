@@ -1,5 +1,6 @@
 //! Turns the shared store's rows into the responses for a task's status, the listings and the summary.
 
+use crate::api::arguments;
 use crate::api::groups::GROUPS_MAX;
 use crate::api::responses::{self, GroupSummary, TaskView, ok};
 use crate::config::{Config, Mode};
@@ -37,6 +38,14 @@ pub(super) fn status(id: Uuid, reply: Reply, local_problem: Option<String>, conf
     }
 }
 
+pub(super) fn arguments(id: Uuid, mut reply: Reply, config: &Config) -> Response {
+    let word = reply.text();
+    match StateName::ALL.into_iter().find(|state| state.word() == word) {
+        Some(state) => arguments::response(state, &reply.bytes()),
+        None => responses::unknown_task(&config.compatibility, id),
+    }
+}
+
 pub(super) fn listing(pages: Pages, config: &Config) -> Response {
     let rows = pages.rows.into_iter();
     match pages.listing {
@@ -48,11 +57,8 @@ pub(super) fn listing(pages: Pages, config: &Config) -> Response {
             });
             ok(responses::tasks(pages.count, &tasks.collect::<Vec<_>>().join(",")))
         }
-        Listing::Groups(_) => {
-            let groups: BTreeMap<_, _> =
-                rows.map(group_summary).map(|group| (group.name.clone(), group)).collect();
-            responses::groups(groups.values().take(GROUPS_MAX))
-        }
+        Listing::Groups(_) => responses::groups(by_name(rows).values().take(GROUPS_MAX)),
+        Listing::Names => responses::names(by_name(rows).values()),
         Listing::Functions => {
             let functions: BTreeMap<_, _> = rows.map(|mut row| (row.id(), row)).collect();
             ok(responses::function_list(
@@ -60,6 +66,10 @@ pub(super) fn listing(pages: Pages, config: &Config) -> Response {
             ))
         }
     }
+}
+
+fn by_name(rows: impl Iterator<Item = Reply>) -> BTreeMap<String, GroupSummary> {
+    rows.map(group_summary).map(|group| (group.name.clone(), group)).collect()
 }
 
 fn group_summary(mut row: Reply) -> GroupSummary {

@@ -33,7 +33,7 @@ function fact(name, value, kind = "") {
 
 /**
  * @param {Status} task
- * @param {{error?: string, traceback?: string}} failure
+ * @param {{error?: string, traceback?: string, arguments?: string}} failure
  * @param {Worker | undefined} worker
  */
 function show_status(task, failure, worker) {
@@ -47,6 +47,7 @@ function show_status(task, failure, worker) {
     ...fact("Reason", task.missing, "warn"),
     ...fact("Waiting for", task.waiting_for?.map(task_link)),
     ...fact("Error", failure.error, "bad"),
+    ...fact("Arguments", failure.arguments, "id"),
     ...fact("Caused by", cause && [task_link(cause)]),
     ...fact("Inputs", task.inputs?.map(task_link)),
     ...fact("Group", group && [kit.element("a", { href: list_link({ group }) }, group)]),
@@ -77,6 +78,11 @@ async function find_worker(/** @type {Watch} */ watch, /** @type {Status} */ tas
   return workers_by_task(workers).get(task.task_id);
 }
 
+/** Requests the arguments before the result, because a task whose result was fetched is the first to be evicted. */
+async function ask_failure(/** @type {string} */ id) {
+  return { ...(await kit.ask("GET", `/arguments/${id}`)), ...(await kit.ask("GET", `/result/${id}`)) };
+}
+
 /** Updates the dialog once. Returns whether there is nothing more to watch. */
 async function update(/** @type {Watch} */ watch) {
   /** @type {Status} */
@@ -84,7 +90,7 @@ async function update(/** @type {Watch} */ watch) {
   /** @type {{output: string, offset: number, attempt: number}} */
   const piece = await kit.ask("GET", `/output/${watch.id}?offset=${watch.offset}&attempt=${watch.attempt}`);
   // The result of a completed task is not requested, because it may be large and would count as fetched.
-  const failure = state_kind(task.state) === "bad" ? await kit.ask("GET", `/result/${watch.id}`) : {};
+  const failure = state_kind(task.state) === "bad" ? await ask_failure(watch.id) : {};
   const worker = await find_worker(watch, task);
   if (watch !== current) return true;
 

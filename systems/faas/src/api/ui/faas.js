@@ -81,6 +81,13 @@ async function refresh_functions() {
   offer("function", functions.map((each) => each.name));
 }
 
+async function refresh_names() {
+  /** @type {{names: Group[]}} */
+  const { names } = await kit.ask("GET", "/names");
+  tables.names.tell(names.sort((one, other) => other.counts.failed - one.counts.failed));
+  find("names-panel").hidden = names.length === 0;
+}
+
 async function refresh_groups() {
   /** @type {{groups: Group[]}} */
   const { groups } = await kit.ask("GET", "/groups");
@@ -102,7 +109,7 @@ async function refresh() {
   try {
     /** @type {WorkerList} */
     const worker_list = kit.ask("GET", "/workers");
-    const others = [refresh_tasks(worker_list), refresh_summary(), refresh_functions(), refresh_groups()];
+    const others = [refresh_tasks(worker_list), refresh_summary(), refresh_functions(), refresh_names(), refresh_groups()];
     const [missing] = await Promise.all([refresh_workers(worker_list), ...others]);
     show_message("trouble", missing);
   } catch (error) {

@@ -1,4 +1,4 @@
-// The columns of the tables of tasks, groups, functions and workers.
+// The columns of the tables of tasks, names, groups, functions and workers.
 /* global kit */
 import { duration, find, link_to, list_link, short_id, state_kind, state_name, time } from "./view.js";
 
@@ -22,26 +22,32 @@ const TASKS = [
   { name: "Task", of: (row) => short_id(row.task_id), kind: () => "id" },
 ];
 
-/** @type {(name: string, state: keyof Counts, filter?: string) => KitColumn<Group>} */
-const count = (name, state, filter = state.toUpperCase()) => ({
-  name,
-  of: (row) => row.counts[state],
-  show: kit.whole,
-  number: true,
-  kind: (row) => (row.counts[state] ? state_kind(state) : "quiet"),
-  href: (row) => list_link({ group: row.name, state: filter }),
-});
-
-/** @type {KitColumn<Group>[]} */
-const GROUPS = [
-  { name: "Group", of: (row) => row.name, href: (row) => list_link({ group: row.name }) },
-  { name: "Tasks", of: (row) => row.count, show: kit.whole, number: true },
-  count("Failed", "failed", "ERROR"),
-  count("Completed", "completed"),
-  count("Running", "running"),
-  count("Queued", "queued"),
-  count("Cancelled", "cancelled"),
-];
+/**
+ * Returns the columns of a table that counts tasks by state. Each count links to the list of those tasks.
+ * @param {string} title
+ * @param {"group" | "function"} filter
+ * @returns {KitColumn<Group>[]}
+ */
+function count_columns(title, filter) {
+  /** @type {(name: string, state: keyof Counts, listed?: string) => KitColumn<Group>} */
+  const count = (name, state, listed = state.toUpperCase()) => ({
+    name,
+    of: (row) => row.counts[state],
+    show: kit.whole,
+    number: true,
+    kind: (row) => (row.counts[state] ? state_kind(state) : "quiet"),
+    href: (row) => list_link({ [filter]: row.name, state: listed }),
+  });
+  return [
+    { name: title, of: (row) => row.name, href: (row) => list_link({ [filter]: row.name }) },
+    { name: "Tasks", of: (row) => row.count, show: kit.whole, number: true },
+    count("Failed", "failed", "ERROR"),
+    count("Completed", "completed"),
+    count("Running", "running"),
+    count("Queued", "queued"),
+    count("Cancelled", "cancelled"),
+  ];
+}
 
 /** @type {KitColumn<Registration>[]} */
 const FUNCTIONS = [
@@ -73,6 +79,7 @@ const WORKERS = [
 ];
 
 export const tasks = kit.table(find("list"), TASKS, (row) => row.task_id);
-export const groups = kit.table(find("groups"), GROUPS, (row) => row.name);
+export const names = kit.table(find("names"), count_columns("Name", "function"), (row) => row.name);
+export const groups = kit.table(find("groups"), count_columns("Group", "group"), (row) => row.name);
 export const functions = kit.table(find("functions"), FUNCTIONS, (row) => row.function_id);
 export const workers = kit.table(find("workers"), WORKERS, (row) => row.worker_id);

@@ -78,6 +78,7 @@ function reports.result(task, attempt)
   end
   task.holder, extra.retried = '', math.min(retried + 1, RETRIED_MAX)
   add(totals, 'all_retried', 1)
+  count_event(task, 'retried')
 end
 
 -- The worker or its process was lost. `result` applies if this was the last attempt.

@@ -107,5 +107,5 @@ function operations.exchange()
   end
   local is_busy = call('EXISTS', 'held:' .. caller) == 1
   write('ZADD', 'leases', wall_time(now) + (is_busy and request.lease or request.idle_lease), caller)
-  return reply
+  return reply, take_summary()
 end

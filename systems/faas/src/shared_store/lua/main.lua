@@ -21,7 +21,7 @@ elseif totals.format ~= FORMAT then
 end
 
 local has_stepped = follow_clock()
-local reply = operations[operation]()
+local reply, summary = operations[operation]()
 if has_stepped then
   ignore_memory_limit()
 end
@@ -42,8 +42,12 @@ local counts, increments = {}, {}
 for index, name in ipairs(COUNTERS) do
   counts[index], increments[index] = totals[name], totals[name] - stored_counters.totals[name]
 end
+local by_name = {}
+for _, events in pairs(function_events) do
+  by_name[#by_name + 1] = { events.name, events.completed, events.failed, events.cancelled, events.dead, events.retried }
+end
 local sizes = { totals.functions, totals.task_bytes, totals.result_bytes - totals.large_bytes, data_bytes() }
 return {
   reply, messages, due < now + DUE_MAX and math.max(due - now, 0),
-  increments, counts, counts_by_state(), sizes, incidents,
+  increments, counts, counts_by_state(), sizes, incidents, by_name, summary,
 }

@@ -33,6 +33,11 @@ function operations.status()
   }
 end
 
+function operations.payload_end()
+  local task, bytes = load_task(next_text()), next_number()
+  return task and { shown_state(task), string.sub(get_string('call:', task.id) or '', -bytes) } or {}
+end
+
 function operations.output()
   local task, attempt, offset = load_task(next_text()), next_number(), next_number()
   if not task then
@@ -136,6 +141,12 @@ end
 
 function operations.groups()
   return list_records('groups', describe_group)
+end
+
+function operations.names()
+  return list_records('functions', function(_, listed)
+    return describe_group(listed.name, { scope = listed.scope })
+  end)
 end
 
 function operations.functions()

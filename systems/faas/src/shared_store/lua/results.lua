@@ -122,6 +122,15 @@ local function add_incident(kind, task, cause)
   incidents[#incidents + 1] = { kind, task.id, function_name(task.function_id), cause }
 end
 
+-- For each function ID, the tasks that this run has ended, by state, and those that it has `retried`. See counts_by_name.rs.
+local function_events = {}
+
+local function count_event(task, event)
+  local counts = function_events[task.function_id] or setmetatable({ name = function_name(task.function_id) }, ZERO_BY_DEFAULT)
+  function_events[task.function_id] = counts
+  add(counts, event, 1)
+end
+
 -- Commits the result of a task that has not ended. No other function writes a result.
 local function finish(task, state, result)
   if state == 'failed' or state == 'dead' then
@@ -134,6 +143,7 @@ local function finish(task, state, result)
   dequeue(task)
   set_state(task, state)
   add(totals, 'all_' .. state, 1)
+  count_event(task, state)
   add(totals, 'task_bytes', -(TASK_BYTES + task.call_bytes))
   set_string('result:', task.id, result.encoded)
   task.holder, task.ended, task.result_bytes, task.value_bytes = '', next_time(), #result.encoded, result.value_bytes

@@ -18,6 +18,9 @@ local function evict_result(id)
   if not task then
     return protect(id)
   end
+  if kept_until(task.ended, limits.result_ttl) > now then
+    add(totals, 'evicted', 1)
+  end
   release_result(task)
   if task.state == 'dead' then
     release_call(task)
