@@ -158,3 +158,42 @@ with override_settings(RINGWISE_TASK_ALWAYS_EAGER="perhaps"):
     pytest.raises(ValueError, task.delay, "1").match("must be true or false")
 """
     run_python("-c", script, RINGWISE_TASK_ALWAYS_EAGER="1", RINGWISE_TASK_EAGER_PROPAGATES="false")
+
+
+DJANGO_TESTS = """
+from asgiref.sync import sync_to_async
+from django.contrib.contenttypes.models import ContentType
+from django.test import TestCase
+import ringwise
+
+app, rows = ringwise.App("shop"), ContentType.objects.filter(app_label="shop")
+
+@ringwise.shared_task
+def count():
+    return rows.count()
+
+@ringwise.shared_task(bind=True)
+async def count_async(self):
+    return self.request.is_eager and await rows.acount()
+
+class Tests(TestCase):
+    def setUp(self):
+        rows.create(app_label="shop")
+
+    def test_from_a_function(self):
+        assert count.delay().get() == count_async.delay().get() == 1
+
+    async def test_from_a_coroutine(self):
+        for task in (count, count_async):
+            assert (await sync_to_async(task.delay)()).get() == 1
+"""
+
+
+def test_tasks_see_the_transaction_of_a_django_test(tmp_path):
+    (tmp_path / "test_shop.py").write_text(DJANGO_TESTS)
+    (tmp_path / "settings.py").write_text("""
+INSTALLED_APPS = ["django.contrib.contenttypes"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3"}}
+RINGWISE_TASK_ALWAYS_EAGER = True
+""")
+    assert "Found 2 test" in run_python("-m", "django", "test", "--settings", "settings", cwd=tmp_path)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import importlib
 import inspect
 import logging
 import os
@@ -168,6 +169,8 @@ class EagerWorker:
             value = _items(value)
         if not inspect.iscoroutine(value):
             return value
+        if "django.db" in sys.modules:  # Queries must run in this thread, whose connection has the test's transaction.
+            return importlib.import_module("asgiref.sync").async_to_sync(_awaited)(value)
         try:
             loop = self.idle_loops.pop()
         except IndexError:
@@ -176,6 +179,10 @@ class EagerWorker:
             return loop.run_until_complete(value)
         finally:
             self.idle_loops.append(loop)
+
+
+async def _awaited(coroutine: Any) -> Any:
+    return await coroutine
 
 
 async def _items(values: Any) -> list[Any]:
