@@ -19,7 +19,7 @@ STRING_CHARACTERS_MAX = 40
 INTEGER_BITS_MAX = 128
 MARKER = b"args"  # See api/arguments.rs of the service.
 
-BRACKETS = {list: "[]", tuple: "()", set: "{}", frozenset: "{}"}
+BRACKETS: dict[type, str] = {list: "[]", tuple: "()", set: "{}", frozenset: "{}"}
 PRINTABLE = {
     *(uuid.UUID, decimal.Decimal, pathlib.PosixPath, pathlib.WindowsPath),
     *(datetime.date, datetime.time, datetime.datetime, datetime.timedelta),
