@@ -1,13 +1,13 @@
 """A service and its workers stop at the same time, or a signal reaches all processes of a worker.
 
 The control is Celery's documented warm shutdown: after SIGTERM, a worker finishes its running tasks, which do not run
-again. See "Stopping the worker" in its Workers Guide.
+again. See "Stopping the worker" in its Workers Guide. The simulation `stopping.rs`
+varies the order of the signals.
 """
 
 import contextlib
 import os
 import signal
-import time
 
 import pytest
 from support.process_tree import descendants
@@ -28,69 +28,45 @@ def own_site(tmp_path):
     return OnFaas(tmp_path, f"log:{tmp_path}/data")
 
 
-def signal_all(*processes):
-    """Stops each process as systemd's default KillMode does, a few milliseconds after the previous one."""
-    for tree in [[process.pid, *descendants(process.pid)] for process in processes]:
-        for pid in tree:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGTERM)
-        time.sleep(0.005)
+def signal_all(process):
+    """Stops a process as systemd's default KillMode does."""
+    for pid in [process.pid, *descendants(process.pid)]:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGTERM)
 
 
-def restart_with(site, *options):
-    site.service.kill()
-    site.service.command += options
-    return site.service.start().process
+def begin_stop(worker):
+    signal_all(worker)
+    until(lambda: "tasks to finish before stopping: 1" in worker.logged())
+
+
+def stop_both(service, worker):
+    """The service is frozen meanwhile, so that the signals coincide even on a slow machine."""
+    freeze(service)
+    service.terminate()
+    begin_stop(worker)
+    service.send_signal(signal.SIGCONT)
+    until(lambda: WAITING in service.logged())
 
 
 def assert_exit(*processes):
     assert [process.wait(WAIT_SECONDS_MAX) for process in processes] == [0] * len(processes)
 
 
-@pytest.mark.parametrize("is_service_first", [True, False], ids=["service first", "worker first"])
-def test_a_finished_task_does_not_run_again_after_everything_has_stopped(stores, tmp_path, is_service_first):
+def test_no_task_runs_again_after_a_service_and_a_worker_have_stopped_together(stores, tmp_path):
     site = OnFaas(tmp_path, stores.new_durable())
-    service, worker = site.service.process, site.worker(*FOR_EVER)
-    hold = site.hold("a")
-    signal_all(*([service, worker] if is_service_first else [worker, service]))
-    until(lambda: WAITING in service.logged())
-    site.run("note.delay('meanwhile')")
-    hold.unlink()
-    assert_exit(worker, service)
-    assert "may run again" not in worker.logged()
-
-    site.service.start()
-    assert site.service.get("/tasks?state=RUNNING").json()["tasks"] == []
-    site.worker()
-    site.wait_for("meanwhile")
-    assert sorted(site.notes()) == ["end-a", "meanwhile", "start-a"]
-
-
-def test_a_service_serves_the_other_workers_but_does_not_wait_for_them(stores, tmp_path):
-    site = OnFaas(tmp_path, stores.new_durable())
-    service, stopping = restart_with(site, *FOR_EVER), site.worker(*FOR_EVER)
+    service, stopping = site.service.process, site.worker(*FOR_EVER)
     first = site.hold("a")
     site.worker()
-    stopping.terminate()
-    service.terminate()
-    until(lambda: WAITING in service.logged())
-    second = site.hold("b")
+    stop_both(service, stopping)
+    second = site.hold("b")  # The service accepts this task, and gives it to the worker that keeps running.
     first.unlink()
     assert_exit(stopping, service)
 
     site.service.start()
     second.unlink()
-    site.wait_for("end-b")
-    assert sorted(site.notes()) == ["end-a", "end-b", "start-a", "start-b"]
-
-
-def test_the_wait_for_a_stopping_worker_has_a_timeout(own_site):
-    restart_with(own_site, "--drain-timeout", "1s")
-    worker = own_site.worker(*FOR_EVER)
-    own_site.hold("a")
-    worker.terminate()
-    own_site.service.stop()
-    assert worker.poll() is None
+    until(lambda: len(site.service.get("/tasks?state=COMPLETED").json()["tasks"]) == 2)
+    assert site.notes() == ["start-a", "start-b", "end-a", "end-b"]
 
 
 def test_a_result_that_a_connected_service_does_not_acknowledge_is_logged(own_site):
@@ -109,9 +85,7 @@ def test_a_stopping_worker_ends_when_its_python_processes_are_killed(own_site):
     own_site.hold("a")
     [(_, slot)] = own_site.lines()
     [zygote] = [pid for pid in descendants(worker.pid) if descendants(pid) == [int(slot)]]
-    worker.terminate()
-    own_site.service.process.terminate()
-    until(lambda: WAITING in own_site.service.process.logged())
+    begin_stop(worker)
     os.kill(zygote, signal.SIGKILL)
     assert_exit(worker)
 

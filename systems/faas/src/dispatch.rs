@@ -29,6 +29,7 @@ pub(crate) use worker_registry::{Worker, WorkerInfo};
 
 use crate::config::Config;
 use crate::failure_log::FailureLog;
+use crate::message::Cx;
 use crate::persistence::Store;
 use acknowledgements::Confirmations;
 use leases::HeldResult;
@@ -54,7 +55,7 @@ pub(crate) struct Dispatcher {
     urgent: UrgentTasks,
     offers: Offers,
     resuming: Resuming,
-    stopping: Stopping,
+    pub stopping: Stopping,
     confirmations: Confirmations,
     /// Whether all tasks are in a shared store, such as Redis, instead of being owned by the cores.
     pub has_shared_store: bool,
@@ -114,6 +115,14 @@ impl Dispatcher {
 
     pub(crate) fn set_reserve(&mut self, reserve: Reserve) {
         self.workers.values_mut().for_each(|worker| worker.reserve = reserve);
+    }
+
+    /// Runs after each event, before tasks are assigned. Returns when to call this again.
+    pub(crate) fn poll_stop(&mut self, cx: &mut impl Cx) -> Option<Instant> {
+        if self.shutdown_by.is_some() {
+            return None;
+        }
+        self.stopping.poll(&mut self.workers, self.config.log_line, cx)
     }
 
     /// Stops assigning tasks to workers.

@@ -211,6 +211,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
 
     fn on_termination_signal(&mut self, cx: &mut impl Cx) {
         self.dispatcher
+            .stopping
             .on_termination_signal(self.settings.stopping_workers_timeout.unwrap_or_default(), cx.now());
         self.after_event(cx);
     }
@@ -310,7 +311,7 @@ impl<C> Faas<C> {
                 dispatcher.on_room(from, tasks.to_native(), kinds);
             }
             ArchivedMessage::Dispatch(message) => dispatcher.on_message(from, message, cx),
-            ArchivedMessage::StopDelay(delay) => dispatcher.on_stop_delay(from, delay.into()),
+            ArchivedMessage::StopDelay(delay) => dispatcher.stopping.on_delay(from, delay.into()),
             ArchivedMessage::LendTask { .. } => dispatcher.on_lent_task(from, message, blob),
             ArchivedMessage::ReturnTask { task, attempt: number } => {
                 dispatcher.on_returned_task(from, attempt(task, number), cx);

@@ -10,15 +10,15 @@
 //!
 //! Each core sends its [`StopDelay`] to all cores. A core begins the shutdown of the node once no core needs a delay.
 
+use super::Worker;
 use super::resuming::HAND_OFF_DELAY;
-use super::{Dispatcher, Worker};
 use crate::message::{Cx, Message, StopDelay};
 use core::time::Duration;
-use machine::{CoreId, Instant, RuntimeRequests};
+use machine::{ConnId, CoreId, Instant, RuntimeRequests};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
-pub(super) struct Stopping {
+pub(crate) struct Stopping {
     /// This is set when the signal arrives, which may be after the messages of other cores.
     deadlines: Option<Deadlines>,
     /// Whether step 2 has begun.
@@ -39,46 +39,47 @@ impl Stopping {
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.deadlines.map(|deadlines| if self.is_waiting { deadlines.wait } else { deadlines.pause })
     }
-}
 
-impl Dispatcher {
     /// Begins a stop that waits at most `timeout` for stopping workers.
     pub(crate) fn on_termination_signal(&mut self, timeout: Duration, now: Instant) {
         let pause = now + HAND_OFF_DELAY.min(timeout / 2);
-        self.stopping.deadlines.get_or_insert(Deadlines { pause, wait: now + timeout });
+        self.deadlines.get_or_insert(Deadlines { pause, wait: now + timeout });
     }
 
-    pub(crate) fn on_stop_delay(&mut self, from: CoreId, delay: StopDelay) {
-        self.stopping.received.insert(from, delay);
+    pub(crate) fn on_delay(&mut self, from: CoreId, delay: StopDelay) {
+        self.received.insert(from, delay);
     }
 
-    /// Runs after each event, before tasks are assigned. Returns when to call this again.
-    pub(crate) fn poll_stop(&mut self, cx: &mut impl Cx) -> Option<Instant> {
-        let Deadlines { pause, wait } = self.stopping.deadlines.filter(|_| self.shutdown_by.is_none())?;
+    /// Advances the stop, and pauses or resumes the workers. Returns when to call this again.
+    pub(super) fn poll(
+        &mut self,
+        workers: &mut BTreeMap<ConnId, Worker>,
+        log_line: fn(&str),
+        cx: &mut impl Cx,
+    ) -> Option<Instant> {
+        let Deadlines { pause, wait } = self.deadlines?;
         let now = cx.now();
-        let delay =
-            if now < wait && self.workers.values().any(|worker| worker.is_stopping && worker.is_busy()) {
-                StopDelay::StoppingWorkers
-            } else if now < pause && self.is_busy() {
-                StopDelay::ShortTasks
-            } else {
-                StopDelay::None
-            };
-        let stopping = &mut self.stopping;
-        if stopping.sent.replace(delay) != Some(delay) {
+        let delay = if now < wait && workers.values().any(|worker| worker.is_stopping && worker.is_busy()) {
+            StopDelay::StoppingWorkers
+        } else if now < pause && workers.values().any(Worker::is_busy) {
+            StopDelay::ShortTasks
+        } else {
+            StopDelay::None
+        };
+        if self.sent.replace(delay) != Some(delay) {
             cx.send_to_all_cores(Message::StopDelay(delay));
         }
-        let cores_with = |delay| stopping.received.values().filter(|other| **other == delay).count();
+        let cores_with = |delay| self.received.values().filter(|other| **other == delay).count();
         if cores_with(StopDelay::None) == usize::from(cx.shard().cores) {
-            stopping.received.clear();
+            self.received.clear();
             cx.runtime_requests().begin_shutdown();
-        } else if !stopping.is_waiting && pause <= now && cores_with(StopDelay::StoppingWorkers) > 0 {
-            stopping.is_waiting = true;
+        } else if !self.is_waiting && pause <= now && cores_with(StopDelay::StoppingWorkers) > 0 {
+            self.is_waiting = true;
             if cx.core() == CoreId(0) {
-                (self.config.log_line)("waiting for the tasks of the workers that are stopping too");
+                log_line("waiting for the tasks of the workers that are stopping too");
             }
         }
-        self.workers.values_mut().for_each(|worker| worker.is_paused = !stopping.is_waiting);
+        workers.values_mut().for_each(|worker| worker.is_paused = !self.is_waiting);
         [pause, wait].into_iter().find(|at| *at > now)
     }
 }

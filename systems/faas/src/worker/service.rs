@@ -158,7 +158,11 @@ impl<C: Clone + Into<Settings> + 'static> Service for Worker<C> {
         self.stop_at = Some(cx.now() + (span - margin));
         self.give_up_at = cx.now() + (span - margin / 4);
         self.pool.on_shutdown();
-        self.pool.service.send_heartbeat(self.pool.heartbeat(), cx);
+        let heartbeat = self.pool.heartbeat();
+        self.pool.service.send_heartbeat(heartbeat, cx);
+        if heartbeat.running > 0 {
+            (self.pool.config.log_line)(&format!("tasks to finish before stopping: {}", heartbeat.running));
+        }
         self.after_event(cx);
     }
 

@@ -4,7 +4,6 @@ use crate::data::path;
 use crate::http::{field, request, responses};
 use crate::played::{Played, call, function};
 use crate::scenario::NODE;
-use faas::Faas;
 use faas::config::Limits;
 use serde_json::{Value, json};
 use sim::Simulation;
@@ -47,7 +46,7 @@ fn task_id_from_a_timed_out_wait_survives_a_power_cut() {
         let mut played = Played::new(seed, 3, Limits::default());
         let function = played.register(None);
         let client = played.send("POST", "/execute_function?wait=0.001", &call(&function, &Value::Null));
-        let has_id = |simulation: &Simulation<Faas>| !responses(simulation.received(client)).is_empty();
+        let has_id = |simulation: &Simulation<_>| !responses(simulation.received(client)).is_empty();
         assert!(played.simulation.run_within(SECOND, has_id));
         played.simulation.power_cut(NODE);
         let (_, answer) = responses(played.simulation.received(client)).remove(0);
@@ -112,7 +111,7 @@ fn repeated_registration_is_durable_and_known_to_all_cores() {
             played.send_once("a", "/register_function", &function("f", None))
         };
         let clients = [(); 8].map(|()| register(&mut played));
-        let answer = |simulation: &Simulation<Faas>| {
+        let answer = |simulation: &Simulation<_>| {
             clients.iter().find_map(|client| responses(simulation.received(*client)).pop())
         };
         assert!(played.simulation.run_within(SECOND, |simulation| answer(simulation).is_some()));

@@ -17,6 +17,7 @@ mod played;
 mod resuming;
 mod routing;
 mod scenario;
+mod stopping;
 mod summaries;
 mod torn_records;
 

@@ -2,11 +2,11 @@
 
 use crate::http::{request, responses};
 use crate::scenario::{FUNCTION, NODE, TIMEOUT, config};
-use faas::config::{Limits, Mode};
+use faas::config::{Limits, Mode, Settings};
 use faas::dispatch::WorkerMode;
 use faas::dispatch::protocol::{
-    self, Ack, AnyFrame, AttemptEnd, DataPiece, Extension, FailureKind, Frame, Registration, Report,
-    ReportFrame, ReturnReason, Session,
+    self, Ack, AnyFrame, AttemptEnd, DataPiece, Extension, FailureKind, Frame, Heartbeat, Registration,
+    Report, ReportFrame, ReturnReason, Session,
 };
 use faas::{Faas, Uuid, base64};
 use serde_json::{Value, json};
@@ -15,8 +15,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use wire::Outcome;
 
+pub(crate) const STOPPING_WORKERS_TIMEOUT: Duration = Duration::from_secs(80);
+
 pub(crate) struct Played {
-    pub(crate) simulation: Simulation<Faas>,
+    pub(crate) simulation: Simulation<Faas<Settings>>,
     workers: Vec<Worker>,
 }
 
@@ -47,8 +49,9 @@ impl Played {
 
     /// Like `new`, but passes each line of the service's log to `log_line`.
     pub(crate) fn with_log(seed: u64, cores: u16, limits: Limits, log_line: fn(&str)) -> Self {
-        let setup =
-            Setup::new(faas::Config { limits, log_line, ..config(Mode::Push) }).cores(cores).all_logs();
+        let mut settings = Settings::from(faas::Config { limits, log_line, ..config(Mode::Push) });
+        settings.stopping_workers_timeout = Some(STOPPING_WORKERS_TIMEOUT);
+        let setup = Setup::new(settings).cores(cores).all_logs();
         Self { simulation: Simulation::new(seed, setup), workers: Vec::new() }
     }
 
@@ -63,7 +66,7 @@ impl Played {
     /// Waits for the response.
     #[track_caller]
     pub(crate) fn response(&mut self, client: Client) -> (u16, Value) {
-        let is_there = |simulation: &Simulation<Faas>| !responses(simulation.received(client)).is_empty();
+        let is_there = |simulation: &Simulation<_>| !responses(simulation.received(client)).is_empty();
         assert!(self.simulation.run_within(TIMEOUT, is_there), "the client received no response");
         let (status, body) = responses(self.simulation.received(client)).remove(0);
         self.simulation.finish(client);
@@ -160,6 +163,13 @@ impl Played {
 
     pub(crate) fn status(&mut self, task: impl std::fmt::Display) -> Value {
         self.ask("GET", &format!("/status/{task}"), Value::Null).1
+    }
+
+    /// Sends the heartbeat of a worker that has received SIGTERM.
+    pub(crate) fn announce_stop(&mut self, worker: usize) {
+        let mut bytes = Vec::new();
+        protocol::write_heartbeat(&mut bytes, Heartbeat { running: 1, waiting: 0, is_leaving: true });
+        self.simulation.send(self.workers[worker].client, bytes);
     }
 
     /// Resets a worker's connection.
