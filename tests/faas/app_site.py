@@ -24,7 +24,11 @@ class AppSite:
 
     def __init__(self, folder: Path, module: str, store: str, *options: object) -> None:
         self.folder, self.module, self.tokens = folder, module, folder / "tokens"
-        shutil.copy(Path(__file__).parent / f"apps/{module}.py", folder)
+        source = Path(__file__).parent / "apps" / module
+        if source.is_dir():
+            shutil.copytree(source, folder / module)
+        else:
+            shutil.copy(source.with_suffix(".py"), folder)
         self.tokens.touch(0o600)
         self.tokens.write_text(TOKEN)
         self.service = Faas("--auth-file", self.tokens, "--dispatch-port", claim(), *options, store=store)
