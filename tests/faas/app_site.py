@@ -22,7 +22,7 @@ UMASK = 0o027
 class AppSite:
     """The service restarts on the same ports. All processes end with the current test or fixture."""
 
-    def __init__(self, folder: Path, module: str, store: str, *options: object) -> None:
+    def __init__(self, folder: Path, module: str, store: str, *options: object, **variables: str) -> None:
         self.folder, self.module, self.tokens = folder, module, folder / "tokens"
         source = Path(__file__).parent / "apps" / module
         if source.is_dir():
@@ -31,7 +31,7 @@ class AppSite:
             shutil.copy(source.with_suffix(".py"), folder)
         self.tokens.touch(0o600)
         self.tokens.write_text(TOKEN)
-        self.service = Faas("--auth-file", self.tokens, "--dispatch-port", claim(), *options, store=store)
+        self.service = Faas("--auth-file", self.tokens, "--dispatch-port", claim(), *options, store=store, **variables)
         self.service.command[self.service.command.index("--port") + 1] = claim()
         self.service.http.headers["Authorization"] = f"Bearer {TOKEN}"
         self.variables = {

@@ -7,18 +7,21 @@
 //! revived or removed.
 //!
 //! Ready items wait in one FIFO *line* per priority and group. Higher priorities are served first. Within a priority,
-//! the groups are served round-robin, so a group with a large backlog does not delay a group with a small one.
+//! the groups are served round-robin, so a group with a large backlog does not delay a group with a small one. Items that have an
+//! *arrival* are instead served oldest first, and before the other items of their priority.
 //!
 //! Cancelling an item must not require a search through its line or the delay heap. Each entry in a line or in the heap
 //! therefore carries a version number, called a stamp. An item's own stamp changes when the item leaves its line or the heap early. The old
 //! entry then no longer matches, and is skipped when it reaches the front.
 
+mod arrivals;
 pub mod keys;
 #[cfg(test)]
 mod tests;
 
 #[doc(hidden)]
 pub use crate::released::queue::*;
+use arrivals::Arrivals;
 use core::cmp::Reverse;
 use core::time::Duration;
 use machine::id::Key;
@@ -99,6 +102,7 @@ pub struct Counts {
 struct Item<H> {
     token: u64,
     line: LineKey,
+    arrival: Option<u64>,
     /// The number of attempts started.
     attempt: u32,
     /// The number of attempts that do not count against the limit, such as those before the item was revived.
@@ -134,6 +138,7 @@ pub struct Queue<H> {
     passed: Vec<(LineKey, u64)>,
     /// The number of lines created so far. Each new line uses this count as its stamp.
     lines_created: u64,
+    arrivals: Arrivals,
     delayed: BinaryHeap<Reverse<(Instant, Key, u32)>>,
     counts: Counts,
 }
@@ -154,6 +159,7 @@ impl<H: Copy + Eq> Queue<H> {
             turns: BTreeMap::new(),
             passed: Vec::new(),
             lines_created: 0,
+            arrivals: Arrivals::default(),
             delayed: BinaryHeap::new(),
             counts: Counts::default(),
         }
@@ -180,7 +186,8 @@ impl<H: Copy + Eq> Queue<H> {
     /// Adds a ready item. `token` is returned with each of its leases.
     pub fn add(&mut self, group: u32, token: u64) -> Key {
         let (state, line) = (State::Ready, (Reverse(0), group));
-        let key = self.items.insert(Item { token, line, attempt: 0, forgiven: 0, stamp: 0, state });
+        let key =
+            self.items.insert(Item { token, line, arrival: None, attempt: 0, forgiven: 0, stamp: 0, state });
         self.counts.ready += 1;
         self.enqueue(key, line, 0);
         key
@@ -194,10 +201,32 @@ impl<H: Copy + Eq> Queue<H> {
         if found.state == State::Ready && found.line != before {
             found.stamp += 1;
             let (line, stamp) = (found.line, found.stamp);
-            self.leave(before);
+            self.leave(item, before);
             self.counts.ready += 1;
             self.enqueue(item, line, stamp);
         }
+    }
+
+    /// Gives an item a fixed place in its priority: whenever it is ready, it is taken before all items with a higher `arrival`.
+    #[doc(hidden)]
+    pub fn set_arrival(&mut self, item: Key, arrival: u64) {
+        let Some(&Item { line, state, .. }) = self.items.get(item) else { return };
+        if state == State::Ready {
+            self.leave(item, line);
+        }
+        if let Some(found) = self.items.get_mut(item) {
+            found.arrival = Some(arrival);
+        }
+        if state == State::Ready {
+            self.make_ready(item);
+        }
+    }
+
+    /// Returns the value that [`set_arrival`](Self::set_arrival) has set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn arrival(&self, item: Key) -> Option<u64> {
+        self.items.get(item)?.arrival
     }
 
     /// Delays a ready item until `until`. Does nothing if the item is not ready.
@@ -208,7 +237,7 @@ impl<H: Copy + Eq> Queue<H> {
         found.stamp += 1;
         found.state = State::Delayed(until);
         let (line, stamp) = (found.line, found.stamp);
-        self.leave(line);
+        self.leave(item, line);
         self.counts.delayed += 1;
         self.delayed.push(Reverse((until, item, stamp)));
     }
@@ -231,8 +260,10 @@ impl<H: Copy + Eq> Queue<H> {
         let lease = Lease { item, attempt: found.attempt, token: found.token };
         let line = found.line;
         self.counts.leased += 1;
-        self.pop(line);
-        self.leave(line);
+        if found.arrival.is_none() {
+            self.pop(line);
+        }
+        self.leave(item, line);
         Some(lease)
     }
 
@@ -253,8 +284,9 @@ impl<H: Copy + Eq> Queue<H> {
     /// Sets aside the line that contains the next item. Call this when no holder can take that item at the moment.
     /// [`peek`](Self::peek) and [`take`](Self::take) skip that line until [`end_passes`](Self::end_passes) is called.
     pub fn pass(&mut self) {
-        if self.front().is_none() {
-            return;
+        let Some((item, _)) = self.front() else { return };
+        if self.arrival(item).is_some() {
+            return self.arrivals.pass();
         }
         let next = self.turns.iter_mut().find(|(_, turns)| !turns.is_empty());
         if let Some((priority, turns)) = next
@@ -266,6 +298,7 @@ impl<H: Copy + Eq> Queue<H> {
 
     /// Restores the lines that `pass` has set aside, in their previous order.
     pub fn end_passes(&mut self) {
+        self.arrivals.end_passes();
         while let Some(((priority, group), stamp)) = self.passed.pop() {
             if let Some(turns) = self.turns.get_mut(&priority) {
                 turns.push_front((group, stamp));
@@ -337,7 +370,7 @@ impl<H: Copy + Eq> Queue<H> {
         found.stamp += 1;
         let line = found.line;
         match core::mem::replace(&mut found.state, state) {
-            State::Ready => self.leave(line),
+            State::Ready => self.leave(item, line),
             State::Delayed(_) => self.counts.delayed -= 1,
             State::Leased(_) => self.counts.leased -= 1,
             State::Dead => self.counts.dead -= 1,
@@ -358,14 +391,10 @@ impl<H: Copy + Eq> Queue<H> {
 
     /// Removes an item in any state and returns that state. A lease on the item ends, so its result will be ignored.
     pub fn remove(&mut self, item: Key) -> Option<State<H>> {
-        let found = self.items.remove(item)?;
-        match found.state {
-            State::Ready => self.leave(found.line),
-            State::Delayed(_) => self.counts.delayed -= 1,
-            State::Leased(_) => self.counts.leased -= 1,
-            State::Dead => self.counts.dead -= 1,
-        }
-        Some(found.state)
+        let state = self.state(item)?;
+        self.replace_state(item, State::Dead);
+        self.items.remove(item);
+        Some(state)
     }
 
     /// Makes every delayed item ready if its delay has ended.
@@ -406,6 +435,9 @@ impl<H: Copy + Eq> Queue<H> {
     }
 
     fn enqueue(&mut self, item: Key, line: LineKey, stamp: u32) {
+        if let Some(arrival) = self.arrival(item) {
+            return self.arrivals.insert(line, (arrival, item));
+        }
         let Self { lines, turns, lines_created, .. } = self;
         let line = lines.entry(line).or_insert_with(|| {
             *lines_created += 1;
@@ -418,8 +450,11 @@ impl<H: Copy + Eq> Queue<H> {
     }
 
     /// Records that an item in this line is no longer ready, and removes the line if it has no ready items left.
-    fn leave(&mut self, line: LineKey) {
+    fn leave(&mut self, item: Key, line: LineKey) {
         self.counts.ready -= 1;
+        if let Some(arrival) = self.arrival(item) {
+            return self.arrivals.remove(line, (arrival, item));
+        }
         let Some(found) = self.lines.get_mut(&line) else { return };
         found.ready -= 1;
         if found.ready == 0 {
@@ -429,18 +464,23 @@ impl<H: Copy + Eq> Queue<H> {
 
     /// Returns the first ready item of the next line to serve, discarding stale entries.
     fn front(&mut self) -> Option<(Key, u64)> {
-        let Self { items, lines, turns, .. } = self;
+        let Self { items, lines, turns, arrivals, .. } = self;
+        let oldest = arrivals.front();
         for (priority, turns) in turns {
             while let Some(&(group, stamp)) = turns.front() {
                 let line = lines.get_mut(&(*priority, group)).filter(|line| line.stamp == stamp);
                 let waiting = line.map(|line| &mut line.waiting);
                 if let Some(front) = waiting.and_then(|waiting| first_ready(waiting, items)) {
-                    return Some(front);
+                    if oldest.is_none_or(|(other, _)| other > *priority) {
+                        return Some(front);
+                    }
+                    break;
                 }
                 turns.pop_front();
             }
         }
-        None
+        let (_, item) = oldest?;
+        Some((item, items.get(item)?.token))
     }
 
     /// Removes the first entry of a line and moves on to the next group.

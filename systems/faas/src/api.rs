@@ -229,7 +229,10 @@ impl Api {
                 AfterCommit::ResultsStored(core) => {
                     cx.send_to_core(core, Message::Dispatch(DispatchMessage::ResultsStored));
                 }
-                AfterCommit::PartStored(id) => submissions::send_verdict(id, Verdict::Accepted, store),
+                AfterCommit::PartStored(id) => {
+                    let verdict = if store.is_crowded() { Verdict::Crowded } else { Verdict::Accepted };
+                    submissions::send_verdict(id, verdict, store)
+                }
                 AfterCommit::FunctionStored(id) => self.on_function_added(id, cx),
                 AfterCommit::DataStored(id, core) => self.on_data_stored(id, core, cx),
                 AfterCommit::Changed { core, query: number, count, ids } => {

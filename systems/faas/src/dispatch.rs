@@ -14,6 +14,7 @@ mod owners;
 pub mod protocol;
 mod reserve;
 mod resuming;
+mod returns;
 mod sending;
 mod starts;
 mod stopping;
@@ -38,6 +39,7 @@ use local_worker::LocalWorker;
 use machine::{ConnId, Context, Instant, Rng};
 use offers::Offers;
 use resuming::Resuming;
+use returns::Returns;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use stopping::Stopping;
@@ -54,6 +56,7 @@ pub(crate) struct Dispatcher {
     lending: Lending,
     urgent: UrgentTasks,
     offers: Offers,
+    pub returns: Returns,
     resuming: Resuming,
     pub stopping: Stopping,
     confirmations: Confirmations,
@@ -90,6 +93,7 @@ impl Dispatcher {
             urgent: UrgentTasks::default(),
             lending: Lending::new(cx.shard().cores),
             offers: Offers::default(),
+            returns: Returns::default(),
             resuming: Resuming::default(),
             stopping: Stopping::default(),
             confirmations: Confirmations::default(),

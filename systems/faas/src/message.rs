@@ -4,8 +4,10 @@
 //! no table of requests. Small code, arguments and results are sent inline, and large ones as the message's blob. In this file, *data*
 //! means a large part of an argument or result, which is stored separately under its SHA-256 hash.
 
+mod ranks;
 mod tasks;
 
+pub(crate) use ranks::{NextRank, Rank};
 pub(crate) use tasks::{
     ArchivedPackedPartCall, ArchivedPermitMessage, ArchivedPipelineMessage, ArchivedSubmissionMessage,
     ArchivedVerdict, PackedPartCall, PermitMessage, PipelineMessage, SubmissionMessage, Verdict,
@@ -62,7 +64,7 @@ pub enum Message {
     /// The sender has received a termination signal, or its reason for delaying the shutdown has changed.
     StopDelay(StopDelay),
     /// Lends one of the sender's tasks to the receiver's workers.
-    LendTask { task: u128, attempt: u32, retried: u16, call: PackedCall },
+    LendTask { task: u128, attempt: u32, rank: Rank, retried: u16, call: PackedCall },
     /// Returns an unstarted borrowed task to its owner, because the sender's workers have no room for it.
     ReturnTask { task: u128, attempt: u32 },
     /// The result of a task that the receiver lent to the sender.
@@ -160,12 +162,16 @@ pub enum DispatchMessage {
     /// The reply to `ConfirmResults`.
     ResultsStored,
     /// The sender offers room to the receiver, although the sender has tasks of its own. The receiver may lend up to `tasks` tasks whose
-    /// priority is at least `priority_min`.
-    Offer { tasks: u32, kinds: Vec<WorkerKind>, priority_min: i8 },
+    /// rank is at least `rank_min`.
+    Offer { tasks: u32, kinds: Vec<WorkerKind>, rank_min: Rank },
     /// The reply to `Offer`. It is sent after all tasks that are lent in response to the offer.
     OfferAnswered,
-    /// The priority of the sender's next task has changed.
-    NextPriority(NextPriority),
+    /// The rank of the sender's next task has changed.
+    NextRank(NextRank),
+    /// Follows a `ReturnTask`, and asks for a `Requeued`. See `dispatch/returns.rs`.
+    ConfirmReturn,
+    /// The reply to `ConfirmReturn`.
+    Requeued,
     /// This attempt of the receiver's task is running.
     Started { task: u128, attempt: u32 },
     /// New output of an attempt of the receiver's task.
@@ -190,22 +196,6 @@ impl From<&ArchivedStopDelay> for StopDelay {
             ArchivedStopDelay::ShortTasks => Self::ShortTasks,
             ArchivedStopDelay::StoppingWorkers => Self::StoppingWorkers,
         }
-    }
-}
-
-/// The priority of a core's next task. See `dispatch/urgent_tasks.rs`.
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
-pub struct NextPriority {
-    /// The highest priority among the ready tasks, or `None` if no task can outrank those of another core.
-    pub highest: Option<i8>,
-    /// The kinds of workers that can run no task of that priority, each with the highest priority that it can run.
-    pub exceptions: Vec<(WorkerKind, Option<i8>)>,
-}
-
-impl From<&ArchivedNextPriority> for NextPriority {
-    fn from(it: &ArchivedNextPriority) -> Self {
-        let exceptions = it.exceptions.iter().map(|entry| ((&entry.0).into(), entry.1.as_ref().copied()));
-        Self { highest: it.highest.as_ref().copied(), exceptions: exceptions.collect() }
     }
 }
 

@@ -31,7 +31,7 @@ use crate::data::{DataId, DataStore};
 use crate::failure_log::FailureLog;
 use crate::functions::Functions;
 use crate::live_output::OutputWindows;
-use crate::message::{Cx, DispatchMessage, Message};
+use crate::message::{Cx, DispatchMessage, Message, Rank};
 use crate::ownership::Ownership;
 use crate::tasks::{
     Attempt, AttemptResult, LeaseHolder, LeasedTask, Outcome, Task, TaskOutput, TaskResult, TaskState, Tasks,
@@ -227,7 +227,7 @@ impl Store {
             return None;
         }
         if let LeaseHolder::Core(core) = holder {
-            while self.next_priority_for(core).is_some() && self.hold_next() {}
+            while self.next_rank_for(core).is_some() && self.hold_next() {}
         } else if self.hold_next() {
             return None;
         }
@@ -278,21 +278,26 @@ impl Store {
         self.reservations.poll(is_shutting_down, &self.tasks, &mut self.log, cx)
     }
 
-    /// Skips the tasks that the free workers of `core` cannot run, and returns the priority of the next task.
-    pub(crate) fn next_priority_for(&mut self, core: CoreId) -> Option<i8> {
+    /// Skips the tasks that the free workers of `core` cannot run, and returns the rank of the next task.
+    pub(crate) fn next_rank_for(&mut self, core: CoreId) -> Option<Rank> {
         let Self { tasks, functions, worker_kinds, .. } = self;
         tasks.skip_to(|call| worker_kinds.have_room(core, Needs::new(functions.get(call.function), call)))
     }
 
-    /// Returns the kinds of workers that can run no ready task of this priority, each with the highest priority that it can run.
-    pub(crate) fn kinds_below(&mut self, priority: i8) -> Vec<(WorkerKind, Option<i8>)> {
+    /// Returns the kinds of workers that can run no ready task of this rank, each with the highest rank that it can run. All ranks are rounded.
+    pub(crate) fn kinds_below(
+        &mut self,
+        rank: Rank,
+        mut round: impl FnMut(Rank) -> Rank,
+    ) -> Vec<(WorkerKind, Option<Rank>)> {
         let Self { tasks, functions, worker_kinds, .. } = self;
         let mut below: Vec<(WorkerKind, _)> = Vec::new();
         for kind in worker_kinds.connected() {
             if below.iter().all(|(listed, _)| listed != kind) {
                 let next =
                     tasks.skip_to(|call| Needs::new(functions.get(call.function), call).are_met_by(kind));
-                below.extend((next < Some(priority)).then(|| (kind.clone(), next)));
+                let next = next.map(&mut round);
+                below.extend((next < Some(rank)).then(|| (kind.clone(), next)));
             }
         }
         tasks.end_passes();
@@ -489,6 +494,7 @@ impl Store {
         let released = call.links.clone().filter(|links| !is_dead && !links.inputs.is_empty());
         let is_retried = (is_dead || is_complete) && self.log.takes_records() && self.tasks.retry(id);
         if is_retried {
+            self.tasks.record_arrival(id, cx.now());
             self.log.append(&Record::Retried { id }, Some(then), cx);
             if let Some(links) = released {
                 self.watch(links.inputs.iter(), None);

@@ -266,6 +266,7 @@ impl SharedStore {
         let worker_list = has_worker_list
             .then(|| if self.is_shutting_down { WorkerList::default() } else { worker_list(dispatcher) });
         self.exchange.begin(&mut self.attempts, (&offers, worker_list), &mut self.session, &self.config, now);
+        dispatcher.returns.on_exchange();
         // Wake the waiting clients without waiting for the reply. The store runs requests in order, so the clients' reads will see the
         // results that this exchange commits.
         self.events.push_back(Event::Ended(self.attempts.ending()));

@@ -6,6 +6,7 @@
 mod groups;
 mod inputs;
 mod links;
+mod order;
 mod queue;
 mod results;
 mod resuming;
@@ -17,6 +18,7 @@ mod waiters;
 use groups::Groups;
 use inputs::Inputs;
 pub(crate) use links::{Links, Membership, TaskInput};
+pub(crate) use order::{is_ordered, period_end};
 pub(crate) use queue::at_limit;
 pub(crate) use results::failure;
 pub(crate) use resuming::RESUME_GRACE;
@@ -93,10 +95,11 @@ pub(crate) struct Tasks {
     by_id: UuidMap<Key>,
     tasks: Slab<Task>,
     queue: Queue<LeaseHolder>,
-    /// Each function has two queue groups: the one stored here, and the next. The queue serves its groups round-robin. Queue groups are
-    /// unrelated to the named groups in `groups`.
+    /// Each function has two queue groups: the one stored here, and the next. Queue groups are unrelated to the named groups in
+    /// `groups`.
     queue_groups: UuidMap<u32>,
     last_queue_group: u32,
+    last_arrival: u64,
     /// The groups that were in use when `last_queue_group` wrapped, and that it has not passed yet.
     old_queue_groups: BTreeSet<u32>,
     /// The leased tasks that are not known to have started. Clients see them as queued.

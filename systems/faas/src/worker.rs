@@ -23,6 +23,7 @@ mod periodic;
 mod pool;
 mod recall;
 mod relayed_request;
+mod return_barrier;
 mod run_times;
 mod schedule;
 mod service;

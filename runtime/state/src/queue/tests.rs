@@ -23,6 +23,29 @@ fn groups_take_turns_and_keep_their_order() {
 }
 
 #[test]
+fn items_with_an_arrival_keep_their_place_across_groups() {
+    let mut queue: Queue<u8> = Queue::new();
+    queue.add(9, 90);
+    let urgent = queue.add(9, 91);
+    queue.prioritize(urgent, 1);
+    let items = [(1, 3), (1, 1), (2, 5), (1, 2), (2, 4), (1, 6)].map(|(group, arrival)| {
+        let item = queue.add(group, arrival);
+        queue.set_arrival(item, arrival);
+        item
+    });
+    assert_eq!(queue.take(0).map(|lease| lease.token), Some(91));
+    let first = queue.take(0).expect("the item should be ready");
+    queue.pass();
+    assert!(queue.give_back(first.item, first.attempt, 0));
+    assert_eq!(queue.peek(), Some(4));
+    queue.end_passes();
+    queue.remove(items[0]);
+    let taken: Vec<u64> = core::iter::from_fn(|| queue.take(0)).map(|lease| lease.token).collect();
+    assert_eq!(taken, [1, 2, 4, 5, 6, 90]);
+    assert_eq!(queue.counts(), Counts { leased: 7, ..Counts::default() });
+}
+
+#[test]
 fn a_late_result_changes_nothing() {
     let mut queue: Queue<u8> = Queue::new();
     let item = queue.add(1, 7);

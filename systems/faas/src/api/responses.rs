@@ -153,6 +153,12 @@ pub(super) fn created(compatibility: &ApiCompatibility, name: &str, id: Uuid) ->
     Response { status: compatibility.created_status, body }
 }
 
+/// Like [`created`] for a task, and also proposes the ID of the client's next task.
+pub(super) fn created_with_next(compatibility: &ApiCompatibility, id: Uuid, next: Uuid) -> Response {
+    let body = format!("{{\"task_id\":\"{id}\",\"next_task_id\":\"{next}\"}}").into_bytes();
+    Response { status: compatibility.created_status, body }
+}
+
 pub(super) fn created_batch(compatibility: &ApiCompatibility, ids: &[Uuid]) -> Response {
     let mut body = Vec::with_capacity(16 + ids.len() * 39);
     body.extend_from_slice(b"{\"task_ids\":[");

@@ -9,13 +9,17 @@
 //! The decision is not logged. After a crash, an unacknowledged request may therefore have only some of its parts stored. When the client
 //! resubmits the request, the missing parts are added. A part with an idempotency key is accepted only once the other parts are durable, so
 //! a known key proves that the whole request was stored.
+//!
+//! The order of an application's tasks is exact only within a core (see `tasks/order.rs`). The response to such a call therefore proposes
+//! an ID of the same core for the client's next task. A core whose queue is more than half full proposes none, so that one client can still
+//! use the capacity of all cores.
 
 mod part;
 
 pub(super) use part::send_verdict;
 
 use super::Api;
-use super::responses::{created, created_batch, missing_data, unknown_input};
+use super::responses::{created, created_batch, created_with_next, missing_data, unknown_input};
 use crate::data::DataId;
 use crate::message::{
     ArchivedSubmissionMessage, ArchivedVerdict, Cx, Message, Requester, Response, SubmissionMessage,
@@ -63,6 +67,8 @@ struct Pending {
     requester: Requester,
     reply: Reply,
     ids: Vec<Uuid>,
+    /// The ID that the response proposes for the client's next task.
+    next_id: Option<Uuid>,
     key: Option<(Vec<u8>, Uuid)>,
     /// The owners that are waiting for the decision.
     undecided: Vec<CoreId>,
@@ -102,7 +108,9 @@ impl Api {
         store: &mut Store,
         cx: &mut impl Cx,
     ) {
+        let is_ordered = matches!(&*calls, [single] if single.call.is_ordered());
         let (ids, mut local, mut others) = self.split(calls, reply, key, store, cx);
+        let next_id = is_ordered.then(|| store.new_id_beside(ids[0]));
         local.is_whole = others.is_empty();
         if local.is_independent() {
             if let Err(refusal) = self.check_part(&mut local, store) {
@@ -112,7 +120,8 @@ impl Api {
             let then = match reply {
                 Reply::Single { wait_ms: wait_ms @ 1.. } => AfterCommit::Wait(requester, ids[0], wait_ms),
                 Reply::Single { .. } | Reply::Batch => {
-                    AfterCommit::Respond(requester, self.created(reply, &ids))
+                    let next_id = next_id.filter(|_| !store.is_crowded());
+                    AfterCommit::Respond(requester, self.created(reply, &ids, next_id))
                 }
             };
             return store.log.after_all(then);
@@ -126,6 +135,7 @@ impl Api {
             requester,
             reply,
             ids,
+            next_id,
             key: new_key,
             undecided: if is_whole { Vec::new() } else { others.keys().copied().collect() },
             missing_verdicts: others.len(),
@@ -188,10 +198,11 @@ impl Api {
         (ids, local, others)
     }
 
-    fn created(&self, reply: Reply, ids: &[Uuid]) -> Response {
-        match reply {
-            Reply::Single { .. } => created(&self.config.compatibility, "task_id", ids[0]),
-            Reply::Batch => created_batch(&self.config.compatibility, ids),
+    fn created(&self, reply: Reply, ids: &[Uuid], next_id: Option<Uuid>) -> Response {
+        match (reply, next_id) {
+            (Reply::Single { .. }, Some(next)) => created_with_next(&self.config.compatibility, ids[0], next),
+            (Reply::Single { .. }, None) => created(&self.config.compatibility, "task_id", ids[0]),
+            (Reply::Batch, _) => created_batch(&self.config.compatibility, ids),
         }
     }
 
@@ -249,6 +260,7 @@ impl Api {
         let Some(pending) = self.submissions.pending.get_mut(&number) else { return };
         match verdict {
             ArchivedVerdict::Accepted => {}
+            ArchivedVerdict::Crowded => pending.next_id = None,
             ArchivedVerdict::Refused { status, body } => {
                 pending.refusal = Some(Response { status: status.to_native(), body: body.to_vec() });
             }
@@ -292,7 +304,7 @@ impl Api {
         } else if let Reply::Single { wait_ms: wait_ms @ 1.. } = pending.reply {
             self.await_result(pending.ids[0], pending.requester, wait_ms, store, cx);
         } else {
-            self.respond(pending.requester, self.created(pending.reply, &pending.ids), cx);
+            self.respond(pending.requester, self.created(pending.reply, &pending.ids, pending.next_id), cx);
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Assigns each task to the least loaded worker that has room for it. Tasks go in order of priority. Among tasks of equal
-//! priority, those borrowed from other cores go first.
+//! Assigns each task to the least loaded worker that has room for it. Tasks go in order of rank (see `tasks/order.rs`). Among
+//! tasks of equal rank, those borrowed from other cores go first.
 
 use super::protocol::write_no_task;
 use super::sending::FRAME_BYTES;
 use super::worker_registry::least_loaded;
 use super::{Dispatcher, LeaseEvent};
-use crate::message::Cx;
+use crate::message::{Cx, Rank};
 use crate::tasks::{LeaseHolder, LeasedTask};
 use crate::worker_kinds::Needs;
 use machine::ConnId;
@@ -31,29 +31,31 @@ impl Dispatcher {
     }
 
     fn assign(&mut self, cx: &mut impl Cx) {
-        // The highest priority among the skipped tasks that wait for a free slot. Tasks with a lower priority are not prefetched, because
-        // no slot would ever become free.
-        let mut skipped = None;
+        // The highest rank among the skipped tasks that wait for a free slot. Tasks that it precedes are not prefetched, because no slot
+        // would ever become free.
+        let mut skipped: Option<Rank> = None;
         loop {
+            self.return_overtaking(cx);
             let Self { store, lending, workers, urgent, .. } = self;
-            let own = if store.is_paused() { None } else { store.tasks.front().map(|task| &task.call) };
-            let borrowed = lending.next_call();
-            let borrowed =
-                borrowed.filter(|call| own.is_none_or(|own| own.options.priority <= call.options.priority));
+            let own_rank = if store.is_paused() { None } else { store.tasks.front_rank() };
+            let borrowed = lending.front().filter(|task| own_rank <= Some(task.rank));
             let is_borrowed = borrowed.is_some();
-            let Some(call) = borrowed.or(own) else { return };
-            let priority = call.options.priority;
+            let own = own_rank.zip(store.tasks.front().map(|task| &task.call));
+            let Some((rank, call)) = borrowed.map(|task| (task.rank, &task.call)).or(own) else { return };
             let function = store.functions.get(call.function);
             let run_us = function.and_then(|function| function.run_us);
             // A prefetched task would count towards its function's concurrency limit without running.
             let is_limited = function.is_some_and(|function| function.settings.concurrency.is_some());
-            let may_prefetch = !is_limited && skipped <= Some(priority);
+            let may_prefetch = !is_limited && !skipped.is_some_and(|skipped| skipped.precedes(rank));
             let needs = Needs::new(function, call);
             let conn = least_loaded(workers, needs, run_us.filter(|_| may_prefetch));
             let can_wait = conn.is_some() || workers.values().any(|worker| needs.are_met_by(worker.kind()));
-            match conn.map(|conn| (conn, urgent.outranking(workers[&conn].kind(), priority))) {
+            match conn.map(|conn| (conn, urgent.outranking(workers[&conn].kind(), rank))) {
                 Some((conn, None)) => {
-                    if self.urgent.is_offering || (!is_borrowed && self.offer_room(priority, cx)) {
+                    // A returned task may be older than this one, and its owner is about to publish its rank again.
+                    let must_wait =
+                        self.urgent.is_offering || (rank.has_arrival() && !self.returns.is_empty());
+                    if must_wait || (!is_borrowed && self.offer_room(rank.priority, cx)) {
                         return;
                     }
                     let task = if is_borrowed {
@@ -66,15 +68,15 @@ impl Dispatcher {
                     }
                     continue;
                 }
-                Some((conn, Some(core))) if self.offer_to_urgent(core, conn, priority, cx) => return,
+                Some((conn, Some(core))) if self.offer_to_urgent(core, conn, rank, cx) => return,
                 Some((_, Some(_))) | None => {}
             }
             if is_borrowed {
                 self.return_borrowed(cx);
             } else if self.skip_next(can_wait, cx) {
-                skipped = skipped.max(can_wait.then_some(priority));
+                skipped = skipped.max(can_wait.then_some(rank));
             } else {
-                // A borrowed task with a lower priority must not wait here, because another core may have room for it.
+                // A borrowed task with a lower rank must not wait here, because another core may have room for it.
                 while self.return_borrowed(cx) {}
                 return;
             }

@@ -121,6 +121,7 @@ impl Dispatcher {
             self.lose_interrupted(cx),
             self.hand_off(cx),
             self.report_starts(cx),
+            self.urgent.publish_at.filter(|at| *at > cx.now()),
             self.confirmations.poll(cx),
             self.store.poll_reservations(self.shutdown_by.is_some(), cx),
         ];

@@ -4,7 +4,7 @@
 
 use super::worker_registry::Worker;
 use super::{Dispatcher, LeaseEvent};
-use crate::message::{ArchivedMessage, Cx, DispatchMessage, Message};
+use crate::message::{ArchivedMessage, Cx, DispatchMessage, Message, Rank};
 use crate::tasks::{Attempt, Call, LeaseHolder, LeasedTask, Owner};
 use crate::uuid::Uuid;
 use crate::worker_kinds::WorkerKind;
@@ -49,9 +49,16 @@ impl Lending {
         Self { borrowed: VecDeque::new(), room: vec![0; cores], announced: vec![Announced::default(); cores] }
     }
 
-    /// Returns the call of the next borrowed task.
-    pub(super) fn next_call(&self) -> Option<&Call> {
-        self.borrowed.front().map(|task| &task.call)
+    /// Returns the next borrowed task.
+    pub(super) fn front(&self) -> Option<&LeasedTask> {
+        self.borrowed.front()
+    }
+
+    /// Removes and returns the borrowed tasks that match.
+    pub(super) fn take_if(&mut self, is_match: impl Fn(&LeasedTask) -> bool) -> VecDeque<LeasedTask> {
+        let (taken, kept) = core::mem::take(&mut self.borrowed).into_iter().partition(is_match);
+        self.borrowed = kept;
+        taken
     }
 
     pub(super) fn next(&mut self) -> Option<LeasedTask> {
@@ -92,10 +99,10 @@ impl Lending {
 
 impl Dispatcher {
     /// Queues a task that belongs to another core or to the shared store, so that this core's workers run it. The queue is ordered by
-    /// priority.
+    /// rank.
     pub(crate) fn borrow(&mut self, task: LeasedTask) {
         let borrowed = &mut self.lending.borrowed;
-        let at = borrowed.partition_point(|other| other.call.options.priority >= task.call.options.priority);
+        let at = borrowed.partition_point(|other| other.rank >= task.rank);
         borrowed.insert(at, task);
     }
 
@@ -104,6 +111,7 @@ impl Dispatcher {
     pub(super) fn return_borrowed(&mut self, cx: &mut impl Cx) -> bool {
         let Some(task) = self.lending.next() else { return false };
         self.notify_lender(task.owner, LeaseEvent::Returned(task.attempt), cx);
+        self.await_requeue(task.owner, task.call.function, cx);
         true
     }
 
@@ -115,14 +123,16 @@ impl Dispatcher {
 
     /// Queues a task that another core has lent to this one.
     pub(crate) fn on_lent_task(&mut self, owner: CoreId, message: &ArchivedMessage, blob: Option<Blob>) {
-        let ArchivedMessage::LendTask { task, attempt, retried, call } = message else { return };
+        let ArchivedMessage::LendTask { task, attempt, rank, retried, call } = message else { return };
         let announced = &mut self.lending.announced[owner.index()];
         announced.left = announced.left.saturating_sub(1);
         let attempt = Attempt { task: Uuid(task.to_native()), number: attempt.to_native() };
+        let call = Call::unpack(call, blob);
         self.borrow(LeasedTask {
             attempt,
             owner: Owner::Core(owner),
-            call: Call::unpack(call, blob),
+            rank: rank.into(),
+            call,
             retried: retried.to_native(),
         });
     }
@@ -143,7 +153,7 @@ impl Dispatcher {
         if (is_idle || !self.store.tasks.has_next()) && !self.workers.is_empty() {
             self.announce_room(cx);
         }
-        self.publish_priority(cx);
+        self.publish_rank(cx);
     }
 
     fn lend(&mut self, cx: &mut impl Cx) {
@@ -167,41 +177,45 @@ impl Dispatcher {
         let Some(task) = self.store.lease_next(LeaseHolder::Core(core), cx) else { return false };
         self.lending.room[core.index()] -= 1;
         let (call, blob) = task.call.pack();
-        let LeasedTask { attempt: Attempt { task, number }, retried, .. } = task;
-        cx.send_with_blob(
-            Peer::Core(core),
-            Message::LendTask { task: task.0, attempt: number, retried, call },
-            blob,
-        );
+        let Attempt { task: id, number } = task.attempt;
+        let message =
+            Message::LendTask { task: id.0, attempt: number, rank: task.rank, retried: task.retried, call };
+        cx.send_with_blob(Peer::Core(core), message, blob);
         true
     }
 
-    /// Answers a one-time offer of room from `core` (see the module `urgent_tasks`). Only tasks whose priority is at least `priority_min`
+    /// Answers a one-time offer of room from `core` (see the module `urgent_tasks`). Only tasks whose rank is at least `rank_min`
     /// are lent. This core does not keep the unused room for later tasks.
-    pub(super) fn answer_offer(&mut self, core: CoreId, priority_min: i8, cx: &mut impl Cx) {
+    pub(super) fn answer_offer(&mut self, core: CoreId, rank_min: Rank, cx: &mut impl Cx) {
         for _ in 0..LEND_MAX.min(self.lending.room[core.index()] as usize) {
-            if self.store.next_priority_for(core) < Some(priority_min) || !self.lend_next(core, cx) {
+            if self.store.next_rank_for(core) < Some(rank_min) || !self.lend_next(core, cx) {
                 break;
             }
         }
         self.lending.room[core.index()] = 0;
-        self.publish_priority(cx);
+        self.publish_rank(cx);
         cx.send_to_core(core, Message::Dispatch(DispatchMessage::OfferAnswered));
     }
 
     fn announce_room(&mut self, cx: &mut impl Cx) {
-        let Self { workers, lending, last_run_us, .. } = self;
-        let room = |run_us| workers.values().map(|worker| worker.room(run_us)).sum::<u32>();
-        let (free, with_reserve) = (room(None), room(*last_run_us));
-        let held: u32 = workers.values().map(Worker::tasks).sum();
-        if free == 0 && with_reserve < held / ANNOUNCED_PART {
+        let room = |run_us| self.workers.values().map(|worker| worker.room(run_us)).sum::<u32>();
+        let held: u32 = self.workers.values().map(Worker::tasks).sum();
+        if room(None) == 0 && room(self.last_run_us) < (held / ANNOUNCED_PART).max(1) {
             return;
         }
-        for core in cx.shard().other_cores() {
+        self.offer_to_oldest(cx);
+        let Self { workers, lending, urgent, returns, last_run_us, .. } = self;
+        let workers = workers.values().filter(|worker| urgent.oldest(worker.kind()).is_none());
+        let room = |run_us| workers.clone().map(|worker| worker.room(run_us)).sum::<u32>();
+        let (free, with_reserve) = (room(None), room(*last_run_us));
+        if with_reserve == 0 {
+            return;
+        }
+        for core in cx.shard().other_cores().filter(|core| !returns.awaits(Owner::Core(*core))) {
             let announced = &mut lending.announced[core.index()];
             let (tasks, run_us) =
                 if announced.is_refused { (free, None) } else { (with_reserve, *last_run_us) };
-            let with_room = workers.values().filter(|worker| worker.room(run_us) > 0);
+            let with_room = workers.clone().filter(|worker| worker.room(run_us) > 0);
             // Announce again if all announced room has been used, or if the room has doubled. Also announce again if a
             // new kind of worker has room, because the other core may have tasks that only this kind can run.
             let is_worth_announcing = announced.left == 0

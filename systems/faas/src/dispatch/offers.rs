@@ -5,9 +5,12 @@
 //! whose core has no suitable worker, for example no worker with the right label. A busy core therefore regularly
 //! offers a worker's room to each core that has no worker of that kind. The busy core assigns none of its own tasks until the offer is
 //! answered. Among tasks of equal priority, the cores take turns.
+//!
+//! The workers of applications are not offered in this way, because their tasks go by arrival (see `urgent_tasks`).
 
 use super::Dispatcher;
-use crate::message::{Cx, DispatchMessage, Message};
+use crate::apps::is_app;
+use crate::message::{Cx, DispatchMessage, Message, Rank};
 use core::time::Duration;
 use machine::{CoreId, Instant};
 use std::collections::BTreeSet;
@@ -53,7 +56,8 @@ impl Dispatcher {
                 offers.is_own_turn = true;
                 continue;
             }
-            let free = workers.values().filter(|worker| worker.room(*last_run_us) > 0);
+            let free =
+                workers.values().filter(|worker| worker.room(*last_run_us) > 0 && !is_app(worker.kind()));
             let needed = free.filter(|worker| {
                 !store.worker_kinds.is_on(core, worker.kind()) && !lending.has_announced(core, worker.kind())
             });
@@ -61,11 +65,8 @@ impl Dispatcher {
             if tasks > 0 {
                 let kinds: BTreeSet<_> = needed.map(|worker| worker.kind()).collect();
                 let kinds = kinds.into_iter().cloned().collect();
-                let priority_min = priority.saturating_add(offers.is_own_turn.into());
-                cx.send_to_core(
-                    core,
-                    Message::Dispatch(DispatchMessage::Offer { tasks, kinds, priority_min }),
-                );
+                let rank_min = Rank::of_priority(priority.saturating_add(offers.is_own_turn.into()));
+                cx.send_to_core(core, Message::Dispatch(DispatchMessage::Offer { tasks, kinds, rank_min }));
                 lending.forget_announcement(core);
                 offers.is_waiting = true;
             }

@@ -123,9 +123,9 @@ impl Dispatcher {
                 self.store.log.after_all(AfterCommit::ResultsStored(from))
             }
             ArchivedDispatchMessage::ResultsStored => self.on_results_stored(from),
-            ArchivedDispatchMessage::Offer { tasks, kinds, priority_min } => {
+            ArchivedDispatchMessage::Offer { tasks, kinds, rank_min } => {
                 self.on_room(from, tasks.to_native(), kinds.iter().map(WorkerKind::from).collect());
-                self.answer_offer(from, *priority_min, cx);
+                self.answer_offer(from, rank_min.into(), cx);
             }
             ArchivedDispatchMessage::Output { task, attempt: number, offset, text } => {
                 let attempt = attempt(*task, *number);
@@ -135,7 +135,11 @@ impl Dispatcher {
                     text: text.to_string(),
                 });
             }
-            ArchivedDispatchMessage::NextPriority(next) => self.urgent.on_published(from, next.into()),
+            ArchivedDispatchMessage::NextRank(next) => self.urgent.on_published(from, next.into()),
+            ArchivedDispatchMessage::ConfirmReturn => {
+                cx.send_to_core(from, Message::Dispatch(DispatchMessage::Requeued));
+            }
+            ArchivedDispatchMessage::Requeued => self.returns.on_requeued(from),
             ArchivedDispatchMessage::Started { task, attempt: number } => {
                 self.store.mark_running(attempt(*task, *number), LeaseHolder::Core(from));
             }

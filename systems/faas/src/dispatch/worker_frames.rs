@@ -271,7 +271,12 @@ impl Dispatcher {
                     ReturnReason::NoRoom => worker.is_full = true,
                     ReturnReason::ShuttingDown => worker.is_leaving = true,
                 }
-                return self.notify_owner(lease.owner, conn, LeaseEvent::Returned(attempt), cx);
+                self.notify_owner(lease.owner, conn, LeaseEvent::Returned(attempt), cx);
+                if let Some(function) = lease.function {
+                    self.await_requeue(lease.owner, function, cx);
+                    self.return_unsent(conn, function, cx);
+                }
+                return;
             }
         };
         if worker.can_resume {

@@ -33,7 +33,12 @@ pub struct PackedPartCall {
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Accepted,
-    Refused { status: u16, body: Vec<u8> },
+    /// Like `Accepted`, from an owner whose queue is more than half full.
+    Crowded,
+    Refused {
+        status: u16,
+        body: Vec<u8>,
+    },
     MissingData(Vec<[u8; 32]>),
     MissingInputs(Vec<u128>),
 }

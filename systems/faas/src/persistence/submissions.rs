@@ -127,6 +127,17 @@ impl Store {
         self.idempotency_keys.put(&key, first, cx.wall_time());
     }
 
+    /// Whether this core's queue is more than half full.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let limits = &self.config.limits;
+        self.tasks.is_full(limits.tasks_max / 2, limits.bytes_max / 2, limits).is_some()
+    }
+
+    /// Returns a new ID that belongs to the same core as `id`.
+    pub(crate) fn new_id_beside(&mut self, id: Uuid) -> Uuid {
+        self.ownership.new_id(self.ownership.owner(id), &mut self.ids)
+    }
+
     fn accept_call(&mut self, id: Uuid, call: Call, key: &[u8], cx: &mut impl Context) {
         if self.tasks.find(id).is_some() {
             return self.tasks.inputs.release(call.inputs());
@@ -137,6 +148,7 @@ impl Store {
         let is_delayed = call.options.delay_ms > 0;
         let links = call.links.clone();
         self.tasks.accept(id, call, accepted);
+        self.tasks.record_arrival(id, cx.now());
         if self.config.is_durable {
             self.reservations.on_accepted(id, &self.tasks, &mut self.log, cx);
         }

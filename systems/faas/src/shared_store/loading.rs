@@ -9,6 +9,7 @@ use super::transfers::{Transferred, Transfers};
 use crate::data::DataId;
 use crate::dispatch::{Dispatcher, LeaseEvent};
 use crate::functions::Functions;
+use crate::message::Rank;
 use crate::persistence::Store;
 use crate::tasks::{Attempt, Call, LeasedTask, Outcome, Owner, TaskInput};
 use crate::uuid::Uuid;
@@ -81,7 +82,8 @@ impl Loader {
         self.tasks.push(Claimed { attempt, retried, data: call.data.to_vec(), call, values: Vec::new() });
     }
 
-    /// Lends each fully loaded task to the dispatcher. For every other task, requests the next missing [`Part`].
+    /// Lends each fully loaded task to the dispatcher. For every other task, requests the next missing [`Part`]. The tasks of
+    /// applications are lent in the order in which they were claimed.
     pub(super) fn proceed(
         &mut self,
         attempts: &Attempts,
@@ -90,23 +92,31 @@ impl Loader {
         dispatcher: &mut Dispatcher,
     ) {
         let mut requested: BTreeSet<Part> = self.requests.values().copied().collect();
+        let mut is_ordered_waiting = false;
         for mut task in
             core::mem::take(&mut self.tasks).into_iter().filter(|task| attempts.holds(task.attempt))
         {
             let Some(part) = task.next_part(&dispatcher.store) else {
+                if is_ordered_waiting && task.call.is_ordered() {
+                    self.tasks.push(task);
+                    continue;
+                }
                 // A worker may have resumed the same attempt in the meantime.
                 if dispatcher.workers().any(|(worker, _)| worker.has(task.attempt)) {
                     continue;
                 }
                 let call = task.call.with_values(task.values);
+                let rank = Rank::of_priority(call.options.priority);
                 dispatcher.borrow(LeasedTask {
                     attempt: task.attempt,
                     owner: Owner::SharedStore,
+                    rank,
                     call,
                     retried: task.retried,
                 });
                 continue;
             };
+            is_ordered_waiting |= task.call.is_ordered();
             let is_arriving = matches!(part, Part::Data(id) if dispatcher.store.data.awaits_any(&[id]));
             if !is_arriving && requested.insert(part) {
                 let inputs = task.call.inputs()[task.values.len()..].iter().take(STEP);

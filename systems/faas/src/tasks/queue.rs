@@ -1,10 +1,11 @@
-//! The task queue. Accepted tasks enter it, and are leased from it to workers. Functions are served round-robin, so
-//! that many calls of one function do not starve the others.
+//! The task queue. Accepted tasks enter it, and are leased from it to workers. Sandboxed functions are served round-robin, so
+//! that many calls of one function do not starve the others. The module `order` has the order of the tasks of applications.
 
 use super::Tasks;
 use super::task::{
     Attempt, AttemptResult, Call, LastAttempt, LeaseHolder, LeasedTask, Owner, Stage, Task, TaskResult, Times,
 };
+use crate::message::Rank;
 use crate::uuid::Uuid;
 use machine::id::Key;
 use machine::{CoreId, Now, WallTime};
@@ -145,13 +146,12 @@ impl Tasks {
         self.queue.end_passes();
     }
 
-    /// Skips exactly the tasks that precede the first one whose call matches, and returns the priority of that task.
-    pub(crate) fn skip_to(&mut self, is_match: impl Fn(&Call) -> bool) -> Option<i8> {
+    /// Skips exactly the tasks that precede the first one whose call matches, and returns the rank of that task.
+    pub(crate) fn skip_to(&mut self, is_match: impl Fn(&Call) -> bool) -> Option<Rank> {
         self.end_passes();
         loop {
-            let call = &self.front()?.call;
-            if is_match(call) {
-                return Some(call.options.priority);
+            if is_match(&self.front()?.call) {
+                return self.front_rank();
             }
             self.pass_next();
         }
@@ -164,6 +164,7 @@ impl Tasks {
         owner: CoreId,
         wall: WallTime,
     ) -> Option<LeasedTask> {
+        let rank = self.front_rank()?;
         let lease = self.queue.take(holder)?;
         let task = self.tasks.get_mut(Key::from_bits(lease.token))?;
         task.attempts = lease.attempt;
@@ -172,7 +173,7 @@ impl Tasks {
         self.prefetched.insert(task.id, ());
         let attempt = Attempt { task: task.id, number: lease.attempt };
         let call = task.call.clone().with_values(self.inputs.values(task.id));
-        Some(LeasedTask { attempt, owner: Owner::Core(owner), call, retried: task.retried })
+        Some(LeasedTask { attempt, owner: Owner::Core(owner), rank, call, retried: task.retried })
     }
 
     /// Marks a leased task as running, unless the lease has ended.

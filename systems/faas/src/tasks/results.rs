@@ -87,6 +87,7 @@ impl Tasks {
     pub(crate) fn start(&mut self, now: Now) {
         self.recovered = core::mem::take(&mut self.counts);
         self.ended.restart_ttls(now.at);
+        self.recover_arrivals();
         let early = self.tasks.iter().filter(|(_, task)| task.not_before > now.wall.micros());
         for id in early.map(|(_, task)| task.id).collect::<Vec<_>>() {
             self.pause(id, now);

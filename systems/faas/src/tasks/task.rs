@@ -3,7 +3,7 @@
 use super::links::{Links, Membership, TaskInput};
 use crate::data::{self, DataId};
 pub(crate) use crate::message::CallOptions;
-use crate::message::{ArchivedMessage, ArchivedPackedCall, Message, PackedCall, pack, unpack};
+use crate::message::{ArchivedMessage, ArchivedPackedCall, Message, PackedCall, Rank, pack, unpack};
 use crate::uuid::Uuid;
 use machine::id::Key;
 use machine::{Blob, ConnId, CoreId};
@@ -389,6 +389,7 @@ pub(crate) enum LastAttempt {
 pub(crate) struct LeasedTask {
     pub attempt: Attempt,
     pub owner: Owner,
+    pub rank: Rank,
     pub call: Call,
     /// See `Task::retried`.
     pub retried: u16,

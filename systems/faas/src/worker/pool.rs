@@ -26,6 +26,7 @@ use super::zygote::Zygote;
 use crate::data::DataId;
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, Heartbeat, Report, ReturnReason};
 use crate::pickle;
+use crate::tasks::is_ordered;
 use crate::uuid::Uuid;
 use core::num::NonZeroUsize;
 use machine::blob::BLOB_MIN;
@@ -245,6 +246,10 @@ impl SlotPool {
 
     /// Returns an unstarted task to the service.
     pub(super) fn return_task(&mut self, task: &AssignedTask, reason: ReturnReason, cx: &mut impl Context) {
+        // With several slots, a refusal could leave a free slot idle, because the service then waits for one of the other tasks to end.
+        if reason == ReturnReason::NoRoom && self.config.slots == 1 && is_ordered(task.function) {
+            self.service.barrier.on_return();
+        }
         let end = AttemptEnd::Returned { reason, message: "" };
         self.report(task, &task.report((0, 0), end), cx);
     }

@@ -306,7 +306,8 @@ impl<C> Worker<C> {
                 self.lose_service(&format!("the service refuses this worker: {why}"), cx);
             }
             Frame::Cancel(task, attempt) => self.pool.cancel(task, attempt, cx),
-            Frame::NoTask | Frame::Heartbeat(_) => {}
+            Frame::NoTask => {}
+            Frame::Heartbeat(_) => self.pool.service.barrier.on_reply(),
             Frame::Data(piece) => self.pool.data.add_piece(&piece),
             Frame::Part(part) => {
                 let whole = self.pool.service.parts.add(part);
@@ -395,6 +396,8 @@ impl<C> Worker<C> {
         let missing: Vec<_> = missing.map(|id| id.0).take(MISSING_MAX).collect();
         if self.stop_at.is_some() {
             self.pool.return_task(&task, ReturnReason::ShuttingDown, cx);
+        } else if self.pool.service.barrier.is_closed() {
+            self.pool.return_task(&task, ReturnReason::NoRoom, cx);
         } else if !has_code {
             self.pool.return_task(&task, ReturnReason::NeedsFunction, cx);
         } else if !missing.is_empty() {

@@ -3,6 +3,7 @@
 
 use super::config::{Config, Settings};
 use super::kept_reports::{KeptReport, KeptReports, ResultData};
+use super::return_barrier::ReturnBarrier;
 use super::zygote::PythonInfo;
 use crate::dispatch::protocol::{
     self, AnyFrame, Extension, FrameParts, FrameSender, Heartbeat, ITEMS_MAX, Registration, Report, Session,
@@ -73,6 +74,7 @@ pub(super) struct ServiceConnection {
     /// The number of tasks that wait for other tasks, as last sent on this connection.
     blocked: u32,
     pub(super) kept: KeptReports,
+    pub(super) barrier: ReturnBarrier,
     worker: Uuid,
     rng: Rng,
 }
@@ -99,6 +101,7 @@ impl ServiceConnection {
             requested: 0,
             blocked: 0,
             kept: KeptReports::default(),
+            barrier: ReturnBarrier::default(),
             worker: Uuid::random(&mut rng),
             rng,
         }
@@ -187,6 +190,7 @@ impl ServiceConnection {
         let Some(conn) = self.conn() else { return };
         self.sender.set_version(version);
         self.stage = Stage::Registered(conn, session);
+        self.barrier = ReturnBarrier::default();
         self.heartbeat_interval = heartbeat_interval.max(Duration::from_millis(10));
         if self.can_fail_over() {
             self.heartbeat_interval = self.heartbeat_interval.min(FAILOVER_TIMEOUT / MISSED_MAX);
@@ -231,6 +235,9 @@ impl ServiceConnection {
         let Stage::Registered(conn, _) = self.stage else { return true };
         let due = self.due(heartbeat.running + heartbeat.waiting > 0);
         if due > cx.now() {
+            if self.barrier.needs_heartbeat() {
+                self.send_heartbeat(heartbeat, cx);
+            }
             return true;
         }
         // The service's silence indicates a failure only if the worker has sent a heartbeat since it last received a frame.
@@ -258,6 +265,7 @@ impl ServiceConnection {
         protocol::write_heartbeat(&mut bytes, heartbeat);
         cx.write(conn, &bytes);
         self.last_heartbeat = cx.now();
+        self.barrier.on_heartbeat();
     }
 
     /// Requests enough tasks to fill `room`. If only a few tasks are needed, the request is deferred until more are needed, because one
@@ -266,7 +274,11 @@ impl ServiceConnection {
         let Stage::Registered(conn, _) = self.stage else { return };
         let more = u32::try_from(room).unwrap_or(u32::MAX).saturating_sub(self.requested);
         let is_full = self.kept.frame_bytes() > UNACKED_BYTES_MAX;
-        if !is_full && more > 0 && (more >= self.requested / 4 || self.requested < 4) {
+        if !is_full
+            && !self.barrier.is_closed()
+            && more > 0
+            && (more >= self.requested / 4 || self.requested < 4)
+        {
             let mut bytes = Vec::new();
             protocol::write_request(&mut bytes, more);
             cx.write(conn, &bytes);

@@ -12,6 +12,7 @@ mod fairness;
 mod features;
 mod http;
 mod limits;
+mod order;
 mod pipelines;
 mod played;
 mod resuming;

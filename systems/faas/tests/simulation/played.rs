@@ -2,7 +2,7 @@
 
 use crate::http::{request, responses};
 use crate::scenario::{FUNCTION, NODE, TIMEOUT, config};
-use faas::config::{Limits, Mode, Settings};
+use faas::config::{Limits, Mode, Settings, Tokens};
 use faas::dispatch::WorkerMode;
 use faas::dispatch::protocol::{
     self, Ack, AnyFrame, AttemptEnd, DataPiece, Extension, FailureKind, Frame, Heartbeat, Registration,
@@ -16,15 +16,19 @@ use std::time::Duration;
 use wire::Outcome;
 
 pub(crate) const STOPPING_WORKERS_TIMEOUT: Duration = Duration::from_secs(80);
+const TOKEN: &str = "the-token-of-the-simulation";
 
 pub(crate) struct Played {
     pub(crate) simulation: Simulation<Faas<Settings>>,
     workers: Vec<Worker>,
+    /// The token that clients and workers present, or an empty string.
+    token: &'static str,
 }
 
 /// A scripted worker's connection, and what the worker has received from the service.
 struct Worker {
     client: Client,
+    mode: WorkerMode,
     session: Option<Session>,
     received: Vec<u8>,
     tasks: VecDeque<(Uuid, u32)>,
@@ -52,14 +56,27 @@ impl Played {
         let mut settings = Settings::from(faas::Config { limits, log_line, ..config(Mode::Push) });
         settings.stopping_workers_timeout = Some(STOPPING_WORKERS_TIMEOUT);
         let setup = Setup::new(settings).cores(cores).all_logs();
-        Self { simulation: Simulation::new(seed, setup), workers: Vec::new() }
+        Self { simulation: Simulation::new(seed, setup), workers: Vec::new(), token: "" }
+    }
+
+    /// Like `new`, for a service that requires a token, as applications do.
+    pub(crate) fn with_token(seed: u64, cores: u16, limits: Limits) -> Self {
+        let tokens = Tokens::new(vec![TOKEN.into()]);
+        let settings = Settings::from(faas::Config { limits, tokens, ..config(Mode::Push) });
+        let setup = Setup::new(settings).cores(cores).all_logs();
+        Self { simulation: Simulation::new(seed, setup), workers: Vec::new(), token: TOKEN }
     }
 
     /// Sends a request on a connection of its own.
     pub(crate) fn send(&mut self, method: &str, path: &str, body: &Value) -> Client {
         let client = self.simulation.connect(NODE, 0);
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        self.simulation.send(client, request(method, path, &body));
+        let mut request =
+            String::from_utf8(request(method, path, &body)).expect("the request should be UTF-8");
+        if !self.token.is_empty() {
+            request = request.replacen("\r\n", &format!("\r\nAuthorization: Bearer {}\r\n", self.token), 1);
+        }
+        self.simulation.send(client, request);
         client
     }
 
@@ -152,6 +169,22 @@ impl Played {
         at
     }
 
+    /// Connects a worker of an application, with one slot and a reserve.
+    pub(crate) fn app_worker(&mut self, mode: WorkerMode, labels: &[&str]) -> usize {
+        let at = self.connect_worker(mode, 5, "3.11.7", 1, 16);
+        self.simulation.send(self.workers[at].client, Extension::Join { labels: labels.to_vec() }.to_bytes());
+        self.request_tasks(at, 17);
+        at
+    }
+
+    fn request_tasks(&mut self, worker: usize, count: u16) {
+        if self.workers[worker].mode == WorkerMode::Pull {
+            let mut bytes = Vec::new();
+            protocol::write_request(&mut bytes, count.into());
+            self.simulation.send(self.workers[worker].client, &bytes);
+        }
+    }
+
     pub(crate) fn is_granted(&self, worker: usize, attempt: (Uuid, u32)) -> bool {
         self.workers[worker].answers.contains(&(attempt, true))
     }
@@ -187,19 +220,30 @@ impl Played {
     }
 
     fn worker_with_window(&mut self, version: u16, python: &str, slots: u16, window: u16) -> usize {
+        self.connect_worker(WorkerMode::Push, version, python, slots, window)
+    }
+
+    fn connect_worker(
+        &mut self,
+        mode: WorkerMode,
+        version: u16,
+        python: &str,
+        slots: u16,
+        window: u16,
+    ) -> usize {
         let client = self.simulation.connect(NODE, 1);
         let mut bytes = Vec::new();
         protocol::write_opening(&mut bytes);
         let registration = Registration {
             version,
             worker: Uuid(self.workers.len() as u128),
-            mode: WorkerMode::Push,
+            mode,
             slots,
             window,
             pid: 1,
             python,
             dill: "",
-            token: "",
+            token: self.token,
             restrictions: 0,
             remarks: "",
         };
@@ -208,6 +252,7 @@ impl Played {
         let tasks = VecDeque::new();
         self.workers.push(Worker {
             client,
+            mode,
             session: None,
             received: Vec::new(),
             tasks,
@@ -289,6 +334,14 @@ impl Played {
         self.report(worker, task, AttemptEnd::Completed(value), "", &[]);
     }
 
+    /// Like `complete`, for a task that has run for `run_us` microseconds.
+    pub(crate) fn complete_after(&mut self, worker: usize, (task, attempt): (Uuid, u32), run_us: u64) {
+        let end = AttemptEnd::Completed(b"value");
+        let report =
+            Report { task, attempt, queued_us: 1, run_us, end, printed: b"", traceback: "", data: &[] };
+        self.send_report(worker, &report);
+    }
+
     /// Like `complete`, for a value that refers to large data, which the worker sends separately.
     pub(crate) fn complete_with(&mut self, worker: usize, task: (Uuid, u32), id: [u8; 32], data: &[u8]) {
         let mut bytes = Vec::new();
@@ -320,13 +373,21 @@ impl Played {
         traceback: &str,
         data: &[[u8; 32]],
     ) {
-        let worker = &self.workers[worker];
+        let printed = if traceback.is_empty() { "" } else { "red\n" }.as_bytes();
+        self.send_report(
+            worker,
+            &Report { task, attempt, queued_us: 1, run_us: 5, end, printed, traceback, data },
+        );
+    }
+
+    fn send_report(&mut self, at: usize, report: &Report<'_>) {
+        let worker = &self.workers[at];
         let mut bytes = Vec::new();
         let mut frame = ReportFrame::begin(&mut bytes, worker.session.expect("registration failed"));
-        let printed = if traceback.is_empty() { "" } else { "red\n" }.as_bytes();
-        frame.push(&Report { task, attempt, queued_us: 1, run_us: 5, end, printed, traceback, data });
+        frame.push(report);
         frame.end();
         self.simulation.send(worker.client, &bytes);
+        self.request_tasks(at, 1);
     }
 }
 

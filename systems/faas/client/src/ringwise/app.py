@@ -28,6 +28,7 @@ from .client import URL
 from .connection import sentence
 from .errors import NoServiceError, NotFoundError, PicklingError, ServiceError, TlsError
 from .function import TaskOptions
+from .next_ids import NextIds
 from .pickling import text
 from .running import RunningTask
 
@@ -84,6 +85,7 @@ class App:
         self._eager = EagerWorker()
         service = Service(url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN"))
         self._connections = Connections(service)
+        self._next_ids = NextIds()
         self._outage_timeout = outage_timeout
         self._shows_arguments = show_arguments
         self._function_ids: dict[str, str] = {}  # The keys are the bodies of the registrations.
@@ -177,6 +179,7 @@ class App:
             status, answer = self._execute(call)
         if status // 100 != 2 or call["task_id"].encode() not in answer:
             raise ServiceError(f"the service refuses the task: {sentence(status, answer)}")
+        self._next_ids.on_response(answer)
 
     def _execute(self, call: dict[str, Any]) -> tuple[int, bytes]:
         try:
@@ -275,8 +278,7 @@ class Task(RunningTask, Generic[T]):
         if app._is_eager():
             return task.apply(args, kwargs, task_id=task_id)
         registration, call = task._request(app, args, kwargs)
-        # `task_ids.new` keeps random bits, which the children of a fork without Python's handlers would share.
-        chosen = str(uuid.uuid4()) if task_id is None else task_ids.parse(task_id)
+        chosen = app._next_ids.take() if task_id is None else task_ids.parse(task_id)
         app._submit(registration, {**call, "task_id": chosen})
         return TaskResult(chosen, app._connections, app._outage_timeout, is_verified=task_id is None)
 

@@ -13,9 +13,9 @@ local function has_python(kind, route)
   return route.python == '' or route.python == kind.python
 end
 
--- Whether a kind of worker takes only the tasks of an application. See apps.rs.
+-- Whether a kind of worker takes only the tasks of an application.
 local function is_app(kind)
-  return string.sub(kind.labels[1] or '', 1, 4) == 'app '
+  return is_app_label(kind.labels[1])
 end
 
 local function can_run(kind, route)
@@ -34,14 +34,17 @@ local function load_routes()
   return routes
 end
 
--- Returns the lane whose turn it is among those that a kind of worker can run, its route, and the number of such lanes.
+-- Returns the lane whose turn it is among those that a kind of worker can run, its route, the number of such lanes,
+-- and the score of the lane that follows.
 local function next_lane(kind, routes)
-  local best, best_route, best_score, count = nil, nil, math.huge, 0
+  local best, best_route, best_score, count, second_score = nil, nil, math.huge, 0, math.huge
   for _, route in ipairs(routes) do
     if not route.is_empty and can_run(kind, route) then
-      local lane, score = lowest('route:' .. route.name)
+      local first = call('ZRANGE', 'route:' .. route.name, '0', '1', 'WITHSCORES')
+      local lane, score = first[1], first[2] and tonumber(first[2])
       if lane then
-        count = count + call('ZCARD', 'route:' .. route.name)
+        count = count + (first[3] and call('ZCARD', 'route:' .. route.name) or 1)
+        second_score = math.min(second_score, math.max(score, best_score), first[4] and tonumber(first[4]) or math.huge)
         if score < best_score then
           best, best_route, best_score = lane, route, score
         end
@@ -51,12 +54,26 @@ local function next_lane(kind, routes)
       end
     end
   end
-  return best, best_route, count
+  return best, best_route, count, second_score
 end
 
--- Claims up to `count` tasks of a lane, and ends the lane's turn. The first `free` tasks get a slot, and their
--- positions are added to `claim.running`. The others are prefetched. Returns the number of tasks that it took.
-local function claim_from(route, lane, called, count, free, claim)
+local function end_turn(route, lane, called)
+  if call('EXISTS', 'lane:' .. lane) == 0 then
+    close_lane(route, lane)
+  else
+    write('ZADD', 'route:' .. route.name, next_turn(lane, called), lane)
+  end
+end
+
+-- Returns how many tasks of an application's lane precede the first task of the lane with this score.
+local function count_before(lane, score)
+  local _, _, priority = parse_lane(lane)
+  return score == math.huge and score or call('ZCOUNT', 'lane:' .. lane, '-inf', digits(score + priority * TURNS))
+end
+
+-- Claims up to `count` tasks of a lane. The first `free` tasks get a slot, and their positions are added to
+-- `claim.running`. The others are prefetched. Returns the number of tasks that it took.
+local function claim_from(lane, called, count, free, claim)
   local key, taken = 'lane:' .. lane, 0
   local has_rate_limit = called and called.interval
   for _, id in ipairs(prefetch_tasks(call('ZRANGE', key, '0', count - 1))) do
@@ -78,12 +95,6 @@ local function claim_from(route, lane, called, count, free, claim)
     end
   end
   call('ZREMRANGEBYRANK', key, '0', taken - 1)
-  if call('EXISTS', key) == 0 then
-    close_lane(route, lane)
-  else
-    local _, _, priority = parse_lane(lane)
-    write('ZADD', 'route:' .. route.name, last_turn(priority), lane)
-  end
   return taken
 end
 
@@ -92,7 +103,7 @@ end
 local function claim_for(kind, offer, is_short, routes, claim)
   local taken = 0
   for _ = 1, STEP do
-    local lane, route, lanes = next_lane(kind, routes)
+    local lane, route, lanes, second_score = next_lane(kind, routes)
     if not lane then
       return false
     end
@@ -110,8 +121,12 @@ local function claim_for(kind, offer, is_short, routes, claim)
     elseif room <= 0 or claim.bytes >= CLAIM_BYTES then
       break
     else
-      local count = math.min(math.ceil(room / lanes), allowed)
-      taken = taken + claim_from(route, lane, called, count, offer.free - taken, claim)
+      local share = is_app(kind) and count_before(lane, second_score) or math.ceil(room / lanes)
+      -- The share is 0 if the lane's score is that of a task that has been cancelled.
+      if share > 0 then
+        taken = taken + claim_from(lane, called, math.min(share, room, allowed), offer.free - taken, claim)
+      end
+      end_turn(route, lane, called)
     end
   end
   return true

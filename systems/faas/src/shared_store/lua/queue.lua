@@ -1,11 +1,12 @@
 -- The queue of tasks that are ready or delayed, and the tasks that dispatchers hold.
 --
 -- A *route* is what a task needs from a worker: a protocol version (*level*), a Python version and a label. A *lane*
--- holds the ready tasks with the same function, level and priority. Lanes of equal priority take turns. Claiming
--- never scans past tasks that cannot run, because they are on another route or in a blocked lane.
+-- holds the ready tasks with the same function, level and priority. Lanes of equal priority take turns, except that
+-- those of applications go by the age of their first task. Claiming never scans past tasks that cannot run, because
+-- they are on another route or in a blocked lane.
 --
 --   lane:LANE       sorted set: task IDs by sequence number
---   route:ROUTE     sorted set: lanes by priority and turn
+--   route:ROUTE     sorted set: lanes by priority, and then by turn or by the sequence number of the first task
 --   routes          set: the routes that may have lanes
 --   blocked:SCOPE   set: the lanes that were taken off their route by a concurrency limit
 --   delayed         sorted set: task IDs by the end of their delay
@@ -33,8 +34,17 @@ local function parse_route(route)
   return { name = route, level = fields[1], python = fields[2], label = fields[3] }
 end
 
--- Returns the score that puts a lane behind the others of its priority.
-local function last_turn(priority)
+-- Whether a label belongs to an application. See apps.rs.
+local function is_app_label(label)
+  return string.sub(label or '', 1, 4) == 'app '
+end
+
+-- Returns the score of a lane that joins its route or ends its turn.
+local function next_turn(lane, called)
+  local _, _, priority = parse_lane(lane)
+  if called and is_app_label(called.label) then
+    return digits((select(2, lowest('lane:' .. lane)) or 0) - priority * TURNS)
+  end
   add(totals, 'turn', 1)
   return digits(totals.turn - priority * TURNS)
 end
@@ -46,11 +56,19 @@ local function open_lane(lane)
   if open_lanes[lane] then
     return
   end
-  open_lanes[lane] = true
-  local function_id, level, priority = parse_lane(lane)
+  local function_id, level = parse_lane(lane)
   local called = load_function(function_id)
-  local route = called and route_of(called, level)
-  if route and call('ZADD', 'route:' .. route, 'NX', last_turn(priority), lane) == 1 then
+  if not called then
+    return
+  end
+  local route, score, added = route_of(called, level), next_turn(lane, called), nil
+  if is_app_label(called.label) then
+    -- A requeued task may have become the first of a lane that is already open.
+    added = call('ZADD', 'route:' .. route, score, lane)
+  else
+    added, open_lanes[lane] = call('ZADD', 'route:' .. route, 'NX', score, lane), true
+  end
+  if added == 1 then
     write('SADD', 'routes', route)
     notify('work')
   end
