@@ -86,7 +86,8 @@ pub(crate) const VERSION_WITH_CLASSES: u16 = 4;
 /// lower version, because that service would send it the tasks of other clients.
 pub(crate) const VERSION_WITH_APPS: u16 = 5;
 
-/// The version in which an application's worker receives [`Task::retried`], and may request a retry (see `functions/retry_filter.rs`).
+/// The version in which an application's worker receives the number of each task's retries, and may request a retry (see
+/// `functions/retry_filter.rs`).
 pub(crate) const VERSION_WITH_RETRIES: u16 = 6;
 
 /// The size of the opening, in bytes.

@@ -180,7 +180,7 @@ fn send_tasks(
             let function = task.call.function;
             let is_new = worker.known_functions.insert(function);
             let code = if is_new { store.functions.get(function) } else { None };
-            frame.push(&Task {
+            let sent = Task {
                 id: task.attempt.task,
                 attempt: task.attempt.number,
                 function,
@@ -189,8 +189,8 @@ fn send_tasks(
                 payload: &task.call.payload,
                 data: &hashes(&task.call.data),
                 reads_data: task.call.options.reads_data && worker.sender.takes_data(),
-                retried: worker.sender.knows_retries().then_some(task.retried),
-            });
+            };
+            frame.push_with_retried(&sent, worker.sender.knows_retries().then_some(task.retried));
             if frame.length() > FRAME_BYTES {
                 break;
             }

@@ -285,7 +285,9 @@ impl<C> Worker<C> {
             AnyFrame::Extension(frame) => return self.on_extension(frame, cx),
         };
         match frame {
-            Frame::NewTask(tasks) => tasks.for_each(|task| self.on_task(&task, cx)),
+            Frame::NewTask(tasks) => {
+                tasks.with_retried().for_each(|(task, retried)| self.on_task(&task, retried, cx));
+            }
             Frame::Ack(Ack::Reports(reports)) => {
                 reports.for_each(|attempt| drop(self.pool.service.kept.remove(attempt)));
             }
@@ -364,7 +366,7 @@ impl<C> Worker<C> {
         }
     }
 
-    fn on_task(&mut self, task: &Task<'_>, cx: &mut impl Context<Message = ()>) {
+    fn on_task(&mut self, task: &Task<'_>, retried: Option<u16>, cx: &mut impl Context<Message = ()>) {
         // Only a service that has accepted the registration assigns tasks.
         let Some(session) = self.pool.service.session() else { return };
         self.pool.service.on_task();
@@ -386,7 +388,7 @@ impl<C> Worker<C> {
             inputs: self.incoming.take_inputs((task.id, task.attempt)),
             env: env.unwrap_or_default(),
             reads_data: task.reads_data,
-            retried: task.retried,
+            retried,
             timeout: task.timeout,
             received: cx.now(),
             sequence: 0,

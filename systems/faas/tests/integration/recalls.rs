@@ -174,7 +174,6 @@ impl Model {
                 payload: b"",
                 data: &[],
                 reads_data: false,
-                retried: None,
             });
             frame.end();
         }

@@ -190,7 +190,6 @@ fn attempts(numbers: RangeInclusive<u32>, payload: &[u8], data: &[[u8; 32]]) -> 
             payload,
             data,
             reads_data: false,
-            retried: None,
         });
     }
     frame.end();

@@ -3,9 +3,10 @@
 //! separate frames and identified by their hashes.
 
 use super::frame_writer::FrameWriter;
-use super::{FrameKind, Item};
+use super::{FrameKind, Item, Items};
 use crate::encoding::{BodyReader, InvalidBody};
 use crate::uuid::Uuid;
+use std::marker::PhantomData;
 use std::time::Duration;
 
 /// The flags of a task. `HAS_CODE` means that the function's code is included, `HAS_DATA` that data hashes follow the
@@ -34,11 +35,25 @@ pub struct Task<'a> {
     pub data: &'a [[u8; 32]],
     /// Whether the client can fetch large parts of the result by hash. Never set for a version 1 worker.
     pub reads_data: bool,
-    /// The number of retries after exceptions so far. Only a worker of version 6 or later receives it.
-    pub retried: Option<u16>,
+}
+
+/// A task and the number of its retries so far, which only a worker of version 6 or later receives. The released [`Task`] cannot gain a
+/// field.
+type WithRetried<'a> = (Task<'a>, Option<u16>);
+
+impl<'a> Items<'a, Task<'a>> {
+    pub(crate) fn with_retried(self) -> Items<'a, WithRetried<'a>> {
+        Items(self.0, PhantomData)
+    }
 }
 
 impl<'a> Item<'a> for Task<'a> {
+    fn read(body: &mut BodyReader<'a>) -> Result<Self, InvalidBody> {
+        WithRetried::read(body).map(|(task, _)| task)
+    }
+}
+
+impl<'a> Item<'a> for WithRetried<'a> {
     fn read(body: &mut BodyReader<'a>) -> Result<Self, InvalidBody> {
         let (id, attempt) = (body.uuid()?, body.u32()?);
         let function = body.uuid()?;
@@ -55,7 +70,7 @@ impl<'a> Item<'a> for Task<'a> {
             return Err("a task is flagged as having data, but lists no data IDs");
         }
         let reads_data = flags & READS_DATA != 0;
-        Ok(Self { id, attempt, function, timeout, code, payload, data, reads_data, retried })
+        Ok((Task { id, attempt, function, timeout, code, payload, data, reads_data }, retried))
     }
 }
 
@@ -64,8 +79,7 @@ impl Task<'_> {
     #[must_use]
     pub fn length(&self) -> usize {
         let data = if self.data.is_empty() { 0 } else { 2 + self.data.as_flattened().len() };
-        let retried = if self.retried.is_some() { 2 } else { 0 };
-        45 + retried + self.code.map_or(0, |code| 4 + code.len()) + self.payload.len() + data
+        45 + self.code.map_or(0, |code| 4 + code.len()) + self.payload.len() + data
     }
 }
 
@@ -82,13 +96,17 @@ impl<'v> TaskFrame<'v> {
     /// Adds a task. A frame may hold at most [`ITEMS_MAX`](super::ITEMS_MAX) tasks and [`BODY_MAX`](super::BODY_MAX)
     /// bytes.
     pub fn push(&mut self, task: &Task<'_>) {
+        self.push_with_retried(task, None);
+    }
+
+    pub(crate) fn push_with_retried(&mut self, task: &Task<'_>, retried: Option<u16>) {
         let timeout = u32::try_from(task.timeout.as_millis()).unwrap_or(u32::MAX);
         self.0.uuid(task.id).u32(task.attempt).uuid(task.function).u32(timeout);
         let has_data = if task.data.is_empty() { 0 } else { HAS_DATA };
         let reads_data = if task.reads_data { READS_DATA } else { 0 };
-        let has_retried = if task.retried.is_some() { HAS_RETRIED } else { 0 };
+        let has_retried = if retried.is_some() { HAS_RETRIED } else { 0 };
         self.0.byte(u8::from(task.code.is_some()) | has_data | reads_data | has_retried);
-        if let Some(retried) = task.retried {
+        if let Some(retried) = retried {
             self.0.u16(retried);
         }
         if let Some(code) = task.code {

@@ -35,10 +35,9 @@ fn tasks() -> Vec<Task<'static>> {
         payload: b"arguments",
         data: &[],
         reads_data: false,
-        retried: None,
     };
     let second = Task { id: Uuid(8), attempt: 3, timeout: Duration::ZERO, code: None, payload: b"", ..first };
-    vec![first, second, Task { data: &[[1; 32], [2; 32]], reads_data: true, retried: Some(2), ..first }]
+    vec![first, second, Task { data: &[[1; 32], [2; 32]], reads_data: true, ..first }]
 }
 
 fn reports() -> Vec<Report<'static>> {
@@ -317,4 +316,18 @@ fn extensions_round_trip_and_reject_trailing_bytes() {
         bytes.push(0);
         assert!(matches!(read_any_frame(&bytes), Outcome::Fault(_)));
     }
+}
+
+#[test]
+fn number_of_retries_travels_beside_its_task() {
+    let sent: Vec<_> = tasks().into_iter().zip([Some(0), None, Some(u16::MAX)]).collect();
+    let mut bytes = Vec::new();
+    let mut frame = TaskFrame::begin(&mut bytes);
+    sent.iter().for_each(|(task, retried)| frame.push_with_retried(task, *retried));
+    frame.end();
+    let Outcome::Done { value: Frame::NewTask(items), .. } = read_frame(&bytes) else {
+        panic!("the frame should be valid");
+    };
+    assert_eq!(items.clone().collect::<Vec<_>>(), tasks());
+    assert_eq!(items.with_retried().collect::<Vec<_>>(), sent);
 }
