@@ -9,6 +9,7 @@ import zoneinfo
 
 import pytest
 import ringwise
+from support.clock import Clock
 from support.ports import claim
 from support.processes import Process, freeze, stop
 from support.programs import FAAS
@@ -154,6 +155,20 @@ def test_stopping_worker_submits_what_is_due_and_a_new_worker_replays_nothing(tm
     site.wait_for_tick(now_ms())
     site.wait_for_all(due)
     assert not unattended & set(site.times())
+
+
+def test_worker_follows_a_clock_that_is_set_back(stores, tmp_path):
+    site, clock = Site(tmp_path, stores.new_durable()), Clock(tmp_path, "+8h")
+    worker = site.worker(SCHEDULES=EVERY_INTERVAL, **dict(word.split("=", 1) for word in clock.under[1:]))
+    site.wait_for_tick(0)
+    clock.set("+0")
+    until(lambda: sum(at_ms <= now_ms() for at_ms in site.times()) >= 8, "occurrences at the corrected time")
+    # The next step back repeats occurrences that have already run.
+    clock.set("-1")
+    site.wait_for_all(occurrences(now_ms(), now_ms() + INTERVAL_MS))
+    stop(worker)
+    site.drain()
+    assert site.accepted() == len(site.times()) == len(set(site.times()))
 
 
 def test_cron_expression_uses_utc_unless_it_names_a_time_zone(tmp_path):

@@ -38,6 +38,8 @@ pub(super) struct Periodic {
     submission: Option<Submission>,
     /// `poll` has nothing to do before this time.
     due: Instant,
+    /// The last reading of the wall clock, in milliseconds.
+    clock_ms: u64,
     /// When the worker became ready to exit, on the wall clock in milliseconds and on the monotonic clock.
     exit: Option<(u64, Instant)>,
 }
@@ -76,6 +78,7 @@ impl Periodic {
             cursors: schedules.into_iter().map(cursor).collect(),
             submission: None,
             due: Instant::ZERO,
+            clock_ms: now_ms,
             exit: None,
         }
     }
@@ -115,6 +118,9 @@ impl Periodic {
     /// Returns the cursor with the oldest occurrence that can be submitted now. If there is none, sets `due`.
     fn pick(&mut self, config: &Config, cx: &impl Context) -> Option<usize> {
         let (now, now_ms) = (cx.now(), cx.wall_time().millis());
+        if now_ms < core::mem::replace(&mut self.clock_ms, now_ms) {
+            self.cursors.iter_mut().for_each(|cursor| cursor.rewind(now_ms));
+        }
         self.cursors.iter_mut().for_each(|cursor| cursor.skip_late(now_ms, config));
         let due_of = |cursor: &Cursor| {
             let wait = Duration::from_millis(cursor.next_ms.saturating_sub(now_ms));
@@ -215,6 +221,12 @@ impl Periodic {
 }
 
 impl Cursor {
+    /// Follows a clock that was set back. Otherwise a worker whose clock was wrong by hours would submit nothing for those hours. The
+    /// service ignores the occurrences that it has already accepted.
+    fn rewind(&mut self, now_ms: u64) {
+        self.next_ms = self.next_ms.min(self.schedule.next_after(now_ms).unwrap_or(NEVER));
+    }
+
     fn skip_late(&mut self, now_ms: u64, config: &Config) {
         if self.next_ms > now_ms {
             return;
