@@ -5,10 +5,10 @@
 use super::worker_registry::Worker;
 use super::{Dispatcher, LeaseEvent};
 use crate::message::{ArchivedMessage, Cx, DispatchMessage, Message, Rank};
-use crate::tasks::{Attempt, Call, LeaseHolder, LeasedTask, Owner};
+use crate::tasks::{Attempt, Call, LeaseHolder, LeasedTask, Owner, is_ordered};
 use crate::uuid::Uuid;
 use crate::worker_kinds::WorkerKind;
-use machine::{Blob, CoreId, Peer};
+use machine::{Blob, ConnId, CoreId, Peer};
 use std::collections::{BTreeSet, VecDeque};
 
 /// The maximum number of tasks lent per event. Any remaining tasks are lent in later events.
@@ -113,6 +113,41 @@ impl Dispatcher {
         self.notify_lender(task.owner, LeaseEvent::Returned(task.attempt), cx);
         self.await_requeue(task.owner, task.call.function, cx);
         true
+    }
+
+    /// Call this after a task of `function` has been returned to `owner`. See the module `returns`.
+    pub(super) fn await_requeue(&mut self, owner: Owner, function: Uuid, cx: &mut impl Cx) {
+        if !is_ordered(function) || owner == Owner::Core(cx.core()) {
+            return;
+        }
+        self.returns.add(owner);
+        if let Owner::Core(core) = owner {
+            cx.send_to_core(core, Message::Dispatch(DispatchMessage::ConfirmReturn));
+        }
+    }
+
+    /// Call this after a worker has returned a task of `function`. If the worker is full, its unsent tasks could overtake that task.
+    pub(super) fn return_unsent(&mut self, conn: ConnId, function: Uuid, cx: &mut impl Cx) {
+        while let Some(worker) =
+            self.workers.get_mut(&conn).filter(|worker| worker.is_full && is_ordered(function))
+            && let Some(LeasedTask { attempt, owner, call, .. }) = worker.batch.pop()
+        {
+            worker.withdraw(attempt);
+            worker.is_full = true;
+            self.notify_owner(owner, conn, LeaseEvent::Returned(attempt), cx);
+            self.await_requeue(owner, call.function, cx);
+        }
+    }
+
+    /// Returns the borrowed tasks that could overtake a returned one.
+    pub(super) fn return_overtaking(&mut self, cx: &mut impl Cx) {
+        if self.returns.is_empty() {
+            return;
+        }
+        for task in self.lending.take_if(|task| task.call.is_ordered() && self.returns.awaits(task.owner)) {
+            self.notify_lender(task.owner, LeaseEvent::Returned(task.attempt), cx);
+            self.await_requeue(task.owner, task.call.function, cx);
+        }
     }
 
     /// Records that `core` has room for `tasks` tasks on workers of these kinds.
