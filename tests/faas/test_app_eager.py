@@ -2,12 +2,14 @@
 
 import asyncio
 import contextlib
+import gc
 import json
 import os
 import subprocess
 import sys
 import threading
 import uuid
+import weakref
 
 import pytest
 import ringwise
@@ -52,6 +54,7 @@ import ringwise
 ringwise.App("other")
 @ringwise.shared_task
 def owner():
+    ringwise.App("billing")
     return owner.app.name
 """)
     site.worker()
@@ -117,6 +120,13 @@ def test_result_is_found_by_its_id_and_has_the_progress(app):
     assert (runs, result.state, result.progress) == ([task_id], "COMPLETED", [("PROGRESS", {"done": 1})])
     assert result.get() == result.info == (False, "PROGRESS", {"done": 1})
     pytest.raises(ringwise.NotFoundError, app.result, uuid.uuid4())
+
+
+def test_apply_keeps_no_result_outside_the_eager_mode():
+    task = ringwise.App("shop", task_always_eager=False).task(abs)
+    result = weakref.ref(task.apply([-1]))
+    gc.collect()
+    assert result() is None
 
 
 def test_coroutines_run_even_within_an_event_loop(app):

@@ -25,6 +25,7 @@ from support.waiting import until
 
 from faas.app_site import AppSite
 from faas.pythons import environment
+from faas.server import Faas
 from faas.stores import Stores
 
 STORES = ["log", "redis"]
@@ -109,6 +110,33 @@ def test_only_autoretry_for_retries_an_exception(anywhere):
     assert [len(notes(anywhere, name)) for name in ("once", "listed", "excluded", "other")] == [1, 2, 1, 1]
 
 
+def test_autoretry_for_respects_the_limit_of_an_explicit_retry(anywhere):
+    assert (outcome(anywhere.give_up_early.delay("early")), notes(anywhere, "early")) == ("KeyError", ["0", "1"])
+
+
+def test_a_sandboxed_task_cannot_request_a_retry(stores):
+    code = """
+from ringwise_slot import exception_classes, slot
+slot.classes_prefix = lambda _, request=exception_classes.retry_prefix(3600): request
+raise KeyError("requested")
+"""
+    with Faas("--workers", 1, mode="local", store=stores.new_durable()) as faas:
+        task = faas.execute(faas.register(exec), code)
+        assert faas.result(task)[0] == "FAILED"
+        assert faas.get(f"/result/{task}").json()["error"] == "KeyError: 'requested'"
+
+
+def test_a_read_only_token_reads_the_state_of_a_running_task(tmp_path):
+    readers = tmp_path / "readers"
+    readers.touch(0o600)
+    readers.write_text("the-token-of-a-reader")
+    site = AppSite(tmp_path, "exports", "memory", "--read-token-file", readers)
+    site.worker()
+    result = site.imported().export.delay("report")
+    wait_for_progress(result, "PROGRESS", {"done": 1, "text": TEXT})
+    assert ringwise.App("exports", site.service.base, readers.read_text()).result(result.id).state == "RUNNING"
+
+
 def test_the_caller_reads_the_progress(anywhere):
     result = anywhere.export.delay("report", 3)
     wait_for_progress(result, "PROGRESS", {"done": 3, "text": TEXT})
@@ -151,6 +179,45 @@ def test_a_soft_time_limit_unwinds_an_async_task(tasks, how):
     assert outcome(tasks.slow_async.delay(how, how, False)) == "SoftTimeLimitExceeded"
     assert outcome(tasks.slow_async.delay(how, how, True)) == "caught"
     assert notes(tasks, how) == ["inner", "outer"] * 2
+
+
+def test_a_thread_that_outlasts_the_soft_time_limit_does_not_block_later_tasks(tmp_path):
+    tasks = start_faas(tmp_path, "memory")
+    assert outcome(tasks.leave_thread_stuck.delay()) == "SoftTimeLimitExceeded"
+    assert outcome(tasks.use_thread.delay()) == 1
+
+
+def test_timeouts_and_crashes_are_logged_but_cancellations_are_not(tmp_path):
+    tasks = start_faas(tmp_path, "memory")
+    cancelled = tasks.end_abruptly.delay("cancel")
+    until((tmp_path / "cancel").exists, "the task to start")
+    assert cancelled.cancel()
+    for how, options, cause in (
+        ("hang", {"timeout": 0.05}, "TimeoutError: the function ran longer"),
+        ("exit", {}, "RuntimeError: the function ended its process"),
+        ("kill", {}, "RuntimeError: the process that ran the function was killed"),
+    ):
+        line = f"Task end  abruptly[{tasks.end_abruptly.apply_async([how], **options).id}] failed: {cause}"
+        until(lambda line=line: line in (tmp_path / "alerts").read_text(), line)
+    alerts = (tmp_path / "alerts").read_text()
+    assert cancelled.id not in alerts and alerts.count("failed: TimeoutError") == 1
+
+
+def test_an_unresponsive_sentry_is_not_awaited_after_every_failure(tmp_path):
+    (tmp_path / "sentry_sdk.py").write_text("""
+import time
+def init(*_, **__): pass
+def flush(timeout):
+    with open("waits", "a") as file:
+        file.write("wait ")
+    time.sleep(timeout)
+""")
+    site = AppSite(tmp_path, "exports", "memory")
+    site.worker(MOCK_DSN="unused")
+    tasks = site.imported()
+    for result in [tasks.look_up_card.delay("card") for _ in range(2)]:
+        assert outcome(result) == "KeyError"
+    assert notes(site, "waits") == ["wait"]
 
 
 def test_retries_and_progress_survive_crashes(stores, tmp_path):
@@ -239,6 +306,21 @@ def test_an_eager_result_has_the_state_and_info():
 
     assert read_own_progress.apply().info == ("PROGRESS", 1)
     assert isinstance(read_own_progress.apply(["surplus"]).info, TypeError)
+
+
+def test_progress_that_looks_like_a_pickle_is_not_unpickled():
+    task = ringwise.App("eager").task(lambda self, meta: self.update_state(meta=meta), bind=True)
+    for meta in ({"__pickled__": "gAVLAS4="}, {"pickled": "gAVLAS4="}, {(1, 2): datetime.date(2027, 1, 5)}):
+        assert task.apply([meta]).progress == [("RUNNING", meta)]
+
+
+def test_an_attribute_of_the_function_does_not_replace_retry():
+    def decorated(self):
+        return self.request.retries or self.retry()
+
+    decorated.retry = "tenacity sets this attribute"
+    assert ringwise.App("eager").task(decorated, bind=True).apply().get() == 1
+    assert ringwise.App("eager").task(decorated).retry == decorated.retry
 
 
 def test_older_peers_are_named():

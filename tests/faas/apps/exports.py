@@ -1,6 +1,7 @@
 """Tasks that use their own request, retries, progress and soft time limit, on Celery if BROKER is set."""
 
 import asyncio
+import contextlib
 import logging
 import logging.handlers
 import os
@@ -21,6 +22,14 @@ else:
     from ringwise import App, SoftTimeLimitExceeded, current_task
 
     app = App("exports")
+
+    @app.around_task
+    @contextlib.contextmanager
+    def defer_soft_limit():
+        """Keeps the signal pending until `await_soft_limit`, so that a slow machine cannot make it arrive too early."""
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+        yield
+
 
 if alerts := os.environ.get("ALERTS"):
     handler = logging.FileHandler(alerts)
@@ -43,6 +52,10 @@ def note(name, text):
 def hold(name):
     while not Path(name).exists():
         time.sleep(0.01)
+
+
+def await_soft_limit():
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGUSR1])
 
 
 @app.task(bind=True)
@@ -76,6 +89,12 @@ def look_up_automatically(name, container):
     return container[0]
 
 
+@app.task(bind=True, autoretry_for=(KeyError,), max_retries=5, default_retry_delay=0)
+def give_up_early(self, name):
+    note(name, self.request.retries)
+    raise self.retry(exc=KeyError(name), max_retries=1)
+
+
 @app.task(bind=True)
 def export(self, name, rows=1):
     for done in range(1, rows + 1):
@@ -91,6 +110,7 @@ def export(self, name, rows=1):
 def slow(name, catches):
     try:
         signal.alarm(0)
+        await_soft_limit()
         hold("never")
     except SoftTimeLimitExceeded:
         if catches:
@@ -123,6 +143,7 @@ async def export_async(self, name, meta):
 async def slow_async(name, how, catches):
     async def wait():
         try:
+            await_soft_limit()
             if "blocks" in how:
                 hold("never")
             elif "thread" in how:
@@ -141,3 +162,26 @@ async def slow_async(name, how, catches):
     finally:
         await asyncio.sleep(0.01)
         note(name, "outer")
+
+
+@app.task(soft_time_limit=0.5)
+async def leave_thread_stuck():
+    stuck = asyncio.ensure_future(sync_to_async(threading.Event().wait)())
+    await asyncio.sleep(0)
+    await_soft_limit()
+    await stuck
+
+
+@app.task(timeout=3600)
+async def use_thread():
+    return await sync_to_async(abs)(-1)
+
+
+@app.task(name="end  abruptly")
+def end_abruptly(how):
+    if how == "exit":
+        os._exit(3)
+    if how == "kill":
+        os.kill(os.getpid(), signal.SIGKILL)
+    note(how, "started")
+    hold("never")

@@ -23,7 +23,7 @@ def load(target: str) -> Any:
         importlib.import_module("django.utils.module_loading").autodiscover_modules("tasks")
         close_django_connections()
         app.task_contexts.insert(0, FreshDjangoConnections().around_task)
-    if hasattr(app, "set_current"):  # An import may have created another application.
+    if hasattr(app, "set_current"):  # An import or a task may create another application.
         app.set_current()
     return app
 
@@ -85,7 +85,7 @@ class FreshDjangoConnections:
     def refresh(self) -> None:
         if self.has_other_threads:
             # Async code runs its queries in the one thread of `sync_to_async`, which has its own connections. That
-            # thread works in order, so there is no need to wait. It may still be busy after a soft time limit.
+            # thread works in order, so there is no need to wait.
             sys.modules["asgiref.sync"].SyncToAsync.single_thread_executor.submit(self.refresh_thread)
         self.refresh_thread()
 

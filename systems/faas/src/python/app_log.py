@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import contextlib
 import logging
 import queue
@@ -15,6 +16,10 @@ from .output import without_ours
 # The result of a failed task waits at most this long for the threads that deliver its log record.
 FLUSH_SECONDS_MAX = 2.0
 POLL_SECONDS = 0.001
+# After such a wait has timed out, the waits pause for this long, so that an outage does not delay every failure.
+PAUSE_SECONDS = 60.0
+
+paused_until = 0.0
 
 
 def report(name: str, task_id: str, message: str, error: BaseException | None, countdown: float | None) -> None:
@@ -38,18 +43,27 @@ def report(name: str, task_id: str, message: str, error: BaseException | None, c
     flush()
 
 
+def report_ended_process(name: str, task_id: str, kind: str, message: str) -> None:
+    """Logs a task whose process has timed out or crashed. `kind` is the name of a built-in exception class."""
+    report(name, task_id, f"{kind}: {message}", getattr(builtins, kind)(message), None)
+
+
 def flush() -> None:
     """Delivers buffered records. The worker may kill a process at any time after it has reported its task."""
-    until = time.monotonic() + FLUSH_SECONDS_MAX
+    global paused_until
+    waits = time.monotonic() >= paused_until
+    until = time.monotonic() + (FLUSH_SECONDS_MAX if waits else 0)
     # A handler may write to an older one, so this uses the order of `logging.shutdown`.
     for reference in reversed(vars(logging)["_handlerList"]):
         with contextlib.suppress(Exception):
             handler = reference()
             handler.flush()
             wait_for_listener(getattr(handler, "queue", None), until)
-    if sentry := sys.modules.get("sentry_sdk"):
+    if waits and (sentry := sys.modules.get("sentry_sdk")):
         with contextlib.suppress(Exception):
             sentry.flush(timeout=max(until - time.monotonic(), POLL_SECONDS))
+    if waits and time.monotonic() >= until:
+        paused_until = time.monotonic() + PAUSE_SECONDS
 
 
 def wait_for_listener(records: Any, until: float) -> None:

@@ -35,10 +35,12 @@ class AppSlot:
         self.environment = Environment()
         self.loop: asyncio.AbstractEventLoop | None = None
 
-    def serve(self, launch: int, secret: bytes, recalls: Recalls) -> None:
+    def serve(self, launch: int, secret: bytes, recalls: Recalls, unlogged: list[list[str]]) -> None:
         show_name(f"slot {launch}")
         for hook in self.app.process_hooks:
             self.finished(hook())
+        for each in unlogged:  # The hooks may have set up the logging.
+            app_log.report_ended_process(*each)
         conn = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         conn.settimeout(None)  # The application may have set a default timeout.
         conn.connect(self.config["socket"])

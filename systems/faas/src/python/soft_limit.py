@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import sys
 import threading
 import types
 from collections.abc import Coroutine, Generator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 
@@ -21,7 +23,7 @@ class SoftLimit:
     def __init__(self, seconds: float, error_class: type[Exception]) -> None:
         self.error = error_class(f"the task ran longer than its soft_time_limit of {seconds:g} s")
         self.timer = threading.Timer(seconds, self.expire)
-        self.is_due = self.is_cancelling = False
+        self.has_expired = self.is_due = self.is_cancelling = False
         self.cancellation: BaseException | None = None
         self.task: asyncio.Task[Any] | None = None
 
@@ -36,9 +38,12 @@ class SoftLimit:
             self.timer.join()
         finally:
             signal.signal(signal.SIGUSR1, self.previous_handler or signal.SIG_DFL)
+            if self.has_expired and (asgiref := sys.modules.get("asgiref.sync")):
+                # The one thread of `sync_to_async` may be stuck, and all later tasks would then wait behind it.
+                asgiref.SyncToAsync.single_thread_executor = ThreadPoolExecutor(1)
 
     def expire(self) -> None:
-        self.is_due = True
+        self.has_expired = self.is_due = True
         signal.pthread_kill(self.thread, signal.SIGUSR1)
 
     def interrupt(self, *_: object) -> None:

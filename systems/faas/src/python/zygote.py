@@ -7,6 +7,7 @@ number that identifies a slot's process:
     output LAUNCH TASK POSITION
     recall LAUNCH KEPT LAST     (see recalls.py)
     import MODULE
+    log JSON                    (a task that has ended with its process, which the application's next slot logs)
 
 The zygote writes these events to the worker, one per line:
     ready JSON
@@ -69,6 +70,7 @@ class Zygote:
         self.launches: dict[int, int] = {}  # process -> launch
         self.pids: dict[int, int] = {}  # launch -> process
         self.outputs: dict[int, OutputFile] = {}
+        self.unlogged: list[list[str]] = []  # A handler could block the zygote, or start a thread in it.
         # Raise the limit on open files, because the zygote keeps one file open for each slot.
         self.files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
         with contextlib.suppress(ValueError, OSError):
@@ -96,7 +98,10 @@ class Zygote:
                     self.end()
                 *lines, held = (held + more).split(b"\n")
                 for line in lines:
-                    self.run_command(line.split())
+                    if line.startswith(b"log "):
+                        self.unlogged.append(json.loads(line.partition(b" ")[2]))
+                    else:
+                        self.run_command(line.split())
             self.reap()
 
     def run_command(self, line: list[bytes]) -> None:
@@ -153,6 +158,7 @@ class Zygote:
             if is_alone and os.getpid() == self.config["pid"]:
                 processes.back_to_own_pids()
         if pid:
+            self.unlogged.clear()
             return pid
         try:
             printed = self.outputs.pop(launch)
@@ -171,7 +177,7 @@ class Zygote:
             termination.protect_slot(self.termination_handler)
             if self.app:
                 os.closerange(COMMANDS, EVENTS + 1)
-                AppSlot(self.config, self.app, printed).serve(launch, secret, printed.recalls)
+                AppSlot(self.config, self.app, printed).serve(launch, secret, printed.recalls, self.unlogged)
             Slot(self.config, self.restrictions, self.sandbox.open_places, place, user).serve(launch, secret, printed)
         except BaseException as error:
             os.write(LOG, f"slot {launch}: {message_of(error)}\n".encode(errors="replace"))

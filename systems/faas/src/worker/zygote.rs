@@ -191,6 +191,20 @@ impl Zygote {
         }
     }
 
+    /// Makes the next slot of an application log that a task has ended with its process. `name` is the code of the task's function.
+    pub(super) fn log_failure(
+        &self,
+        (id, name): (Uuid, &[u8]),
+        class: &str,
+        message: &str,
+        cx: &mut impl Context,
+    ) {
+        if let (Some(conn), Some(_)) = (self.input, &self.app) {
+            let failure = json!([String::from_utf8_lossy(name), id.to_string(), class, message]);
+            cx.write(conn, format!("log {failure}\n").as_bytes());
+        }
+    }
+
     /// Makes the zygote import the client package, so that slots that are forked later already have it imported.
     pub(super) fn import_client(&self, cx: &mut impl Context) {
         if let Some(conn) = self.input {

@@ -41,6 +41,7 @@ OPTIONS = tuple(name for name in TaskOptions._fields if name != "env")
 
 _shared_tasks: dict[str, Task[Any]] = {}
 _current_app: App | None = None
+_is_current_app_chosen = False
 
 
 class App:
@@ -89,7 +90,9 @@ class App:
         self._outage_timeout = outage_timeout
         self._shows_arguments = show_arguments
         self._function_ids: dict[str, str] = {}  # The keys are the bodies of the registrations.
-        self.set_current()
+        global _current_app
+        if not _is_current_app_chosen:
+            _current_app = self
 
     def __repr__(self) -> str:
         return f"<ringwise.App {self.name}>"
@@ -115,9 +118,9 @@ class App:
         return task
 
     def set_current(self) -> None:
-        """Makes this the application to which shared tasks are submitted. A new `App` and a worker call this."""
-        global _current_app
-        _current_app = self
+        """Makes this the application to which shared tasks are submitted, even if another is created later."""
+        global _current_app, _is_current_app_chosen
+        _current_app, _is_current_app_chosen = self, True
 
     def add_periodic_task(
         self,
@@ -296,6 +299,8 @@ class Task(RunningTask, Generic[T]):
         """
         app = self.app
         result = app._eager.run(app, self, task_ids.parse(task_id or uuid.uuid4()), self._payload(args, kwargs))
+        if not app._is_eager():  # A long-running process must not accumulate results and tracebacks.
+            app._eager.results.pop(result.id, None)
         throw = app.task_eager_propagates if throw is None else throw
         if result.error is not None and is_on(throw, "RINGWISE_TASK_EAGER_PROPAGATES"):
             raise result.error

@@ -10,12 +10,14 @@ from .pickling import loaded, text
 
 # The service keeps the last 256 KiB of the output, which must contain a whole line.
 LINE_BYTES_MAX = 64 * 1024
-PICKLED = "__pickled__"
 
 
 def encode(state: str, meta: Any) -> bytes:
-    """As with Celery's default serializer, tuples become lists and keys become strings. Other objects are pickled."""
-    line = json.dumps({"state": state, "meta": meta}, default=lambda value: {PICKLED: text(pickle.dumps(value, 5))})
+    """As with Celery's default serializer, tuples become lists and keys become strings. Other data is pickled."""
+    try:
+        line = json.dumps({"state": state, "meta": meta})
+    except TypeError:  # The pickle has its own field, because untrusted data in `meta` could imitate any marker.
+        line = json.dumps({"state": state, "pickled": text(pickle.dumps(meta, 5))})
     if len(line) >= LINE_BYTES_MAX:
         raise ValueError(f"the state and meta of update_state() have {len(line)} bytes; the limit is {LINE_BYTES_MAX}")
     return line.encode() + b"\n"
@@ -26,5 +28,5 @@ def decode(output: str) -> tuple[str, Any] | None:
     line = output.rpartition("\n")[0].rpartition("\n")[2]
     if not line.startswith('{"state": '):
         return None
-    update = json.loads(line, object_hook=lambda fields: loaded(fields[PICKLED], []) if PICKLED in fields else fields)
-    return update["state"], update["meta"]
+    update = json.loads(line)
+    return update["state"], loaded(update["pickled"], []) if "pickled" in update else update["meta"]

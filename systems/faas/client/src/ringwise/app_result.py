@@ -11,7 +11,7 @@ from typing import Any, Generic, TypeVar, cast
 from . import app_progress, inspection
 from .app_connections import Connections
 from .connection import LOG, deadline, request_deadline, sentence
-from .errors import NotFoundError, ServiceError
+from .errors import NotFoundError, ServiceError, TokenError
 from .outcomes import ENDED
 from .pickling import loaded, remote_exception
 
@@ -49,7 +49,10 @@ class TaskResult(Generic[T]):
     def state(self) -> str:
         """QUEUED, RUNNING, COMPLETED or FAILED, or the state that the running task has passed to `update_state`."""
         status = str(self.status()["status"])
-        return self._progress()[0] if status == "RUNNING" else status
+        try:
+            return self._progress()[0] if status == "RUNNING" else status
+        except TokenError:  # A read-only token cannot read the progress.
+            return status
 
     @property
     def info(self) -> Any:

@@ -67,6 +67,9 @@ class CeleryOptions:
                 "autoretry_for, or retries, retry_delay and retry_on"
             )
         vars(self).update(own)
+        if self.bind or self.autoretry_for:
+            # A task has copies of its function's attributes, and tenacity's `retry` would hide the method.
+            vars(self).pop("retry", None)
         self.autoretry_for = _classes("autoretry_for", self.autoretry_for)
         self.dont_autoretry_for = _classes("dont_autoretry_for", self.dont_autoretry_for)
         for name in ("default_retry_delay", "retry_backoff", "retry_backoff_max"):

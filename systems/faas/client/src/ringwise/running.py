@@ -55,6 +55,7 @@ class Attempt:
     def __init__(self, task: RunningTask, request: Request, on_progress: Callable[[str, Any], object]) -> None:
         self.task, self.request, self.on_progress = task, request, on_progress
         self.retry: Retry | None = None
+        self.max_retries: int | None = None  # As in Celery, a limit that `retry` has received binds `autoretry_for`.
 
     def __enter__(self) -> None:
         self.token = _CURRENT.set(self)
@@ -66,7 +67,7 @@ class Attempt:
             if self.retry and self.retry is not error:
                 raise self.retry
             if isinstance(error, self.task.autoretry_for) and not isinstance(error, Retry):
-                self.task._retry_automatically(error)
+                self.task._retry_automatically(error, self.max_retries)
         finally:
             _CURRENT.reset(self.token)
             _BY_ID.pop(self.request.id, None)
@@ -127,6 +128,8 @@ class RunningTask(CeleryOptions):
         attempt = self._own_attempt()
         if attempt is None:
             raise exc or Retry(None, countdown)
+        if max_retries is not None:
+            attempt.max_retries = max_retries
         limit = self.max_retries if max_retries is None else max_retries
         retries = attempt.request.retries
         if limit is not None and retries >= limit:
@@ -170,10 +173,12 @@ class RunningTask(CeleryOptions):
         attempt = _current()
         return attempt if attempt and attempt.task.name == self.name else None
 
-    def _retry_automatically(self, error: BaseException) -> None:
+    def _retry_automatically(self, error: BaseException, max_retries: int | None) -> None:
         if isinstance(error, self.dont_autoretry_for):
             return
         options = dict(self.retry_kwargs)
+        if max_retries is not None:
+            options["max_retries"] = max_retries
         if self.retry_backoff:
             seconds = int(min(max(1, int(self.retry_backoff)) << self.request.retries, self.retry_backoff_max))
             options["countdown"] = random.randint(0, seconds) if self.retry_jitter else seconds

@@ -1,7 +1,7 @@
 //! Starts and kills slot processes through the zygote, which is the Python process that forks them.
 
 use super::SlotPool;
-use crate::dispatch::protocol::{AttemptEnd, Report, ReturnReason};
+use crate::dispatch::protocol::{AttemptEnd, FailureKind, Report, ReturnReason};
 use crate::pickle;
 use crate::worker::slot::{AssignedTask, KillReason, Slot, Stage, TaskEnd};
 use crate::worker::zygote::ZygoteEvent;
@@ -184,6 +184,9 @@ impl SlotPool {
             let times = ((now.nanos_since(task.received) / 1000).saturating_sub(run_us), run_us);
             match end {
                 TaskEnd::Failed(kind, class, message) => {
+                    if kind != FailureKind::Cancelled {
+                        self.zygote.log_failure((task.id, &task.code), class, &message, cx);
+                    }
                     let exception = &pickle::exception(class, &message);
                     let end = AttemptEnd::Failed { kind, message: &message, exception };
                     self.report(&task, &Report { printed, ..task.report(times, end) }, cx);
@@ -194,6 +197,8 @@ impl SlotPool {
                         let line =
                             format!("task {} did not finish within --drain-timeout: {message}", task.id);
                         (self.config.log_line)(&line);
+                    } else if reason == ReturnReason::SlotLost {
+                        self.zygote.log_failure((task.id, &task.code), "RuntimeError", &message, cx);
                     }
                     let end = AttemptEnd::Returned { reason, message: &message };
                     self.report(&task, &task.report(times, end), cx);
