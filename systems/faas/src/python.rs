@@ -43,6 +43,7 @@ pub(crate) const MODULES: &str = concat!(
     module!("app_loader"),
     module!("app_log"),
     module!("app_progress"),
+    module!("app_sentry"),
     module!("soft_limit"),
     module!("app_slot"),
     module!("zygote"),

@@ -8,10 +8,11 @@ import functools
 import os
 import pickle
 import socket
+import sys
 import time
 from typing import Any
 
-from . import app_log, records
+from . import app_log, app_sentry, records
 from .app_progress import ProgressFile
 from .environment import Environment
 from .exception_classes import classes_prefix, retry_prefix
@@ -39,8 +40,9 @@ class AppSlot:
         show_name(f"slot {launch}")
         for hook in self.app.process_hooks:
             self.finished(hook())
-        for each in unlogged:  # The hooks may have set up the logging.
-            app_log.report_ended_process(*each)
+        for name, task_id, kind, message in unlogged:  # The hooks may have set up the logging.
+            with app_sentry.task_scope(name, task_id):
+                app_log.report_ended_process(name, task_id, kind, message)
         conn = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         conn.settimeout(None)  # The application may have set a default timeout.
         conn.connect(self.config["socket"])
@@ -63,6 +65,12 @@ class AppSlot:
             self.names[task.function] = str(task.code, "utf-8", "replace")
         name, task_id = self.names[task.function], records.id_text(task.id)
         self.environment.set_task(task_id, task.attempt)
+        if "sentry_sdk" not in sys.modules:
+            return self.call_and_log(task, task_id, name)
+        with app_sentry.task_scope(name, task_id):
+            return self.call_and_log(task, task_id, name)
+
+    def call_and_log(self, task: Task, task_id: str, name: str) -> Ended:
         ended, error, countdown = self.call(task, task_id, name)
         if len(ended.value) > self.config["result"]:
             message = f"the result has {len(ended.value)} bytes; {self.config['result']} are allowed, which is fixed"

@@ -18,6 +18,8 @@ NOTHING = 499
 TRACEBACK_MAX = 16 * 1024
 OURS = "<ringwise_slot/"
 LOOP = os.path.dirname(os.__file__) + "/asyncio/"
+# The modules whose frames lie between a slot and an application's task, or raise its exception again after a retry.
+CALLERS = ("ringwise.app", "ringwise.running", "contextlib")
 
 
 class Print(io.FileIO):
@@ -124,7 +126,11 @@ def traceback_of(error: BaseException) -> bytes:
 
 
 def without_ours(frames: types.TracebackType | None) -> types.TracebackType | None:
-    at, begin = frames, frames
-    while at is not None and at.tb_frame.f_code.co_filename.startswith((OURS, LOOP)):
+    at, module = frames, None
+    while at is not None:
+        module = at.tb_frame.f_globals.get("__name__")
+        if module not in CALLERS and not at.tb_frame.f_code.co_filename.startswith((OURS, LOOP)):
+            return at
         at = at.tb_next
-    return at or begin
+    # A task that was called with wrong arguments has no frame. Any other exception is ours, and keeps its frames.
+    return None if module in CALLERS else frames

@@ -13,10 +13,9 @@ import os
 import pathlib
 import pickle
 import sys
-import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping, MutableMapping
-from typing import Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from . import argument_text, task_ids
 from .addresses import Service
@@ -24,6 +23,7 @@ from .app_connections import Connections
 from .app_eager import EagerWorker, is_on
 from .app_periodic import PeriodicTask, check_worker, checked_schedule
 from .app_result import TaskResult
+from .celery_options import DEFAULT_QUEUE, check_attribute, countdown_of
 from .client import URL
 from .connection import sentence
 from .errors import NoServiceError, NotFoundError, PicklingError, ServiceError, TlsError
@@ -99,6 +99,13 @@ class App:
 
     def __reduce__(self) -> tuple[Any, ...]:
         raise TypeError("an App and its tasks cannot be pickled, because they hold a token")
+
+    if not TYPE_CHECKING:  # Type checkers would otherwise accept any attribute.
+
+        def __setattr__(self, name, value):
+            if not hasattr(type(self), name):  # A subclass may implement one of Celery's settings.
+                check_attribute(name)
+            super().__setattr__(name, value)
 
     @overload
     def task(self, function: Callable[..., T], *, name: str | None = None, **options: Any) -> Task[T]: ...
@@ -234,6 +241,8 @@ class Task(RunningTask, Generic[T]):
     def __call__(self, /, *args: Any, **kwargs: Any) -> T:
         return self.function(*self._arguments(args), **kwargs)
 
+    run = __call__
+
     def __repr__(self) -> str:
         return f"<ringwise task {self.name}>"
 
@@ -271,10 +280,7 @@ class Task(RunningTask, Generic[T]):
 
         `task_id` is a UUID. If the service already has that task, the call changes nothing.
         """
-        if eta is not None:
-            if eta.utcoffset() is None or countdown is not None:
-                raise ValueError("eta needs a time zone, and cannot be combined with countdown")
-            countdown = eta.timestamp() - time.time()
+        countdown = countdown_of(eta, countdown)
         if countdown is not None:
             options["delay"] = max(countdown, 0)
         task, app = self.options(**options) if options else self, self.app
@@ -332,6 +338,8 @@ class Task(RunningTask, Generic[T]):
         self._options.check()
         self._fields = self._options.fields()
         self._settings = self._options.settings()
+        if self._options.queue == DEFAULT_QUEUE:  # Every worker that serves this queue also takes tasks without one.
+            del self._settings["queue"]
         self._registrations: dict[str, str] = {}  # The keys are the names of applications.
 
 

@@ -11,11 +11,12 @@ import logging
 import os
 import pickle
 import sys
+import traceback
 from collections.abc import Iterator
 from typing import Any, TypeVar, cast
 
 from . import app_progress
-from .app_result import TaskResult
+from .app_result import TaskResult, as_result, as_status
 from .errors import Retry
 from .function import TaskOptions, class_names
 
@@ -56,6 +57,7 @@ class EagerResult(TaskResult[T]):
         self.progress: list[tuple[str, Any]] = []
         """The `state` and `meta` of each call of `update_state`."""
 
+    @as_status
     def status(self) -> dict[str, Any]:
         state = "FAILED" if self.error is not None else "RUNNING" if self.pickled is None else "COMPLETED"
         return {"task_id": self.id, "status": state, "attempts": self.attempts}
@@ -67,13 +69,18 @@ class EagerResult(TaskResult[T]):
             raise concurrent.futures.TimeoutError(f"the task {self.id} is still RUNNING")
         return cast(T, pickle.loads(self.pickled))
 
-    result = get
+    result = as_result(get)
 
     @property
     def info(self) -> Any:
         if self.error is not None:
             return self.error
         return self._progress()[1] if self.pickled is None else self.get()
+
+    @property
+    def traceback(self) -> str | None:
+        error = self.error
+        return None if error is None else "".join(traceback.format_exception(type(error), error, error.__traceback__))
 
     def cancel(self) -> bool:
         return False

@@ -15,12 +15,11 @@ import contextvars
 import datetime
 import random
 import sys
-import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from . import app_progress
-from .celery_options import CeleryOptions, check_seconds
+from .celery_options import CeleryOptions, check_seconds, countdown_of
 from .errors import MaxRetriesExceededError, Retry, ServiceError, SoftTimeLimitExceeded
 
 
@@ -119,10 +118,7 @@ class RunningTask(CeleryOptions):
         """
         if others:
             raise TypeError(f"retry() cannot change {min(others)}: submit a new task with apply_async() instead")
-        if eta is not None:
-            if eta.utcoffset() is None or countdown is not None:
-                raise ValueError("eta needs a time zone, and cannot be combined with countdown")
-            countdown = eta.timestamp() - time.time()
+        countdown = countdown_of(eta, countdown)
         countdown = self.default_retry_delay if countdown is None else max(countdown, 0)
         check_seconds("countdown", countdown)
         attempt = self._own_attempt()
