@@ -91,8 +91,10 @@ def test_the_project_runs_on_celery(tmp_path, sentry):
     with Redis() as redis:
         variables = {"BROKER": "redis://{}:{}".format(*redis.resp), "PYTHONPATH": python_path("celery")}
         manage(tmp_path, variables, "migrate", "--run-syncdb")
-        command = [sys.executable, "-m", "celery", "--app", "webshop", "worker", "-c", 1, "--without-mingle"]
-        for name, options in {"main": ["--beat"], "mail": MAIL_OPTIONS}.items():
+        command = [sys.executable, "-m", "celery", "--app", "webshop"]
+        Process([*command, "beat"], cwd=tmp_path, env=environment(**variables))
+        command += ["worker", "-c", 1, "--without-mingle"]
+        for name, options in {"main": [], "mail": MAIL_OPTIONS}.items():
             env = environment(**variables, WORKER=name, MOCK_DSN=sentry.dsn)
             Process([*command, "--hostname", name, *options], cwd=tmp_path, env=env)
         check_scenario(tmp_path, variables, sentry)

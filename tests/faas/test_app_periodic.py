@@ -59,8 +59,9 @@ class Site(AppSite):
     def drain(self):
         """Waits until a worker without schedules has run the queued tasks."""
         worker = self.worker(SCHEDULES="[]")
-        until(lambda: not self.service.get("/tasks?state=QUEUED").json()["tasks"], "the queue to empty")
-        until(lambda: not self.service.get("/tasks?state=RUNNING").json()["tasks"], "the tasks to end")
+        # The task of a killed worker returns to the queue, and may change its state between two requests.
+        states = ["RUNNING", "QUEUED", "RUNNING"]
+        until(lambda: not any(self.service.get(f"/tasks?state={each}").json()["tasks"] for each in states), "no tasks")
         stop(worker)
 
     def check_once_each(self):
