@@ -70,18 +70,12 @@ def test_a_worker_that_names_the_queue_celery_takes_its_tasks(tmp_path, option):
 
 
 @pytest.mark.parametrize("how", ["apply_async", "apply"])
-def test_a_result_reports_its_outcome_and_refuses_comparisons_of_methods(tasks, how):
+def test_a_result_reports_its_outcome(tasks, how):
     good, bad = (ended(getattr(tasks.look_up_automatically, how)([os.devnull, each])) for each in ([7], []))
     assert (good.successful(), good.failed(), good.traceback) == (True, False, None)
     assert (bad.successful(), bad.failed()) == (False, True)
     assert "in look_up_automatically" in bad.traceback
     assert (good.status()["status"], good.result(timeout=WAIT_SECONDS_MAX)) == ("COMPLETED", 7)
-    assert good.status in {good.status}
-    assert good.result not in (None, print, bad.result)
-    with pytest.raises(TypeError, match=r"use result\.successful"):
-        assert good.status != "FAILURE"
-    with pytest.raises(TypeError, match=r"use result\.get"):
-        assert good.result == 7
 
 
 def test_a_waiting_task_has_no_outcome(tasks):

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from typing import Any, TypeVar, cast
 
 from . import app_progress
-from .app_result import TaskResult, as_result, as_status
+from .app_result import TaskResult
 from .errors import Retry
 from .function import TaskOptions, class_names
 
@@ -57,7 +57,6 @@ class EagerResult(TaskResult[T]):
         self.progress: list[tuple[str, Any]] = []
         """The `state` and `meta` of each call of `update_state`."""
 
-    @as_status
     def status(self) -> dict[str, Any]:
         state = "FAILED" if self.error is not None else "RUNNING" if self.pickled is None else "COMPLETED"
         return {"task_id": self.id, "status": state, "attempts": self.attempts}
@@ -69,7 +68,7 @@ class EagerResult(TaskResult[T]):
             raise concurrent.futures.TimeoutError(f"the task {self.id} is still RUNNING")
         return cast(T, pickle.loads(self.pickled))
 
-    result = as_result(get)
+    result = get
 
     @property
     def info(self) -> Any:

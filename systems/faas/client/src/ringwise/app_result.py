@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import concurrent.futures
-import functools
 import math
 import time
 import uuid
-from collections.abc import Callable
 from typing import Any, Generic, TypeVar, cast
 
 from . import app_progress, inspection
@@ -18,47 +16,11 @@ from .outcomes import ENDED
 from .pickling import loaded, remote_exception
 
 T = TypeVar("T")
-Method = TypeVar("Method", bound="Callable[..., Any]")
 
 # The duration of one long poll.
 WAIT_SECONDS_MAX = 3.0
 # The UUID version of the IDs of applications' functions. See apps.rs of the service.
 APP_VERSION = 8
-
-
-class _MustBeCalled:
-    """A method whose name is a property in Celery. Comparing it with a value raises instead of being false."""
-
-    def __init__(self, method: Any, advice: str) -> None:
-        functools.update_wrapper(self, method)
-        self._method, self._advice = method, advice
-
-    def __get__(self, instance: object, owner: type | None = None) -> Any:
-        return self._method if instance is None else _MustBeCalled(self._method.__get__(instance), self._advice)
-
-    def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        return self._method(*args, **kwargs)
-
-    def __repr__(self) -> str:
-        return f"<{self._advice}>"
-
-    def __eq__(self, other: object) -> bool:
-        if other is not None and not callable(other):
-            raise TypeError(self._advice)
-        return bool(other == self._method)
-
-    def __hash__(self) -> int:
-        return hash(self._method)
-
-
-def as_status(method: Method) -> Method:
-    advice = "result.status is a method, unlike in Celery: use result.successful(), result.failed() or result.state"
-    return cast(Method, _MustBeCalled(method, advice))
-
-
-def as_result(method: Method) -> Method:
-    advice = "result.result is a method, unlike in Celery: use result.get() or result.info"
-    return cast(Method, _MustBeCalled(method, advice))
 
 
 class TaskResult(Generic[T]):
@@ -79,7 +41,6 @@ class TaskResult(Generic[T]):
     def __reduce__(self) -> tuple[Any, ...]:
         raise TypeError("a TaskResult cannot be pickled: pass its id")
 
-    @as_status
     def status(self) -> dict[str, Any]:
         """Returns the response of `GET /status/ID`. Its field `missing` explains why a task waits."""
         return self._status(away_max=self._outage_timeout, answer_min=self._outage_timeout)
@@ -137,7 +98,7 @@ class TaskResult(Generic[T]):
             raise self._outcome(report)
         return cast(T, self._outcome(report))
 
-    result = as_result(get)
+    result = get
 
     def cancel(self) -> bool:
         """Cancels the task, and kills its process if it is running. Returns False if the task has already ended."""
