@@ -273,9 +273,11 @@ def test_a_task_is_cancelled(stores):
         assert state == "FAILED" and type(raised).__name__ == "CancelledError", raised
         refused(faas.delete(f"/task/{waiting}"), 409)
         refused(faas.delete(f"/task/{MISSING}"), 404)
-        worker = faas.worker(run=lambda *task: None)
+        received = []
+        worker = faas.worker(run=lambda *task: received.append(task))
         running = faas.execute(function, 9)
-        until(lambda: faas.get(f"/status/{running}").json()["status"] == "RUNNING")
+        # A shared store shows RUNNING before the task is sent. If it is cancelled then, no worker receives it.
+        until(lambda: received and faas.get(f"/status/{running}").json()["status"] == "RUNNING")
         assert faas.delete(f"/task/{running}").status_code == 200
         until(lambda: worker.cancelled == [(uuid.UUID(running).bytes, 1)])
         assert faas.result(running)[0] == "FAILED"
