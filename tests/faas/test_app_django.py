@@ -107,8 +107,9 @@ def test_the_project_runs_on_faas(tmp_path, sentry, store):
         site.variables["PYTHONPATH"] = python_path("faas")
         manage(tmp_path, site.variables, "migrate", "--run-syncdb")
         for name, options in {"main": [], "mail": MAIL_OPTIONS}.items():
-            site.spawn_worker("--app", "webshop", *options, WORKER=name, MOCK_DSN=sentry.dsn)
+            worker = site.spawn_worker("--app", "webshop", *options, WORKER=name, MOCK_DSN=sentry.dsn)
         check_scenario(tmp_path, site.variables, sentry)
+        assert "faas ignores the settings CELERY_BROKER_URL, CELERY_RESULT_BACKEND" in worker.logged()
 
 
 @pytest.mark.parametrize("queue", ["celery", "faas"])

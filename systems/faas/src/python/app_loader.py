@@ -22,6 +22,7 @@ def load(target: str) -> Any:
     if has_django:
         importlib.import_module("django.utils.module_loading").autodiscover_modules("tasks")
         close_django_connections()
+        warn_of_celery_settings()
         app.task_contexts.insert(0, FreshDjangoConnections().around_task)
     if hasattr(app, "set_current"):  # An import or a task may create another application.
         app.set_current()
@@ -52,6 +53,14 @@ def set_up_django() -> bool:
         return False
     importlib.import_module("django").setup()
     return True
+
+
+def warn_of_celery_settings() -> None:
+    """Names the settings that have no effect, because a forgotten CELERY_BEAT_SCHEDULE would silently never run."""
+    settings = importlib.import_module("django.conf").settings
+    if names := ", ".join(name for name in dir(settings) if name.startswith("CELERY")):
+        advice = "move schedules to app.add_periodic_task, and the options of tasks to @app.task"
+        print(f"warning: faas ignores the settings {names}: {advice}", file=sys.stderr, flush=True)
 
 
 def close_django_connections() -> None:
