@@ -18,11 +18,13 @@ import subprocess
 from support.timeouts import WAIT_SECONDS_MAX
 
 BLOCK = re.compile(r"^(?:<!-- not run:(?P<reason>.*)-->\n)?```(?P<kind>\w*).*\n(?P<text>(?s:.*?))^```$", re.MULTILINE)
+SCRIPT = re.compile(r"^```sh\n(?P<text>(?s:.*?))^```$(?:\n\n```text\n(?P<shown>(?s:.*?))^```$)?", re.MULTILINE)
 FILE = re.compile(r"(?:#|//) ([\w-][\w./-]*\.\w+)$")
 COPY = re.compile(r"^<!-- copy of (\S+) -->\n```.*\n((?s:.*?))^```$", re.MULTILINE)
 # A comment is separated from its command by at least two spaces.
 COMMENT = re.compile(r" {2,}# .*$")
-SHOWN_FILE = re.compile(r"cat ([\w-][\w./-]*)$")
+SHOWN_SCRIPT = re.compile(r"^```sh\n(?P<text>(?s:.*?))^```$(?:\n\n```text\n(?P<shown>(?s:.*?))^```$)?", re.MULTILINE)
+FILE = re.compile(r"cat ([\w-][\w./-]*)$")
 # When actual output is compared with the page, a plain number must match exactly. Other words with digits, such as
 # times or names, may differ.
 NUMBER = re.compile(r"\W*\d+\W*$")
@@ -58,6 +60,18 @@ def read(text: str) -> Page:
             found = commands(first, lines, block["kind"] == "sh")
             page.commands += found
             page.files.update(shown_files(found))
+    return page
+
+
+def read_as_pasted(text: str) -> Page:
+    """Reads a page whose `sh` blocks are pasted whole. A `text` block directly after such a block shows its output.
+
+    Each block becomes one command, so nothing waits between its lines. The first line that fails ends the shell.
+    """
+    page = Page([Command(0, "set -e")])
+    for block in SCRIPT.finditer(text):
+        first = text.count("\n", 0, block.start("text")) + 1
+        page.commands.append(Command(first, block["text"], (block["shown"] or "").splitlines()))
     return page
 
 

@@ -29,6 +29,8 @@ from docs import document
 # The pages that have their own test module, by their directory.
 DHT_TOPICS = ("dht",)
 JOB_TOPICS = ("faas", "scheduler")
+# The pages whose blocks a reader pastes whole, instead of typing one command after another.
+PASTED_PAGES = ("docs/tour.md",)
 # How long to wait, after a command has exited, for expected output that a background program prints in response.
 LATE_SECONDS_MAX = 20
 DONE = re.compile(r"(.*)<done (\d+)>$")
@@ -163,7 +165,8 @@ def pages_with_commands(*topics: str) -> list[str]:
 
 
 def check_commands(name: str) -> None:
-    page = document.read((ROOT / name).read_text())
+    read = document.read_as_pasted if name in PASTED_PAGES else document.read
+    page = read((ROOT / name).read_text())
     assert page.commands
     failures = []
     with tempfile.TemporaryDirectory(prefix="ringwise-page-", ignore_cleanup_errors=True) as place:
