@@ -23,8 +23,7 @@ FILE = re.compile(r"(?:#|//) ([\w-][\w./-]*\.\w+)$")
 COPY = re.compile(r"^<!-- copy of (\S+) -->\n```.*\n((?s:.*?))^```$", re.MULTILINE)
 # A comment is separated from its command by at least two spaces.
 COMMENT = re.compile(r" {2,}# .*$")
-SHOWN_SCRIPT = re.compile(r"^```sh\n(?P<text>(?s:.*?))^```$(?:\n\n```text\n(?P<shown>(?s:.*?))^```$)?", re.MULTILINE)
-FILE = re.compile(r"cat ([\w-][\w./-]*)$")
+SHOWN_FILE = re.compile(r"cat ([\w-][\w./-]*)$")
 # When actual output is compared with the page, a plain number must match exactly. Other words with digits, such as
 # times or names, may differ.
 NUMBER = re.compile(r"\W*\d+\W*$")
