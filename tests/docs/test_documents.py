@@ -64,9 +64,9 @@ def test_links_copies_and_mentions_are_up_to_date(page):
     assert not failures, "\n".join(failures)
 
 
-def test_links_of_the_guide_and_the_changelog_work_in_the_repository():
-    pages = [*ROOT.glob("runtime/ringwise/guide/*.md"), ROOT / "CHANGELOG.md"]
-    failures = [f"{page.name} {failure}" for page in pages for failure in links.broken(page)]
+def test_links_of_pages_outside_the_manual_work_in_the_repository():
+    pages = [*ROOT.glob("runtime/ringwise/guide/*.md"), *ROOT.glob("*/README.md"), ROOT / "CHANGELOG.md"]
+    failures = [f"{page.relative_to(ROOT)} {failure}" for page in pages for failure in links.broken(page)]
     assert not failures, "\n".join(failures)
 
 
