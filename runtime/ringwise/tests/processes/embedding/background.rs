@@ -248,9 +248,12 @@ fn background_leaks_no_descriptor_or_thread() {
     use_once();
     let [descriptors, threads] = count_descriptors_and_threads();
     let _ended: Vec<_> = (0..100).map(|_| use_once()).collect();
-    assert_eq!(count_descriptors_and_threads()[0], descriptors);
-    // The kernel lists a thread for a moment after it has been joined.
-    wait_for(|| (count_descriptors_and_threads()[1] <= threads).then_some(()));
+    // glommio does not join its helper threads, so each of them and its eventfd can outlive a runtime for a moment. That may also have
+    // raised the first counts, but by far less than a leak of 100 runtimes would.
+    wait_for(|| {
+        let [descriptors_now, threads_now] = count_descriptors_and_threads();
+        (descriptors_now <= descriptors && threads_now <= threads).then_some(())
+    });
 }
 
 fn background_reports_a_failed_start() {
