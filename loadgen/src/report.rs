@@ -12,6 +12,7 @@ mod run_report;
 #[cfg(test)]
 mod sample;
 mod series_table;
+mod server_stall;
 mod svg_chart;
 mod text_table;
 mod verdict;

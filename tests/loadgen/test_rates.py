@@ -17,6 +17,8 @@ from support.timeouts import WAIT_SECONDS_MAX
 CAPACITY = 200
 DELAY_SECONDS = 0.1
 TOLERANCE = 0.02
+# The 60 requests that wait for the stall are far fewer than 1 % of all requests.
+STALLED_REQUESTS, STALL_SECONDS = 20_000, 8
 # A closed loop, an open loop that the server sustains, and one that overloads it.
 LOOPS = ["", "--rate 150", "--rate 400"]
 # For each protocol: the method of the mock, the target with its options, and whether only `--full` runs it.
@@ -99,9 +101,19 @@ class Mock:
         assert least * (1 - TOLERANCE) <= rate * seconds <= most * (1 + TOLERANCE)
 
 
-async def measure(protocol, options, command="run"):
+class StallingMock(Mock):
+    """Answers at once, except that it freezes for `STALL_SECONDS` in the middle of `STALLED_REQUESTS` requests."""
+
+    def answer(self, writer, reply):
+        self.replies.append(reply)
+        if len(self.replies) == STALLED_REQUESTS // 2:
+            time.sleep(STALL_SECONDS)
+        writer.write(reply)
+
+
+async def measure(protocol, options, command="run", kind=Mock):
     method, target, _ = PROTOCOLS[protocol]
-    mock = Mock(method)
+    mock = kind(method)
     async with await asyncio.start_server(mock.serve, "127.0.0.1", 0) as server:
         target = target.format("{}:{}".format(*server.sockets[0].getsockname()))
         words = [LOADGEN, command, *f"{target} -c 60 --spin 0us --timeout 60s --json {options}".split()]
@@ -142,6 +154,12 @@ def test_the_rate_agrees_with_the_record_of_the_server(protocol, full):
 def test_a_number_of_requests_is_not_answered_faster_than_it_was_offered():
     runs = [check_run("http", "-n 3 --rate 5", 0), check_run("resp", "-n 60", 0.2)]
     assert asyncio.run(together(runs))[0]["rate"] <= 5
+
+
+def test_a_closed_loop_names_a_stall_that_its_p99_hides():
+    _, output = asyncio.run(measure("resp", f"-n {STALLED_REQUESTS} --warm-up 0s", kind=StallingMock))
+    [warning] = json.loads(output)["warnings"]
+    assert warning.startswith("the server stalled for about ") and "--rate" in warning
 
 
 def test_a_sweep_reports_the_rate_of_each_run(tmp_path):

@@ -1,5 +1,6 @@
 //! The merged results of all cores.
 
+use super::server_stall::hidden_stall;
 use super::verdict::Verdict;
 use crate::measurement::{
     CounterComparison, Environment, Event, History, HistoryEntry, Percentiles, Statistics, WriteCounts,
@@ -55,8 +56,15 @@ impl Report {
         }
     }
 
-    /// Returns the reasons why a replay may have left other data than the captured traffic.
+    /// Returns what a reader of the figures must know, even if the run is valid.
     pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.replay_warnings();
+        warnings.extend(hidden_stall(&self.plan.load, &self.statistics));
+        warnings
+    }
+
+    /// Returns the reasons why a replay may have left other data than the captured traffic.
+    fn replay_warnings(&self) -> Vec<String> {
         let Some(capture) = self.plan.load.capture() else { return Vec::new() };
         let mut reasons = capture.divergences.describe(capture.speed);
         let (answered, requests) = (self.statistics.answered, capture.requests.len() as u64);

@@ -28,6 +28,8 @@ pub(crate) struct SeriesRow {
     /// The verdict, including its reasons.
     pub(super) verdict: String,
     pub(super) command: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) warnings: Vec<String>,
 }
 
 impl SeriesRow {
@@ -39,11 +41,12 @@ impl SeriesRow {
             errors: report.statistics.errors.sum(),
             verdict: report.verdict.to_string(),
             command: report.plan.args.command(),
+            warnings: report.warnings(),
         }
     }
 }
 
-/// Formats the rows as a Markdown table.
+/// Formats the rows as a Markdown table, which is followed by their warnings.
 pub(crate) fn series_table(rows: &[SeriesRow]) -> String {
     let mut text = "| run | requests/s | p50 | p99 | p99.9 | max | errors | verdict |\n".to_owned();
     text += "|---|--:|--:|--:|--:|--:|--:|---|\n";
@@ -52,6 +55,9 @@ pub(crate) fn series_table(rows: &[SeriesRow]) -> String {
         let (rate, errors) = (format_rate(*rate), format_count(*errors));
         let _ =
             writeln!(text, "| {name} | {rate} | {p50} | {p99} | {p99_9} | {max} | {errors} | {verdict} |");
+    }
+    for SeriesRow { name, warnings, .. } in rows {
+        warnings.iter().for_each(|warning| _ = writeln!(text, "\nWARNING for {name}: {warning}"));
     }
     text
 }

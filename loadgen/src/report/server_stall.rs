@@ -1,0 +1,90 @@
+//! Finds stalls of the server that the percentiles of a closed loop hide.
+//!
+//! A closed loop sends nothing while it waits for its replies. Even a server that is frozen for half of the run therefore delays only a
+//! few requests, and the p99 looks normal (coordinated omission). Those few requests fill a large part of the run's *time*, however, and
+//! this module measures that part.
+
+use crate::measurement::Statistics;
+use crate::options::{format_count, format_micros};
+use crate::plan::Load;
+
+/// A request has waited for a stall if it took more than this many times the p99, and more than `STALL_MIN_US`.
+const P99_FACTOR: u64 = 5;
+/// Any busy machine can delay a process for this long.
+const STALL_MIN_US: u64 = 50_000;
+/// Stalls are reported if they fill more than this fraction of the run. At a fixed rate, they would then have raised the p95.
+const SHARE_MAX: f64 = 0.05;
+
+/// Returns a warning if the percentiles of this run hide stalls of the server.
+pub(super) fn hidden_stall(load: &Load, stats: &Statistics) -> Option<String> {
+    // A run with a schedule counts every request that became due during a stall.
+    if load.rate.is_some() || stats.offered.is_some() {
+        return None;
+    }
+    let times = &stats.latencies.undelayed;
+    let normal_max_us = STALL_MIN_US.max(P99_FACTOR * times.value_at_quantile(0.99));
+    let (mut requests, mut waited_us) = (0, 0.0);
+    for slow in times.iter_recorded().filter(|each| each.value_iterated_to() > normal_max_us) {
+        requests += slow.count_at_value();
+        waited_us += slow.count_at_value() as f64 * slow.value_iterated_to() as f64;
+    }
+    let in_flight = (stats.connections as f64 * f64::from(load.pipeline)).max(1.0);
+    // If loadgen was frozen too, the machine has stalled, and the verdict reports that.
+    let stalled = waited_us / 1e6 / in_flight - stats.stalled.as_secs_f64();
+    let share = stalled / stats.measured?.as_secs_f64();
+    (share > SHARE_MAX).then(|| {
+        format!(
+            "the server stalled for about {:.0} % of the run, for up to {} at a time. A closed loop sends nothing during a stall, so the \
+             p99 hides it: only {} of {} requests waited. Use --rate to measure the latency that users would see",
+            share.min(1.0) * 100.0,
+            format_micros(times.max()),
+            format_count(requests),
+            format_count(times.len()),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::RunPlan;
+    use std::time::Duration;
+
+    /// Checks a run of ten seconds on 50 connections. `times` has pairs of a time in ms and a number of requests.
+    #[track_caller]
+    fn check(options: &str, times: &[(u64, u64)], own_stall_seconds: u64, expected: Option<&str>) {
+        let plan = RunPlan::from_command_line(&format!("resp://127.0.0.1:6379 {options}")).unwrap();
+        let mut stats = Statistics {
+            connections: 50,
+            measured: Some(Duration::from_secs(10)),
+            stalled: Duration::from_secs(own_stall_seconds),
+            ..Statistics::default()
+        };
+        for (ms, requests) in times {
+            stats.latencies.undelayed.saturating_record_n(ms * 1000, *requests);
+        }
+        let warning = hidden_stall(&plan.load, &stats);
+        let share =
+            warning.as_ref().map(|text| text.split_once("about ").unwrap().1.split_once(" of").unwrap().0);
+        assert_eq!(share, expected, "{warning:?}");
+    }
+
+    #[test]
+    fn stalls_that_the_p99_hides_are_reported_with_their_share_of_the_run() {
+        check("", &[(1, 250_000), (5000, 50)], 0, Some("50 %"));
+        check("", &[(1, 400_000), (200, 500)], 0, Some("20 %"));
+        check("--pipeline 4", &[(4, 250_000), (5000, 200)], 0, Some("50 %"));
+    }
+
+    #[test]
+    fn other_delays_are_not_reported() {
+        // The stall is short, it holds up one connection, or the p99 shows it.
+        check("", &[(1, 490_000), (200, 50)], 0, None);
+        check("", &[(1, 490_000), (5000, 1)], 0, None);
+        check("", &[(100, 2500), (5000, 50)], 0, None);
+        // The run has a schedule, or loadgen was frozen as well.
+        check("--rate 25000", &[(1, 250_000), (5000, 50)], 0, None);
+        check("", &[(1, 250_000), (5000, 50)], 5, None);
+        check("", &[], 0, None);
+    }
+}
