@@ -9,7 +9,7 @@ PANELS = {
     "disk": ("Disk use, in MB", False),
     "p99": ("p99 of the checked requests in each round, in ms", True),
 }
-COLOURS = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#555")
+COLOURS = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#555", "#56b4e9")
 PANEL_WIDTH, PANEL_HEIGHT = WIDTH // 2, 250
 LEGEND_HEIGHT = 60
 
@@ -20,7 +20,7 @@ def draw(samples: list[dict]) -> str:
     colours = dict(zip(dict.fromkeys(sample["server"] for sample in samples), COLOURS, strict=False))
     parts = [box(0, 0, WIDTH, height, "#fff"), text(12, 48, "Grey lines mark the rounds in which servers are killed.")]
     for index, (server, colour) in enumerate(colours.items()):
-        parts += [box(12 + 130 * index, 14, 12, 12, colour), text(30 + 130 * index, 25, server)]
+        parts += [box(12 + 115 * index, 14, 12, 12, colour), text(30 + 115 * index, 25, server)]
     for index, resource in enumerate(PANELS):
         row, column = divmod(index, 2)
         parts += panel(samples, resource, colours, column * PANEL_WIDTH, LEGEND_HEIGHT + row * PANEL_HEIGHT)

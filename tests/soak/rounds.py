@@ -12,14 +12,10 @@ from soak.service import Action, Service
 
 # The load of successive rounds, as a share of each server's peak.
 SHARES = (0.2, 0.5, 1.0, 0.05, 0.7)
-# A restart would hide a leak, so servers are killed only before and after this part of the run.
+# A restart would hide a leak, so servers are killed and upgraded only before and after this part of the run.
 UNINTERRUPTED = (0.25, 0.95)
 CRASH_EVERY_ROUNDS = 4
 UNAVAILABLE = (OSError, http.client.HTTPException)
-
-
-def is_crash_round(index: int, rounds: int) -> bool:
-    return index % CRASH_EVERY_ROUNDS == 1 and not UNINTERRUPTED[0] <= index / rounds < UNINTERRUPTED[1]
 
 
 class Driver:
@@ -30,11 +26,21 @@ class Driver:
         self.round_seconds = round_seconds
         self.numbers = itertools.count()
         self.actions = itertools.cycle(service.actions())
+        self.upgrades = itertools.cycle(service.upgrades())
         self.counts = collections.Counter()
 
-    def run_round(self, share: float, crashes: bool) -> dict:
+    def choose_action(self, index: int, rounds: int) -> Action:
+        if not UNINTERRUPTED[0] <= index / rounds < UNINTERRUPTED[1]:
+            if index % CRASH_EVERY_ROUNDS == 1:
+                return Action("kills", self.service.crash, is_disruptive=True)
+            # An upgrade also follows the last crash, so the process whose growth is judged has inherited its sockets.
+            if index % 2 == 0 and (upgrade := next(self.upgrades, None)):
+                return upgrade
+        return next(self.actions)
+
+    def run_round(self, index: int, rounds: int) -> dict:
         """Returns the round's sample. Its `problems` fail the test, but the run continues, to show their effects."""
-        action = Action("kills", self.service.crash, is_disruptive=True) if crashes else next(self.actions)
+        share, action = SHARES[index % len(SHARES)], self.choose_action(index, rounds)
         latencies, errors, problems = [], [], []
         has_acted = threading.Event()
         try:
@@ -78,8 +84,7 @@ def run(drivers: list[Driver], seconds: float, round_seconds: float):
     start = time.monotonic()
     with concurrent.futures.ThreadPoolExecutor(len(drivers)) as pool:
         for index in range(rounds):
-            plan = SHARES[index % len(SHARES)], is_crash_round(index, rounds)
-            futures = [pool.submit(driver.run_round, *plan) for driver in drivers]
+            futures = [pool.submit(driver.run_round, index, rounds) for driver in drivers]
             samples = [future.result() for future in futures]
             minute = (time.monotonic() - start) / 60
             for driver, sample in zip(drivers, samples, strict=True):

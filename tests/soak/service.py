@@ -65,6 +65,10 @@ class Service:
         """Returns what happens in the rounds without a crash, in turn."""
         raise NotImplementedError
 
+    def upgrades(self) -> Sequence[Action]:
+        """Returns the actions that replace the server's process, and would therefore hide a leak like a crash."""
+        return []
+
     def load_words(self) -> list[object]:
         """Returns the target and the options for loadgen."""
         raise NotImplementedError
@@ -77,6 +81,9 @@ class Service:
         env = environment(XDG_STATE_HOME=str(self.data), TMPDIR=self.temporary.name, RINGWISE_IO=self.driver)
         options = {"cwd": self.folder, "env": env, "stdout": subprocess.PIPE, "text": True}
         self.process = Process(self.command(), self.folder / MESSAGES, **options)
+        self.await_start()
+
+    def await_start(self) -> None:
         ready(self.process, self.name)
 
     def crash(self) -> None:
@@ -125,7 +132,7 @@ class Service:
 
     def usage(self) -> dict[str, float]:
         """Returns the resources of the server and all its child processes."""
-        pids = [pid for root in self.roots() for pid in (root, *descendants(root))]
+        pids = {pid for root in self.roots() for pid in (root, *descendants(root))}
         descriptors = disk_bytes = 0
         for pid in pids:
             with contextlib.suppress(OSError):

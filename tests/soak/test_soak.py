@@ -1,4 +1,4 @@
-"""Runs all servers together under a changing load, with deploys, renewals, snapshots, schedules and kills.
+"""Runs all servers together under a changing load, with deploys, hot upgrades, renewals, snapshots, schedules and kills.
 
 `scripts/test soak` runs the long version, which also fails if memory, descriptors or disk use grow.
 """
@@ -11,6 +11,7 @@ from balancer.acme import Site
 from support.programs import ROOT
 
 from soak import chart, growth, rounds
+from soak.broker import Broker
 from soak.stores import ReplicatedStore, Store
 from soak.website import Website
 from soak.work import Functions, Network, Scheduler
@@ -24,9 +25,9 @@ def soak(folder, seconds, round_seconds, on_sample):
     """Returns the samples. Fails if a server has lost a write, or if an action or an event has never happened."""
     site = Site("")
     # The balancer renews a certificate after two thirds of its lifetime.
-    with site.pebble(lifetime_seconds=max(60, 6 * round_seconds)):
-        kinds = (Store, ReplicatedStore, Scheduler, Functions, Network)
-        services = [Website(folder / "Website", site), *(kind(folder / kind.__name__) for kind in kinds)]
+    with site.pebble(lifetime_seconds=max(60, 6 * round_seconds)), Website(folder / "Website", site) as website:
+        kinds = (Store, ReplicatedStore, Scheduler, Functions, Network, Broker)
+        services = [website, *(kind(folder / kind.__name__) for kind in kinds)]
         for service in services:
             service.start()
         drivers = [rounds.Driver(service, round_seconds) for service in services]
@@ -36,7 +37,8 @@ def soak(folder, seconds, round_seconds, on_sample):
             on_sample(sample)
         assert [sample for sample in samples if sample["problems"]] == []
         for driver in drivers:
-            actions = dict.fromkeys(["kills", *(action.name for action in driver.service.actions())], 0)
+            planned = [*driver.service.actions(), *driver.service.upgrades()]
+            actions = dict.fromkeys(["kills", *(action.name for action in planned)], 0)
             counts = actions | driver.counts | driver.service.events()
             print(f"{driver.service.name}: {', '.join(f'{count:,} {name}' for name, count in counts.items())}")
             assert all(counts.values()), (driver.service.name, counts)
@@ -46,7 +48,7 @@ def soak(folder, seconds, round_seconds, on_sample):
 
 def test_no_server_loses_a_write_in_a_short_soak(tmp_path):
     samples = soak(tmp_path, seconds=30, round_seconds=5, on_sample=print)
-    assert chart.draw(samples).count("<polyline") == 6 * len(chart.PANELS)
+    assert chart.draw(samples).count("<polyline") == 7 * len(chart.PANELS)
 
 
 @pytest.mark.by_hand

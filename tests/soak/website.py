@@ -1,12 +1,15 @@
 """The balancer of the soak test: replicas and static files behind HTTPS, with certificates that soon expire."""
 
+import contextlib
 import os
+import select
 import signal
 
 from balancer.acme import Site, get, plain
 from balancer.server import demo_replicas
-from support.process_tree import command_of, descendants
+from support.process_tree import alive, command_of, descendants
 from support.programs import BALANCER
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from soak.service import Action, Service
@@ -40,6 +43,7 @@ class Website(Service):
         self.site = site
         self.serials = set()
         self.loads = 0
+        self.pid = None
         site.configure(CONFIG)
         for name, text in {
             "balancer.toml": site.file.read_text(),
@@ -55,7 +59,48 @@ class Website(Service):
 
     def start(self):
         super().start()
+        # After a hot upgrade, `process` has exited, and `pid` serves. The supervisor keeps the replicas all the while.
+        self.pid = self.process.pid
+        self.supervisor = descendants(self.pid)[0]
         self.verify()
+
+    def roots(self):
+        return [self.pid, self.supervisor]
+
+    def upgrades(self):
+        return [Action("hot upgrades", self.upgrade)]
+
+    def upgrade(self):
+        old = self.pid
+        os.kill(old, signal.SIGUSR2)
+        assert select.select([self.process.stdout], [], [], WAIT_SECONDS_MAX)[0], "the new process has not started"
+        line = self.process.stdout.readline()
+        assert line.startswith("READY balancer "), f"expected READY, got {line!r}"
+        self.pid = int(line.rpartition("pid=")[2])
+        until(lambda: not alive([old]), "the old process to exit")
+
+    def end(self, number):
+        assert alive([self.pid]), "it has exited"
+        os.kill(self.pid, number)
+        until(lambda: not alive([self.pid]), "the balancer to exit")
+        with self.process.stdout:
+            return self.process.wait(WAIT_SECONDS_MAX)
+
+    def crash(self):
+        self.end(signal.SIGKILL)
+        self.start()
+
+    def stop(self):
+        assert self.end(signal.SIGTERM) == 0
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        """Kills a successor that a failed test has left, because it is no descendant of the test."""
+        for pid in alive(filter(None, [self.pid])):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
 
     def request(self, number):
         """Uses a new connection each time, so that the certificate is verified."""
@@ -81,7 +126,7 @@ class Website(Service):
         ]
 
     def kill_replica(self):
-        replicas = [pid for pid in descendants(self.process.pid) if command_of(pid)[1:2] == ["replica"]]
+        replicas = [pid for pid in descendants(self.supervisor) if command_of(pid)[1:2] == ["replica"]]
         os.kill(replicas[0], signal.SIGKILL)
 
     def load_words(self):
