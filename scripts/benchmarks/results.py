@@ -11,9 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from statistics import geometric_mean, median
 
-from benchmarks import chart
-from benchmarks.ratios import INVALID, PER_CPU_SECOND, PER_SECOND, Figure, Sample, change, figures, medians, number
-from benchmarks.rows import NAMES, SENTENCES, SUMMARY, dht_bounds
+from benchmarks.ratios import INVALID, PER_CPU_SECOND, Figure, Sample, change, figures, medians, number
+from benchmarks.rows import NAMES, SUMMARY, dht_bounds
 from benchmarks.tools import Unusable
 
 FOLDER = "bench-results/headline"
@@ -27,9 +26,12 @@ COMMANDS = "Many commands of dht"
 SECTIONS = {
     "runtime-": "The runtime beside other runtimes",
     "-epoll-": "Without io_uring",
+    "-drivers-": "Without io_uring",
     "dht-command-": COMMANDS,
     "balancer-site-": "A whole site on balancer",
 }
+# The number of losses that the README names.
+LOSSES_SHOWN = 4
 # A run needs at least this many rounds to be compared with another, or to be recorded as an experiment, which has medians.
 ROUNDS_MIN = 3
 # The rounds that a published interval or a verdict needs. With fewer restarts, their spread is too uncertain.
@@ -145,7 +147,8 @@ def ratios_table(run: Run, has_titles: bool) -> str:
         label = label_of(name, result, has_titles)
         for unit, figure in result.figures.items():
             invalid = f"{figure.invalid} of {sum(map(len, result.samples.values()))}" if figure.invalid else ""
-            text += line(label, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}", figure, invalid)
+            ratio = figure.verdict() if has_titles else figure
+            text += line(label, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}", ratio, invalid)
             label = ""
     header = "| row | unit | ours | best peer | ratio (95 % interval) | invalid |\n|---|---|--:|---|--:|--:|\n"
     return text and header + text
@@ -342,25 +345,23 @@ def renew(root: Path) -> None:
     summarize(run, root)
 
 
-def main_figure(result: Result) -> tuple[str, Figure]:
-    """Returns the rate with its unit, or the first figure of a row that measures no rate."""
-    unit = PER_SECOND if PER_SECOND in result.figures else next(iter(result.figures))
-    return unit, result.figures[unit]
-
-
 def summarize(run: Run, root: Path) -> None:
-    """Writes the README's results and its chart."""
-    rows = {title: main_figure(run[name]) for name, title in SUMMARY.items() if name in run}
-    if not rows:
-        return
-    title = "Ringwise beside the best peer"
-    (root / FOLDER / "summary.svg").write_text(chart.comparisons(title, rows))
-    block = ""
-    for name in (name for name in SENTENCES if name in run):
-        _, figure = main_figure(run[name])
-        block += (
-            f"- {SENTENCES[name].format(ours=number(figure.ours), peer=figure.peer, theirs=number(figure.theirs))}\n"
-        )
-    block += f"\n![{title}]({FOLDER}/summary.svg)\n\n[Benchmarks](docs/benchmarks.md) has all rows, including "
-    block += "[those that we lose](docs/benchmarks.md#where-a-peer-is-better), and the machine and command.\n"
+    """Writes the README's table, and the largest losses among all rows."""
+    block = line("load", "unit", "Ringwise", "best peer", "ratio (95 % interval)") + "|---|---|--:|---|--:|\n"
+    for name in (name for name in SUMMARY if name in run):
+        for index, (unit, figure) in enumerate(run[name].figures.items()):
+            theirs = f"{number(figure.theirs)}, {figure.peer}"
+            block += line("" if index else SUMMARY[name], unit, number(figure.ours), theirs, figure.verdict())
+    lost = {name: found for name, result in run.items() if (found := worst_loss(result))}
+    block += f"\n[A peer is better](docs/benchmarks.md#where-a-peer-is-better) in {len(lost)} of the {len(run)} rows of the run."
+    block += " These are the largest losses:\n\n" if lost else "\n"
+    for name in sorted(lost, key=lambda name: lost[name][1].ratio)[:LOSSES_SHOWN]:
+        unit, figure = lost[name]
+        block += f"- {run[name].program}, {run[name].title}: a ratio of {figure.ratio:.2f} {unit} to {figure.peer}.\n"
     replace_block(root / "README.md", block)
+
+
+def worst_loss(result: Result) -> tuple[str, Figure] | None:
+    """Returns the unit and the figure of the lowest ratio whose whole interval is below 1."""
+    lost = [(unit, figure) for unit, figure in result.figures.items() if figure.is_loss()]
+    return min(lost, key=lambda each: each[1].ratio, default=None)

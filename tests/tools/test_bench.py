@@ -189,9 +189,20 @@ def test_recording_some_rows_keeps_the_others(root):
     results.record({"dht-default-get": dataclasses.replace(result([777] * 3), commit="def456")}, root)
     page = (root / "docs/benchmarks.md").read_text()
     assert all(text in page for text in ["abc123", "def456", "| 125 |", "| 777 |"])
-    assert "def456" not in (root / "README.md").read_text()
-    labels = "|".join(ElementTree.parse(root / results.FOLDER / "summary.svg").getroot().itertext())
-    assert all(text in labels for text in ["7.77 (", "|777 per ", "|100 per "]), labels
+    assert "| per second | 777 | 100, Valkey | 7.77 (" in (root / "README.md").read_text()
+
+
+def test_readme_claims_only_clear_differences_and_names_the_largest_losses(root):
+    run = {"dht-default-get": result([90, 120, 160]), "dht-default-get16": result([80, 81, 82])}
+    run |= {
+        "dht-log-set": dataclasses.replace(result([50, 51, 52]), title="SET"),
+        "dht-core-get": result([20, 50, 125]),
+    }
+    results.record(run, root)
+    readme = (root / "README.md").read_text()
+    assert "| 120 | 100, Valkey | level (" in readme and "| 81.0 | 100, Valkey | 0.81 (" in readme
+    assert "in 2 of the 4 rows" in readme
+    assert readme.index("dht, SET: a ratio of 0.51 per second") < readme.index("dht, GET: a ratio of 0.81 per second")
 
 
 def test_profile_is_published_with_its_flame_graph(root, tmp_path):

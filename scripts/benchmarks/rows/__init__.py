@@ -40,31 +40,21 @@ HEADLINE = [
 ]
 for headline in HEADLINE:
     ROWS[headline].tier = Tier.HEADLINE
-# The rows of the README's chart, with their titles.
+# The rows of the README's table, with their titles. They are chosen before a run, so that the README cannot show only wins.
 SUMMARY = {
-    "runtime-echo-1": "The runtime: echo on one connection",
-    "runtime-http-10000": "The runtime: hyper with 10,000 connections on one core",
-    "dht-default-get": "dht: GET from 50 connections",
-    "dht-default-get16": "dht: GET from 50 connections, with 16 pipelined requests on each",
-    "dht-ten-thousand": "dht: GET from 10,000 connections on one core",
-    "dht-failover": "dht: failover of three nodes, where Sentinel waits 1 s",
-    "balancer-default-http1": "balancer: proxied HTTP/1.1 requests",
-    "faas-app-sync": "faas: an application's tasks, sent singly, with fsync on both sides",
-}
-# The results that the README states in its text.
-SENTENCES = {
-    "runtime-http-10000": "With 10,000 connections on one core, hyper serves {ours} requests per second on Ringwise, "
-    "and {theirs} on {peer}.",
-    "dht-default-get16": "`dht` answers {ours} pipelined GETs per second, and {peer} {theirs}.",
-    "balancer-default-http1": "`balancer` proxies {ours} requests per second, and {peer} {theirs}.",
-    "faas-app-sync": "`faas` runs {ours} durable tasks per second, and {peer} {theirs}.",
+    "runtime-echo-1": "The runtime: echo, one connection",
+    "runtime-http-10000": "The runtime: hyper, 10,000 connections on one core",
+    "dht-default-get": "`dht`: GET, 50 connections",
+    "dht-default-get16": "`dht`: GET, 50 connections with 16 pipelined requests each",
+    "dht-ten-thousand": "`dht`: GET, 10,000 connections on one core",
+    "dht-drivers-10000": "The same load: io_uring beside our own epoll driver",
+    "balancer-default-http1": "`balancer`: proxied HTTP/1.1 requests",
+    "faas-app-sync": "`faas`: tasks, with fsync on both sides",
 }
 # The patterns of the rows in docs/benchmarks.md.
 PUBLISHED = [
     *HEADLINE,
-    *("runtime-echo-", "runtime-http-", "runtime-proxy-", "runtime-bulk-proxy-", "runtime-receive-4", "runtime-send-4"),
-    *("runtime-small-file-", "runtime-large-file-"),
-    *("dht-ten-thousand", "-epoll-", "dht-command-", "balancer-site-"),
+    *("runtime-", "dht-ten-thousand", "dht-tail-realtime", "-epoll-", "dht-drivers-", "dht-command-", "balancer-site-"),
     *("dht-replicated-", "dht-failover", "balancer-kills", "scheduler-alone", "scheduler-workers", "scheduler-leaders"),
 ]
 PEERS = sorted({tool_of(peer).lower() for setup in SETUPS for peer in setup.contestants[1:]})

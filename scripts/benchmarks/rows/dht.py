@@ -27,6 +27,7 @@ RESTART_KEYS = 500_000
 IDLE_CLIENTS = 10_000
 CACHE_BATCH = 100
 ZIPF_EXPONENT = 0.99
+ON_EPOLL = "dht on epoll"
 OWNERS_PORTS = "dht through the port of each key's core"
 # The maximum rate of each Valkey program with 10,000 connections. It is measured once, so all rounds have the same load.
 VALKEY_RATES: dict[str, float] = {}
@@ -34,6 +35,10 @@ VALKEY_RATES: dict[str, float] = {}
 gets = partial(throughput, options="--mix get=1")
 sets = partial(throughput, options="--mix set=1")
 ten_thousand = partial(throughput, options="--mix get=1 --timeout 30s", connections=10_000, length=6)
+
+
+def store_on_its_driver(bed: Testbed, name: str) -> Server:
+    return (on_epoll(store) if name == ON_EPOLL else store)(bed, name)
 
 
 def checked_gets(bed: Testbed, server: Server, connections: int = 50, depth: int = 1) -> Sample:
@@ -202,6 +207,10 @@ SETUPS = [
     ]),
     Setup("epoll, one core", STORES, on_epoll(store), has_one_core=True, rows=[
         SlowSpecial("dht-epoll-10000", "GET, 10,000 connections", ten_thousand),
+    ]),
+    Setup("io_uring beside our epoll driver, one core", ["dht", ON_EPOLL], store_on_its_driver, has_one_core=True, rows=[
+        Special("dht-drivers-get", "GET", gets),
+        SlowSpecial("dht-drivers-10000", "GET, 10,000 connections", ten_thousand),
     ]),
     Setup("with a log", THREADED_STORES, partial(store, durability="batch"), [
         Row("dht-log-set", "SET", sets),
