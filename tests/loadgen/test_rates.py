@@ -159,7 +159,7 @@ def test_a_number_of_requests_is_not_answered_faster_than_it_was_offered():
 def test_a_closed_loop_names_a_stall_that_its_p99_hides():
     _, output = asyncio.run(measure("resp", f"-n {STALLED_REQUESTS} --warm-up 0s", kind=StallingMock))
     [warning] = json.loads(output)["warnings"]
-    assert warning.startswith("the server stalled for about ") and "--rate" in warning
+    assert warning.startswith("the server seems to have stalled: ") and "--rate" in warning
 
 
 def test_a_sweep_reports_the_rate_of_each_run(tmp_path):

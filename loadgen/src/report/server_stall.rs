@@ -7,6 +7,7 @@
 use crate::measurement::Statistics;
 use crate::options::{format_count, format_micros};
 use crate::plan::Load;
+use hdrhistogram::Histogram;
 
 /// A request has waited for a stall if it took more than this many times the p99, and more than `STALL_MIN_US`.
 const P99_FACTOR: u64 = 5;
@@ -23,25 +24,32 @@ pub(super) fn hidden_stall(load: &Load, stats: &Statistics) -> Option<String> {
     }
     let times = &stats.latencies.undelayed;
     let normal_max_us = STALL_MIN_US.max(P99_FACTOR * times.value_at_quantile(0.99));
-    let (mut requests, mut waited_us) = (0, 0.0);
-    for slow in times.iter_recorded().filter(|each| each.value_iterated_to() > normal_max_us) {
-        requests += slow.count_at_value();
-        waited_us += slow.count_at_value() as f64 * slow.value_iterated_to() as f64;
-    }
+    let (requests, waited) = longer_than(normal_max_us, times);
+    // A long stall of loadgen itself means that the whole machine was frozen, which the verdict reports.
+    let (_, frozen) = longer_than(normal_max_us, &stats.latencies.hiccup);
     let in_flight = (stats.connections as f64 * f64::from(load.pipeline)).max(1.0);
-    // If loadgen was frozen too, the machine has stalled, and the verdict reports that.
-    let stalled = waited_us / 1e6 / in_flight - stats.stalled.as_secs_f64();
-    let share = stalled / stats.measured?.as_secs_f64();
+    let share =
+        (waited / in_flight - frozen.min(stats.stalled.as_secs_f64())) / stats.measured?.as_secs_f64();
     (share > SHARE_MAX).then(|| {
         format!(
-            "the server stalled for about {:.0} % of the run, for up to {} at a time. A closed loop sends nothing during a stall, so the \
-             p99 hides it: only {} of {} requests waited. Use --rate to measure the latency that users would see",
-            share.min(1.0) * 100.0,
-            format_micros(times.max()),
+            "the server seems to have stalled: {} of {} requests took up to {}, and filled about {:.0} % of the run. A closed loop \
+             sends nothing while it waits, so the p99 hides this. Use --rate to measure the latency that users would see",
             format_count(requests),
             format_count(times.len()),
+            format_micros(times.max()),
+            share.min(1.0) * 100.0,
         )
     })
+}
+
+/// Returns how many of the times exceed `limit_us`, and their sum in seconds.
+fn longer_than(limit_us: u64, times: &Histogram<u64>) -> (u64, f64) {
+    let (mut count, mut sum_us) = (0, 0.0);
+    for long in times.iter_recorded().filter(|each| each.value_iterated_to() > limit_us) {
+        count += long.count_at_value();
+        sum_us += long.count_at_value() as f64 * long.value_iterated_to() as f64;
+    }
+    (count, sum_us / 1e6)
 }
 
 #[cfg(test)]
@@ -63,6 +71,7 @@ mod tests {
         for (ms, requests) in times {
             stats.latencies.undelayed.saturating_record_n(ms * 1000, *requests);
         }
+        stats.latencies.hiccup.saturating_record(own_stall_seconds * 1_000_000);
         let warning = hidden_stall(&plan.load, &stats);
         let share =
             warning.as_ref().map(|text| text.split_once("about ").unwrap().1.split_once(" of").unwrap().0);
