@@ -33,7 +33,6 @@ class Driver:
         if not UNINTERRUPTED[0] <= index / rounds < UNINTERRUPTED[1]:
             if index % CRASH_EVERY_ROUNDS == 1:
                 return Action("kills", self.service.crash, is_disruptive=True)
-            # An upgrade also follows the last crash, so the process whose growth is judged has inherited its sockets.
             if index % 2 == 0 and (upgrade := next(self.upgrades, None)):
                 return upgrade
         return next(self.actions)

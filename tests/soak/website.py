@@ -92,6 +92,8 @@ class Website(Service):
 
     def stop(self):
         assert self.end(signal.SIGTERM) == 0
+        # After an upgrade, that status is the first process's. Its successors are no children of the test, but share its log.
+        assert "panic" not in self.process.logged()
 
     def __enter__(self):
         return self
@@ -131,7 +133,8 @@ class Website(Service):
 
     def load_words(self):
         self.loads += 1
-        protocol = ["--http2"] * (self.loads % 2)
+        # Each protocol lasts for two rounds, so that both meet the hot upgrades of every second round.
+        protocol = ["--http2"] * (self.loads // 2 % 2)
         files = ["--tls-ca", self.folder / "root.pem", "--urls", self.folder / "urls"]
         return [f"https://{HOST}/", "--compressed", *files, *protocol]
 
