@@ -6,6 +6,7 @@ to publish its results in the repository, under FOLDER.
 
 import dataclasses
 import json
+import re
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +14,7 @@ from statistics import geometric_mean, median
 
 from benchmarks.ratios import INVALID, PER_CPU_SECOND, Figure, Sample, change, figures, medians, number
 from benchmarks.rows import NAMES, SUMMARY, dht_bounds
+from benchmarks.setups import tool_of
 from benchmarks.tools import Unusable
 
 FOLDER = "bench-results/headline"
@@ -348,16 +350,25 @@ def renew(root: Path) -> None:
 def summarize(run: Run, root: Path) -> None:
     """Writes the README's table, and the largest losses among all rows."""
     block = line("load", "unit", "Ringwise", "best peer", "ratio (95 % interval)") + "|---|---|--:|---|--:|\n"
-    for name in (name for name in SUMMARY if name in run):
-        for index, (unit, figure) in enumerate(run[name].figures.items()):
-            theirs = f"{number(figure.theirs)}, {figure.peer}"
-            block += line("" if index else SUMMARY[name], unit, number(figure.ours), theirs, figure.verdict())
-    lost = {name: found for name, result in run.items() if (found := worst_loss(result))}
-    block += f"\n[A peer is better](docs/benchmarks.md#where-a-peer-is-better) in {len(lost)} of the {len(run)} rows of the run."
-    block += " These are the largest losses:\n\n" if lost else "\n"
-    for name in sorted(lost, key=lambda name: lost[name][1].ratio)[:LOSSES_SHOWN]:
-        unit, figure = lost[name]
-        block += f"- {run[name].program}, {run[name].title}: a ratio of {figure.ratio:.2f} {unit} to {figure.peer}.\n"
+    shown = {title: run[name].figures for name, title in SUMMARY.items() if name in run}
+    for title, row in shown.items():
+        for index, (unit, figure) in enumerate(row.items()):
+            ratio = figure.verdict() + (" †" if figure.invalid else "")
+            block += line(
+                "" if index else title, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}", ratio
+            )
+    if any(figure.invalid for row in shown.values() for figure in row.values()):
+        block += "\n† Some measurements were disturbed, or limited by the client.\n"
+    contests = [result for result in run.values() if {tool_of(each) for each in result.samples} - {result.program}]
+    lost = [(result, *found) for result in contests if (found := worst_loss(result))]
+    block += (
+        f"\n[A peer is better](docs/benchmarks.md#where-a-peer-is-better) in {len(lost)} of the {len(contests)} rows"
+    )
+    block += " that have peers." + (" These are the largest losses:\n\n" if lost else "\n")
+    for result, unit, figure in sorted(lost, key=lambda loss: loss[2].ratio)[:LOSSES_SHOWN]:
+        # Of a command with its arguments, only the name is shown.
+        title = re.sub(r"`(\w+) [^`]*`", lambda command: command[1].upper(), result.title)
+        block += f"- {result.program}, {title}: ratio {figure.ratio:.2f} to {figure.peer} ({unit})\n"
     replace_block(root / "README.md", block)
 
 

@@ -202,7 +202,7 @@ def test_readme_claims_only_clear_differences_and_names_the_largest_losses(root)
     readme = (root / "README.md").read_text()
     assert "| 120 | 100, Valkey | level (" in readme and "| 81.0 | 100, Valkey | 0.81 (" in readme
     assert "in 2 of the 4 rows" in readme
-    assert readme.index("dht, SET: a ratio of 0.51 per second") < readme.index("dht, GET: a ratio of 0.81 per second")
+    assert readme.index("dht, SET: ratio 0.51 to Valkey") < readme.index("dht, GET: ratio 0.81 to Valkey")
 
 
 def test_profile_is_published_with_its_flame_graph(root, tmp_path):
