@@ -34,6 +34,10 @@ impl GraphOptions {
         self.family.is_some() || self.units.is_some() || self.seed.is_some() || self.cpu.is_some()
     }
 
+    pub(crate) fn has_cpu(&self) -> bool {
+        self.cpu.is_some()
+    }
+
     pub(crate) fn with_defaults(&self) -> Graph {
         Graph {
             family: self.family.unwrap_or_else(|| family(FAMILY).expect("the default family exists")),

@@ -165,6 +165,9 @@ pub fn main() -> ! {
 }
 
 fn compare(args: &Compare) -> Result<(), ExitError> {
+    if args.graph.has_cpu() {
+        eprintln!("waves compare ignores --cpu, because it gives every unit four CPUs");
+    }
     let Graph { family, units, seed, .. } = args.graph.with_defaults();
     let plan = compare::Scenario { family: family.1, units, tasks: args.tasks, rounds: args.rounds, seed };
     let results = compare::run(&plan, &compare::all_balancers());

@@ -92,6 +92,12 @@ fn compare_prints_a_table_and_writes_a_chart() {
 }
 
 #[test]
+fn compare_reports_that_it_ignores_the_number_of_cpus() {
+    let output = run(PROGRAM, &["compare", "--units", "4", "--rounds", "2", "--cpu", "8"]);
+    assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains("ignores --cpu"));
+}
+
+#[test]
 fn startup_errors_have_a_message_and_a_status() {
     check_refusal(PROGRAM, &["up", "--listen", "0.0.0.0", "--port", "0"], 2, "--insecure-open");
     check_refusal(PROGRAM, &["up", "--port", "0", "--family", "pear"], 2, "barabasi-albert");
