@@ -60,7 +60,7 @@ struct ServiceOptions {
     #[command(flatten)]
     common: ServerOptions,
     /// Where tasks run. In local mode, the service starts workers on this machine. In pull and push mode, it starts none, and tasks
-    /// wait until a `faas worker` connects. In pull mode, workers request tasks. In push mode, the service sends tasks to them
+    /// wait until a `faas worker` connects. Both accept workers of either kind; a worker chooses with its --pull or --push
     #[arg(short, long, env = "RINGWISE_MODE", default_value = "local", value_parser = one_of(MODES))]
     mode: Mode,
     /// Total number of worker slots in local mode. A slot is a process that runs one task at a time [default: the number of CPUs]
