@@ -5,6 +5,7 @@ It prints an HTML figure for the former, and an SVG picture for the latter.
 """
 
 import dataclasses
+import itertools
 import json
 import math
 import sys
@@ -33,16 +34,21 @@ TICKS_MAX = 6
 LABEL_WIDTH = 18
 # The factor by which an axis extends beyond its largest value.
 HEADROOM = 1.06
+# The radius of a dot, and the distance by which curves are moved apart if their dots or whiskers would overlap.
+DOT_RADIUS, SHIFT = 3, 7
 # The number of line colours that the page's stylesheet defines.
 LINE_COLOURS = 6
 LINE_CLASSES = {"Invalid": " refused", "Expected": " expected"}
+# The kinds of lines that have dots, and those whose points are connected. Independent `Samples` are not connected.
+WITH_DOTS, CONNECTED = ("Measured", "Invalid", "Samples"), ("Measured", "Timeline", "Expected")
 MIDDLE = 'text-anchor="middle"'
 # A picture is a file of its own, so it cannot use the stylesheet of a page.
 PICTURE_STYLE = """<style>
 .grid { stroke: #dde1e6 } polyline, circle, .key { stroke: currentColor; stroke-width: 2 } polyline { fill: none }
 circle { fill: currentColor } circle.refused { fill: #fff } .expected { stroke-dasharray: 6 5; stroke-width: 1.5 }
+.whisker { fill: none; stroke: currentColor; stroke-width: 1.2 }
 .c0 { color: #2458c5 } .c1 { color: #b4540a } .c2 { color: #1a7f4b }
-.c3 { color: #8a3ab9 } .c4 { color: #0b7a8c } .c5 { color: #b3266b }
+.c3 { color: #8a3ab9 } .c4 { color: #555b63 } .c5 { color: #b3266b }
 </style>"""
 PICTURE_COLUMNS = 2
 PICTURE_TOP = 60
@@ -143,13 +149,37 @@ class LineChart:
     marks: list[float]
     lines: list[dict[str, Any]]
     events: list[Any] = dataclasses.field(default_factory=list)
+    whiskers: str = ""
 
     def __post_init__(self) -> None:
-        lines = (line | {"points": [point for point in line["points"] if None not in point]} for line in self.lines)
-        self.lines = [line for line in lines if line["points"]]
-        points = [point for line in self.lines for point in line["points"]]
-        self.x = Axis([across for across, _ in points] + self.marks, False, LEFT, RIGHT)
-        self.y = Axis([up for _, up in points], self.is_log, BOTTOM, TOP)
+        def drawable(line: dict[str, Any]) -> dict[str, Any]:
+            return line | {
+                key: [each for each in line.get(key, []) if None not in each] for key in ("points", "ranges")
+            }
+
+        self.lines = [line for line in map(drawable, self.lines) if line["points"]]
+        points = [point for line in self.lines for point in line["points"] + line["ranges"]]
+        self.x = Axis([across for across, *_ in points] + self.marks, False, LEFT, RIGHT)
+        self.y = Axis([up for _, *ups in points for up in ups], self.is_log, BOTTOM, TOP)
+
+    def shifts(self) -> dict[int, float]:
+        """Returns the pixels by which each colour is moved sideways, so that no curve hides another."""
+        spans = [
+            (line["colour"], across, self.y(max(ups)) - DOT_RADIUS, self.y(min(ups)) + DOT_RADIUS)
+            for line in self.lines
+            if line["kind"] in WITH_DOTS
+            for across, *ups in line["points"] + line["ranges"]
+        ]
+        hidden = {
+            colour
+            for (colour, across, top, bottom), other in itertools.permutations(spans, 2)
+            if colour != other[0] and across == other[1] and top <= other[3] and other[2] <= bottom
+        }
+        return {colour: SHIFT * (index - (len(hidden) - 1) / 2) for index, colour in enumerate(sorted(hidden))}
+
+    def remark(self) -> str:
+        """Returns the legend's explanation of the whiskers, or an empty string if there are none."""
+        return f"whiskers: {self.whiskers}" * any(line["ranges"] for line in self.lines)
 
     def axes(self) -> Iterator[str]:
         x, y = self.x, self.y
@@ -173,18 +203,27 @@ class LineChart:
             free_from = max(start, free_from) + LABEL_WIDTH
 
     def curves(self) -> Iterator[str]:
-        x, y = self.x, self.y
+        y, shifts = self.y, self.shifts()
         for line in self.lines:
-            if line["kind"] != "Invalid":
-                places = " ".join(f"{x(across):.1f},{y(up):.1f}" for across, up in line["points"])
-                yield f'<polyline class="{style(line)}" points="{places}"/>'
-            for across, up in line["points"] if line["kind"] in ("Measured", "Invalid") else []:
+            shift = shifts.get(line["colour"], 0) if line["kind"] in WITH_DOTS else 0
+            for across, low, high in line["ranges"]:
+                start, top = f"{self.x(across) + shift - DOT_RADIUS:.1f},{y(low):.1f}", f"{y(high):.1f}"
+                path = f"M{start}h{2 * DOT_RADIUS}h-{DOT_RADIUS}V{top}h-{DOT_RADIUS}h{2 * DOT_RADIUS}"
+                yield f'<path class="whisker {style(line)}" d="{path}"/>'
+            if line["kind"] in CONNECTED:
+                places = " ".join(f"{self.x(across) + shift:.1f},{y(up):.1f}" for across, up in line["points"])
+                # Of two curves at the same height, the one that is drawn first is wider, so that its edges show.
+                width = f' style="stroke-width: {2.4 - math.copysign(0.9, shift):.1f}"' if shift else ""
+                yield f'<polyline class="{style(line)}" points="{places}"{width}/>'
+            for across, up in line["points"] if line["kind"] in WITH_DOTS else []:
+                place = f'cx="{self.x(across) + shift:.1f}" cy="{y(up):.1f}" r="{DOT_RADIUS}"'
                 tooltip = f"<title>{escape(line['name'])}, {short(across)}: {short(up)}</title>"
-                yield f'<circle class="{style(line)}" cx="{x(across):.1f}" cy="{y(up):.1f}" r="4">{tooltip}</circle>'
+                yield f'<circle class="{style(line)}" {place}>{tooltip}</circle>'
 
     def figure(self) -> str:
         """Returns an HTML figure with the chart and its legend. The colours come from the page's stylesheet."""
         keys = "".join(f'<span><i class="{style(line)}"></i>{escape(line["name"])}</span>' for line in self.lines)
+        keys += f"<span>{escape(self.remark())}</span>" * bool(self.remark())
         title = escape(f"{self.y_label} over {self.x_label}")
         head = f'<svg class="chart" viewBox="0 0 {LINES_WIDTH} {LINES_HEIGHT}" role="img" aria-label="{title}">'
         caption = f'<figcaption class="key"><b>{escape(self.y_label)}</b>{keys}</figcaption>'
@@ -195,16 +234,18 @@ class LineChart:
     def legend(self) -> Iterator[str]:
         for index, line in enumerate(self.lines):
             y = LINES_HEIGHT + LEGEND_LINE_HEIGHT * (index + 0.5)
-            if line["kind"] == "Invalid":
-                yield f'<circle class="{style(line)}" cx="{LEFT + 11}" cy="{y}" r="4"/>'
+            if line["kind"] not in CONNECTED:
+                yield f'<circle class="{style(line)}" cx="{LEFT + 11}" cy="{y}" r="{DOT_RADIUS}"/>'
             else:
                 yield f'<line class="key {style(line)}" x1="{LEFT}" x2="{LEFT + 22}" y1="{y}" y2="{y}"/>'
             yield text(LEFT + 30, y + 4, line["name"])
+        if remark := self.remark():
+            yield text(LEFT, LINES_HEIGHT + LEGEND_LINE_HEIGHT * (len(self.lines) + 0.5) + 4, remark, 'fill="#555b63"')
 
 
 def picture(title: str, charts: list[LineChart]) -> str:
     """Returns the SVG text of line charts side by side, each with its legend."""
-    row_height = PICTURE_TOP + LINES_HEIGHT + LEGEND_LINE_HEIGHT * max(len(chart.lines) for chart in charts)
+    row_height = PICTURE_TOP + LINES_HEIGHT + LEGEND_LINE_HEIGHT * max(len(chart.lines) + 1 for chart in charts)
     height = row_height * math.ceil(len(charts) / PICTURE_COLUMNS) + LEGEND_LINE_HEIGHT
     parts = [PICTURE_STYLE, box(0, 0, WIDTH, height, "#fff"), text(12, 24, title, 'font-size="16" font-weight="bold"')]
     for index, chart in enumerate(charts):

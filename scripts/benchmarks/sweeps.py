@@ -78,7 +78,7 @@ def by_round(run: results.Run, names: Container[str] | None = None) -> Curves:
 
 @dataclasses.dataclass
 class Panel:
-    """One chart of a picture. It shows the median of the rounds, and marks a point if most of them are invalid."""
+    """One chart of a picture. It shows the median and the range of the rounds, and marks mostly invalid points."""
 
     title: str
     curves: Callable[[results.Run], Curves]
@@ -86,18 +86,27 @@ class Panel:
     value: str | Callable[[Sample], float]
     is_log: bool = False
 
+    def values(self, samples: list[Sample]) -> list[float]:
+        return [self.value(sample) if callable(self.value) else float(sample[self.value]) for sample in samples]
+
     def median(self, samples: list[Sample]) -> float:
-        return median(self.value(sample) if callable(self.value) else float(sample[self.value]) for sample in samples)
+        return median(self.values(samples))
+
+    def lines(self, name: str, curve: list[Point]) -> list[dict[str, Any]]:
+        """Returns the lines that show one curve, without their colour."""
+        places = [(value, self.median(samples)) for value, samples in curve]
+        invalid = [place for place, (_, samples) in zip(places, curve, strict=True) if is_invalid(samples)]
+        ranges = [(value, min(self.values(each)), max(self.values(each))) for value, each in curve if len(each) > 1]
+        return [
+            {"name": name, "kind": "Measured", "points": places, "ranges": ranges},
+            {"name": f"{name}, invalid", "kind": "Invalid", "points": invalid},
+        ]
 
     def chart(self, run: results.Run, x_label: str) -> chart.LineChart:
-        lines, marks = [], set()
-        for colour, (name, curve) in enumerate(self.curves(run).items()):
-            places = [(value, self.median(samples)) for value, samples in curve]
-            invalid = [place for place, (_, samples) in zip(places, curve, strict=True) if is_invalid(samples)]
-            lines.append({"name": name, "colour": colour, "kind": "Measured", "points": places})
-            lines.append({"name": f"{name}, invalid", "colour": colour, "kind": "Invalid", "points": invalid})
-            marks |= {value for value, _ in curve}
-        return chart.LineChart(x_label, self.title, self.is_log, sorted(marks), lines)
+        curves = self.curves(run)
+        lines = [line | {"colour": colour} for colour, each in enumerate(curves.items()) for line in self.lines(*each)]
+        marks: list[float] = sorted({value for curve in curves.values() for value, _ in curve})
+        return chart.LineChart(x_label, self.title, self.is_log, marks, lines, whiskers="lowest to highest round")
 
     def table(self, run: results.Run, x_label: str) -> str:
         curves = self.curves(run)
@@ -106,6 +115,16 @@ class Panel:
             cells = (number(self.median(samples)) + " (invalid)" * is_invalid(samples) for _, samples in row)
             text += results.line(f"{row[0][0]:,}", *cells)
         return f"{self.title}:\n{results.aligned(text)}"
+
+
+class RoundsPanel(Panel):
+    """A chart with a dot for each round, and a line at their median. The rounds are independent, so no line joins them."""
+
+    def lines(self, name: str, curve: list[Point]) -> list[dict[str, Any]]:
+        dots, invalid = super().lines(name, curve)
+        middle = median(up for _, up in dots["points"])
+        ends = [(curve[0][0], middle), (curve[-1][0], middle)]
+        return [dots | {"kind": "Samples"}, invalid, {"name": "median", "kind": "Expected", "points": ends}]
 
 
 def is_invalid(samples: list[Sample]) -> bool:

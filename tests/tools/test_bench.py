@@ -261,6 +261,17 @@ def test_point_of_a_sweep_is_the_median_and_is_invalid_if_most_rounds_are():
     run = {"GET: 1": point(1, 2, -90), "GET: 2": point(-3, -4, 5)}
     measured, invalid = sweeps.Panel("latency", sweeps.by_row, "ms").chart(run, "cores").lines
     assert (measured["points"], invalid["points"]) == ([(1, 2), (2, 4)], [(2, 4)])
+    assert measured["ranges"] == [(1, 1, 90), (2, 3, 5)]
+
+
+@pytest.mark.parametrize(("low", "places"), [(9, 2), (1, 4)], ids=["apart", "overlapping"])
+def test_curves_are_moved_apart_only_if_they_overlap(low, places):
+    lower = {"name": "a", "colour": 0, "kind": "Measured", "points": [(1, 1), (2, 1)]}
+    upper = lower | {"colour": 1, "points": [(1, 10), (2, 10)], "ranges": [(1, low, 20)]}
+    drawn = chart.LineChart("x", "y", False, [], [lower, upper], whiskers="rounds")
+    picture = ElementTree.fromstring(chart.picture("title", [drawn]))
+    assert len({dot.get("cx") for dot in picture.findall(".//{*}circle")}) == places
+    assert len(picture.findall(".//{*}path")) == 1 and drawn.y.high > 20
 
 
 def test_row_without_a_peer_is_recorded_with_its_medians(root):
