@@ -35,6 +35,12 @@ load = {{ by = "loadgen", options = {{ connections = 3, rate = "20", duration = 
 step = [{{ nodes = 3 }}]
 event = [{{ second = 0.5, what = "kill", node = 2 }}, {{ second = 1, what = "restart", node = 2 }}]
 """
+ROUNDS = """
+question = "Are the steps repeated?"
+rounds = 2
+load = { by = "client", count = 100 }
+step = [{ nodes = 1, clients = 1 }, { nodes = 1, clients = 2 }]
+"""
 SHARDS = """
 question = "Does the cluster change under load?"
 load = { by = "loadgen", options = { connections = 2, rate = "50", keys = 100, duration = "4s" } }
@@ -127,6 +133,15 @@ def test_options_set_the_sizes_of_the_classic_experiment(scale, tmp_path):
     steps = steps_in(tmp_path)
     assert [(step["nodes"], step["operations"][0]["count"]) for step in steps] == [(2, 100), (2, 200)]
     assert "scripts/scale dht --nodes=2 " in (tmp_path / "report.html").read_text()
+
+
+def test_rounds_repeat_the_steps_and_give_whiskers(scale, tmp_path):
+    scenario = tmp_path / "rounds.toml"
+    scenario.write_text(ROUNDS)
+    scale("run", scenario, "--program", DHT, "--commit=0123abc", "--save", tmp_path)
+    assert [step["clients"] for step in steps_in(tmp_path)] == [1, 2, 1, 2]
+    assert "Commit 0123abc," in (tmp_path / "report.html").read_text()
+    assert "whiskers: lowest to highest round" in ElementTree.parse(tmp_path / "charts.svg").getroot().itertext()
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 //! request in flight. All clients start a phase together, and the phase ends when the last client finishes. The rate of a phase is
 //! therefore the real combined throughput.
 
+use crate::record::counted;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Instant;
@@ -70,7 +71,7 @@ impl Round {
         let phases = PHASES.iter().zip(&self.phases);
         let summaries =
             phases.map(|(verb, phase)| format!("{verb} {:.0}/s at {:.3} ms", phase.rate(), phase.average_ms));
-        format!("{} clients: {}", self.clients, summaries.collect::<Vec<_>>().join(", "))
+        format!("{}: {}", counted(self.clients, "client"), summaries.collect::<Vec<_>>().join(", "))
     }
 }
 

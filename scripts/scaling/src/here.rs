@@ -8,6 +8,7 @@
 
 use super::machine::{CleanupGuard, Machine, Provider, Role, Wanted};
 use crate::process::{allowed_cores, output, require, with_parent_death_signal};
+use crate::record::counted;
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -69,6 +70,10 @@ pub(crate) fn cpu_limit(wanted: &Wanted) -> String {
         groups().is_some_and(|groups| inside().map_or_else(is_root, |tag| groups.join(tag).is_dir()));
     match share(wanted, allowed_cores().len()) {
         None => "Each node has its own CPUs.".to_owned(),
+        Some(_) if wanted.without_quotas => {
+            let processors = for_servers(wanted, allowed_cores().len());
+            format!("The nodes share {} without quotas.", counted(processors, "CPU"))
+        }
         Some(share) if has_cgroup => format!("Each node is limited to {:.1} % of a CPU in every step.", share * 100.0),
         Some(_) => "The nodes share CPUs without quotas, so more nodes add no capacity. Quotas need root and cgroups.".to_owned(),
     }
@@ -149,7 +154,7 @@ impl Provider for Here {
         let made = wanted.roles().enumerate().map(|(number, (role, of_role))| {
             let (name, is_node) = (format!("{role}-{of_role}"), role == Role::Node);
             let group = match (groups().map(|groups| groups.join(&wanted.tag)), share) {
-                (Some(group), Some(share)) if is_node && group.is_dir() => {
+                (Some(group), Some(share)) if is_node && !wanted.without_quotas && group.is_dir() => {
                     Some(limited_cgroup(&group, &name, share)?)
                 }
                 _ => None,

@@ -30,6 +30,8 @@ pub(crate) struct Wanted {
     pub(crate) clients: usize,
     /// If nodes share the CPUs of one machine, the largest quota of a node, in per cent of a CPU.
     pub(crate) quota_percent: Option<NonZeroU8>,
+    /// Whether the scenario has `quotas = false`.
+    pub(crate) without_quotas: bool,
 }
 
 named! {

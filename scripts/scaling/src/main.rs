@@ -47,7 +47,7 @@ const CALLER_DIRECTORY: &str = "RINGWISE_SCALE_FROM";
 /// The action to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Action {
-    /// Run the scenario `classic` with the sizes of --nodes, --cores-each, --clients and --count
+    /// Run one round of the scenario `classic` with the sizes of --nodes, --cores-each, --clients and --count
     Dht,
     /// Run a scenario, given as a file or a name in scripts/scenarios, on the machines of --on
     Run,
@@ -94,7 +94,7 @@ struct Options {
     /// Cores per node
     #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     cores_each: u16,
-    /// Concurrent clients in each round; at most 9, because the first digit of a key identifies its client
+    /// Concurrent clients in each step; at most 9, because the first digit of a key identifies its client
     #[arg(long, value_delimiter = ',', default_values_t = [1, 2, 4, 8], value_parser = clap::value_parser!(u16).range(1..=9))]
     clients: Vec<u16>,
     /// Operations of each kind per client
@@ -118,6 +118,9 @@ struct Options {
     /// The binary to run instead of building one
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
+    /// The commit from which --program was built, for the report
+    #[arg(long, value_name = "ID", requires = "program")]
+    commit: Option<String>,
 }
 
 fn main() -> ExitCode {
@@ -170,7 +173,7 @@ fn run(root: &Path, options: &Options) -> Result<(), String> {
 }
 
 impl Options {
-    /// Returns the scenario `classic` with the sizes that the options give.
+    /// Returns one round of the scenario `classic` with the sizes that the options give.
     fn classic(&self, root: &Path) -> Result<Scenario, String> {
         let step = |clients: &u16| Size {
             nodes: usize::from(self.nodes),
@@ -182,6 +185,7 @@ impl Options {
             placement: self.placement.to_string(),
             load: Load::Client { count: self.count, value_size: self.value_size },
             steps: self.clients.iter().map(step).collect(),
+            rounds: 1,
             ..Scenario::read(root, "classic")?
         };
         scenario.check().map(|()| scenario)

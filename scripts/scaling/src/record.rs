@@ -31,14 +31,20 @@ impl fmt::Display for Table {
     }
 }
 
-/// Describes the command, commit, date and machine of this run in one line.
-pub(crate) fn environment(root: &Path, load_before: &str) -> String {
+/// Formats a count with its noun: `1 node`, `2 nodes`.
+pub(crate) fn counted(count: usize, name: &str) -> String {
+    format!("{count} {name}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Describes the command, commit, date and machine of this run in one line. The default for `commit` is that of the working tree.
+pub(crate) fn environment(root: &Path, commit: Option<&str>, load_before: &str) -> String {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     // Changes to results and Markdown files do not affect the programs, so they do not count as uncommitted changes.
     let git_status =
         ["status", "--porcelain", "--untracked-files=no", "--", ".", ":!bench-results", ":!*.md"];
     let changes = if output_of("git", &git_status, root).is_empty() { "" } else { " with changes" };
-    let commit = output_of("git", &["rev-parse", "--short=12", "HEAD"], root);
+    let head = || output_of("git", &["rev-parse", "--short=12", "HEAD"], root) + changes;
+    let commit = commit.map_or_else(head, str::to_owned);
     let date = output_of("date", &["-u", "+%Y-%m-%dT%H:%MZ"], root);
     let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let mut pairs = cpuinfo.lines().filter_map(|line| line.split_once(':'));
@@ -48,7 +54,7 @@ pub(crate) fn environment(root: &Path, load_before: &str) -> String {
     let processors = cpuinfo.lines().filter(|line| line.starts_with("processor")).count();
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     format!(
-        "Command: `scripts/scale {}`. Commit {commit}{changes}, {date}. {processor}, {processors} processors, Linux {}. \
+        "Command: `scripts/scale {}`. Commit {commit}, {date}. {processor}, {processors} processors, Linux {}. \
          Load averages {load_before} before, {} after.",
         arguments.join(" "),
         kernel.trim(),

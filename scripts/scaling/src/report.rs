@@ -7,6 +7,7 @@
 mod chart;
 mod curve;
 mod fit;
+mod growth;
 mod page;
 mod published;
 mod recovery;
@@ -125,9 +126,22 @@ mod tests {
         findings.steps[4].time[0].groups.clear();
         let page = page(&findings);
         assert!(page.contains("Peak of 1,000 operations/s with 1 node, 1 core per node and 1 client."));
-        assert_eq!(page.matches("<title>invalid p99").count(), 4);
-        assert_eq!(page.matches("<title>p99").count(), 1);
+        assert_eq!(page.matches("<title>p99, invalid").count(), 4);
+        assert_eq!(page.matches("<title>p99, 1:").count(), 1);
         assert!(!page.contains("other bars"));
+    }
+
+    #[test]
+    fn whiskers_span_the_rounds_or_else_the_seconds() {
+        let ranges = |findings: &Findings| {
+            let [rates, _] = growth::rates_and_latencies(findings, &Over::main(&findings.steps));
+            (rates.whiskers, rates.lines[0].ranges.clone())
+        };
+        let mut findings = findings();
+        findings.steps[4].timeline = vec![5500.0, 5000.0, 6300.0];
+        assert_eq!(ranges(&findings), ("slowest to fastest second", vec![(8.0, 5000.0, 6300.0)]));
+        findings.steps.push(Step { per_second: 800.0, ..findings.steps[0].clone() });
+        assert_eq!(ranges(&findings), ("lowest to highest round", vec![(1.0, 800.0, 1000.0)]));
     }
 
     #[test]

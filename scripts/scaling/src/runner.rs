@@ -61,6 +61,7 @@ struct Run<'a> {
     root: &'a Path,
     scenario: &'a Scenario,
     on: &'a str,
+    commit: Option<&'a str>,
     program: PathBuf,
     loadgen: PathBuf,
     folder: PathBuf,
@@ -88,6 +89,7 @@ impl<'a> Run<'a> {
             root,
             scenario,
             on: &options.on,
+            commit: options.commit.as_deref(),
             program,
             loadgen,
             folder,
@@ -107,7 +109,7 @@ impl<'a> Run<'a> {
         }
         let prepared = prepare::all(self.machines, self.scenario, &files);
         let steps = prepared.and_then(|machines| {
-            let steps = self.scenario.steps.iter().enumerate();
+            let steps = (0..self.scenario.rounds).flat_map(|_| &self.scenario.steps).enumerate();
             let steps = steps.map(|(number, size)| self.step(number, *size, &password));
             Ok((machines, steps.collect::<Result<Vec<Step>, String>>()?))
         });
@@ -117,7 +119,7 @@ impl<'a> Run<'a> {
             scenario: self.scenario.name.clone(),
             question: self.scenario.question.clone(),
             on: self.on.to_owned(),
-            environment: environment(self.root, load_before),
+            environment: environment(self.root, self.commit, load_before),
             cpu_limit: (self.on == "here").then(|| here::cpu_limit(&self.scenario.wanted(""))),
             machines,
             steps,

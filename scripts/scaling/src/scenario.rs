@@ -45,12 +45,19 @@ pub(crate) struct Scenario {
     pub(crate) load: Load,
     #[serde(rename = "step")]
     pub(crate) steps: Vec<Size>,
+    /// How often the whole list of steps is measured. The charts show the median and the range of the rounds.
+    #[serde(default = "one")]
+    pub(crate) rounds: usize,
     /// The events, such as killing a node, sorted by time. Every step applies all of them.
     #[serde(default, rename = "event")]
     pub(crate) events: Vec<Planned>,
     /// Whether to profile every node for flame graphs. Profiling adds a few percent of overhead.
     #[serde(default)]
     pub(crate) flame_graphs: bool,
+    /// Whether nodes that share the CPUs of one machine get equal CPU quotas. Without quotas, a further node adds no capacity, so they
+    /// are needed only to compare different numbers of nodes.
+    #[serde(default = "yes")]
+    pub(crate) quotas: bool,
     /// If nodes share the CPUs of one machine, the largest quota of a node, in per cent of a CPU. A small quota keeps the load generator
     /// from becoming the bottleneck.
     pub(crate) quota_percent: Option<NonZeroU8>,
@@ -148,6 +155,10 @@ fn one() -> usize {
     1
 }
 
+fn yes() -> bool {
+    true
+}
+
 fn one_core() -> u16 {
     1
 }
@@ -187,6 +198,12 @@ impl Scenario {
                 "a scenario needs at least one [[step]], and nodes, clients and cores must be at least 1"
                     .to_owned(),
             );
+        }
+        if self.rounds == 0 {
+            return Err("`rounds` must be at least 1".to_owned());
+        }
+        if !self.quotas && self.quota_percent.is_some() {
+            return Err("`quota_percent` has no effect with `quotas = false`; remove one of them".to_owned());
         }
         if let Load::Client { count, .. } = self.load
             && (count == 0 || count > COUNT_MAX || self.steps.iter().any(|step| step.clients > 9))
@@ -254,6 +271,7 @@ impl Scenario {
             cores: self.steps.iter().map(|step| step.cores).max().unwrap_or(0),
             has_front: self.program.has_front(),
             clients: self.steps.iter().map(|step| step.clients).max().unwrap_or(0),
+            without_quotas: !self.quotas,
             quota_percent: self.quota_percent,
         }
     }
@@ -282,6 +300,9 @@ mod tests {
     fn invalid_scenarios_are_refused() {
         assert!(parse("step = []\n").is_err());
         assert!(parse("[[step]]\nnodes = 0\n").is_err());
+        assert!(parse("rounds = 0\n[[step]]\nnodes = 1\n").is_err_and(|why| why.contains("at least 1")));
+        let quota = "quotas = false\nquota_percent = 5\n[[step]]\nnodes = 1\n";
+        assert!(parse(quota).is_err_and(|why| why.contains("has no effect")));
         assert!(parse("[[step]]\nnodes = 1\nclients = 10\n").is_err());
         let loadgen = |placement: &str| {
             let text =

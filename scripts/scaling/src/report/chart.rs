@@ -18,6 +18,8 @@ pub(super) struct Chart {
     pub(super) lines: Vec<Line>,
     /// The events to mark on the chart. Each has a range on the x axis and a label.
     pub(super) events: Vec<(Range<f64>, String)>,
+    /// The meaning of the whiskers, for the legend.
+    pub(super) whiskers: &'static str,
 }
 
 #[derive(Serialize)]
@@ -26,6 +28,15 @@ pub(super) struct Line {
     pub(super) colour: usize,
     pub(super) kind: Kind,
     pub(super) points: Vec<(f64, f64)>,
+    /// The whiskers. Each has a place on the x axis, a lowest value and a highest value.
+    pub(super) ranges: Vec<(f64, f64, f64)>,
+}
+
+impl Line {
+    /// Returns a line without whiskers.
+    pub(super) fn new(name: String, colour: usize, kind: Kind, points: Vec<(f64, f64)>) -> Self {
+        Self { name, colour, kind, points, ranges: Vec::new() }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
@@ -113,8 +124,7 @@ mod tests {
 
     #[test]
     fn names_are_escaped() {
-        let line =
-            Line { name: "<script>".into(), colour: 0, kind: Kind::Measured, points: vec![(1.0, 2.0)] };
+        let line = Line::new("<script>".into(), 0, Kind::Measured, vec![(1.0, 2.0)]);
         let events = vec![(1.0..1.0, "a&b".to_owned())];
         let chart = Chart {
             x_label: "\"x\"".into(),
@@ -123,6 +133,7 @@ mod tests {
             marks: vec![1.0],
             lines: vec![line],
             events,
+            whiskers: "",
         };
         let text = chart.draw().expect("the chart should be drawn");
         assert!(

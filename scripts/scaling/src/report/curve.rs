@@ -7,6 +7,7 @@
 use super::super::findings::Step;
 use super::fit::Fit;
 use crate::named::named;
+use crate::record::counted;
 use std::collections::BTreeMap;
 
 named! {
@@ -78,11 +79,6 @@ fn in_common(over: Over, common: [usize; 3]) -> String {
     known.map(|(count, name)| counted(count, name)).collect::<Vec<_>>().join(", ")
 }
 
-/// Formats a count with its noun: `1 node`, `2 nodes`.
-pub(super) fn counted(count: usize, name: &str) -> String {
-    format!("{count} {name}{}", if count == 1 { "" } else { "s" })
-}
-
 impl Curve<'_> {
     fn first_n(&self) -> f64 {
         self.steps.first().map_or(0.0, |step| self.over.of(step))
@@ -92,30 +88,47 @@ impl Curve<'_> {
         self.steps.last().map_or(0.0, |step| self.over.of(step))
     }
 
-    /// Returns one point per step: the value of the varying quantity (N) and the operations per second. `valid` selects
-    /// whether the valid steps or the invalid steps are returned.
-    pub(super) fn points(&self, valid: bool) -> Vec<(f64, f64)> {
-        let steps = self.steps.iter().filter(|step| step.doubts.is_empty() == valid);
-        steps.map(|step| (self.over.of(step), step.per_second)).collect()
+    /// Returns each value of the varying quantity (N) with its valid steps, of which there is at most one for each round. If all steps of
+    /// a size are invalid, they are returned instead, so that a chart can show them.
+    pub(super) fn sizes(&self) -> Vec<(f64, Vec<&Step>)> {
+        let sizes = self.steps.chunk_by(|one, other| self.over.of(one) == self.over.of(other));
+        let sizes = sizes.map(|rounds| {
+            let has_valid = rounds.iter().any(|step| step.doubts.is_empty());
+            let shown = rounds.iter().copied().filter(|step| step.doubts.is_empty() == has_valid);
+            (self.over.of(rounds[0]), shown.collect())
+        });
+        sizes.collect()
     }
 
-    /// Returns the throughput that size `n` would reach if throughput grew linearly from the first valid step.
+    /// Returns N and the median of the operations per second for each size that has valid steps.
+    pub(super) fn medians(&self) -> Vec<(f64, f64)> {
+        let valid = self.sizes().into_iter().filter(|(_, steps)| steps[0].doubts.is_empty());
+        valid.filter_map(|(n, steps)| Some((n, median(steps.iter().map(|step| step.per_second))?))).collect()
+    }
+
+    /// Returns the throughput that size `n` would reach if throughput grew linearly from the first valid size.
     pub(super) fn ideal(&self, n: f64) -> Option<f64> {
-        let (first, rate) = *self.points(true).first()?;
+        let (first, rate) = *self.medians().first()?;
         Some(rate * n / first)
     }
 
-    /// Returns a step's throughput as a fraction of the result of `ideal`, or `None` if the step is invalid or if the valid steps all
-    /// have the same size.
-    pub(super) fn share_of_ideal(&self, step: &Step) -> Option<f64> {
-        let ideal = self.ideal(self.over.of(step))?;
-        let has_two_sizes = self.points(true).windows(2).any(|pair| pair[0].0 < pair[1].0);
-        (has_two_sizes && ideal > 0.0 && step.doubts.is_empty()).then(|| step.per_second / ideal)
+    /// Returns `rate` as a fraction of the result of `ideal`, or `None` if the valid steps all have the same size.
+    pub(super) fn share_of_ideal(&self, n: f64, rate: f64) -> Option<f64> {
+        let ideal = self.ideal(n)?;
+        (self.medians().len() > 1 && ideal > 0.0).then(|| rate / ideal)
     }
 
     pub(super) fn fit(&self) -> Option<Fit> {
-        Fit::of(&self.points(true))
+        let valid = self.steps.iter().filter(|step| step.doubts.is_empty());
+        Fit::of(&valid.map(|step| (self.over.of(step), step.per_second)).collect::<Vec<_>>())
     }
+}
+
+/// Returns the median, or `None` if there are no values.
+pub(super) fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    Some(values.get(values.len() / 2)?.midpoint(values[(values.len() - 1) / 2]))
 }
 
 #[cfg(test)]
@@ -152,9 +165,16 @@ mod tests {
         let mut steps = [step(1, 1, 1, 500.0), step(2, 1, 1, 100.0), step(4, 1, 1, 150.0)];
         steps[0].doubts.push("the generator was the limit".to_owned());
         let curves = Over::main(&steps);
-        assert_eq!(curves[0].share_of_ideal(&steps[2]), Some(0.75));
-        assert_eq!(curves[0].share_of_ideal(&steps[0]), None);
-        assert_eq!((curves[0].points(true).len(), curves[0].points(false).len()), (2, 1));
+        assert_eq!(curves[0].share_of_ideal(4.0, 150.0), Some(0.75));
+        assert_eq!(curves[0].medians(), [(2.0, 100.0), (4.0, 150.0)]);
         assert!(curves[0].fit().is_none());
+    }
+
+    #[test]
+    fn point_is_the_median_of_its_valid_rounds() {
+        let rounds = [(1, 30.0), (2, 40.0), (1, 10.0), (2, 900.0), (1, 11.0), (2, 50.0)];
+        let mut steps = rounds.map(|(clients, rate)| step(8, 1, clients, rate));
+        steps[3].doubts.push("machine stalled".to_owned());
+        assert_eq!(Over::main(&steps)[0].medians(), [(1.0, 11.0), (2.0, 45.0)]);
     }
 }

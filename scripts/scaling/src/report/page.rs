@@ -4,6 +4,7 @@
 use super::super::findings::{Findings, Step};
 use super::chart::{self, Chart, Kind, Line, escaped};
 use super::curve::{Curve, Over};
+use super::growth::rates_and_latencies;
 use super::{published, recovery, tables};
 use crate::record::Table;
 use std::fmt::Write as _;
@@ -11,8 +12,6 @@ use std::fmt::Write as _;
 /// The stylesheet that all our pages share.
 const KIT: &str = include_str!("../../../../runtime/web/kit/kit.css");
 const OWN: &str = include_str!("page.css");
-/// The number of segments used to draw a fitted curve.
-const POINTS: u32 = 60;
 
 /// A flame graph's name and SVG.
 pub(super) type Flame = (String, String);
@@ -46,7 +45,7 @@ pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) 
         &(table(&tables::steps(findings, curves)) + &paragraphs("why", &tables::doubts(findings))),
     );
     if let Some(beside) = tables::beside_published(findings) {
-        let note = format!("Published: {}; {}.", published::WHAT, published::HOW);
+        let note = published::NOTE.to_owned();
         text +=
             &panel("Comparison with the published figures", &(table(&beside) + &paragraphs("note", &[note])));
     }
@@ -115,82 +114,17 @@ fn charts(findings: &Findings, curves: &[Curve<'_>]) -> Result<String, String> {
     {
         let over = tables::over(curves);
         let law: Vec<String> = curves.iter().flat_map(tables::law).collect();
-        let rates = rates(curves, tables::is_classic(findings)).draw()? + &paragraphs("note", &law);
+        let [rates, latencies] = rates_and_latencies(findings, curves);
+        let rates = rates.draw()? + &paragraphs("note", &law);
         text += &panel(&format!("Operations per second by {over}"), &rates);
-        text += &panel(&format!("Latency by {over}"), &latencies(curves).draw()?);
+        text += &panel(&format!("Latency by {over}"), &latencies.draw()?);
     }
     Ok(text + "</div>\n")
 }
 
 /// Returns the SVG text of the page's first two charts, for use in other documents.
 pub(super) fn picture(findings: &Findings, curves: &[Curve<'_>]) -> Result<String, String> {
-    chart::picture(&findings.question, &[rates(curves, tables::is_classic(findings)), latencies(curves)])
-}
-
-fn marks(curves: &[Curve<'_>]) -> Vec<f64> {
-    let all = curves.iter().flat_map(|curve| curve.steps.iter().map(|step| curve.over.of(step)));
-    let mut marks: Vec<f64> = all.collect();
-    marks.sort_by(f64::total_cmp);
-    marks.dedup();
-    marks
-}
-
-fn name(curve: &Curve<'_>, what: &str) -> String {
-    if curve.with.is_empty() { what.to_owned() } else { format!("{what}, {}", curve.with) }
-}
-
-fn rates(curves: &[Curve<'_>], is_classic: bool) -> Chart {
-    let mut lines = Vec::new();
-    let mut marks = marks(curves);
-    for (colour, curve) in curves.iter().enumerate() {
-        let line = |what, kind, points| Line { name: name(curve, what), colour, kind, points };
-        lines.push(line("measured", Kind::Measured, curve.points(true)));
-        lines.push(line("invalid", Kind::Invalid, curve.points(false)));
-        if let Some(fit) = curve.fit() {
-            let (first, next) = (curve.points(true)[0].0, curve.last_n() * 2.0);
-            let n = |at: u32| first + (next - first) * f64::from(at) / f64::from(POINTS);
-            let points = (0..=POINTS).map(|at| (n(at), fit.at(n(at)))).collect();
-            lines.push(line("fitted", Kind::Expected, points));
-            marks.push(next);
-        }
-    }
-    // Draw the line for ideal scaling only for the first curve, because more lines would be mistaken for measurements.
-    if let Some((curve, last)) = curves.first().map(|curve| (curve, curve.last_n())) {
-        let points: Vec<_> = [0.0, last].into_iter().filter_map(|n| Some((n, curve.ideal(n)?))).collect();
-        lines.push(Line { name: name(curve, "ideal"), colour: 2, kind: Kind::Expected, points });
-    }
-    if is_classic && tables::over(curves) == Over::Clients {
-        let points = published::RATES.map(|(clients, rate)| (clients as f64, rate)).to_vec();
-        lines.push(Line { name: "published".to_owned(), colour: 3, kind: Kind::Measured, points });
-    }
-    marks.dedup();
-    let x_label = tables::over(curves).to_string();
-    Chart { x_label, y_label: "operations/s", is_log: false, marks, lines, events: Vec::new() }
-}
-
-fn latencies(curves: &[Curve<'_>]) -> Chart {
-    let mut lines = Vec::new();
-    // With several curves, draw only p99 for each. Use the average only if there are no percentiles.
-    let has_p99 = |step: &&Step| tables::slowest_ms(step, |kind| kind.p99_us).is_some();
-    let has_p99 = curves.iter().any(|curve| curve.steps.iter().any(has_p99));
-    let statistics: &[(&str, tables::Latency)] = match (has_p99, curves.len()) {
-        (false, _) => &[("average", |kind| kind.average_us)],
-        (true, 1) => &[("p50", |kind| kind.p50_us), ("p99", |kind| kind.p99_us)],
-        (true, _) => &[("p99", |kind| kind.p99_us)],
-    };
-    let series = curves.iter().flat_map(|curve| statistics.iter().map(move |statistic| (curve, *statistic)));
-    for (colour, (curve, (what, latency))) in series.enumerate() {
-        let points = |valid: bool| {
-            let steps = curve.steps.iter().filter(|step| step.doubts.is_empty() == valid);
-            steps.filter_map(|step| Some((curve.over.of(step), tables::slowest_ms(step, latency)?))).collect()
-        };
-        let line = |what, kind, points| Line { name: name(curve, what), colour, kind, points };
-        let invalid = format!("invalid {what}");
-        lines
-            .extend([line(what, Kind::Measured, points(true)), line(&invalid, Kind::Invalid, points(false))]);
-    }
-    let x_label = tables::over(curves).to_string();
-    Chart { x_label, y_label: "ms", is_log: true, marks: marks(curves), lines, events: Vec::new() }
+    chart::picture(&findings.question, &rates_and_latencies(findings, curves))
 }
 
 /// Renders the CPU usage of each machine.
@@ -236,9 +170,12 @@ fn timeline(step: &Step) -> Result<String, String> {
         (kind, counts)
     });
     let charts = [
-        time_chart(step, "operations/s", vec![("succeeded", step.timeline.clone())]),
-        time_chart(step, "errors/s", errors.collect()),
-        Chart { is_log: true, ..time_chart(step, "ms", vec![("slowest request", step.slowest_ms.clone())]) },
+        time_chart(step, "Operations per second", vec![("succeeded", step.timeline.clone())]),
+        time_chart(step, "Errors per second", errors.collect()),
+        Chart {
+            is_log: true,
+            ..time_chart(step, "Latency in ms", vec![("slowest request", step.slowest_ms.clone())])
+        },
     ];
     let has_points = |chart: &&Chart| chart.lines.iter().any(|line| !line.points.is_empty());
     let charts = charts.iter().filter(has_points).map(Chart::draw).collect::<Result<String, _>>()?;
@@ -257,7 +194,7 @@ fn time_chart(step: &Step, y_label: &'static str, series: Vec<(&str, Vec<f64>)>)
             [second, second + 1].map(|at| (step.timeline_start + at as f64, value))
         };
         let points = values.into_iter().enumerate().flat_map(span).collect();
-        Line { name: name.to_owned(), colour, kind: Kind::Timeline, points }
+        Line::new(name.to_owned(), colour, Kind::Timeline, points)
     });
     let events = step.events.iter().zip(1..);
     Chart {
@@ -266,6 +203,7 @@ fn time_chart(step: &Step, y_label: &'static str, series: Vec<(&str, Vec<f64>)>)
         is_log: false,
         marks: Vec::new(),
         lines: lines.collect(),
+        whiskers: "",
         events: events
             .map(|(event, number)| {
                 (event.second..event.finished.unwrap_or(event.second), format!("{number}"))

@@ -1,12 +1,13 @@
-//! The published figures of the classic experiment, a benchmark of a simple distributed hash table on eight machines.
-//! Reports show them as a baseline.
+//! The published figures of the classic experiment, which come from a course report. Reports show them as a baseline.
 
-/// The setup of the published experiment.
-pub(crate) const HOW: &str = "eight two-core machines on a network, each with one node and one client, and 100,000 \
-                              operations per phase and client";
-/// The published results.
-pub(super) const WHAT: &str = "47 to 54 s per phase with 1, 2, 4 and 8 clients, about 0.5 ms per operation, about 2,000 \
-                               operations/s per client, and 14,800 operations/s in total with 8 clients";
+/// The name of the published figures in a chart's legend.
+pub(super) const NAME: &str = "published: Python on eight EC2 instances";
+/// The origin, the setup and the results of the published experiment.
+pub(super) const NOTE: &str = "The published figures come from a course report on a hash table in Python. It ran on eight EC2 \
+                               c3.large instances, each with one node and one client, and each client sent 100,000 operations \
+                               per phase. A client reached about 2,000 operations/s.";
+/// The published mean latency of an operation, which was about the same for every number of clients.
+pub(super) const LATENCY_MS: f64 = 0.5;
 /// The published total operations per second, by number of clients.
 pub(crate) const RATES: [(usize, f64); 2] = [(1, 2_000.0), (8, 14_800.0)];
 

@@ -7,8 +7,7 @@
 
 use super::super::findings::{ErrorCount, Event, Step};
 use super::chart::figure;
-use super::curve::counted;
-use crate::record::Table;
+use crate::record::{Table, counted};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

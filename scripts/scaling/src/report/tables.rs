@@ -3,10 +3,10 @@
 
 use super::super::findings::{Findings, MachineInfo, Operation, Step};
 use super::chart::figure;
-use super::curve::{Curve, Over, counted};
+use super::curve::{Curve, Over};
 use super::fit::POINTS_MIN;
 use super::{published, recovery};
-use crate::record::Table;
+use crate::record::{Table, counted};
 
 /// Selects a latency statistic of an operation, in µs.
 pub(super) type Latency = fn(&Operation) -> Option<f64>;
@@ -28,7 +28,9 @@ pub(super) fn percent(share: f64) -> String {
 pub(super) fn steps(findings: &Findings, curves: &[Curve<'_>]) -> Table {
     let share = |step: &Step| {
         let curve = curves.iter().find(|curve| curve.steps.iter().any(|other| std::ptr::eq(*other, step)));
-        curve.and_then(|curve| curve.share_of_ideal(step)).map_or_else(|| "–".to_owned(), percent)
+        let curve = curve.filter(|_| step.doubts.is_empty());
+        let share = curve.and_then(|curve| curve.share_of_ideal(curve.over.of(step), step.per_second));
+        share.map_or_else(|| "–".to_owned(), percent)
     };
     let errors = |step: &Step| step.operations.iter().map(|operation| operation.errors).sum::<u64>();
     let mut table = Table::of(
@@ -39,9 +41,9 @@ pub(super) fn steps(findings: &Findings, curves: &[Curve<'_>]) -> Table {
             ("clients", &|step| step.clients.to_string()),
             ("operations/s", &|step| figure(step.per_second)),
             ("scaling efficiency", &share),
-            ("average ms", &|step| or_dash(slowest_ms(step, |kind| kind.average_us))),
-            ("p50 ms", &|step| or_dash(slowest_ms(step, |kind| kind.p50_us))),
-            ("p99 ms", &|step| or_dash(slowest_ms(step, |kind| kind.p99_us))),
+            ("mean latency (ms)", &|step| or_dash(slowest_ms(step, |kind| kind.average_us))),
+            ("p50 (ms)", &|step| or_dash(slowest_ms(step, |kind| kind.p50_us))),
+            ("p99 (ms)", &|step| or_dash(slowest_ms(step, |kind| kind.p99_us))),
             ("errors", &|step| errors(step).to_string()),
             ("verdict", &|step| if step.doubts.is_empty() { "VALID" } else { "INVALID" }.to_owned()),
         ],
@@ -69,8 +71,8 @@ pub(super) fn kinds(findings: &Findings) -> Option<Table> {
                 ("operations", &|(_, kind)| figure(kind.count as f64)),
                 ("seconds", &|(_, kind)| figure(kind.seconds)),
                 ("operations/s", &|(_, kind)| figure(kind.per_second)),
-                ("average ms", &|(_, kind)| or_dash(kind.average_us.map(|us| us / 1000.0))),
-                ("p99 ms", &|(_, kind)| or_dash(kind.p99_us.map(|us| us / 1000.0))),
+                ("mean latency (ms)", &|(_, kind)| or_dash(kind.average_us.map(|us| us / 1000.0))),
+                ("p99 (ms)", &|(_, kind)| or_dash(kind.p99_us.map(|us| us / 1000.0))),
             ],
         )
     })
@@ -78,11 +80,6 @@ pub(super) fn kinds(findings: &Findings) -> Option<Table> {
 
 /// Compares our results with the published figures, if the scenario repeats the experiment that the module `published` describes.
 pub(super) fn beside_published(findings: &Findings) -> Option<Table> {
-    let phases = |step: &Step| {
-        let seconds = || step.operations.iter().map(|kind| kind.seconds);
-        let (least, most) = (seconds().fold(f64::INFINITY, f64::min), seconds().fold(0.0, f64::max));
-        format!("{} to {}", figure(least), figure(most))
-    };
     is_classic(findings).then(|| {
         Table::of(
             &findings.steps,
@@ -90,10 +87,8 @@ pub(super) fn beside_published(findings: &Findings) -> Option<Table> {
                 ("clients", &|step| step.clients.to_string()),
                 ("operations/s", &|step| figure(step.per_second)),
                 ("published operations/s", &|step| or_dash(published::rate(step.clients))),
-                ("seconds per phase", &phases),
-                ("published seconds", &|_| "47 to 54".to_owned()),
-                ("average ms", &|step| or_dash(slowest_ms(step, |kind| kind.average_us))),
-                ("published ms", &|_| "about 0.5".to_owned()),
+                ("mean latency (ms)", &|step| or_dash(slowest_ms(step, |kind| kind.average_us))),
+                ("published latency (ms)", &|_| format!("about {}", published::LATENCY_MS)),
             ],
         )
     })
@@ -144,7 +139,7 @@ pub(super) fn law(curve: &Curve<'_>) -> Vec<String> {
     let (over, with) =
         (curve.over, if curve.with.is_empty() { String::new() } else { format!("{}: ", curve.with) });
     let Some(fit) = curve.fit() else {
-        let count = curve.points(true).len();
+        let count = curve.medians().len();
         return vec![format!(
             "{with}Fitting a curve needs {POINTS_MIN} valid steps with different numbers of {over}; this run has {count}."
         )];
@@ -198,10 +193,10 @@ fn headline(findings: &Findings, curves: &[Curve<'_>]) -> String {
         return "No step is valid; the reasons are below.".to_owned();
     };
     let shares = curves.iter().filter_map(|curve| {
-        let last = curve.steps.iter().rfind(|step| step.doubts.is_empty())?;
-        let share = percent(curve.share_of_ideal(last)?);
+        let (n, rate) = *curve.medians().last()?;
+        let share = percent(curve.share_of_ideal(n, rate)?);
         let with = if curve.with.is_empty() { String::new() } else { format!(" with {}", curve.with) };
-        Some(format!("; {share} scaling efficiency at {} {}{with}", curve.over.of(last), curve.over))
+        Some(format!("; {share} scaling efficiency at {n} {}{with}", curve.over))
     });
     let shares: String = shares.collect();
     format!("Peak of {} operations/s with {}{shares}.", figure(best.per_second), size(best))

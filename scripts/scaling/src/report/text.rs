@@ -1,6 +1,6 @@
 //! Renders the report for the terminal, with aligned tables and text bars instead of charts.
 
-use super::super::findings::{Findings, Step};
+use super::super::findings::Findings;
 use super::curve::Curve;
 use super::{recovery, tables};
 use crate::record::Table;
@@ -24,9 +24,9 @@ pub(super) fn text(findings: &Findings, curves: &[Curve<'_>]) -> String {
     if let Some(table) = tables::beside_published(findings) {
         let _ = write!(
             text,
-            "\nComparison with the published figures ({}):\n{}",
-            super::published::HOW,
-            aligned(&table)
+            "\nComparison with the published figures:\n{}{}\n",
+            aligned(&table),
+            super::published::NOTE
         );
     }
     if let Some(last) = findings.steps.last().filter(|step| !step.time.is_empty()) {
@@ -60,17 +60,16 @@ pub(super) fn text(findings: &Findings, curves: &[Curve<'_>]) -> String {
     text
 }
 
-/// Draws a bar for each valid step (one measurement). The bar shows the step's throughput as a fraction of the throughput under linear
-/// scaling.
+/// Draws a bar for each size with valid steps. The bar shows the throughput as a fraction of the throughput under linear scaling.
 fn bars(curve: &Curve<'_>) -> String {
     let with = if curve.with.is_empty() { String::new() } else { format!(", {}", curve.with) };
-    let bar = |step: &&Step| {
-        let share = curve.share_of_ideal(step)?;
+    let bar = |(n, rate): (f64, f64)| {
+        let share = curve.share_of_ideal(n, rate)?;
         let full = (share.clamp(0.0, 1.0) * BAR).round() as usize;
         let (bar, rest) = ("█".repeat(full), "·".repeat(BAR as usize - full));
-        Some(format!("{:>5} {bar}{rest} {}\n", curve.over.of(step), tables::percent(share)))
+        Some(format!("{n:>5} {bar}{rest} {}\n", tables::percent(share)))
     };
-    let bars: String = curve.steps.iter().filter_map(bar).collect();
+    let bars: String = curve.medians().into_iter().filter_map(bar).collect();
     if bars.is_empty() { bars } else { format!("\nScaling efficiency by {}{with}:\n{bars}", curve.over) }
 }
 
