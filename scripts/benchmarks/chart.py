@@ -13,18 +13,13 @@ from collections.abc import Iterator
 from html import escape
 from typing import Any
 
-from benchmarks.ratios import LOWER_IS_BETTER, Figure, number
-
 # The dimensions of a bar chart, in pixels.
 WIDTH = 880
 PLOT_LEFT = 390
 PLOT_RIGHT = 825
 ROW_HEIGHT = 32
 BAR_HEIGHT = 12
-OUR_COLOUR, PEER_COLOUR = "#5b9bd5", "#b4b9c0"
-# A comparison has a title and two bars, whose labels need room on both sides.
-COMPARISON_HEIGHT = 62
-BAR_LEFT, BAR_LENGTH = 140, 480
+OUR_COLOUR = "#5b9bd5"
 
 # The dimensions of a line chart. It is small and has few labels, so that it is readable on a phone.
 LINES_WIDTH, LINES_HEIGHT = 420, 270
@@ -61,29 +56,6 @@ def text(x: float, y: float, content: str, attributes: str = "") -> str:
 
 def box(x: float, y: float, width: float, height: float, colour: str) -> str:
     return f'<rect x="{x:.1f}" y="{y:.1f}" width="{width:.1f}" height="{height}" fill="{colour}"/>'
-
-
-def comparisons(title: str, rows: dict[str, tuple[str, Figure]]) -> str:
-    """Returns the SVG text of a chart with our figure and the best peer's. `rows` maps titles to a unit and a figure."""
-    bottom = ROW_HEIGHT + COMPARISON_HEIGHT * len(rows)
-    parts = [box(0, 0, WIDTH, bottom + 30, "#fff"), text(12, 22, title, 'font-size="16" font-weight="bold"')]
-    for index, (label, (unit, figure)) in enumerate(rows.items()):
-        top = ROW_HEIGHT + COMPARISON_HEIGHT * index
-        parts.append(box(0, top, WIDTH, COMPARISON_HEIGHT, "#fff" if index % 2 else "#f4f5f7"))
-        parts.append(text(12, top + 17, label + " (less is better)" * (unit in LOWER_IS_BETTER), 'font-weight="bold"'))
-        parts.append(text(WIDTH - 12, top + 17, f"{figure}" + "*" * bool(figure.invalid), 'text-anchor="end"'))
-        contestants = [("Ringwise", figure.ours, OUR_COLOUR), (figure.peer, figure.theirs, PEER_COLOUR)]
-        for y, (name, value, colour) in zip((top + 25, top + 42), contestants, strict=True):
-            length = BAR_LENGTH * value / max(figure.ours, figure.theirs)
-            parts += [
-                text(BAR_LEFT - 8, y + 11, name, 'text-anchor="end"'),
-                box(BAR_LEFT, y, length, BAR_HEIGHT, colour),
-            ]
-            parts.append(text(BAR_LEFT + length + 6, y + 11, f"{number(value)} {unit}"))
-    note = "On the right: how many times better Ringwise is, with the 95 % interval."
-    if any(figure.invalid for _, figure in rows.values()):
-        note += " * Some rounds were disturbed, or limited by the client."
-    return document(title, bottom + 30, [*parts, text(12, bottom + 19, note, 'font-size="11"')])
 
 
 def bars(title: str, groups: dict[str, list[float]]) -> str:

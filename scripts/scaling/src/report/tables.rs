@@ -3,7 +3,7 @@
 
 use super::super::findings::{Findings, MachineInfo, Operation, Step};
 use super::chart::figure;
-use super::curve::{Curve, Over};
+use super::curve::{Curve, Over, median};
 use super::fit::POINTS_MIN;
 use super::{published, recovery};
 use crate::record::{Table, counted};
@@ -188,8 +188,12 @@ pub(super) fn answer(findings: &Findings, curves: &[Curve<'_>]) -> Vec<String> {
 
 /// Summarizes the throughput in one sentence.
 fn headline(findings: &Findings, curves: &[Curve<'_>]) -> String {
-    let counting = findings.steps.iter().filter(|step| step.doubts.is_empty());
-    let Some(best) = counting.max_by(|one, other| one.per_second.total_cmp(&other.per_second)) else {
+    let valid = || findings.steps.iter().filter(|step| step.doubts.is_empty());
+    // As in the charts, the rate of a size is the median of its rounds.
+    let medians = valid().map(size).filter_map(|of| {
+        Some((median(valid().filter(|step| size(step) == of).map(|step| step.per_second))?, of))
+    });
+    let Some((peak, of)) = medians.max_by(|one, other| one.0.total_cmp(&other.0)) else {
         return "No step is valid; the reasons are below.".to_owned();
     };
     let shares = curves.iter().filter_map(|curve| {
@@ -199,7 +203,7 @@ fn headline(findings: &Findings, curves: &[Curve<'_>]) -> String {
         Some(format!("; {share} scaling efficiency at {n} {}{with}", curve.over))
     });
     let shares: String = shares.collect();
-    format!("Peak of {} operations/s with {}{shares}.", figure(best.per_second), size(best))
+    format!("Peak of {} operations/s with {of}{shares}.", figure(peak))
 }
 
 /// Returns the quantity that varies along the curves, for use in titles.
