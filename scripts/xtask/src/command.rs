@@ -1,7 +1,9 @@
 //! Runs programs under a time limit and turns their failures into error messages.
 
+use crate::failure::{explain, truncated};
+use crate::log::Log;
 use std::path::Path;
-use std::process::{Command, ExitStatus};
+use std::process::{Command, ExitStatus, Stdio};
 
 /// The time limit for a build. It allows for a clean build in the background on a slow machine.
 const BUILD_SECONDS_MAX: u32 = 3600;
@@ -15,6 +17,9 @@ const SUITE_SECONDS_MAX: u32 = 4 * 3600;
 
 /// The number of arguments of `timeout` that precede the program.
 const LIMIT_WORDS: usize = 3;
+
+/// The maximum length of a command in an error message, in characters. The log has the whole command.
+const LINE_CHARACTERS_MAX: usize = 200;
 
 /// The exit status of `timeout` when the limit was reached.
 const TIMED_OUT: i32 = 124;
@@ -72,14 +77,31 @@ pub fn command_line(command: &Command) -> String {
     words.join(" ")
 }
 
-/// Prints the command and runs it to completion.
+/// Runs the command to completion, with its output in the current log.
 ///
 /// # Errors
-/// Fails if the command cannot be started, times out or exits with an error.
-pub fn run(mut command: Command) -> Result<(), String> {
+/// Fails if the command cannot be started, times out or exits with an error. The message includes the output.
+pub fn run(command: Command) -> Result<(), String> {
+    let stdout = Log::current().stream().map_err(|error| format!("the log cannot be shared: {error}"))?;
+    run_with_stdout(command, stdout).map(drop)
+}
+
+/// Like [`run`], but sends the standard output to `stdout`. Returns that output if `stdout` is a pipe.
+///
+/// # Errors
+/// See [`run`].
+pub fn run_with_stdout(mut command: Command, stdout: Stdio) -> Result<Vec<u8>, String> {
+    let log = Log::current();
     let line = command_line(&command);
-    println!("$ {line}");
-    check_status(&line, command.status())
+    log.write(&format!("$ {line}"));
+    let start = log.end();
+    let mut bytes = Vec::new();
+    let status = log.stream().and_then(|stderr| {
+        let output = command.stdin(Stdio::null()).stdout(stdout).stderr(stderr).output()?;
+        bytes = output.stdout;
+        Ok(output.status)
+    });
+    check_status(&line, status).map(|()| bytes).map_err(|why| explain(&why, &log.text_after(start)))
 }
 
 /// Checks the exit status of the command `line`.
@@ -87,6 +109,7 @@ pub fn run(mut command: Command) -> Result<(), String> {
 /// # Errors
 /// Fails if the command could not be started, timed out or exited with an error.
 pub fn check_status(line: &str, status: std::io::Result<ExitStatus>) -> Result<(), String> {
+    let line = truncated(line, LINE_CHARACTERS_MAX);
     match status {
         Ok(status) if status.success() => Ok(()),
         Ok(status) if status.code() == Some(TIMED_OUT) => Err(format!("`{line}` timed out and was killed")),

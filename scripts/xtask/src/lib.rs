@@ -3,6 +3,8 @@
 #![forbid(unsafe_code)]
 
 pub mod command;
+pub mod failure;
+pub mod log;
 pub mod process;
 pub mod venv;
 

@@ -45,13 +45,16 @@ enum Task {
 fn main() -> ExitCode {
     let root = xtask::root();
     let done = match Cli::parse().task {
-        Task::Tidy => tidy::report(&root),
+        Task::Tidy => tidy::report(&root).map(|()| ExitCode::SUCCESS),
         Task::Test { which, only } => parts::run(&root, &which, only.as_deref()),
         Task::Ci => parts::run(&root, "ci", None),
-        Task::NewSystem { name } => new_system::write(&root, &name),
+        Task::NewSystem { name } => new_system::write(&root, &name).map(|report| {
+            println!("{report}");
+            ExitCode::SUCCESS
+        }),
     };
     match done {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(status) => status,
         Err(why) => {
             eprintln!("{why}");
             ExitCode::FAILURE

@@ -33,12 +33,12 @@ const TAKEN: &str = "abstract as async await become box break const continue cor
                      return self serve static std struct super test trait true try type typeof unsafe unsized use \
                      virtual where while yield alloc machine state wire sim reactor loadgen xtask manual macros";
 
-/// Writes `systems/NAME` and its program, and adds the system to the root manifest.
+/// Writes `systems/NAME` and its program, and adds the system to the root manifest. Returns a report for the user.
 ///
 /// # Errors
 /// Fails without writing anything if the name is invalid or taken, or the manifest cannot be edited. An I/O or rustfmt
 /// error may leave files behind.
-pub(crate) fn write(root: &Path, name: &str) -> Result<(), String> {
+pub(crate) fn write(root: &Path, name: &str) -> Result<String, String> {
     valid(name)?;
     if root.join("systems").join(name).exists() {
         return Err(format!("systems/{name} exists already"));
@@ -53,12 +53,10 @@ pub(crate) fn write(root: &Path, name: &str) -> Result<(), String> {
         let folder = file.parent().unwrap_or(root);
         std::fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         std::fs::write(&file, text).map_err(|error| format!("{path}: {error}"))?;
-        println!("wrote {path}");
     }
     run_rustfmt(root, name)?;
-    println!("Try: cargo test -p {name}");
-    println!("Then: cargo run --bin {name} -- serve --port 0");
-    Ok(())
+    let written: String = files.iter().map(|(path, _)| format!("wrote {path}\n")).collect();
+    Ok(format!("{written}Try: cargo test -p {name}\nThen: cargo run --bin {name} -- serve --port 0"))
 }
 
 /// Formats the new sources. The templates cannot be formatted in advance, because line lengths depend on the name.

@@ -1,9 +1,10 @@
 //! The parts of the test suite.
 //!
-//! A failure does not stop the run. Each part reports its duration, and the last line counts the tests that passed and
+//! A failure does not stop the run. Each part writes a log and prints one line, and the last line counts the tests that passed and
 //! failed. Every program that a part starts has a time limit, so a hang is reported as a failure.
 
 mod clippy;
+mod console;
 mod counts;
 mod deny;
 mod end_to_end;
@@ -17,6 +18,7 @@ mod python;
 mod released;
 mod selection;
 mod small_build;
+mod summary;
 mod test_run;
 mod tool;
 
@@ -26,6 +28,7 @@ use lanes::Part;
 use selection::Selection;
 use selection::Tier::{self, All, Ci, Fast, Platforms, Simulations, Soak, System};
 use std::path::Path;
+use std::process::ExitCode;
 use test_run::run_captured;
 use xtask::command::{self, cargo, combined, program, with};
 
@@ -67,11 +70,12 @@ const PARTS: &[(&[Tier], Part)] = &[
     (&[Platforms], Part::new("platforms", Foreground, end_to_end::platforms)),
 ];
 
-/// Runs the parts that `which` selects, then prints their durations and the number of tests that passed.
+/// Runs the parts that `which` selects, then prints their durations, their failures and the number of tests that passed. Returns the
+/// exit status of the run.
 ///
 /// # Errors
-/// Fails if a part failed, or if `which` or `only` selects nothing.
-pub(crate) fn run(root: &Path, which: &str, only: Option<&str>) -> Result<(), String> {
+/// Fails if `which` or `only` selects nothing.
+pub(crate) fn run(root: &Path, which: &str, only: Option<&str>) -> Result<ExitCode, String> {
     let selection = Selection::parse(root, which)?;
     let chosen =
         PARTS.iter().filter(|(included_in, _)| included_in.contains(&selection.tier)).map(|(_, part)| part);
@@ -79,25 +83,34 @@ pub(crate) fn run(root: &Path, which: &str, only: Option<&str>) -> Result<(), St
     if chosen.is_empty() {
         return Err("no part has that name".to_owned());
     }
+    let names: Vec<&str> = chosen.iter().map(|part| part.name).collect();
+    println!("Parts: {}.\nEach part writes its log to {}.\n", names.join(", "), summary::LOGS);
     let outcomes = lanes::run(root, &selection, &chosen);
     let rows: Vec<_> = outcomes.iter().map(|outcome| (outcome.name, outcome.minutes.clone())).collect();
-    println!("\n{}", test_run::slowest());
-    println!("{}", minutes::table(&rows, minutes::children_cpu_minutes()));
-    let mut failed = 0;
-    for outcome in &outcomes {
-        if let Err(why) = &outcome.result {
-            println!("failed: {}: {why}", outcome.name);
-            failed += 1;
-        }
+    println!();
+    if selection.tier != Fast {
+        print!("{}{}", test_run::slowest(), minutes::table(&rows));
     }
-    println!("{}", Counts::total().with_failed_parts(failed));
-    if failed == 0 { Ok(()) } else { Err("scripts/test did not pass".to_owned()) }
+    println!("{}", minutes::totals(&rows, minutes::children_cpu_minutes()));
+    let failures: Vec<(&str, &str)> = outcomes
+        .iter()
+        .filter_map(|outcome| outcome.result.as_ref().err().map(|why| (outcome.name, why.as_str())))
+        .collect();
+    if !failures.is_empty() {
+        println!("\n{}\n", summary::lines(&failures).join("\n"));
+    }
+    println!("{}", Counts::total().with_failed_parts(failures.len()));
+    Ok(if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Checks the formatting of every workspace in the tree. In the root of a workspace, `cargo fmt` checks all members.
 /// With `--all`, each of the smaller workspaces would also check the main workspace again.
 fn format(root: &Path) -> Result<(), String> {
-    combined(deny::workspaces(root).iter().map(|folder| command::run(cargo(folder, &["fmt", "--check"]))))
+    combined(
+        deny::workspaces(root)
+            .iter()
+            .map(|folder| command::run(cargo(folder, &["fmt", "--check", "--", "--color=never"]))),
+    )
 }
 
 /// Lints the JavaScript and shell files.

@@ -1,5 +1,6 @@
 //! Finds programs, captures their output and reads their CPU time.
 
+use crate::failure::explain;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -11,11 +12,15 @@ const TICKS_PER_SECOND: f64 = 100.0;
 /// # Errors
 /// Fails if the program cannot be started or exits with an error. The message includes the program's standard error.
 pub fn output(command: &mut Command) -> Result<String, String> {
-    let name = command.get_program().to_string_lossy().into_owned();
-    let output = command.stdin(Stdio::null()).output().map_err(|error| format!("{name}: {error}"))?;
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
+    let output = command.stdin(Stdio::null()).output().map_err(|error| format!("`{line}`: {error}"))?;
     match output.status.success() {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(format!("{name}: {}", String::from_utf8_lossy(&output.stderr).trim())),
+        false => {
+            let why = format!("`{line}` ended with {}", output.status);
+            Err(explain(&why, &String::from_utf8_lossy(&output.stderr)))
+        }
     }
 }
 

@@ -16,18 +16,15 @@ mod tree;
 
 use std::path::Path;
 
-/// Prints each violation on its own line.
+/// Checks all rules.
 ///
 /// # Errors
-/// Fails if there are any violations. The error message gives their number.
+/// Returns each violation on its own line, and then their number.
 pub(crate) fn report(root: &Path) -> Result<(), String> {
     let problems = problems(root);
-    for problem in &problems {
-        println!("{problem}");
-    }
     match problems.len() {
         0 => Ok(()),
-        count => Err(format!("tidy: {count} problem(s) to fix")),
+        count => Err(format!("{}\ntidy: {count} problem(s) to fix", problems.join("\n"))),
     }
 }
 

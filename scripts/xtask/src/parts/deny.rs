@@ -3,22 +3,23 @@
 //!
 //! The advisory database is fetched from the network. If it is unreachable, that check is skipped with a notice.
 
+use super::console;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use xtask::command::{cargo, combined, program, run, with};
+use xtask::command::{cargo, combined, program, run, run_with_stdout, with};
 use xtask::process::in_path;
 
 pub(super) fn check(root: &Path) -> Result<(), String> {
     combined(workspaces(root).iter().map(|folder| {
         let locked = cargo(folder, &["metadata", "--locked", "--format-version", "1"]);
-        let outcome = run(with(locked, |command| command.stdout(Stdio::null())));
+        let outcome = run_with_stdout(locked, Stdio::null()).map(drop);
         outcome.map_err(|why| format!("{}: {why}", folder.join("Cargo.lock").display()))
     }))?;
     let tool = tool(root)?;
     let in_root = |words: &[&str]| with(program(&tool), |command| command.args(words).current_dir(root));
     run(in_root(&["check", "bans", "licenses", "sources"]))?;
     if run(in_root(&["fetch", "db"])).is_err() {
-        println!("The advisory database cannot be fetched, so advisories were not checked.");
+        console::print("The advisory database cannot be fetched, so advisories were not checked.");
         return Ok(());
     }
     run(in_root(&["check", "--disable-fetch", "advisories"]))

@@ -7,10 +7,13 @@
 
 use super::minutes::Minutes;
 use super::selection::Selection;
+use super::{console, summary};
+use std::panic::UnwindSafe;
 use std::path::Path;
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Instant;
+use xtask::log::Log;
 use xtask::process::output;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,35 +66,54 @@ pub(super) fn run(root: &Path, selection: &Selection, parts: &[&Part]) -> Vec<Ou
             outcome.get_or_init(|| run_part(root, selection, part, origin));
         }
     };
-    std::thread::scope(|scope| {
-        if has_parts(Lane::Background) {
-            scope.spawn(move || {
-                if has_parts(Lane::Foreground)
-                    && let Err(why) = become_idle()
-                {
-                    println!("Background parts run at normal priority and may disturb other tests: {why}");
-                }
-                run_lane(Lane::Background);
-            });
-        }
-        scope.spawn(move || run_lane(Lane::Compiler));
-        run_lane(Lane::Foreground);
+    console::with_status(|| {
+        std::thread::scope(|scope| {
+            if has_parts(Lane::Background) {
+                scope.spawn(move || {
+                    if has_parts(Lane::Foreground)
+                        && let Err(why) = become_idle()
+                    {
+                        console::print(&format!("Background parts may disturb other tests, because their priority is normal: {why}"));
+                    }
+                    run_lane(Lane::Background);
+                });
+            }
+            scope.spawn(move || run_lane(Lane::Compiler));
+            run_lane(Lane::Foreground);
+        });
     });
     slots.into_iter().filter_map(|(_, outcome)| outcome.into_inner()).collect()
 }
 
 fn run_part(root: &Path, selection: &Selection, part: &Part, origin: Instant) -> Outcome {
-    let minute = || origin.elapsed().as_secs_f64() / 60.0;
-    let start = minute();
-    // A part must have an outcome even if it panics, or the parts that wait for it would never start.
-    let result = std::panic::catch_unwind(|| {
-        println!("\n== {}", part.name);
-        let result = (part.run)(root, selection);
-        println!("== {}: {}", part.name, if result.is_ok() { "passed" } else { "FAILED" });
+    let start = origin.elapsed();
+    // A part must have an outcome even if it panics, or the parts that wait for it would never start. Printing panics if the output has
+    // been closed.
+    let result = caught(|| {
+        let result = caught(|| run_with_log(root, selection, part));
+        let failure = result.as_ref().err().map(|why| summary::details(part.name, why));
+        console::part_ended(part.name, origin.elapsed() - start, failure);
         result
     });
-    let result = result.unwrap_or_else(|_| Err("the part panicked".to_owned()));
-    Outcome { name: part.name, minutes: start..minute(), result }
+    let minutes = start.as_secs_f64() / 60.0..origin.elapsed().as_secs_f64() / 60.0;
+    Outcome { name: part.name, minutes, result }
+}
+
+fn run_with_log(root: &Path, selection: &Selection, part: &Part) -> Result<(), String> {
+    let log = Log::create(&root.join(summary::log_path(part.name)))?;
+    log.make_current();
+    console::part_started(part.name, log.clone());
+    // Some messages do not come from a program, and would otherwise be missing from the log.
+    (part.run)(root, selection).inspect_err(|why| log.write(&format!("\nThe part failed:\n{why}")))
+}
+
+/// Turns a panic of `work` into an error.
+fn caught(work: impl FnOnce() -> Result<(), String> + UnwindSafe) -> Result<(), String> {
+    std::panic::catch_unwind(work).unwrap_or_else(|panic| {
+        let text =
+            panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        Err(format!("the part panicked: {}", text.unwrap_or_default()))
+    })
 }
 
 /// Moves this thread, and every thread and process that it starts, to SCHED_IDLE.
@@ -103,13 +125,45 @@ fn become_idle() -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parts::test_run::{TestRun, run_parallel};
+    use xtask::command::{self, program, with};
+
+    /// Runs the parts, and returns the result and the log of each.
+    fn results_and_logs(parts: &[Part]) -> Vec<(Result<(), String>, String)> {
+        let root = std::env::temp_dir().join(format!("xtask-{}-{}", std::process::id(), parts[0].name));
+        let outcomes = run(&root, &Selection::parse(&root, "ci").unwrap(), &parts.iter().collect::<Vec<_>>());
+        let log = |name| std::fs::read_to_string(root.join(summary::log_path(name))).unwrap();
+        let results = outcomes.into_iter().map(|outcome| (outcome.result, log(outcome.name))).collect();
+        std::fs::remove_dir_all(&root).unwrap();
+        results
+    }
 
     fn results(parts: &[Part]) -> Vec<Result<(), String>> {
-        let root = Path::new(".");
-        run(root, &Selection::parse(root, "ci").unwrap(), &parts.iter().collect::<Vec<_>>())
-            .into_iter()
-            .map(|outcome| outcome.result)
-            .collect()
+        results_and_logs(parts).into_iter().map(|(result, _)| result).collect()
+    }
+
+    fn shell(script: &str) -> Command {
+        with(program("sh"), |command| command.args(["-c", script]))
+    }
+
+    #[test]
+    fn log_has_all_output_and_the_error_only_that_of_the_failed_program() {
+        let loud = |_: &Path, _: &Selection| {
+            // Each stream gets more than a pipe holds.
+            command::run(shell("seq 100000; seq 100000 >&2"))?;
+            command::run(shell("echo out; echo err >&2; exit 3"))
+        };
+        let parallel = |_: &Path, _: &Selection| {
+            run_parallel(["seq 100000", "expr 6 + 1; exit 4"].map(shell).map(TestRun::new).into(), 2)
+        };
+        let parts =
+            [Part::new("loud", Lane::Foreground, loud), Part::new("parallel", Lane::Compiler, parallel)];
+        let results = results_and_logs(&parts);
+        let endings = [("exit status: 3\n    out\n    err", 2), ("exit status: 4\n    7", 1)];
+        for ((result, log), (ending, sequences)) in results.iter().zip(endings) {
+            assert!(result.as_ref().is_err_and(|why| why.ends_with(ending)), "{result:?}");
+            assert_eq!(log.matches("\n99999\n").count(), sequences);
+        }
     }
 
     #[test]
@@ -134,7 +188,7 @@ mod tests {
             Part::new("fails", Lane::Background, |_, _| Err("no".to_owned())).after(Lane::Compiler),
             Part::new("passes", Lane::Foreground, |_, _| Ok(())).after(Lane::Background),
         ];
-        let expected = [Err("the part panicked".to_owned()), Err("no".to_owned()), Ok(())];
+        let expected = [Err("the part panicked: on purpose".to_owned()), Err("no".to_owned()), Ok(())];
         assert_eq!(results(&parts), expected);
     }
 

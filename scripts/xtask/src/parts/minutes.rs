@@ -12,15 +12,17 @@ pub(super) fn children_cpu_minutes() -> f64 {
     cpu_seconds(&stat, 16).unwrap_or_default() / 60.0
 }
 
-/// Formats a table with a row for each part, followed by the totals.
-pub(super) fn table(rows: &[(&str, Minutes)], cpu_minutes: f64) -> String {
-    let total = rows.iter().map(|(_, minutes)| minutes.end).fold(0.0, f64::max);
+/// Formats a table with a row for each part.
+pub(super) fn table(rows: &[(&str, Minutes)]) -> String {
     let rows = rows
         .iter()
         .map(|(name, Range { start, end })| format!("{name:<20}{start:>6.1}{:>9.1}\n", end - start));
-    let header = format!("{:<20}{:>6}{:>9}", "part", "start", "minutes");
-    let totals = format!("The run took {total:.1} minutes, and {cpu_minutes:.1} minutes of CPU time.");
-    format!("{header}\n{}{totals}\n", rows.collect::<String>())
+    format!("{:<20}{:>6}{:>9}\n{}", "part", "start", "minutes", rows.collect::<String>())
+}
+
+pub(super) fn totals(rows: &[(&str, Minutes)], cpu_minutes: f64) -> String {
+    let total = rows.iter().map(|(_, minutes)| minutes.end).fold(0.0, f64::max);
+    format!("The run took {total:.1} minutes, and {cpu_minutes:.1} minutes of CPU time.")
 }
 
 #[cfg(test)]
@@ -33,8 +35,8 @@ mod tests {
         let expected = "part                 start  minutes\n\
                         all simulations        0.5      9.5\n\
                         format                 1.0      0.5\n\
-                        The run took 10.0 minutes, and 19.5 minutes of CPU time.\n";
-        assert_eq!(table(&rows, 19.5), expected);
+                        The run took 10.0 minutes, and 19.5 minutes of CPU time.";
+        assert_eq!(table(&rows) + &totals(&rows, 19.5), expected);
     }
 
     #[test]

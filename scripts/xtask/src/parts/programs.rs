@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::OnceLock;
-use xtask::command::{cargo, check_status, combined, command_line, program, suite};
+use xtask::command::{cargo, combined, program, run_with_stdout, suite};
 
 /// Text that identifies a source file with seeded simulation tests.
 const TAKES_SEEDS: &str = "seeds(";
@@ -188,12 +188,9 @@ fn compile(root: &Path, selection: &Selection) -> Result<Vec<Program>, String> {
     let mut command =
         cargo(root, &["test", "--locked", "--no-run", "--message-format=json-render-diagnostics"]);
     command.args(cargo_selection(root, selection)?);
-    let line = command_line(&command);
-    println!("$ {line}");
-    let output = command.stderr(Stdio::inherit()).output().map_err(|error| format!("`{line}`: {error}"))?;
-    check_status(&line, Ok(output.status))?;
+    let output = run_with_stdout(command, Stdio::piped())?;
     let real = real_packages(root)?;
-    let messages = Message::parse_stream(output.stdout.as_slice()).flatten();
+    let messages = Message::parse_stream(output.as_slice()).flatten();
     let programs = messages.filter_map(|message| match message {
         Message::CompilerArtifact(artifact) => Program::of(artifact, &real),
         _ => None,

@@ -8,6 +8,7 @@ use super::test_run::run_captured;
 use std::collections::BTreeSet;
 use std::path::Path;
 use xtask::command::{cargo, combined, with};
+use xtask::log::Log;
 use xtask::process::output;
 
 /// The most crates that the echo server may need, including itself and the dependencies of macros and build scripts.
@@ -34,7 +35,7 @@ pub(super) fn has_glommio(root: &Path, package: &str) -> Result<(), String> {
 fn echo_server(root: &Path) -> Result<(), String> {
     let folder = root.join("tests/small_build");
     let crates = crates(&folder, "small_echo")?;
-    println!("The echo server needs {} crates.", crates.len());
+    Log::current().write(&format!("The echo server needs {} crates.", crates.len()));
     if crates.len() > CRATES_MAX || crates.iter().any(|name| name.starts_with(GLOMMIO)) {
         return Err(format!(
             "tests/small_build may need at most {CRATES_MAX} crates, and not glommio, but it needs these {}: {crates:#?}",

@@ -1,5 +1,6 @@
 //! Installs cargo tools under target/tools, so that nothing outside the tree changes.
 
+use super::console;
 use std::path::Path;
 use xtask::command::{cargo, run};
 use xtask::process::in_path;
@@ -16,7 +17,7 @@ pub(super) fn path(root: &Path, name: &str, version: &str) -> Result<String, Str
     if let Some(found) = in_path(name) {
         return Ok(found.display().to_string());
     }
-    println!("{name} is not installed; building it into target/tools");
+    console::print(&format!("{name} is not installed, so it is built into target/tools."));
     let into = root.join("target/tools").display().to_string();
     let mut install = cargo(root, &["install", version, "--locked", "--quiet", "--debug", "--root", &into]);
     // An unoptimized tool builds several times faster and is fast enough here. Some manifests optimize their dependencies even
