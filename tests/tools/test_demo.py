@@ -15,17 +15,17 @@ echo READY dht resp=127.0.0.1:1
 exec sleep 300
 """
 
-# Each run at a fixed rate takes the next line of the file `runs`, which has its exit status and the seconds for which it stalled.
+# Each run at a fixed rate takes the next line of the file `runs`, which has its exit status, stalled seconds and reasons.
 LOADGEN = r"""#!/bin/bash
 [[ $1 == run ]] || exit 0
 echo "core 0 stalled: step flush took 14ms" >&2
 status=0 stalled=0
 if [[ $* =~ --rate\ ([0-9]+) ]]; then
     echo "${BASH_REMATCH[1]}" >>rates
-    read -r status stalled <runs
+    read -r status stalled why <runs
     sed -i 1d runs
 fi
-json() { printf '{\n  "why": "late",\n  "seconds": 10.0,\n  "rate": 8000.5,\n  "stalled_seconds": %s,\n}\n' "$stalled"; }
+json() { printf '{\n  "why": "%s",\n  "seconds": 10.0,\n  "rate": 8000.5,\n  "stalled_seconds": %s,\n}\n' "$why" "$stalled"; }
 if [[ $* =~ --out\ (.*) ]]; then
     json >"${BASH_REMATCH[1]}/run.json"
     echo "response 1 ms 2 ms 3 ms 4 ms 5 ms 6 ms 7 ms"
@@ -41,8 +41,9 @@ exit 101
 """
 
 VALID = "0 0.0"
-LIMITED = "6 0.01"
-STALLED = "6 0.08"
+LIMITED = "6 0.08 generator-limited: late"
+STALLED = "6 0.2 machine stalled: off the CPU"
+STALLED_AND_LIMITED = f"{STALLED}; generator-limited: busy"
 
 
 def demo(root, *options, runs=()):
@@ -63,11 +64,16 @@ def demo(root, *options, runs=()):
     [
         ([STALLED, VALID], [4000, 4000], "The measurement is valid."),
         ([VALID, STALLED, VALID], [4000, 4000, 4000], "The measurement is valid."),
-        ([STALLED, STALLED], [4000, 4000], "The machine paused loadgen for 0.8 % of the time."),
-        ([LIMITED, VALID, LIMITED, LIMITED], [4000, 2000, 2000, 1000], "marks the latencies INVALID: late."),
+        ([STALLED, STALLED], [4000, 4000], "The machine paused loadgen for 2.0 % of the time."),
+        ([STALLED_AND_LIMITED, VALID, VALID], [4000, 2000, 2000], "The measurement is valid."),
+        (
+            [LIMITED, VALID, LIMITED, LIMITED],
+            [4000, 2000, 2000, 1000],
+            "marks the latencies INVALID: generator-limited",
+        ),
     ],
 )
-def test_the_rate_is_halved_only_if_the_machine_did_not_stall(tmp_path, runs, rates, finding):
+def test_the_rate_is_halved_unless_stalls_are_the_only_problem(tmp_path, runs, rates, finding):
     done = demo(tmp_path, "--programs", tmp_path, runs=runs)
     assert (done.returncode, done.stderr) == (0, ""), done
     assert [int(rate) for rate in (tmp_path / "rates").read_text().split()] == rates
