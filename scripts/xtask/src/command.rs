@@ -67,10 +67,11 @@ pub fn limited(seconds: u32, path: &str) -> Command {
     command
 }
 
-/// Formats a command from this module for display, without the `timeout` prefix and the program's directory.
+/// Formats a command for display, without the prefix that [`limited`] adds and the program's directory.
 pub fn command_line(command: &Command) -> String {
-    let words = command.get_args().skip(LIMIT_WORDS).map(|word| word.to_string_lossy().into_owned());
-    let mut words: Vec<String> = words.collect();
+    let prefix = if command.get_program() == "timeout" { 1 + LIMIT_WORDS } else { 0 };
+    let words = [command.get_program()].into_iter().chain(command.get_args()).skip(prefix);
+    let mut words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
     if let Some(program) = words.first_mut() {
         *program = program.rsplit('/').next().unwrap_or_default().to_owned();
     }

@@ -6,7 +6,7 @@
 /// The prefix of each line of details.
 const INDENT: &str = "    ";
 
-/// The maximum length of a line in characters, because a failed assertion may print pages of data.
+/// The maximum length in characters of a line in a shortened message, because a failed assertion may print pages of data.
 const CHARACTERS_MAX: usize = 1000;
 
 /// The beginnings of the lines with which cargo and pytest-xdist report progress.
@@ -18,13 +18,12 @@ const LIBRARY_FRAMES: &[&str] = &["core::", "std::", "__rust"];
 /// Returns the message for a program that failed for the reason `why`. `output` may come from Rust tests, pytest or any other tool.
 pub fn explain(why: &str, output: &str) -> String {
     let lines: Vec<&str> = output.lines().filter(|line| !is_noise(line)).collect();
-    let tests = failed_tests(&lines);
-    // If tests explain the failure, only the runner's conclusion is of interest besides them.
-    let conclusion = lines.iter().rposition(|line| ends_tests(line)).filter(|_| !tests.is_empty());
-    let mut message = block(why, &lines[conclusion.map_or(0, |index| index + 1)..]);
+    let (tests, others) = split_by_test(&lines);
+    let mut message = block(why, &others);
     // A program that crashes or times out prints only the names of the tests that had failed until then.
     let names = lines.iter().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
-    for name in names.filter(|name| tests.iter().all(|(explained, _)| explained != name)) {
+    // libtest-mimic pads the names.
+    for name in names.map(str::trim).filter(|name| tests.iter().all(|(explained, _)| explained != name)) {
         message += &format!("\n{name} failed");
     }
     for (name, details) in &tests {
@@ -38,32 +37,71 @@ fn is_noise(line: &str) -> bool {
         .split_once(": ")
         .filter(|(number, _)| number.starts_with(' ') && number.trim().parse::<u8>().is_ok());
     line.trim().is_empty()
-        || line.ends_with(" ... ok")
+        || (line.starts_with("test ") && line.ends_with(" ... ok"))
+        || is_duration(line)
         || PROGRESS.iter().any(|start| line.starts_with(start))
         || frame.is_some_and(|(_, name)| LIBRARY_FRAMES.iter().any(|start| name.starts_with(start)))
         || line.trim_start().starts_with("at /rustc/")
         || (line.starts_with("note: ") && line.contains("RUST_BACKTRACE"))
 }
 
-/// Returns the name and the output of each failed test.
-fn failed_tests<'a>(lines: &'a [&'a str]) -> Vec<(&'a str, &'a [&'a str])> {
-    let tests = lines.iter().enumerate().filter_map(|(index, line)| {
-        let name = title(line)?;
-        let rest = &lines[index + 1..];
-        let length = rest.iter().position(|line| title(line).is_some() || ends_tests(line));
-        Some((name, &rest[..length.unwrap_or(rest.len())]))
-    });
-    tests.collect()
+/// Returns whether `line` is a row of pytest's `--durations`.
+fn is_duration(line: &str) -> bool {
+    line.split_once("s ").is_some_and(|(seconds, rest)| {
+        seconds.parse::<f64>().is_ok()
+            && ["call ", "setup ", "teardown "].iter().any(|phase| rest.starts_with(phase))
+    })
 }
 
-/// Returns the name in `---- NAME stdout ----` of a Rust test, or in `____ NAME ____` of pytest.
-fn title(line: &str) -> Option<&str> {
-    let rust = line.strip_prefix("---- ").and_then(|rest| rest.strip_suffix(" stdout ----"));
-    rust.or_else(|| between(line, '_'))
+/// The name and the output of a failed test.
+type FailedTest<'a> = (&'a str, Vec<&'a str>);
+
+/// Returns the failed tests, and the lines that belong to none of them, such as the crash of another program.
+fn split_by_test<'a>(lines: &[&'a str]) -> (Vec<FailedTest<'a>>, Vec<&'a str>) {
+    #[derive(PartialEq)]
+    enum Within {
+        Runner,
+        RustTest,
+        PythonTest,
+    }
+    let (lines, closing) = lines.split_at(pytest_closing(lines).unwrap_or(lines.len()));
+    let mut tests: Vec<FailedTest<'_>> = Vec::new();
+    let mut others = Vec::new();
+    let mut within = Within::Runner;
+    for &line in lines {
+        if let Some(name) = between(line, '_') {
+            within = Within::PythonTest;
+            tests.push((name, Vec::new()));
+        // The title of a log that pytest prints can look like that of a Rust test.
+        } else if let Some(name) = rust_title(line).filter(|_| within != Within::PythonTest) {
+            within = Within::RustTest;
+            tests.push((name, Vec::new()));
+        } else {
+            if within == Within::RustTest && (line == "failures:" || line.starts_with("test result:")) {
+                within = Within::Runner;
+            }
+            match tests.last_mut() {
+                Some((_, details)) if within != Within::Runner => details.push(line),
+                _ => others.push(line),
+            }
+        }
+    }
+    others.extend(closing);
+    (tests, others)
 }
 
-fn ends_tests(line: &str) -> bool {
-    line == "failures:" || line.starts_with("test result:") || between(line, '=').is_some()
+/// Returns the index of the line that begins pytest's closing sections. A test may print those of a nested pytest, so the last ones count.
+fn pytest_closing(lines: &[&str]) -> Option<usize> {
+    let last = |start| {
+        lines.iter().rposition(|line| between(line, '=').is_some_and(|words| words.starts_with(start)))
+    };
+    last("slowest ").or_else(|| last("short test summary info"))
+}
+
+/// Returns the name in `---- NAME stdout ----` of libtest, or in `---- NAME ----` of libtest-mimic.
+fn rust_title(line: &str) -> Option<&str> {
+    let name = line.strip_prefix("---- ")?.strip_suffix(" ----")?;
+    Some(name.strip_suffix(" stdout").unwrap_or(name))
 }
 
 /// Returns the words between two runs of `rule`.
@@ -80,8 +118,7 @@ fn reason<'a>(details: &[&'a str]) -> &'a str {
 }
 
 fn block(heading: &str, details: &[&str]) -> String {
-    let details = details.iter().map(|line| format!("\n{INDENT}{}", truncated(line, CHARACTERS_MAX)));
-    truncated(heading, CHARACTERS_MAX) + &details.collect::<String>()
+    details.iter().fold(heading.to_owned(), |text, line| text + "\n" + INDENT + line)
 }
 
 /// Cuts `line` after `characters_max` characters, and marks the cut.
@@ -92,9 +129,9 @@ pub fn truncated(line: &str, characters_max: usize) -> String {
     }
 }
 
-/// Returns the lines of `message`, with at most `details_max` lines of details below each heading.
+/// Returns the lines of `message`, with at most `details_max` lines of details below each heading. Long lines are truncated.
 pub fn with_fewer_details(message: &str, details_max: usize) -> Vec<String> {
-    let lines: Vec<String> = message.lines().map(str::to_owned).collect();
+    let lines: Vec<String> = message.lines().map(|line| truncated(line, CHARACTERS_MAX)).collect();
     let blocks = lines.chunk_by(|_, next| next.starts_with(INDENT));
     blocks.flat_map(|block| [&block[..1], &without_middle(&block[1..], details_max)[..]].concat()).collect()
 }
@@ -138,6 +175,11 @@ mod tests {
         ];
         let expected = [
             "`it` failed",
+            "    test two ... FAILED",
+            "    failures:",
+            "    failures:",
+            "        two",
+            "    test result: FAILED. 1 passed",
             "    error: 1 target failed",
             "two failed: no leader",
             "    seed 7",
@@ -167,6 +209,10 @@ mod tests {
         ];
         let expected = [
             "`it` failed",
+            "    .FF [100%]",
+            "    ===== FAILURES =====",
+            "    ===== slowest 15 durations =====",
+            "    ===== short test summary info =====",
             "    2 failed, 1 passed",
             "TestC.test_long[x] failed: OSError: no server",
             "    a.py:10: in test_long",
@@ -176,6 +222,58 @@ mod tests {
             "    worker 'gw0' crashed",
         ];
         check(&output, &expected);
+    }
+
+    #[test]
+    fn crash_of_another_program_is_kept_beside_a_failed_test() {
+        let output = [
+            "ERROR: AddressSanitizer",
+            "---- two stdout ----",
+            "no",
+            "test result: FAILED",
+            "SIGSEGV",
+            "test result: ok",
+        ];
+        let expected = [
+            "`it` failed",
+            "    ERROR: AddressSanitizer",
+            "    test result: FAILED",
+            "    SIGSEGV",
+            "    test result: ok",
+            "two failed: no",
+            "    no",
+        ];
+        check(&output, &expected);
+    }
+
+    #[test]
+    fn python_test_keeps_its_logs_whatever_they_contain() {
+        let details = [
+            "E   assert 1 == 0",
+            "== test session starts ==",
+            "== short test summary info ==",
+            "---- log of dht serve (status 1) ----",
+            "failures:",
+            "loading ... ok",
+            "disk full",
+        ];
+        let output =
+            [&["__ test_a __"], &details[..], &["== short test summary info =="]].concat().join("\n");
+        let expected = "why\n    == short test summary info ==\ntest_a failed: assert 1 == 0\n    ";
+        assert_eq!(explain("why", &output), expected.to_owned() + &details.join("\n    "));
+    }
+
+    #[test]
+    fn failed_mimic_test_has_one_heading_with_its_reason() {
+        check(
+            &["test two     ... FAILED", "---- two ----", "test panicked: no leader"],
+            &[
+                "`it` failed",
+                "    test two     ... FAILED",
+                "two failed: test panicked: no leader",
+                "    test panicked: no leader",
+            ],
+        );
     }
 
     #[test]
@@ -202,10 +300,9 @@ mod tests {
     }
 
     #[test]
-    fn long_line_is_truncated() {
-        check(
-            &[&"ä".repeat(CHARACTERS_MAX + 1)],
-            &["`it` failed", &format!("    {} …", "ä".repeat(CHARACTERS_MAX))],
-        );
+    fn long_line_is_truncated_only_in_a_shortened_message() {
+        let line = "ä".repeat(CHARACTERS_MAX + 1);
+        check(&[&line], &["`it` failed", &format!("    {line}")]);
+        assert_eq!(with_fewer_details(&line, 1), [format!("{} …", "ä".repeat(CHARACTERS_MAX))]);
     }
 }

@@ -1,5 +1,6 @@
 //! Finds programs, captures their output and reads their CPU time.
 
+use crate::command::{check_status, command_line};
 use crate::failure::explain;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -10,18 +11,13 @@ const TICKS_PER_SECOND: f64 = 100.0;
 /// Runs `command` to completion and returns its standard output.
 ///
 /// # Errors
-/// Fails if the program cannot be started or exits with an error. The message includes the program's standard error.
+/// Fails if the program cannot be started, times out or exits with an error. The message includes the program's standard error.
 pub fn output(command: &mut Command) -> Result<String, String> {
-    let words = [command.get_program()].into_iter().chain(command.get_args());
-    let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
+    let line = command_line(command);
     let output = command.stdin(Stdio::null()).output().map_err(|error| format!("`{line}`: {error}"))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => {
-            let why = format!("`{line}` ended with {}", output.status);
-            Err(explain(&why, &String::from_utf8_lossy(&output.stderr)))
-        }
-    }
+    check_status(&line, Ok(output.status))
+        .map_err(|why| explain(&why, &String::from_utf8_lossy(&output.stderr)))?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Looks up `program` in `PATH`.
@@ -44,6 +40,14 @@ pub fn cpu_seconds(stat: &str, field: usize) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn error_names_the_program_and_explains_a_timeout() {
+        let timed_out = output(crate::command::program("sh").args(["-c", "exit 124"]));
+        assert_eq!(timed_out.unwrap_err(), "`sh -c exit 124` timed out and was killed");
+        let unlimited = output(Command::new("sh").args(["-c", "echo no >&2; exit 3"]));
+        assert_eq!(unlimited.unwrap_err(), "`sh -c echo no >&2; exit 3` ended with exit status: 3\n    no");
+    }
 
     #[test]
     fn cpu_time_is_parsed_after_any_process_name() {

@@ -31,11 +31,17 @@ struct Running {
     log: Log,
 }
 
+impl Running {
+    fn label(&self) -> String {
+        format!("{} {}", self.name, clock(self.start.elapsed()))
+    }
+}
+
 fn running() -> MutexGuard<'static, Vec<Running>> {
     RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn is_terminal() -> bool {
+pub(super) fn is_terminal() -> bool {
     std::io::stdout().is_terminal() && std::env::var("TERM").is_ok_and(|name| name != "dumb")
 }
 
@@ -81,20 +87,45 @@ pub(super) fn with_status(work: impl FnOnce()) {
 fn show_status() {
     let running = running();
     let Some(first) = running.first() else { return };
-    let parts: Vec<_> =
-        running.iter().map(|part| format!("{} {}", part.name, clock(part.start.elapsed()))).collect();
-    let status = format!("running  {} | {}", parts.join(", "), first.log.last_line());
-    let status = truncated(&status, STATUS_CHARACTERS_MAX);
     if is_terminal() {
+        let parts: Vec<_> = running.iter().map(Running::label).collect();
         // Wrapping is turned off meanwhile, because a wrapped line could not be erased.
-        print!("{ERASE}\x1b[?7l{status}\x1b[?7h");
+        print!("{ERASE}\x1b[?7l{}\x1b[?7h", status(&parts.join(", "), &first.log));
         let _ = std::io::Write::flush(&mut std::io::stdout());
     } else {
-        println!("{status}");
+        print!("{}", reminder(&running));
     }
+}
+
+/// Returns a line for each part, because any of them may be the part that hangs.
+fn reminder(running: &[Running]) -> String {
+    running.iter().map(|part| status(&part.label(), &part.log) + "\n").collect()
+}
+
+fn status(label: &str, log: &Log) -> String {
+    truncated(&format!("running  {label} | {}", log.last_line()), STATUS_CHARACTERS_MAX)
 }
 
 /// Formats a duration as minutes and seconds.
 fn clock(duration: Duration) -> String {
     format!("{}:{:02}", duration.as_secs() / 60, duration.as_secs() % 60)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reminder_has_the_last_line_of_each_part() {
+        let parts = ["simulations", "end-to-end"].map(|name| {
+            let path = std::env::temp_dir().join(format!("xtask-{}-reminder-{name}", std::process::id()));
+            let log = Log::create(&path).unwrap();
+            std::fs::remove_file(path).unwrap();
+            log.write(&format!("first\nlast of {name}"));
+            Running { name, start: Instant::now(), log }
+        });
+        let text = reminder(&parts);
+        let endings: Vec<_> = text.lines().filter_map(|line| line.split(" | ").nth(1)).collect();
+        assert_eq!(endings, ["last of simulations", "last of end-to-end"]);
+    }
 }

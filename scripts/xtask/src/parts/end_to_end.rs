@@ -1,9 +1,9 @@
 //! Builds the programs, and runs the end-to-end tests in tests/ with pytest.
 
 use super::counts::Counts;
-use super::python;
 use super::selection::{Selection, Tier};
 use super::test_run::{processors, run_captured};
+use super::{console, python, summary};
 use std::path::Path;
 use std::process::Command;
 use std::sync::OnceLock;
@@ -86,6 +86,10 @@ pub(super) fn tools(root: &Path, selection: &Selection) -> Result<(), String> {
 }
 
 pub(super) fn soak(root: &Path, selection: &Selection) -> Result<(), String> {
+    console::print(&format!(
+        "The soak test reports problems in {} as they occur. Its samples and its chart go to target/soak.",
+        summary::log_path("soak")
+    ));
     let mut command = limited(SOAK_SECONDS_MAX, &python::environment(root)?);
     command.args(["-m", "pytest", "--capture=no", "-m", "by_hand", "tests/soak"]);
     run_pytest(root, selection, command, "soak")

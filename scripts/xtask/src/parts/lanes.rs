@@ -91,7 +91,8 @@ fn run_part(root: &Path, selection: &Selection, part: &Part, origin: Instant) ->
     // been closed.
     let result = caught(|| {
         let result = caught(|| run_with_log(root, selection, part));
-        let failure = result.as_ref().err().map(|why| summary::details(part.name, why));
+        let failure =
+            result.as_ref().err().map(|why| summary::details(part.name, why, console::is_terminal()));
         console::part_ended(part.name, origin.elapsed() - start, failure);
         result
     });

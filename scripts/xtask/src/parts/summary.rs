@@ -11,8 +11,7 @@ pub(super) const LOGS: &str = "target/test-logs";
 /// The maximum length of the summary. It leaves room for the count of the tests, and for a few lines from the caller of `scripts/test`.
 const SUMMARY_LINES_MAX: usize = 54;
 
-/// The maximum number of lines for each failed test or program, and for all of them, when a part ends. The limits are high because the
-/// log files of continuous integration may be gone when someone reads its output.
+/// The maximum number of lines in a terminal for each failed test or program, and for all of them, when a part ends.
 const DETAILS_MAX: usize = 200;
 const PART_LINES_MAX: usize = 3000;
 
@@ -21,10 +20,14 @@ pub(super) fn log_path(part: &str) -> String {
     format!("{LOGS}/{}.log", part.replace(' ', "-"))
 }
 
-/// Formats the error message of a part that has just ended.
-pub(super) fn details(part: &str, message: &str) -> String {
-    let lines = without_middle(&with_fewer_details(message, DETAILS_MAX), PART_LINES_MAX);
-    format!("{}\nThe whole log is {}.", lines.join("\n"), log_path(part))
+/// Formats the error message of a part that has just ended. Only a terminal gets a shortened message, because the log files of
+/// continuous integration are gone when someone reads its output.
+pub(super) fn details(part: &str, message: &str, is_terminal: bool) -> String {
+    let shown = match is_terminal {
+        true => without_middle(&with_fewer_details(message, DETAILS_MAX), PART_LINES_MAX).join("\n"),
+        false => message.to_owned(),
+    };
+    format!("{shown}\nThe whole log is {}.", log_path(part))
 }
 
 /// Returns the lines of the summary. `failures` has the name and the error message of each failed part.
@@ -61,6 +64,13 @@ mod tests {
     /// Returns the message of a program with this many failed tests, each of which printed 100 lines.
     fn message(tests: usize) -> String {
         (0..tests).map(|test| format!("test_{test} failed: why\n{}", "    detail\n".repeat(100))).collect()
+    }
+
+    #[test]
+    fn details_are_shortened_only_in_a_terminal() {
+        let message = message(50) + &"    log\n".repeat(DETAILS_MAX);
+        assert!(details("end-to-end", &message, false).starts_with(&message));
+        assert_eq!(details("end-to-end", &message, true).lines().count(), PART_LINES_MAX + 1);
     }
 
     #[test]
