@@ -88,7 +88,12 @@ def timed_run(
     words = timed_options(bed, options + " --tls-insecure" * has_tls, length)
     report, readings = run_loadgen(bed, server.url(has_tls), words, CpuTimer(server))
     start = report["started"] + WARM_UP_SECONDS * length
-    return report, rates(report["rate"], 1, utilization(readings, start, report["seconds"])) | verdict(report)
+    if used := utilization(readings, start, report["seconds"]):
+        return report, rates(report["rate"], 1, used) | verdict(report)
+    # The machine has kept loadgen off its CPU for the whole period, which can happen if that period is short.
+    first, last = readings[0][0], readings[-1][0]
+    sample = rates(report["rate"], 1, utilization(readings, first, last - first))
+    return report, sample | {INVALID: "the server was idle when its CPU time was read"}
 
 
 def verdict(report: dict[str, Any]) -> Sample:

@@ -28,7 +28,7 @@ from benchmarks import tools
 from benchmarks.clients import output_of
 from benchmarks.loads import rates
 from benchmarks.ratios import PER_CPU_SECOND, PER_SECOND, Sample
-from benchmarks.testbed import CLIENT_CPUS, CPUS, LOG_BYTES_MAX, ClientTimer, CpuTimer, Server, Testbed
+from benchmarks.testbed import CLIENT_CPUS, CPUS, ClientTimer, CpuTimer, Server, Testbed, log_end
 
 PEERS = ["tokio", "glommio", "monoio", "compio", "compio-multishot"]
 RUNTIMES = ["ringwise", *PEERS]
@@ -75,7 +75,7 @@ def built_in(program: str, runtime: str, workload: str) -> Contestant:
 def replies(client: Process, command: str) -> int:
     print(command, file=client.stdin, flush=True)
     line = output_of(client).readline()
-    assert line, client.logged()[-LOG_BYTES_MAX:]
+    assert line, log_end(client)
     return int(line)
 
 

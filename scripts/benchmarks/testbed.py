@@ -88,6 +88,11 @@ def cpu_clock(pid: int) -> int:
     return ~pid << 3 | 2
 
 
+def log_end(process: Process) -> str:
+    """Returns the end of a log, without the frames of backtraces, which would displace the message of a panic."""
+    return re.sub(r"(?m)^ +(\d+: |at ).*\n", "", process.logged())[-LOG_BYTES_MAX:]
+
+
 def cpu_seconds(pid: int) -> float:
     """Returns the CPU time of a process, including that of threads which have ended."""
     return time.clock_gettime(cpu_clock(pid))
@@ -182,7 +187,7 @@ def await_start(process: Process, condition: Callable[[], Value | None]) -> Valu
     """Waits for a condition and returns its value. Fails with the end of the log if the process exits first."""
 
     def has_started() -> Value | None:
-        assert process.poll() is None, f"a process has exited: {process.logged()[-LOG_BYTES_MAX:]}"
+        assert process.poll() is None, f"a process has exited: {log_end(process)}"
         return condition()
 
     return until(has_started, lambda: f"the start of {process.args}")

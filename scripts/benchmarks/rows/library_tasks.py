@@ -17,7 +17,7 @@ from benchmarks.loads import rates
 from benchmarks.ratios import MILLISECONDS, Sample
 from benchmarks.rows import runtime
 from benchmarks.setups import Row, Setup, SlowSpecial, Special
-from benchmarks.testbed import CLIENT_CPUS, CPUS, LOG_BYTES_MAX, CpuTimer, DiskTimer, Server, Testbed
+from benchmarks.testbed import CLIENT_CPUS, CPUS, CpuTimer, DiskTimer, Server, Testbed, log_end
 
 REPLY_SECONDS_MAX = 30
 # The time for which the server computes in a request of the p99 rows, and in one that saturates its core.
@@ -41,7 +41,7 @@ def operations(bed: Testbed, server: Server, tasks: int, batch: int, uses_disk: 
     """Requests batches, in which each task performs `batch` operations. The first batch is a warm-up."""
 
     def await_success() -> None:
-        assert client.recv(1) == b"+", server.processes[0].logged()[-LOG_BYTES_MAX:]
+        assert client.recv(1) == b"+", log_end(server.processes[0])
 
     def run_batch() -> int:
         client.sendall(f"{tasks} {bed.scaled(batch)}".encode())
