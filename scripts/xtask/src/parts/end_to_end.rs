@@ -21,6 +21,9 @@ const CI_TESTS: &str = "tests/ci.txt";
 /// The tests of the benchmarks, scaling runs and packages. They generate enough load to disturb other tests.
 const TOOL_TESTS: &str = "tests/tools";
 
+/// This module takes longer than all other tests of the tools together, so the workers share its tests.
+const BENCHMARK_ROWS: &str = "tests/tools/test_bench_rows.py";
+
 /// The binaries are listed by name, so that xtask is not rebuilt while it runs.
 const PROGRAMS: &str = "--bin balancer --bin dht --bin faas --bin loadgen --bin scheduler --bin waves";
 
@@ -80,9 +83,13 @@ pub(super) fn alone(root: &Path, selection: &Selection) -> Result<(), String> {
 }
 
 pub(super) fn tools(root: &Path, selection: &Selection) -> Result<(), String> {
-    let mut command = builder(&python::environment(root)?);
-    command.args(["-m", "pytest", &workers_option(), "-m", "not by_hand", TOOL_TESTS]);
-    run_pytest(root, selection, command, "tools")
+    let run_with = |words: [&str; 3], name| {
+        let mut command = builder(&python::environment(root)?);
+        command.args(["-m", "pytest", &workers_option(), "-m", "not by_hand"]).args(words);
+        run_pytest(root, selection, command, name)
+    };
+    let others = run_with([TOOL_TESTS, "--ignore", BENCHMARK_ROWS], "tools");
+    others.and(run_with([BENCHMARK_ROWS, "--dist", "load"], "rows"))
 }
 
 pub(super) fn soak(root: &Path, selection: &Selection) -> Result<(), String> {
