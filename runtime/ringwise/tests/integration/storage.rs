@@ -30,7 +30,8 @@ macro_rules! probes {
 
             #[ringwise::test(seeds = 3)]
             async fn simulated() -> std::io::Result<()> {
-                super::with_file(stringify!($probe), super::$probe).await
+                // A probe may look at the real disk, where it must not find the file of the test above.
+                super::with_file(concat!("simulated-", stringify!($probe)), super::$probe).await
             }
         }
     )*};
