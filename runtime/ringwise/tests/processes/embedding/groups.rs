@@ -73,9 +73,9 @@ fn task_of_a_group_cleans_up_beside_a_busy_foreground() {
                 yield_now().await;
             }
         });
-        Group::new(1).spawn(async {
-            // The group is then in debt for a hundred times as long.
-            std::thread::sleep(Duration::from_millis(5));
+        Group::new(20).spawn(async {
+            // The group is then in debt for five times as long. A smaller share would turn a stall here into a debt of minutes.
+            std::thread::sleep(Duration::from_millis(100));
             Core::current()
                 .until_shutdown(async {
                     raise(SIGTERM);
