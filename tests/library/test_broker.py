@@ -60,6 +60,13 @@ def connect(port):
         yield ask
 
 
+def await_signal_handler(port):
+    """Core 0 handles SIGTERM only just after its `listening` line. A reply from its partitions proves that it does."""
+    with connect(port) as ask:
+        for number in range(32):
+            assert ask(f"READ unused{number} 0") == "END"
+
+
 class Producer:
     """Publishes to its own topic, and remembers the offset and the value that each key must have."""
 
@@ -138,6 +145,7 @@ def test_a_stop_under_load_succeeds_and_loses_nothing(tmp_path):
     port = claim()
     producers = [Producer(number) for number in range(PRODUCERS)]
     broker = start(port, tmp_path)
+    await_signal_handler(port)
     with connect(port) as idle, load(port, producers):
         assert idle("READ nothing 0") == "END"
         stop(broker)
@@ -181,6 +189,7 @@ def test_clients_that_use_up_the_descriptors_do_not_stop_the_writes(tmp_path):
 def test_a_stop_disconnects_a_client_with_further_requests(tmp_path):
     port = claim()
     broker = start(port, tmp_path)
+    await_signal_handler(port)
     with socket.create_connection(("127.0.0.1", port), WAIT_SECONDS_MAX) as client:
         client.sendall(b"PUB topic key value\n" * 3000)
         assert client.recv(3) == b"OK "

@@ -7,7 +7,7 @@ import signal
 
 from balancer.acme import Site, get, plain
 from balancer.server import demo_replicas
-from support.process_tree import alive, command_of, descendants
+from support.process_tree import alive, command_of, descendants, status_fields
 from support.programs import BALANCER
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
@@ -31,6 +31,12 @@ rate-limit = "100000/s"
 path = "/static"
 files = "public"
 """
+
+
+def has_exited(pid):
+    """A process is a zombie as soon as its first thread has ended, but it holds its locks until the last one has."""
+    fields = status_fields(pid)
+    return not fields or (fields[0] == "Z" and int(fields[17]) <= 1)
 
 
 class Website(Service):
@@ -82,7 +88,7 @@ class Website(Service):
     def end(self, number):
         assert alive([self.pid]), "it has exited"
         os.kill(self.pid, number)
-        until(lambda: not alive([self.pid]), "the balancer to exit")
+        until(lambda: has_exited(self.pid), "the balancer to exit")
         with self.process.stdout:
             return self.process.wait(WAIT_SECONDS_MAX)
 
