@@ -118,9 +118,12 @@ def test_busy_clients_wait_while_the_operator_starts_a_replica():
     config = f'[app.web]\nREPLICA\n[app.demo]\nhost = "demo.example"\nreplicas = 1\n{demo_replicas()}'
     with limited(config, cores=2) as site, contextlib.ExitStack() as stack:
         until(lambda: site.get("/home", {"Host": "demo.example"}).status == 200, "the demo")
-        clients = [stack.enter_context(site.connect()) for _ in range(LIMIT + 10)]
+        # Each head begins at once, because the shortage would close a client that is silent for a second.
+        head = b"GET /stream HTTP/1.1\r\nHost: site\r\n"
+        clients = [stack.enter_context(send(site.balancer.http, head)) for _ in range(LIMIT + 10)]
+        await_log(site.balancer, "raise LimitNOFILE")
         for client in clients:
-            client.sendall(REQUEST.replace(b"/", b"/stream", 1))
+            client.sendall(b"\r\n")
         await_log(site.balancer, "a request was delayed because of LimitNOFILE")
         assert site.balancer.json("POST", "/add?app=demo", {"n": 1}, port=site.balancer.admin)[0] == 200
         site.replica.may_finish.set()
@@ -182,7 +185,8 @@ def test_a_password_that_cannot_be_checked_is_not_wrong(tmp_path):
 
 @pytest.mark.parametrize("error", ["ENFILE", "ENOBUFS", "ENOMEM"])
 def test_a_lasting_shortage_names_the_balancer_and_keeps_the_replica(error):
-    with limited('queue-timeout = "300ms"\nconnect-timeout = "300ms"\nREPLICA') as site:
+    # The connect timeout ends the wait for a socket, but it must not expire for the request after the shortage.
+    with limited('queue-timeout = "300ms"\nconnect-timeout = "3s"\nREPLICA') as site:
         site.balancer.settled(1)
         fault = ["-e", "trace=socket", "-e", f"inject=socket:error={error}"]
         with Process(["strace", "-f", "-o", os.devnull, *fault, "-p", site.balancer.pid]):

@@ -9,6 +9,7 @@ from support.ports import claim
 from support.programs import DHT
 from support.redis_server import installed
 from support.resp import Wire
+from support.timeouts import STABLE_ELECTIONS
 from support.waiting import until
 
 from dht.volumes import Volume
@@ -90,7 +91,7 @@ def test_turning_appendonly_on_at_a_start_makes_the_files_current(tmp_path, earl
 
 
 def test_a_follower_makes_its_own_files_current(tmp_path):
-    options = [*SETTINGS, "--key-file", tmp_path / "key", "--frame-port=0", "--metrics-port=0"]
+    options = [*SETTINGS, *STABLE_ELECTIONS, "--key-file", tmp_path / "key", "--frame-port=0", "--metrics-port=0"]
     link = claim()
     leader = Volume(tmp_path / "leader", *options, "--link-port", link).start()
     follower = Volume(tmp_path / "follower", *options, "--link-port=0", "--join", f"127.0.0.1:{leader.resp[1]}@{link}")
