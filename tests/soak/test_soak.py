@@ -21,11 +21,14 @@ pytestmark = pytest.mark.usefixtures("example_hosts")
 RESULTS = ROOT / "target/soak"
 
 
-def soak(folder, seconds, round_seconds, on_sample):
+def soak(folder, seconds, round_seconds, on_sample, may_stall=False):
     """Returns the samples. Fails if a server has lost a write, or if an action or an event has never happened."""
     site = Site("")
     # The balancer renews a certificate after two thirds of its lifetime.
-    with site.pebble(lifetime_seconds=max(60, 6 * round_seconds)), Website(folder / "Website", site) as website:
+    with (
+        site.pebble(lifetime_seconds=max(60, 6 * round_seconds)),
+        Website(folder / "Website", site, may_stall) as website,
+    ):
         kinds = (Store, ReplicatedStore, Scheduler, Functions, Network, Broker)
         services = [website, *(kind(folder / kind.__name__) for kind in kinds)]
         for service in services:
@@ -47,7 +50,8 @@ def soak(folder, seconds, round_seconds, on_sample):
 
 
 def test_no_server_loses_a_write_in_a_short_soak(tmp_path):
-    samples = soak(tmp_path, seconds=30, round_seconds=5, on_sample=print)
+    # Other tests run at the same time, so any client may stall.
+    samples = soak(tmp_path, seconds=30, round_seconds=5, on_sample=print, may_stall=True)
     assert chart.draw(samples).count("<polyline") == 7 * len(chart.PANELS)
 
 

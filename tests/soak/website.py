@@ -44,8 +44,9 @@ class Website(Service):
     load_per_second = 500
     driver = "epoll"
 
-    def __init__(self, folder, site: Site):
+    def __init__(self, folder, site: Site, may_stall: bool):
         super().__init__(folder)
+        self.may_stall = may_stall
         self.site = site
         self.serials = set()
         self.loads = 0
@@ -74,7 +75,8 @@ class Website(Service):
         return [self.pid, self.supervisor]
 
     def upgrades(self):
-        return [Action("hot upgrades", self.upgrade)]
+        # The old process closes a new TLS connection whose client stalls for half a second before its first request.
+        return [Action("hot upgrades", self.upgrade, is_disruptive=self.may_stall)]
 
     def upgrade(self):
         old = self.pid
