@@ -30,7 +30,7 @@ def draw(samples: list[dict]) -> str:
 def panel(samples: list[dict], resource: str, colours: dict[str, str], left: int, top: int) -> list[str]:
     title, is_log = PANELS[resource]
     samples = [sample for sample in samples if sample[resource] is not None]
-    x = Axis([sample["minute"] for sample in samples], False, left + 50, left + PANEL_WIDTH - 10)
+    x = Axis([sample["minute"] for sample in samples], False, left + 50, left + PANEL_WIDTH - 24)
     y = Axis([sample[resource] for sample in samples], is_log, top + PANEL_HEIGHT - 40, top + 28)
     parts = [text(x.first, top + 18, title, 'font-weight="bold"')]
     for minute in {sample["minute"] for sample in samples if sample["action"] == "kills"}:
