@@ -3,10 +3,12 @@
 import itertools
 import os
 import shutil
+import subprocess
 
 import pytest
 from support.programs import DHT
 from support.redis_server import installed
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.cluster.replicas import ask
@@ -270,6 +272,10 @@ def test_a_copy_of_a_live_directory_starts_and_the_same_damage_in_place_is_refus
     for log in copy.path.glob("era-*/*.log"):
         shutil.copy(log, volume.path / log.relative_to(copy.path))
     assert "dht salvage" in volume.refusal()
+    for command in ["check", "export"]:
+        for directory, advice in [(volume.path, "dht salvage"), (copy.path, "Start a server on a second copy")]:
+            done = subprocess.run([DHT, command, directory], capture_output=True, check=False, timeout=WAIT_SECONDS_MAX)
+            assert done.returncode == 5 and advice in done.stderr.decode(), done.stderr
     assert value(copy) == b"new" and "is a copy" in copy.log()
     assert value(copy.write("SET", "key", "later").kill()) == b"later" and "is a copy" not in copy.log()
 

@@ -2,6 +2,7 @@
 //! must be stopped.
 
 use crate::data_directory;
+use crate::volume::advise_reader;
 use clap::Args;
 use dht::export::Restored;
 use reactor::ExitError;
@@ -46,7 +47,7 @@ pub fn run(args: &Options) -> Result<(), ExitError> {
         let _ =
             writeln!(out, "flush {number} removed {} keys from {noun} {}", flush.keys, databases.join(", "));
     }
-    logs.map_err(data_directory::advise)?;
+    logs.map_err(|error| advise_reader(&args.data, error))?;
     let number = restored
         .last_snapshot()
         .map_or("no snapshot".to_owned(), |number| format!("the last snapshot is number {number}"));

@@ -30,6 +30,8 @@ mod sighting;
 mod stamp;
 mod verdict;
 
+pub(crate) use copies::advise_reader;
+
 use crate::exchange::import::redis_files::FileSettings;
 use dht::FullConfig;
 use dht::dumps::LogMark;

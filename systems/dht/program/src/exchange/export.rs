@@ -16,6 +16,7 @@ mod stream_reader;
 
 use super::connection::{Access, Connection, now};
 use crate::data_directory;
+use crate::volume::advise_reader;
 use clap::Args;
 use cli::security::tls_options::DialOptions;
 use dht::export::{Restored, write_request};
@@ -160,7 +161,7 @@ fn read_directories(options: &Options) -> Result<Restored, ExitError> {
 
 fn recover(path: &Path, id: u16) -> Result<Restored, ExitError> {
     let mut restored = Restored::default();
-    data_directory::read(path, id, &mut restored).map_err(data_directory::advise)?;
+    data_directory::read(path, id, &mut restored).map_err(|error| advise_reader(path, error))?;
     Ok(restored)
 }
 

@@ -14,6 +14,7 @@ use cli::process::logs::{self, Level};
 use dht::dumps::LogMark;
 use reactor::{ExitError, LogError};
 use std::fmt::Display;
+use std::path::Path;
 
 /// Sets aside the files of another log, which the recovery would mix with those of the copy.
 pub(super) fn separate_leftovers(marker: &Marker, log: OwnLog<'_>) -> Result<(), ExitError> {
@@ -60,6 +61,20 @@ pub(super) fn repair_if_short(
         return replacement.keep_readable_part(record);
     }
     if load_dump(damage, record, replacement)? { Ok(()) } else { Err(advise(error)) }
+}
+
+/// Like [`advise`], for the commands that only read a directory. They cannot repair a short copy, so they refer to the server.
+pub(crate) fn advise_reader(directory: &Path, error: LogError) -> ExitError {
+    let is_live_copy = Marker::of_copy(OwnLog(directory)).is_some_and(|marker| !marker.has_exited());
+    if let LogError::Damaged(damage) = &error
+        && is_live_copy
+    {
+        return ExitError::unreadable(format!(
+            "{damage}: this directory is a copy, and an incomplete log is usual if the server was running. Start a server on a \
+             second copy, which either recovers the last SAVE or reports the damage"
+        ));
+    }
+    advise(error)
 }
 
 /// Replaces the log with the latest recorded dump. Returns false if there is none.
