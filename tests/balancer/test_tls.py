@@ -9,6 +9,7 @@ import socket
 import ssl
 import subprocess
 import threading
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -196,6 +197,25 @@ def test_a_hot_upgrade_keeps_tls(options, control_status):
         old.close()
         assert balancer.process.wait(timeout=WAIT_SECONDS_MAX) == 0
         assert ask(f"https://{at}/home", cert=CLIENT).ok
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("has_handshake", [False, True])
+def test_a_hot_upgrade_waits_for_the_first_request_of_a_slow_client(has_handshake):
+    with (
+        Balancer(*TLS, "--replicas", "1", "--cores", "0", "--drain-timeout", "60s") as balancer,
+        socket.create_connection(address(balancer.keys["tls"]), WAIT_SECONDS_MAX) as plain,
+        CA.context().wrap_socket(plain, server_hostname="localhost", do_handshake_on_connect=has_handshake) as slow,
+    ):
+        # The only core accepts connections in order, so it has accepted the slow client once it has answered this one.
+        assert ask(f"https://{balancer.keys['tls']}/home").ok
+        balancer.process.send_signal(signal.SIGUSR2)
+        balancer.await_successor()
+        time.sleep(2)
+        slow.sendall(b"GET /home HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+        assert slow.recv(12) == b"HTTP/1.1 200"
+        slow.close()
+        assert balancer.process.wait(timeout=WAIT_SECONDS_MAX) == 0
 
 
 def test_the_page_works_over_https():

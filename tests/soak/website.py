@@ -75,7 +75,7 @@ class Website(Service):
         return [self.pid, self.supervisor]
 
     def upgrades(self):
-        # The old process closes a new TLS connection whose client stalls for half a second before its first request.
+        # The old process closes an idle connection after a second, so a client that stalls for longer may lose its next request.
         return [Action("hot upgrades", self.upgrade, is_disruptive=self.may_stall)]
 
     def upgrade(self):

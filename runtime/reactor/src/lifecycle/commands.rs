@@ -23,7 +23,7 @@ pub(crate) enum CoreCommand {
     StopAccepting(Duration),
     /// Shut down, and be finished by this deadline.
     ShutDown(Instant),
-    /// Replace the deadline of the current shutdown with this earlier deadline.
+    /// Replace the deadline of the current shutdown with this earlier deadline, and wait no longer for new TLS clients.
     ShortenShutdown(Instant),
     /// A reload has ended. If it succeeded, the new value is in this core's configuration channel. `requester` is `None` if
     /// SIGHUP caused the reload.

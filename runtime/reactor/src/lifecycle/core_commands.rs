@@ -102,6 +102,8 @@ impl<S: Service> Core<S> {
             CoreCommand::ShortenShutdown(by) => {
                 if let Phase::ShuttingDown(shutdown) = &mut cx.lifecycle.phase {
                     shutdown.by = by;
+                } else if let Phase::StoppingAccept(wait_until) = &mut cx.lifecycle.phase {
+                    *wait_until = cx.now.at;
                 }
             }
             CoreCommand::Reload { requester, outcome } => {

@@ -34,9 +34,12 @@ const GRACE: Duration = Duration::from_millis(200);
 const ABANDON_MAX: Duration = Duration::from_secs(5);
 /// If a signal has interrupted the program's job, the process dies this long after the shutdown timeout, even if the job blocks a core.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
-/// How long a shutdown waits for accepted TLS clients to finish their handshakes and send a request. Without this wait, a hot
-/// upgrade would close their connections as idle ones.
+/// How long a shutdown waits for accepted TLS clients to finish their handshakes and send a request. Without this wait, the service
+/// would close their connections as idle ones, and clients do not retry the first request of a connection.
 const NEW_TLS_CLIENT_WAIT: Duration = Duration::from_millis(500);
+/// The same wait in a hot upgrade. It allows for retransmissions on a slow network, and delays no client, because the new process is
+/// already serving.
+const NEW_TLS_CLIENT_WAIT_IN_UPGRADE: Duration = Duration::from_secs(5);
 /// The interval at which certificate files are checked for changes.
 const CERTIFICATE_CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -249,7 +252,7 @@ impl<C: Clone> MainThread<'_, C> {
             }
             _ if self.is_shutdown_delayed => self.command_all(|| CoreCommand::TerminationSignal),
             Some(at) => state.ends_at = Some(self.end_sooner(at)),
-            None => state.ends_at = Some(self.stop_accepting(self.config.shutdown_timeout)),
+            None => state.ends_at = Some(self.begin_shutdown()),
         }
         ControlFlow::Continue(())
     }
@@ -281,7 +284,7 @@ impl<C: Clone> MainThread<'_, C> {
             CoreReport::Unfinished(_) => unreachable!("no core has been stopped yet"),
             CoreReport::ReloadRequested(core) => self.reload(Some(core)),
             CoreReport::ShutdownRequested => {
-                state.ends_at.get_or_insert_with(|| self.stop_accepting(self.config.shutdown_timeout));
+                state.ends_at.get_or_insert_with(|| self.begin_shutdown());
             }
             CoreReport::RestartRequested(why) => {
                 state.restart_reason = Some(why);
@@ -330,7 +333,7 @@ impl<C: Clone> MainThread<'_, C> {
                 self.signals.set_unfinished_job(false);
                 if state.ends_at.is_none() {
                     let timeout = self.config.upgrade_timeout.unwrap_or(self.config.shutdown_timeout);
-                    state.ends_at = Some(self.stop_accepting(timeout));
+                    state.ends_at = Some(self.stop_accepting(timeout, NEW_TLS_CLIENT_WAIT_IN_UPGRADE));
                 }
             }
             Progress::Failed(why) => {
@@ -354,10 +357,14 @@ impl<C: Clone> MainThread<'_, C> {
         (0..self.cores.len()).rev().for_each(|core| self.cores.command(CoreId(core as u16), command()));
     }
 
+    fn begin_shutdown(&self) -> Instant {
+        self.stop_accepting(self.config.shutdown_timeout, NEW_TLS_CLIENT_WAIT)
+    }
+
     /// Starts the first phase of a shutdown and returns the deadline. Cores are asked to finish only after all of them
     /// have stopped accepting. Otherwise an idle core could exit just before another core passes it a new connection.
-    fn stop_accepting(&self, timeout: Duration) -> Instant {
-        self.command_all(|| CoreCommand::StopAccepting(NEW_TLS_CLIENT_WAIT.min(timeout / 4)));
+    fn stop_accepting(&self, timeout: Duration, tls_wait: Duration) -> Instant {
+        self.command_all(|| CoreCommand::StopAccepting(tls_wait.min(timeout / 4)));
         self.end_within(timeout)
     }
 
