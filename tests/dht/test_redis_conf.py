@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import os
 import pathlib
 import re
 import socket
@@ -55,7 +54,8 @@ class Dht(Server):
 
 def tcp_sockets(process):
     """Returns the lines of the kernel's TCP tables that belong to a process."""
-    links = {os.readlink(link) for link in pathlib.Path(f"/proc/{process.pid}/fd").iterdir()}
+    # Unlike `os.readlink`, `resolve` does not fail if the process has just closed a descriptor.
+    links = {link.resolve().name for link in pathlib.Path(f"/proc/{process.pid}/fd").iterdir()}
     rows = [row for table in pathlib.Path("/proc/net").glob("tcp*") for row in table.read_text().splitlines()[1:]]
     return [row for row in rows if f"socket:[{row.split()[9]}]" in links]
 

@@ -1,6 +1,7 @@
 """The Python side of a worker by itself: what user code may do to its process, and what becomes of others."""
 
 import contextlib
+import glob
 import importlib.util
 import os
 import pathlib
@@ -702,7 +703,8 @@ def test_a_large_result_stays_until_the_worker_has_taken_it():
         for function, kind in ((halfway, RESULT), (loud, OUTPUT)):
             slot.send(code(function), pickle.dumps(((), {})), flags=READS_DATA)
             failed(slot.report(), kind)
-            assert not any(slot.folder().glob("*")), "nobody takes what no report names"
+            # The slot removes the empty folder after its report. Unlike `Path.glob`, `glob.glob` allows for that.
+            assert not glob.glob("*", root_dir=slot.folder()), "nobody takes what no report names"
 
 
 def test_only_what_cannot_be_written_by_name_is_given_to_the_slow_pickler():
