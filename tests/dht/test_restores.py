@@ -273,7 +273,7 @@ def test_a_copy_of_a_live_directory_starts_and_the_same_damage_in_place_is_refus
         shutil.copy(log, volume.path / log.relative_to(copy.path))
     assert "dht salvage" in volume.refusal()
     for command in ["check", "export"]:
-        for directory, advice in [(volume.path, "dht salvage"), (copy.path, "Start a server on a second copy")]:
+        for directory, advice in [(volume.path, "dht salvage"), (copy.path, "try that on a second copy")]:
             done = subprocess.run([DHT, command, directory], capture_output=True, check=False, timeout=WAIT_SECONDS_MAX)
             assert done.returncode == 5 and advice in done.stderr.decode(), done.stderr
     assert value(copy) == b"new" and "is a copy" in copy.log()

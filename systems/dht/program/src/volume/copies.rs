@@ -70,8 +70,9 @@ pub(crate) fn advise_reader(directory: &Path, error: LogError) -> ExitError {
         && is_live_copy
     {
         return ExitError::unreadable(format!(
-            "{damage}: this directory is a copy, and an incomplete log is usual if the server was running. Start a server on a \
-             second copy, which either recovers the last SAVE or reports the damage"
+            "{damage}: this directory is a copy, and an incomplete log is usual if the server was running. A single server \
+             repairs such a log when it starts, so try that on a second copy. A replicated node should instead rejoin its cluster with \
+             an empty directory"
         ));
     }
     advise(error)
