@@ -87,6 +87,7 @@ impl<S: Service> Core<S> {
             }
             CoreCommand::TerminationSignal => {
                 deliver(service, cx, Event::Order, |service, cx| service.on_termination_signal(cx));
+                self.end_wait_for_tls_clients();
             }
             CoreCommand::StopAccepting(wait) => {
                 cx.stop_listening();
@@ -102,9 +103,8 @@ impl<S: Service> Core<S> {
             CoreCommand::ShortenShutdown(by) => {
                 if let Phase::ShuttingDown(shutdown) = &mut cx.lifecycle.phase {
                     shutdown.by = by;
-                } else if let Phase::StoppingAccept(wait_until) = &mut cx.lifecycle.phase {
-                    *wait_until = cx.now.at;
                 }
+                self.end_wait_for_tls_clients();
             }
             CoreCommand::Reload { requester, outcome } => {
                 if requester == Some(cx.shard.core) {
@@ -135,6 +135,12 @@ impl<S: Service> Core<S> {
             CoreCommand::File(ticket, outcome) => cx.file_call_returned(ticket, outcome),
             CoreCommand::ReclaimDescriptors => cx.reclaim_descriptors(),
             CoreCommand::Accepted(at, fd) => cx.accepted_elsewhere(&at, fd),
+        }
+    }
+
+    fn end_wait_for_tls_clients(&mut self) {
+        if let Phase::StoppingAccept(wait_until) = &mut self.cx.lifecycle.phase {
+            *wait_until = self.cx.now.at;
         }
     }
 
