@@ -54,6 +54,7 @@ pub fn serve_with_background(address: SocketAddr) -> io::Result<()> {
         let listener = TcpListener::bind(address)?;
         let background = Rc::<Background>::default();
         let accept = async move {
+            wake_from_another_thread().await;
             loop {
                 let client = listener.accept().await?;
                 client.set_nodelay(true)?;
@@ -72,6 +73,17 @@ async fn keep_awake() {
     loop {
         glommio::timer::sleep(Duration::from_millis(1)).await;
     }
+}
+
+/// The timer of [`keep_awake`] is not armed while its own task is among the ready ones. This much slower wake-up ends such a sleep too.
+async fn wake_from_another_thread() {
+    let waker = future::poll_fn(|cx| std::task::Poll::Ready(cx.waker().clone())).await;
+    std::thread::spawn(move || {
+        loop {
+            std::thread::sleep(Duration::from_millis(100));
+            waker.wake_by_ref();
+        }
+    });
 }
 
 async fn echo(mut client: TcpStream) -> io::Result<()> {
