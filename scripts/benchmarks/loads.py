@@ -43,6 +43,10 @@ Groups = X25519:P-256
 """
 
 
+class EmptyTurn(AssertionError):
+    """The server did no work during a measurement, so there is no rate."""
+
+
 def utilization(readings: Readings, start: float, seconds: float) -> float:
     """Returns the average number of CPUs that the server used in the `seconds` after the Unix time `start`.
 
@@ -62,7 +66,8 @@ def utilization(readings: Readings, start: float, seconds: float) -> float:
 
 def rates(count: float, seconds: float, cpu_seconds: float, client_timer: ClientTimer | None = None) -> Sample:
     """Returns the sample for `count` requests. A load that transfers bulk data also passes `client_timer`."""
-    assert count > 0 and cpu_seconds > 0, "no request was answered"
+    if count <= 0 or cpu_seconds <= 0:
+        raise EmptyTurn("no request was answered" if count <= 0 else "the server used no CPU time")
     total = {PER_TOTAL_CPU_SECOND: count / (cpu_seconds + client_timer.seconds())} if client_timer else {}
     return {PER_CPU_SECOND: count / cpu_seconds, **total, PER_SECOND: count / seconds}
 

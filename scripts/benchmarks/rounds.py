@@ -13,7 +13,8 @@ from functools import partial
 from typing import NamedTuple
 
 from benchmarks import slowdown
-from benchmarks.ratios import Sample, combined
+from benchmarks.loads import EmptyTurn
+from benchmarks.ratios import INVALID, Sample, combined
 from benchmarks.setups import Row, Setup
 from benchmarks.testbed import Server, Testbed, undisturbed
 
@@ -25,6 +26,8 @@ PARSE_ERRORS = (ValueError, LookupError, TypeError, AttributeError, ArithmeticEr
 BASELINE = " (baseline)"
 COPY = " (copy)"
 SLOWED = " (slowed)"
+# A server that does no work for this long has failed.
+STALL_SECONDS_MAX = 10
 
 
 class Entrant(NamedTuple):
@@ -64,6 +67,23 @@ def started(setup: Setup, index: int, new_testbed: Callable[[str], Testbed]) -> 
         yield {name: entrants[name] for name in setup.contestants}
 
 
+def take_turn(row: Row, entrant: Entrant, others: list[Server]) -> Sample:
+    """Measures one server. If a stall covers the whole turn, the turn is repeated at twice the length.
+
+    One slow sync or a busy machine is enough for such a stall. The sample is then invalid, because it omits the stall.
+    """
+    bed, server = entrant
+    remark: Sample = {}
+    while True:
+        try:
+            return undisturbed(partial(bed.call, row.load, server), others) | remark
+        except EmptyTurn as error:
+            if bed.seconds >= STALL_SECONDS_MAX:
+                raise
+            remark = {INVALID: f"{error} in a turn of {bed.seconds:g} s"}
+            bed.seconds *= 2
+
+
 def alternate(row: Row, entrants: dict[str, Entrant], index: int, seconds: float) -> dict[str, Sample]:
     """Measures each server for `seconds` in total, and returns its sample for the round with this index."""
     count = row.turns(seconds)
@@ -75,7 +95,7 @@ def alternate(row: Row, entrants: dict[str, Entrant], index: int, seconds: float
             bed.seconds, bed.seed = seconds / count, index * count + turn + 1
             others = [other.server for other in entrants.values() if other.server is not server]
             try:
-                turns[name].append(undisturbed(partial(bed.call, row.load, server), others))
+                turns[name].append(take_turn(row, entrants[name], others))
             except (*FAILURES, *PARSE_ERRORS) as error:
                 raise AssertionError(f"{row.name} on {name}: {error}") from error
     return {name: combined(samples) for name, samples in turns.items()}

@@ -106,6 +106,27 @@ def test_turns_divide_the_seconds_and_have_their_own_seeds(simulated, kind, coun
     assert calls["a"] == calls["b"] == [(1 / count, seed + 1) for seed in range(2 * count)]
 
 
+def test_a_turn_without_a_reply_is_lengthened_and_makes_only_its_own_sample_invalid(simulated):
+    lengths = []
+
+    def load(bed, name):
+        lengths.append(bed.seconds)
+        return loads.rates(0 if name == "stalled" and bed.seconds < 4 else 8, bed.seconds, 1)
+
+    bed = Bed()
+    entrants = {name: rounds.Entrant(bed, name) for name in ("stalled", "healthy")}
+    samples = rounds.alternate(Undivided("get", "GET", load), entrants, 0, 1)
+    assert lengths == [1, 2, 4, 1]
+    assert samples["stalled"][INVALID] == "no request was answered in a turn of 2 s"
+    assert INVALID not in samples["healthy"]
+
+
+def test_a_server_that_never_replies_fails_its_row(simulated):
+    row = Row("get", "GET", lambda bed, _server: loads.rates(0, bed.seconds, 1))
+    with pytest.raises(AssertionError, match="get on dead: no request was answered"):
+        rounds.alternate(row, {"dead": rounds.Entrant(Bed(), None)}, 0, 1)
+
+
 def test_turns_are_combined_by_unit_and_keep_their_invalidity():
     turns = [{PER_CPU_SECOND: rate, MILLISECONDS: ms} for rate, ms in [(1, 0), (1, 2), (8, 900)]]
     turns[1][INVALID] = "stalled"

@@ -33,11 +33,10 @@ def programs_of(crate):
 def test_rows_report_a_result_for_each_contestant(setup, tmp_path):
     names, saved = [row.name for row in setup.rows], tmp_path / "run.json"
     crates = [f"--use={name}={programs_of(name)}" for name in tools.CRATES & {*setup.tools.split()}]
-    # On a busy machine, h2load needs long turns, and loadgen must end after some requests instead of some time.
-    has_h2load = any("warm_up_ms" in parameters(row.load) for row in setup.rows)
-    times = ["--with=warm_up_ms=5000", "--with=seconds_min=3"] * has_h2load
+    # On a busy machine, h2load needs a long warm-up, and loadgen must end after some requests instead of some time.
+    warm_up = ["--with=warm_up_ms=5000"] * any("warm_up_ms" in parameters(row.load) for row in setup.rows)
     # Each row that has turns gets at least two, which shows that its load can be repeated.
-    size = ["--rounds=1", "--seconds=0.5", "--scale=0.01", *times, "--", *LOADGEN_OPTIONS.split()]
+    size = ["--rounds=1", "--seconds=0.5", "--scale=0.01", *warm_up, "--", *LOADGEN_OPTIONS.split()]
     run("bench", f"--only={','.join(names)}", f"--programs={PROGRAMS}", f"--save={saved}", *crates, *size)
     measured = results.load(saved)
     assert list(measured) == names

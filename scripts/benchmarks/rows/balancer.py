@@ -152,18 +152,14 @@ def file_server(bed: Testbed, name: str) -> Server:
     return Server([nginx(bed, NGINX_FILES.format(port=port), port, bed.cpus, files)], port, "http")
 
 
-def h2load(bed: Testbed, server: Server, warm_up_ms: int = 150, seconds_min: int = 0) -> Sample:
-    """The warm-up must outlast the TLS handshakes. h2load never stops a connection that is established after it.
-
-    On a busy machine, a short turn may end without any response. `seconds_min` lengthens the turn.
-    """
-    seconds = max(bed.seconds, seconds_min)
-    times = f"--warm-up-time {warm_up_ms}ms -D {seconds * 1000:.0f}ms"
+def h2load(bed: Testbed, server: Server, warm_up_ms: int = 150) -> Sample:
+    """The warm-up must outlast the TLS handshakes. h2load never stops a connection that is established after it."""
+    times = f"--warm-up-time {warm_up_ms}ms -D {bed.seconds * 1000:.0f}ms"
     options = f"-c20 -m10 -t{min(len(CLIENT_CPUS), 10)} {times} --tls13-ciphers TLS_AES_128_GCM_SHA256"
     command = [
         "timeout",
         "--foreground",
-        seconds + WAIT_SECONDS_MAX,
+        bed.seconds + WAIT_SECONDS_MAX,
         bed.tools["h2load"],
         *options.split(),
         server.url(True),
@@ -176,7 +172,7 @@ def h2load(bed: Testbed, server: Server, warm_up_ms: int = 150, seconds_min: int
             readings.append(timer.seconds())
     found = re.search(r"(\d+) succeeded, 0 failed, 0 errored.*\n.* 0 3xx", output)
     assert found and "Application protocol: h2" in output, output
-    return rates(int(found[1]), seconds, readings[-1] - readings[0])
+    return rates(int(found[1]), bed.seconds, readings[-1] - readings[0])
 
 
 def upload(bed: Testbed, server: Server, length: float) -> Sample:
