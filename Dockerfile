@@ -8,7 +8,7 @@
 # and copies /out from its context instead of from build-PROGRAM.
 
 # The C library of RUST must not be newer than those of PYTHON and DEBIAN, with which some programs run.
-ARG RUST=docker.io/library/rust:1.95-slim-bookworm
+ARG RUST=docker.io/library/rust:1.100-slim-bookworm
 ARG PYTHON=docker.io/library/python:3-slim
 ARG DEBIAN=docker.io/library/debian:stable-slim
 

@@ -54,7 +54,7 @@ class Unusable(Exception):
 
 def cargo(*words: object) -> None:
     if not shutil.which("cargo"):
-        raise Unusable("Not installed: cargo (1.95 or newer). Install Rust from https://rustup.rs.")
+        raise Unusable("Not installed: cargo (1.100 or newer). Install Rust from https://rustup.rs.")
     subprocess.run(["cargo", *map(str, words)], cwd=ROOT, check=True)
 
 

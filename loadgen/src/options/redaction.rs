@@ -85,7 +85,7 @@ fn in_json(json: &str) -> Secrets {
         }
         is_escaped = byte == b'\\' && !is_escaped;
     }
-    let strings: Secrets = quotes.chunks_exact(2).map(|pair| pair[0] + 1..pair[1]).collect();
+    let strings: Secrets = quotes.as_chunks().0.iter().map(|&[open, close]| open + 1..close).collect();
     let is_hidden = |name: &Range<usize>, value: &Range<usize>| {
         json[name.end + 1..value.start - 1].trim() == ":"
             && is_secret(&json[name.clone()], &json[value.clone()])

@@ -10,7 +10,7 @@
 //! proof, and then the dialler sends its proof. Ordinary messages follow after this handshake.
 
 use crate::link::{self, Hello};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use std::fmt;
 
@@ -71,8 +71,7 @@ impl Key {
     }
 
     fn hmac(&self, message: &[u8]) -> Hmac<Sha256> {
-        let mac =
-            <Hmac<Sha256> as Mac>::new_from_slice(&self.bytes).expect("HMAC takes keys of every length");
+        let mac = Hmac::<Sha256>::new_from_slice(&self.bytes).expect("HMAC takes keys of every length");
         mac.chain_update(message)
     }
 

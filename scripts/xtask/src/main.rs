@@ -12,6 +12,7 @@ mod tidy;
 
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
+use workspace_features as _; // It only selects the features of other crates.
 
 #[derive(Parser)]
 #[command(name = "xtask", about = "Development tasks for the Ringwise repository")]

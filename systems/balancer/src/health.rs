@@ -47,7 +47,7 @@ impl FailureCounts {
 fn count(failures: &AtomicU32, limit: u32) -> bool {
     // A reload may have lowered the limit below the count.
     let next = |count: u32| if limit > 0 && count >= limit - 1 { 0 } else { count.saturating_add(1) };
-    failures.fetch_update(Relaxed, Relaxed, |count| Some(next(count))).map(next) == Ok(0)
+    failures.try_update(Relaxed, Relaxed, |count| Some(next(count))).map(next) == Ok(0)
 }
 
 /// The count of a healthy replica is only read, so the cores do not contend for it.

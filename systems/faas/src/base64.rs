@@ -74,13 +74,13 @@ pub fn decode(text: &[u8]) -> Result<Vec<u8>, String> {
 /// Writes bytes as base64: one line, with padding.
 pub fn encode(bytes: &[u8], into: &mut Vec<u8>) {
     into.reserve(bytes.len().div_ceil(3) * 4);
-    let mut groups = bytes.chunks_exact(3);
+    let (groups, rest) = bytes.as_chunks::<3>();
     let digit = |value: u32| DIGITS[(value & 63) as usize];
-    for group in &mut groups {
+    for group in groups {
         let word = u32::from(group[0]) << 16 | u32::from(group[1]) << 8 | u32::from(group[2]);
         into.extend_from_slice(&[digit(word >> 18), digit(word >> 12), digit(word >> 6), digit(word)]);
     }
-    match *groups.remainder() {
+    match *rest {
         [a] => {
             let word = u32::from(a) << 16;
             into.extend_from_slice(&[digit(word >> 18), digit(word >> 12), b'=', b'=']);

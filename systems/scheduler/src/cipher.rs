@@ -18,15 +18,16 @@ pub(crate) fn seal(key: Option<&Key>, name: &str, value: &str) -> Result<String,
     let key = key.ok_or(
         "secrets and webhooks are encrypted with the cluster key: start all nodes with the same --key-file",
     )?;
-    let nonce = &derive(key, &["nonce", name, value])[..NONCE_BYTES];
+    let digest = derive(key, &["nonce", name, value]);
+    let nonce = digest.first_chunk::<NONCE_BYTES>().expect("a digest is longer than a nonce");
     let sealed = cipher(key).encrypt(nonce.into(), Payload { msg: value.as_bytes(), aad: name.as_bytes() });
-    Ok(BASE64.encode(&[nonce, &sealed.expect("a request is shorter than the cipher's limit")].concat()))
+    Ok(BASE64.encode(&[&nonce[..], &sealed.expect("a request is shorter than the cipher's limit")].concat()))
 }
 
 /// Decrypts a result of [`seal`]. Returns `None` if the key or the name differs, or the text has been changed.
 pub(crate) fn open(key: Option<&Key>, name: &str, sealed: &str) -> Option<String> {
     let bytes = BASE64.decode(sealed.as_bytes()).ok()?;
-    let (nonce, msg) = bytes.split_at_checked(NONCE_BYTES)?;
+    let (nonce, msg) = bytes.split_first_chunk::<NONCE_BYTES>()?;
     String::from_utf8(cipher(key?).decrypt(nonce.into(), Payload { msg, aad: name.as_bytes() }).ok()?).ok()
 }
 
@@ -36,8 +37,7 @@ fn cipher(key: &Key) -> XChaCha20Poly1305 {
 
 /// Returns the HMAC of `parts`. The parts are joined with NUL bytes, so only the last part may itself contain a NUL byte.
 fn derive(key: &Key, parts: &[&str]) -> [u8; 32] {
-    let mac =
-        <Hmac<Sha256> as Mac>::new_from_slice(&key.storage_seed()).expect("HMAC takes keys of every length");
+    let mac = Hmac::<Sha256>::new_from_slice(&key.storage_seed()).expect("HMAC takes keys of every length");
     mac.chain_update(parts.join("\0")).finalize().into_bytes().into()
 }
 

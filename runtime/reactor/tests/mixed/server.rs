@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(crate) const FRAME: usize = 16;
 /// The first byte of a request selects how the server responds: `E` at once, `H` through another core, `T` after a timer, and `L` after a
 /// log write.
-pub(crate) const KINDS: [u8; 4] = [b'E', b'H', b'T', b'L'];
+pub(crate) const KINDS: [u8; 4] = *b"EHTL";
 /// The delay before a `T` request is answered.
 pub(crate) const TIMER: Duration = Duration::from_millis(10);
 

@@ -8,7 +8,7 @@ use super::cache_line::prefetch_line;
 use super::segment_index::SegmentId;
 use super::span::{SLOT_BITS, Span};
 use crate::slot::Slot;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// Marks an element of the first level that is an index into `Directory::divided`, instead of a segment's ID.
 const DIVIDED: u32 = 1 << 31;
@@ -25,7 +25,7 @@ pub(super) struct Directory {
 #[repr(align(64))]
 struct DividedSlot {
     /// The length is a power of two. The first few elements are stored inline, which saves a cache miss.
-    by_hash: SmallVec<[SegmentId; 8]>,
+    by_hash: SmallVec<SegmentId, 8>,
     totals: SlotTotals,
     slot: Slot,
 }
@@ -98,7 +98,7 @@ impl Directory {
         let index = self.divided.len();
         let id = core::mem::replace(&mut self.by_slot[slot.index()], DIVIDED | index as u32);
         self.divided.push(DividedSlot {
-            by_hash: smallvec![SegmentId(id)],
+            by_hash: SmallVec::from([SegmentId(id)]),
             totals: SlotTotals::default(),
             slot,
         });

@@ -115,7 +115,7 @@ fn collect<'a>(
             at += 1;
         }
     }
-    let spans = SmallVec::from_buf_and_len(spans, headers.len());
+    let spans = SmallVec::inline_with_length(spans, headers.len());
     (text.get(at..)? == b"\r\n\r\n").then(|| (Fields { text, spans, connection: known.connection }, known))
 }
 

@@ -108,7 +108,7 @@ impl fmt::Debug for Field<'_> {
 pub struct Fields<'a> {
     pub(super) text: &'a [u8],
     /// The positions of the fields in `text`.
-    pub(super) spans: SmallVec<[Span; SPANS_INLINE]>,
+    pub(super) spans: SmallVec<Span, SPANS_INLINE>,
     pub(super) connection: Connection,
 }
 

@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn an_encoded_path_decodes_to_itself() {
-        let path: Vec<u8> = [b'/'].into_iter().chain(1..=255).collect();
+        let path: Vec<u8> = std::iter::once(b'/').chain(1..=255).collect();
         let mut encoded = String::new();
         encode(&path, &mut encoded);
         assert!(!encoded.contains(['?', '#', '&', '\\', ' ', ';']));

@@ -45,7 +45,7 @@ impl Span {
     }
 }
 
-pub(super) type Spans = SmallVec<[Span; SPANS_INLINE]>;
+pub(super) type Spans = SmallVec<Span, SPANS_INLINE>;
 
 /// The size limits for one request. Higher limits let an incomplete request hold more memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -295,7 +295,7 @@ fn parse_short(bytes: &[u8], limits: &Limits) -> Option<(Spans, usize)> {
         *span = Span::new(start, end);
         at = end + 2;
     }
-    (at <= limits.request_max).then(|| (Spans::from_buf_and_len(spans, count), at))
+    (at <= limits.request_max).then(|| (Spans::inline_with_length(spans, count), at))
 }
 
 impl Progress {

@@ -8,7 +8,7 @@ use wire::peer::{self, ALIGN, Batch, HEADER, Message as _, ParseError};
 enum Probe {
     Nothing,
     Number(u64),
-    Get { conn: u32, key: SmallVec<[u8; 16]> },
+    Get { conn: u32, key: SmallVec<u8, 16> },
     Many(Vec<(String, Option<i128>)>),
 }
 
@@ -16,10 +16,10 @@ fn corpus() -> Vec<Probe> {
     vec![
         Probe::Nothing,
         Probe::Number(7),
-        Probe::Get { conn: 3, key: SmallVec::from_slice(b"a key") },
+        Probe::Get { conn: 3, key: SmallVec::from(b"a key") },
         Probe::Many(vec![]),
         Probe::Many((0..100).map(|i| ("x".repeat(i), (i % 2 == 0).then_some(-(i as i128)))).collect()),
-        Probe::Get { conn: 4, key: SmallVec::from_slice(&[b'k'; 300]) },
+        Probe::Get { conn: 4, key: SmallVec::from(&[b'k'; 300]) },
     ]
 }
 

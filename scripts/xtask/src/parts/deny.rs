@@ -42,7 +42,7 @@ fn tool(root: &Path) -> Result<String, String> {
     if installed.exists() {
         return Ok(installed.display().to_string());
     }
-    super::tool::path(root, "cargo-deny", "cargo-deny@0.20.2")
+    super::tool::path(root, "cargo-deny", "cargo-deny@0.22.3")
 }
 
 /// Returns every directory with a Cargo.lock, including `root`. Skips `target` and hidden directories.

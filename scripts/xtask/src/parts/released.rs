@@ -29,7 +29,7 @@ pub(super) fn api(root: &Path) -> Result<(), String> {
 
 /// Compares the Rust API with the sources of the releases, using cargo-semver-checks.
 pub(super) fn semver(root: &Path) -> Result<(), String> {
-    let tool = super::tool::path(root, "cargo-semver-checks", "cargo-semver-checks@0.51.0")?;
+    let tool = super::tool::path(root, "cargo-semver-checks", "cargo-semver-checks@0.52.0")?;
     documents(root)?;
     script(root, "python3", &[RUST_API, "compare", &tool])
 }

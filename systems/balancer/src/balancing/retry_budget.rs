@@ -23,13 +23,13 @@ pub(crate) struct RetryBudget {
 impl RetryBudget {
     /// Adds the token of one request. A full budget is only read, so the cores do not contend for it.
     pub(crate) fn earn(&self) {
-        let _ = self.spent.fetch_update(Relaxed, Relaxed, |spent| spent.checked_sub(1));
+        let _ = self.spent.try_update(Relaxed, Relaxed, |spent| spent.checked_sub(1));
     }
 
     /// Takes the cost of one retry from the budget. Returns false if the budget is too low.
     pub(crate) fn spend(&self) -> bool {
         let spend = |spent| (spent + COST <= RESERVE_MAX * COST).then_some(spent + COST);
-        self.spent.fetch_update(Relaxed, Relaxed, spend).is_ok()
+        self.spent.try_update(Relaxed, Relaxed, spend).is_ok()
     }
 }
 

@@ -160,7 +160,7 @@ impl SharedReplica {
     /// Takes a place, unless none is free or the request would overtake queued ones.
     pub(super) fn take_place(&self, limits: Limits, now: Instant) -> bool {
         let take = |counts| (counts < WAITING && self.has_room(counts, limits)).then_some(counts + 1);
-        let before = self.requests.0.counts.fetch_update(Relaxed, Relaxed, take);
+        let before = self.requests.0.counts.try_update(Relaxed, Relaxed, take);
         if before == Ok(0) && self.parked.load(Relaxed) == 0 {
             self.requests.0.busy_since_ns.store(now.nanos_since(Instant::ZERO), Relaxed);
         }
@@ -191,7 +191,7 @@ impl SharedReplica {
         // Most calls find nothing to do, and need no lock.
         admit(self.requests.0.counts.load(Relaxed))?;
         let mut queue = lock(&self.queue.0);
-        self.requests.0.counts.fetch_update(Relaxed, Relaxed, admit).ok()?;
+        self.requests.0.counts.try_update(Relaxed, Relaxed, admit).ok()?;
         Some(queue.waiters.pop_first().expect("a request is counted as queued").1)
     }
 

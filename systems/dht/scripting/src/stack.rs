@@ -324,7 +324,7 @@ pub(crate) struct Builder<'s, 'a> {
     base: c_int,
     /// The number of values that the performed steps have left.
     count: c_int,
-    steps: SmallVec<[Step<'a>; STEPS_MAX]>,
+    steps: SmallVec<Step<'a>, STEPS_MAX>,
 }
 
 impl<'a> Builder<'_, 'a> {

@@ -50,7 +50,7 @@ pub(super) fn attempt_first(
     result.err().inspect(|error| stats.failed(request.command, error));
     let Blocked { condition, last_words } = blocked?;
     let kept = &request.words[..request.words.len() - last_words.len()];
-    let words: SmallVec<[&[u8]; 8]> =
+    let words: SmallVec<&[u8], 8> =
         kept.iter().copied().chain(last_words.iter().map(Vec::as_slice)).collect();
     let mut encoded = Buffer::default();
     encoded.bytes.reserve_exact(64 + request.bytes());

@@ -17,7 +17,7 @@ use state::Slot;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The slots of a lock, without duplicates and in ascending order.
-pub(super) type SlotList = SmallVec<[Slot; 8]>;
+pub(super) type SlotList = SmallVec<Slot, 8>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Access {
@@ -35,7 +35,7 @@ pub(super) type Parts = u16;
 #[derive(Debug, Default)]
 pub(super) struct Footprint {
     pub(super) slots: SlotList,
-    pub(super) parts: SmallVec<[Parts; 8]>,
+    pub(super) parts: SmallVec<Parts, 8>,
 }
 
 impl Footprint {
@@ -83,7 +83,7 @@ struct Lock<T> {
     /// The claim that holds this lock, unless it has been recalled.
     claim: Option<ClaimId>,
     /// For a claim, the parts of each slot.
-    parts: SmallVec<[Parts; 8]>,
+    parts: SmallVec<Parts, 8>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -41,7 +41,7 @@ struct RoutedKey {
 impl RoutedKey {
     fn new(name: &[u8], cluster: &Cluster) -> Self {
         let slot = Slot::of(name);
-        Self { core: cluster.core_of(slot), slot, name: KeyName::from_slice(name) }
+        Self { core: cluster.core_of(slot), slot, name: KeyName::from(name) }
     }
 }
 

@@ -24,7 +24,7 @@ impl ScriptControl {
     /// `function_call` has its words.
     pub(super) fn begin(&self, function_call: Option<&[&[u8]]>) {
         *self.function_call() = function_call.map(|words| words.iter().map(|word| (*word).into()).collect());
-        let _ = self.state.fetch_update(AcqRel, Acquire, |state| (state == WRITING).then_some(READING));
+        let _ = self.state.try_update(AcqRel, Acquire, |state| (state == WRITING).then_some(READING));
     }
 
     /// The request that is running, if it calls a function.

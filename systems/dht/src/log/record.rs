@@ -3,7 +3,7 @@
 //! In formats 1 and 2 the first byte of a record is below 128, and in format 3 it is at least 128. Effects that are too long for one record
 //! are split into pieces. Recovery applies the pieces only if it finds the last one.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 const WHOLE: u8 = 128;
 const FIRST_PIECE: u8 = 129;
@@ -31,14 +31,14 @@ pub(super) const PIECE_MAX: usize = 16 * 1024 * 1024;
 /// Passes the record with these effects to `write`, in pieces if the effects exceed `piece_max` bytes. The record, or each piece, is the
 /// concatenation of the slices in one call.
 pub(crate) fn write_pieces(effects: &[impl AsRef<[u8]>], piece_max: usize, mut write: impl FnMut(&[&[u8]])) {
-    let mut parts: SmallVec<[&[u8]; 8]> = smallvec![EMPTY];
+    let mut parts: SmallVec<&[u8], 8> = SmallVec::from([EMPTY]);
     let mut room = piece_max;
     for mut batch in effects.iter().map(AsRef::as_ref) {
         while batch.len() > room {
             parts[0] = if parts[0] == [WHOLE] { &[FIRST_PIECE] } else { &[MIDDLE_PIECE] };
             parts.extend(batch.split_off(..room));
             write(&parts);
-            parts = smallvec![&[LAST_PIECE][..]];
+            parts = SmallVec::from([&[LAST_PIECE][..]]);
             room = piece_max;
         }
         parts.push(batch);

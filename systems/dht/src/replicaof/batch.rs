@@ -193,7 +193,7 @@ impl Applier<'_> {
             && let wire::Outcome::Done { value, used } = reader.next(&bytes[position..])
         {
             position += used;
-            let mut words: SmallVec<[&[u8]; 16]> = value.arguments(0).collect();
+            let mut words: SmallVec<&[u8], 16> = value.arguments(0).collect();
             if let Some(name) = words.first_mut() {
                 *name = self.renamed.original(name).unwrap_or(name);
             }

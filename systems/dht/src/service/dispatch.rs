@@ -16,7 +16,7 @@ use dht_data::commands::table;
 use dht_data::keyspace::waiters::{Errand, Waiter};
 use dht_data::protocol::errors::{Error, NOAUTH, Result};
 use machine::{Blob, ConnId, CoreId};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use state::Slot;
 use state::table::EntryLocation;
 use std::sync::Arc;
@@ -173,14 +173,14 @@ impl DhtCore {
         }
         command.keys_of(words).try_for_each(|key| self.check_key_length(key))?;
         self.permissions().check(session, command, words, cx)?;
-        let slots: SmallVec<[Slot; 16]> = if command.has_one_key {
-            smallvec![parsed.key.0]
+        let slots: SmallVec<Slot, 16> = if command.has_one_key {
+            SmallVec::from([parsed.key.0])
         } else {
             command.keys_of(words).map(Slot::of).collect()
         };
         self.check_slots(session, &slots)?;
         if command.has(PUBSUB) {
-            let slots: SmallVec<[Slot; 16]> = command.shard_channels_of(words).map(Slot::of).collect();
+            let slots: SmallVec<Slot, 16> = command.shard_channels_of(words).map(Slot::of).collect();
             self.check_slots(session, &slots)?;
         }
         if session.is_subscribed() {

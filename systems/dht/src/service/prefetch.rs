@@ -37,7 +37,7 @@ pub(super) fn prefetch_single_requests(coming: &[&[u8]], engine: &Engine) {
     if coming.len() < PREFETCH_MIN || engine.data.stores.is_empty() {
         return;
     }
-    let mut keys: SmallVec<[(&Table, EntryLocation); PREFETCH_MAX]> = SmallVec::new();
+    let mut keys: SmallVec<(&Table, EntryLocation), PREFETCH_MAX> = SmallVec::new();
     let mut warming = Warming::default();
     let mut words = [&[][..]; REQUEST_WORDS];
     for bytes in coming.iter().take(PREFETCH_MAX) {

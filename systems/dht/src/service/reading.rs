@@ -77,7 +77,7 @@ impl DhtCore {
         input: &mut Input<'_>,
         cx: &mut impl DhtContext,
     ) {
-        let words: SmallVec<[&[u8]; REQUEST_WORDS]> = request.arguments(0).collect();
+        let words: SmallVec<&[u8], REQUEST_WORDS> = request.arguments(0).collect();
         let command = words.first().and_then(|name| self.engine.names.find(name));
         if self.routing.is_needed()
             && !words.is_empty()
@@ -107,8 +107,8 @@ impl DhtCore {
         let mut rest = input.bytes();
         let mut words = [&[][..]; BATCH_WORDS];
         let mut word_count = 0;
-        let mut batch: SmallVec<[ReadAhead; PREFETCH_MAX]> = SmallVec::new();
-        let mut keys: SmallVec<[(&Table, EntryLocation); PREFETCH_MAX]> = SmallVec::new();
+        let mut batch: SmallVec<ReadAhead, PREFETCH_MAX> = SmallVec::new();
+        let mut keys: SmallVec<(&Table, EntryLocation), PREFETCH_MAX> = SmallVec::new();
         let mut warming = Warming::default();
         let mut has_fields = false;
         while batch.len() < PREFETCH_MAX

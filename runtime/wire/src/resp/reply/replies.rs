@@ -29,7 +29,7 @@ struct Scan {
     /// The offset of the reply itself, after any attributes.
     head: usize,
     /// The number of missing elements at each nesting level, innermost last.
-    levels: SmallVec<[Level; 4]>,
+    levels: SmallVec<Level, 4>,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -105,7 +105,7 @@ impl Reservation {
     /// Returns false if all files together would exceed `total_max`.
     pub(crate) fn grow(&mut self, bytes: u64, total_max: u64) -> bool {
         let add = |used: u64| (used + bytes <= total_max).then_some(used + bytes);
-        let has_room = self.total.fetch_update(Relaxed, Relaxed, add).is_ok();
+        let has_room = self.total.try_update(Relaxed, Relaxed, add).is_ok();
         self.bytes += if has_room { bytes } else { 0 };
         has_room
     }

@@ -41,7 +41,7 @@ fn geoadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
     }
     let element =
         |index| Ok(Element { score: query::position(args, index)?.score(), member: args.at(index + 2) });
-    let elements: SmallVec<[Element<'_>; 8]> =
+    let elements: SmallVec<Element<'_>, 8> =
         (first..args.len()).step_by(3).map(element).collect::<Result<_>>()?;
     let key = args.key(1, keyspace);
     let options = AddOptions { only_new, only_existing, counts_changed, ..AddOptions::default() };

@@ -159,12 +159,12 @@ fn spop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
         _ => return Err(Error::SYNTAX),
     };
     let mut random = keyspace.random();
-    let mut popped = SmallVec::<[u8; 64]>::new();
+    let mut popped = SmallVec::<u8, 64>::new();
     keyspace.edit_set(key, |set| {
         for _ in 0..count {
             let Some(member) = set.set().random(&mut random) else { return reply.null() };
             popped.clear();
-            member.with_bytes(|bytes| popped.extend_from_slice(bytes));
+            member.with_bytes(|bytes| popped.extend_from_slice_copy(bytes));
             set.remove(&popped);
             reply.bulk(&popped);
         }
@@ -232,7 +232,7 @@ fn write_members<'r>(members: &[Element<'_>], header: fn(&mut Reply<'r>, usize),
 
 /// Returns the sets whose keys are the words at `indexes`.
 fn operands<'k>(args: &Args<'_>, indexes: Range<usize>, keyspace: &'k mut Keyspace<'_>) -> Result<Sets<'k>> {
-    let keys: SmallVec<[Key<'_>; 4]> = indexes.map(|index| args.key(index, keyspace)).collect();
+    let keys: SmallVec<Key<'_>, 4> = indexes.map(|index| args.key(index, keyspace)).collect();
     keyspace.sets(&keys)
 }
 
@@ -266,9 +266,9 @@ fn store(
 
 fn sinter(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let mut sets = operands(args, 1..args.len(), keyspace)?;
-    let mut found = SmallVec::<[Element<'_>; 128]>::new();
+    let mut found = SmallVec::<Element<'_>, 128>::new();
     intersect(&mut sets, |members| {
-        found.extend_from_slice(members);
+        found.extend_from_slice_copy(members);
         ControlFlow::Continue(())
     });
     write_members(&found, |reply, count| reply.resp().set(count), reply);

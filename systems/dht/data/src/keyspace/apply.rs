@@ -137,9 +137,9 @@ fn apply_with(
 /// Effects on keys that have been read but not yet applied. They are collected so that their keys can be prefetched together.
 #[derive(Default)]
 struct Batch<'a> {
-    keys: SmallVec<[Key<'a>; PREFETCH_MAX]>,
+    keys: SmallVec<Key<'a>, PREFETCH_MAX>,
     /// For each key, the index of its first effect.
-    starts: SmallVec<[usize; PREFETCH_MAX]>,
+    starts: SmallVec<usize, PREFETCH_MAX>,
     effects: Vec<Effect<'a>>,
     /// The key of the next effects, unless it belongs to another core.
     selected: Option<Key<'a>>,

@@ -53,7 +53,7 @@ pub struct TopicChange {
 /// The cores on which a topic has subscribers, each with its number of subscribers.
 pub(crate) type Counts = [(CoreId, usize)];
 
-type OwnedCounts = SmallVec<[(CoreId, usize); 1]>;
+type OwnedCounts = SmallVec<(CoreId, usize), 1>;
 
 #[derive(Clone, Debug, Default)]
 pub struct Directory(ByKind<BTreeMap<Arc<[u8]>, OwnedCounts>>);

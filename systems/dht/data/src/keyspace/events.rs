@@ -73,7 +73,7 @@ impl Event {
     }
 }
 
-pub type Cores = SmallVec<[CoreId; 8]>;
+pub type Cores = SmallVec<CoreId, 8>;
 
 /// An event, and the distinct cores that have receivers for it.
 #[derive(Debug)]
@@ -114,7 +114,7 @@ impl Events {
     }
 
     pub(crate) fn send_out(&mut self, event: Outbound) {
-        self.push(Event::Outbound(event), Cores::from_slice(&[CoreId(0)]));
+        self.push(Event::Outbound(event), Cores::from([CoreId(0)]));
     }
 
     /// Returns the number of a channel's subscribers, and their cores.

@@ -83,7 +83,7 @@ impl Candidates {
             return None;
         }
         let (slot, entry) = table.sampled_entry(best.sample)?;
-        Some((best.table.database, slot, Name::from_slice(entry.key)))
+        Some((best.table.database, slot, Name::from(entry.key)))
     }
 }
 

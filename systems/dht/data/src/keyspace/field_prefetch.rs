@@ -15,7 +15,7 @@ use state::table::{EntryLocation, PREFETCH_MAX};
 /// Prefetches the field that each request accesses. A request is given as the table and the location of its key, the key, and the field name.
 #[inline(never)]
 pub fn prefetch_fields<'r>(requests: impl Iterator<Item = ((&'r Table, EntryLocation), [&'r [u8]; 2])>) {
-    let mut searches: SmallVec<[FieldSearch<'_>; PREFETCH_MAX]> = SmallVec::new();
+    let mut searches: SmallVec<FieldSearch<'_>, PREFETCH_MAX> = SmallVec::new();
     let mut previous = None;
     for ((table, location), [key, field]) in requests {
         let value = match previous {

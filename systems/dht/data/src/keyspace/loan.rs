@@ -24,7 +24,7 @@ use state::{Entry, Slot, View};
 const INLINE_BYTES: usize = 104;
 const CACHE_LINE_BYTES: usize = 64;
 
-pub type KeyName = SmallVec<[u8; 32]>;
+pub type KeyName = SmallVec<u8, 32>;
 
 /// One key of a command that involves several cores.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct Loan {
     pub key: KeyName,
     /// The database and the attributes of the entry whose value is in `short_value`.
     short: Option<(u8, Attributes)>,
-    short_value: SmallVec<[u8; INLINE_BYTES]>,
+    short_value: SmallVec<u8, INLINE_BYTES>,
     /// The database in which the owner has kept the original.
     kept_in: Option<u8>,
     rest: Option<Box<Rest>>,
@@ -42,7 +42,7 @@ pub struct Loan {
 /// The parts of a loan that most keys do not need.
 #[derive(Debug, Default)]
 struct Rest {
-    entries: SmallVec<[(u8, Detached); 1]>,
+    entries: SmallVec<(u8, Detached), 1>,
     watches: Vec<KeyWatch>,
     waiters: Option<Queue>,
     pending_jobs: Option<Box<KeyJobs>>,
@@ -68,21 +68,21 @@ impl Loan {
         self.short = Some((database, Attributes::of(entry)));
         self.short_value.clear();
         self.short_value.reserve_exact(value.len());
-        self.short_value.extend_from_slice(value);
+        self.short_value.extend_from_slice_copy(value);
         true
     }
 }
 
 /// Prefetches loans, and the table entries of their keys. Loans after the first [`PREFETCH_MAX`] are ignored.
 pub fn prefetch<'l>(loans: impl Iterator<Item = &'l Loan>, stores: &Stores) {
-    let loans: SmallVec<[&Loan; PREFETCH_MAX]> = loans.take(PREFETCH_MAX).collect();
+    let loans: SmallVec<&Loan, PREFETCH_MAX> = loans.take(PREFETCH_MAX).collect();
     for loan in &loans {
         prefetch_index(core::slice::from_ref(&loan.slot), 0);
         prefetch_index(core::slice::from_ref(&loan.key), 0);
         prefetch_index(core::slice::from_ref(&loan.short), 0);
         prefetch_index(core::slice::from_ref(&loan.short_value), 0);
     }
-    let mut keys = SmallVec::<[_; PREFETCH_MAX]>::new();
+    let mut keys = SmallVec::<_, PREFETCH_MAX>::new();
     for loan in loans {
         prefetch_index(&loan.short_value, CACHE_LINE_BYTES);
         if let Some(key) = stores.locate(0, loan.slot, &loan.key) {

@@ -13,7 +13,7 @@ impl Keyspace<'_> {
         mut names: impl ExactSizeIterator<Item = &'k [u8]>,
         mut visit: impl FnMut(&mut Self, Key<'k>) -> Result,
     ) -> Result {
-        let mut keys: SmallVec<[Key<'k>; PREFETCH_MAX]> = SmallVec::new();
+        let mut keys: SmallVec<Key<'k>, PREFETCH_MAX> = SmallVec::new();
         while names.len() > 0 {
             keys.clear();
             keys.extend(names.by_ref().take(PREFETCH_MAX).map(|name| self.key(name)));
@@ -26,7 +26,7 @@ impl Keyspace<'_> {
     /// Prefetches the first few of these keys in the selected database.
     #[inline(never)]
     pub fn prefetch_names<'k>(&self, names: impl Iterator<Item = &'k [u8]>) {
-        let keys: SmallVec<[Key<'k>; PREFETCH_MAX]> =
+        let keys: SmallVec<Key<'k>, PREFETCH_MAX> =
             names.take(PREFETCH_MAX).map(|name| self.key(name)).collect();
         self.prefetch(&keys);
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// Up to this many saved keys are kept in a vector and searched linearly. Further keys go into a map, but most scripts change fewer keys.
 const LISTED_MAX: usize = 16;
 
-pub(super) type Name = SmallVec<[u8; 48]>;
+pub(super) type Name = SmallVec<u8, 48>;
 
 /// The part of a key that is about to change.
 pub(super) enum Part {
@@ -43,7 +43,7 @@ impl<C, F: FnOnce(&mut C) + Send + Sync + UnwindSafe + RefUnwindSafe + 'static> 
 /// Copies an element for an inverse, unless it is so long that sharing it with a copy of the collection is cheaper.
 pub(super) fn short_copy(bytes: &[u8]) -> Option<Name> {
     const BYTES_MAX: usize = 4096;
-    (bytes.len() <= BYTES_MAX).then(|| Name::from_slice(bytes))
+    (bytes.len() <= BYTES_MAX).then(|| Name::from(bytes))
 }
 
 /// The earlier state of a changed key.
@@ -80,7 +80,7 @@ impl SavedKeys {
         let found = self.listed.iter().rposition(|(key, _)| key.0 == database && *key.1 == *name);
         let index = found.unwrap_or(self.listed.len());
         if found.is_none() {
-            let key = (database, Name::from_slice(name));
+            let key = (database, Name::from(name));
             if index == LISTED_MAX {
                 return self.others.entry(key).or_insert_with(create);
             }

@@ -14,7 +14,7 @@ use crate::values::{Collection, ValueRef};
 use smallvec::SmallVec;
 
 /// The sets that a multi-key command reads.
-pub(crate) type Sets<'a> = SmallVec<[SetRef<'a>; 4]>;
+pub(crate) type Sets<'a> = SmallVec<SetRef<'a>, 4>;
 
 /// A set whose changes are recorded.
 #[derive(Debug)]

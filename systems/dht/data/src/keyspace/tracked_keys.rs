@@ -16,7 +16,7 @@ const TRACKERS_MAX: usize = 1 << 16;
 const SWEEP_KEYS: usize = 4096;
 
 /// The clients that track one key, in ascending order.
-pub(super) type Trackers = SmallVec<[Tracker; 1]>;
+pub(super) type Trackers = SmallVec<Tracker, 1>;
 
 #[derive(Debug, Default)]
 pub struct TrackedKeys {

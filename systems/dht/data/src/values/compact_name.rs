@@ -18,7 +18,7 @@ const ESCAPE: u8 = INTEGER + (1 << LOW_BITS);
 
 /// Holds an encoding that differs from its name.
 #[derive(Default)]
-pub(super) struct Encoder(SmallVec<[u8; 40]>);
+pub(super) struct Encoder(SmallVec<u8, 40>);
 
 impl Encoder {
     #[inline]
@@ -35,13 +35,13 @@ impl Encoder {
         let high = number >> LOW_BITS;
         let mut bytes = [INTEGER + number as u8 % (1 << LOW_BITS); _];
         bytes[1..=size_of::<i64>()].copy_from_slice(&high.to_le_bytes());
-        self.0 = SmallVec::from_buf_and_len(bytes, if high == 0 { 1 } else { 1 + signed::width(high) });
+        self.0 = SmallVec::inline_with_length(bytes, if high == 0 { 1 } else { 1 + signed::width(high) });
         &self.0
     }
 
     fn escape(&mut self, name: &[u8]) -> &[u8] {
-        self.0 = SmallVec::from_slice(&[ESCAPE]);
-        self.0.extend_from_slice(name);
+        self.0 = SmallVec::from([ESCAPE]);
+        self.0.extend_from_slice_copy(name);
         &self.0
     }
 }

@@ -18,7 +18,7 @@ use crate::values::field::{Field, Record};
 use crate::values::long_records::LongRecords;
 use core::ops::Range;
 use prefetch_index::prefetch_index;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use state::table::Relocator;
 use std::sync::Arc;
 
@@ -164,7 +164,7 @@ impl Segment {
         other.block[..other.len()].iter().for_each(|tag| has_tag[usize::from(*tag)] = true);
         let tags = self.block[..self.len()].iter().enumerate();
         // Collecting the candidates first avoids an unpredictable branch for each slot.
-        let mut candidates: SmallVec<[u16; FIELDS_MAX]> = smallvec![0; self.len()];
+        let mut candidates: SmallVec<u16, FIELDS_MAX> = std::iter::repeat_n(0, self.len()).collect();
         let mut count = 0;
         for (index, tag) in tags {
             candidates[count] = index as u16;

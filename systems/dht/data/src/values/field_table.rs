@@ -430,9 +430,9 @@ impl FieldTable {
     }
 
     /// Returns the records of a segment whose hashes are at least `from`, in the order of their hashes.
-    fn sorted<'a>(&self, segment: &'a Segment, from: u32) -> SmallVec<[(u32, Record<'a>); FIELDS_MAX]> {
+    fn sorted<'a>(&self, segment: &'a Segment, from: u32) -> SmallVec<(u32, Record<'a>), FIELDS_MAX> {
         let hashed = segment.records().map(|record| (self.hash(record.field().name).0, record));
-        let mut records: SmallVec<_> = hashed.filter(|(hash, _)| *hash >= from).collect();
+        let mut records: SmallVec<_, _> = hashed.filter(|(hash, _)| *hash >= from).collect();
         records.sort_unstable_by_key(|(hash, _): &(u32, Record<'_>)| *hash);
         records
     }

@@ -33,7 +33,7 @@ const MIXED: u8 = 0;
 const EMPTY_SEQUENCE: &[u8] = &[0, 0, MIXED];
 
 /// A group of members that are looked up together, so that their cache misses overlap.
-pub(crate) type Batch<'a> = SmallVec<[Element<'a>; BATCH_MAX]>;
+pub(crate) type Batch<'a> = SmallVec<Element<'a>, BATCH_MAX>;
 pub(crate) const BATCH_MAX: usize = 16;
 
 /// A set that is borrowed for reading.
@@ -133,7 +133,7 @@ impl<'a> SetRef<'a> {
         if let Self::Table(table) = self
             && table.bytes() >= PREFETCH_BYTES_MIN
         {
-            let searches: SmallVec<[FieldSearch<'_>; BATCH_MAX]> = candidates
+            let searches: SmallVec<FieldSearch<'_>, BATCH_MAX> = candidates
                 .iter()
                 .map(|member| member.with_bytes(|name| table.prefetch_segment(name)))
                 .collect();

@@ -25,7 +25,7 @@ pub(crate) fn push_reply(stack: &Stack<'_>, bytes: &[u8], version: Version) -> R
     if let Some((b'*', count @ 0..)) = take_header(&mut rest)
         && count as usize <= FLAT_ARRAY_MAX
     {
-        let mut elements = SmallVec::<[Step<'_>; 32]>::with_capacity(count as usize);
+        let mut elements = SmallVec::<Step<'_>, 32>::with_capacity(count as usize);
         elements.extend((0..count).map_while(|_| take_scalar(&mut rest)));
         if elements.len() == count as usize {
             return stack.push(Step::Array(&elements));

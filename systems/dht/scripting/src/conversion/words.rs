@@ -11,7 +11,7 @@ use wire::resp::{Version, Writer};
 const WORDS_INLINE: usize = 16;
 
 /// The text of the numbers in a command.
-type Digits = SmallVec<[u8; 64]>;
+type Digits = SmallVec<u8, 64>;
 
 /// Calls `body` with the native function's arguments, converted to the words of a command. Fails if there are no arguments, or if an
 /// argument is neither a string nor a number.
@@ -19,8 +19,8 @@ type Digits = SmallVec<[u8; 64]>;
 pub(crate) fn with_words<R>(stack: &Stack<'_>, body: impl FnOnce(&[&[u8]]) -> Result<R>) -> Result<R> {
     let mut digits = Digits::new();
     // For each number, the index of its word and the range of its text in `digits`.
-    let mut numbers = SmallVec::<[(usize, Range<usize>); WORDS_INLINE]>::new();
-    let mut words = SmallVec::<[&[u8]; WORDS_INLINE]>::new();
+    let mut numbers = SmallVec::<(usize, Range<usize>), WORDS_INLINE>::new();
+    let mut words = SmallVec::<&[u8], WORDS_INLINE>::new();
     for argument in stack.arguments() {
         match argument {
             Item::String(text) => words.push(text),
@@ -48,11 +48,11 @@ fn append_number(buffer: &mut Digits, number: f64) -> Range<usize> {
     const PLAIN_MAX: f64 = 1e15;
     let start = buffer.len();
     if number.abs() < PLAIN_MAX && number as i64 as f64 == number {
-        buffer.extend_from_slice(itoa::Buffer::new().format(number as i64).as_bytes());
+        buffer.extend_from_slice_copy(itoa::Buffer::new().format(number as i64).as_bytes());
     } else {
         let mut reply = Vec::with_capacity(TEXT_MAX);
         Writer::new(&mut reply, Version::Three).double(number);
-        buffer.extend_from_slice(&reply[",".len()..reply.len() - "\r\n".len()]);
+        buffer.extend_from_slice_copy(&reply[",".len()..reply.len() - "\r\n".len()]);
     }
     start..buffer.len()
 }

@@ -33,10 +33,10 @@ impl Engine {
     pub(super) fn execute_forwarded(&mut self, from: CoreId, requests: &Buffer) {
         let mut position = Mark::default();
         let mut words = Vec::with_capacity(4 * PREFETCH_MAX);
-        let mut group: SmallVec<[(Decoded<'_>, Option<EntryLocation>); PREFETCH_MAX]> = SmallVec::new();
+        let mut group: SmallVec<(Decoded<'_>, Option<EntryLocation>), PREFETCH_MAX> = SmallVec::new();
         let mut replies = core::mem::take(self.outbox.replies(from));
         while position != requests.end() {
-            let mut keys: SmallVec<[(&Table, EntryLocation); PREFETCH_MAX]> = SmallVec::new();
+            let mut keys: SmallVec<(&Table, EntryLocation), PREFETCH_MAX> = SmallVec::new();
             let mut warming = Warming::default();
             let mut has_fields = false;
             while group.len() < PREFETCH_MAX

@@ -141,7 +141,7 @@ impl Harness {
         self.call("POST", &format!("run/{name}"));
         let running = |harness: &Self| {
             let job = harness.node(harness.leader()).store().with_workers().next()?;
-            Some((job.id, NodeId(job.worker?))).filter(|_| job.state == JobState::Running)
+            (job.state == JobState::Running).then_some((job.id, NodeId(job.worker?)))
         };
         self.run_until("the job is running", |harness| running(harness).is_some());
         running(self).expect("the job should be running")

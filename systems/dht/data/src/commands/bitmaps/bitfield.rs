@@ -34,7 +34,7 @@ enum Action {
     Increment(i64, Overflow),
 }
 
-type Operations = SmallVec<[(Field, Action); 8]>;
+type Operations = SmallVec<(Field, Action), 8>;
 
 /// Validates a bit offset. The bit must lie within a string of the maximum allowed length.
 pub(super) fn checked_offset(offset: Option<i64>, limits: &Limits) -> Result<usize> {

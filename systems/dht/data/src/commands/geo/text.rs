@@ -6,7 +6,7 @@ use machine::Piece;
 use smallvec::SmallVec;
 use wire::resp::Version;
 
-type Text = SmallVec<[u8; 32]>;
+type Text = SmallVec<u8, 32>;
 
 /// Writes a distance with four decimal places.
 pub(super) fn write_distance(distance: f64, reply: &mut Reply<'_>) {
@@ -48,10 +48,10 @@ fn degrees(value: f64) -> Text {
 fn fixed_point(units: u64, places: u32) -> Text {
     let scale = 10_u64.pow(places);
     let mut digits = itoa::Buffer::new();
-    let mut text = Text::from_slice(digits.format(units / scale).as_bytes());
+    let mut text = Text::from(digits.format(units / scale).as_bytes());
     text.push(b'.');
     // Adding `scale` puts a 1 before the fraction, which preserves its leading zeros. The 1 itself is not copied.
-    text.extend_from_slice(&digits.format(scale + units % scale).as_bytes()[1..]);
+    text.extend_from_slice_copy(&digits.format(scale + units % scale).as_bytes()[1..]);
     text
 }
 

@@ -96,7 +96,7 @@ pub(super) fn zadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
     if is_increment && pairs.len() > 1 {
         return Err("ERR INCR option supports a single increment-element pair".into());
     }
-    let mut elements: SmallVec<[Element<'_>; 4]> = SmallVec::with_capacity(pairs.len());
+    let mut elements: SmallVec<Element<'_>, 4> = SmallVec::with_capacity(pairs.len());
     for [score, member] in pairs {
         elements.push(Element { score: parse_score(score).ok_or(Error::NOT_A_FLOAT)?, member });
     }

@@ -138,7 +138,7 @@ pub(super) fn delete_consumer(args: &Args<'_>, keyspace: &mut Keyspace<'_>, repl
 
 pub(super) fn xack(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     keyspace.edit_stream(args.key(1, keyspace), |editor| {
-        let ids: SmallVec<[Id; 8]> = match editor.stream().group(args.at(2)) {
+        let ids: SmallVec<Id, 8> = match editor.stream().group(args.at(2)) {
             Some(_) => args.from(3).map(parse::id).collect::<Result<_>>()?,
             None => SmallVec::new(),
         };

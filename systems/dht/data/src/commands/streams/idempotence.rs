@@ -57,11 +57,11 @@ fn digest_of(words: &[&[u8]]) -> [u8; 16] {
     let halves = |number: u128| [number as u64, (number >> 64) as u64];
     let mut sums = [0u64; 2];
     let mut parity = 0;
-    let mut bytes = SmallVec::<[u8; 256]>::new();
+    let mut bytes = SmallVec::<u8, 256>::new();
     for &[field, value] in words.as_chunks().0 {
         bytes.clear();
         for part in [field, &(field.len() as u64).to_le_bytes(), value] {
-            bytes.extend_from_slice(part);
+            bytes.extend_from_slice_copy(part);
         }
         let hash = XxHash3_128::oneshot(&bytes);
         sums.iter_mut().zip(halves(hash)).for_each(|(sum, half)| *sum = sum.wrapping_add(half));

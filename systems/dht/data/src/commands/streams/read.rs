@@ -138,9 +138,9 @@ impl<'r> Read<'r> {
         args: &Args<'r>,
         keyspace: &mut Keyspace<'_>,
         attempt: &Attempt<'_>,
-    ) -> Result<SmallVec<[Source<'r>; 4]>> {
+    ) -> Result<SmallVec<Source<'r>, 4>> {
         let positions = key_positions(args.words);
-        let mut sources = SmallVec::<[Source<'r>; 4]>::new();
+        let mut sources = SmallVec::<Source<'r>, 4>::new();
         for index in positions.clone().filter(|index| attempt.may_use(args.at(*index))) {
             let key = args.key(index, keyspace);
             let (after, has_reply) =
@@ -248,7 +248,7 @@ impl<'r> Read<'r> {
             write_key(key, into);
             into.array(claimed.len() + new_count);
         }
-        let mut deliveries = SmallVec::<[Delivery; 16]>::new();
+        let mut deliveries = SmallVec::<Delivery, 16>::new();
         for last @ Delivery { id, time_ms, count } in claimed {
             let entry = stream.entries().get(id).expect("a claimable entry exists");
             self.write_delivered(entry, now_ms.saturating_sub(time_ms), count, into);

@@ -8,7 +8,7 @@ const JOINED_MAX: usize = 1024;
 /// A sequence of effects, which is the concatenation of some buffers. No buffer ends between an `Effect::Key` and the changes of its key.
 #[derive(Debug, Default)]
 pub struct EffectBuffers {
-    buffers: SmallVec<[Vec<u8>; 1]>,
+    buffers: SmallVec<Vec<u8>, 1>,
     length: usize,
 }
 

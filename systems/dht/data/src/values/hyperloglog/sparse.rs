@@ -82,7 +82,7 @@ pub(super) fn raise(bytes: &mut Vec<u8>, start: usize, index: usize, rank: u8, l
     if run.rank >= rank {
         return Outcome::Unchanged;
     }
-    let mut parts = SmallVec::<[u8; 5]>::new();
+    let mut parts = SmallVec::<u8, 5>::new();
     for part in [(run.rank, before), (rank, 1), (run.rank, run.length - before - 1)] {
         match part {
             (_, 0) => {}

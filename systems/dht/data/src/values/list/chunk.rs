@@ -202,7 +202,7 @@ impl Chunk {
     pub(super) fn without(&self, end: End, count_max: usize, element: Element<'_>) -> Option<Self> {
         let matches = self.elements().enumerate().filter(|(_, other)| other.equals(element));
         let found_max = if end == End::Front { count_max } else { usize::MAX };
-        let offsets: SmallVec<[usize; 2]> = matches.map(|(offset, _)| offset).take(found_max).collect();
+        let offsets: SmallVec<usize, 2> = matches.map(|(offset, _)| offset).take(found_max).collect();
         match &offsets[offsets.len().saturating_sub(count_max)..] {
             [] => None,
             [offset] => Some(self.spliced(*offset, 1, None)),

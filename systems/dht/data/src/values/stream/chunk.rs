@@ -112,7 +112,7 @@ impl Chunk {
         let count = words.len() as u64 / 2;
         let mut names = &self.buffer[..];
         let has_own_names = varint::take(&mut names) != count
-            || words.chunks_exact(2).any(|field| field[0] != Word::take(&mut names));
+            || words.as_chunks::<2>().0.iter().any(|field| field[0] != Word::take(&mut names));
         // `stored` counts the words that are stored, and `listpack_bytes` starts at 2 for the flags that Redis stores with each entry.
         let (mut length, mut listpack_bytes, mut stored) = (0, 2, 0);
         if has_own_names {
@@ -120,7 +120,7 @@ impl Chunk {
             listpack_bytes += listpack_integer(count);
             stored += 1;
         }
-        let words = words.chunks_exact(2).flat_map(|field| &field[usize::from(!has_own_names)..]);
+        let words = words.as_chunks::<2>().0.iter().flat_map(|field| &field[usize::from(!has_own_names)..]);
         for word in words.clone() {
             length += word.encoded_length();
             listpack_bytes += word.listpack_length();
@@ -185,7 +185,7 @@ impl Chunk {
     /// Iterates from the last entry to the first.
     pub(super) fn iter_back(&self) -> impl Iterator<Item = Entry<'_>> + Clone {
         // The offsets fit in 16 bits, because no entry is added to a chunk that has reached `LISTPACK_BYTES_MAX`.
-        let offsets: SmallVec<[u16; 128]> =
+        let offsets: SmallVec<u16, 128> =
             self.spans().map(|(_, span)| (span.start - self.start) as u16).collect();
         offsets
             .into_iter()

@@ -144,7 +144,7 @@ impl Entries {
     #[inline]
     pub(super) fn push(&mut self, id: Id, words: &[&[u8]], chunk_max: usize) {
         let bytes = words.iter().map(|word| word.len()).sum();
-        let words: SmallVec<[Word<'_>; 32]> = words.iter().map(|word| Word::new(word)).collect();
+        let words: SmallVec<Word<'_>, 32> = words.iter().map(|word| Word::new(word)).collect();
         match &mut self.tail {
             Some(tail) if tail.has_room(bytes, chunk_max) => tail.push(id, &words),
             tail => {

@@ -43,7 +43,7 @@ struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     fn read_document(&mut self, builder: &mut Builder<'_, 'a>) -> Result<()> {
-        let mut open = SmallVec::<[Slot; USUAL_DEPTH]>::new();
+        let mut open = SmallVec::<Slot, USUAL_DEPTH>::new();
         let mut token = self.tokens.read()?;
         'values: loop {
             // A string that contained escapes, or an array with a metatable, is added with `add_value`. That call shifts every unfinished

@@ -80,7 +80,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn read_value(&mut self, builder: &mut Builder<'_, 'a>) -> Result<()> {
-        let mut open = SmallVec::<[OpenTable; USUAL_DEPTH]>::new();
+        let mut open = SmallVec::<OpenTable, USUAL_DEPTH>::new();
         loop {
             charge_values(self.lua, 1)?;
             if open.last().is_some_and(|last| last.received == last.count) {
