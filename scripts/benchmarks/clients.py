@@ -80,8 +80,7 @@ def interrupt(loadgen: Process) -> str:
     """Ends a run of loadgen that is still in progress, and returns its output."""
     assert loadgen.poll() is None, f"loadgen has ended early: {loadgen.logged()}"
     loadgen.terminate()
-    output: str
-    output, _ = loadgen.communicate(timeout=CLIENT_SECONDS_MAX)
+    output = str(loadgen.communicate(timeout=CLIENT_SECONDS_MAX)[0])
     assert output, f"loadgen has printed no report: {loadgen.logged()}"
     return output
 

@@ -36,6 +36,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from support.programs import ROOT
 
@@ -345,7 +346,8 @@ def profile(arguments: argparse.Namespace) -> int:
                 stacks, result = profiles.sample(bed, server, row), run[row.name]
                 (REPORTS / f"{row.name}.folded").write_text(flame.fold(stacks))
                 (REPORTS / f"flame-{row.name}.svg").write_text(flame.draw(f"{result.program}, {result.title}", stacks))
-                found[row.name] = results.Profile(**profiles.summarize(stacks) | facts, versions=result.versions)
+                fields: dict[str, Any] = {**profiles.summarize(stacks), **facts}
+                found[row.name] = results.Profile(**fields, versions=result.versions)
                 print(f"{row.name}: {found[row.name]}", flush=True)
     print(f"The flame graphs are in {REPORTS}.")
     if arguments.record:

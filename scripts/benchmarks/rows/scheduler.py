@@ -151,7 +151,11 @@ def kill_worker(server: Server) -> float:
     path = f"{JOBS}/{Http(at).json('POST', JOBS, TRUE | {'program': 'date +%s.%N; sleep 2'})['id']}"
 
     def job_in(state: str) -> dict[str, Any]:
-        return until(lambda: (job := Http(at).json("GET", path))["state"] == state and job, f"the job to be {state}")
+        def current() -> dict[str, Any] | None:
+            job: dict[str, Any] = Http(at).json("GET", path)
+            return job if job["state"] == state else None
+
+        return until(current, f"the job to be {state}")
 
     worker = job_in("running")["worker"]
     [pid] = [node["pid"] for node in nodes(at) if node["id"] == worker]

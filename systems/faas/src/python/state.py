@@ -314,7 +314,7 @@ def peek(address: int) -> Any:
 def seeds() -> tuple[Any, ...]:
     """Identifies the state of the global generators of `random` and numpy if nothing was drawn since it was seeded."""
     *words, position = random.getstate()[1]
-    found = [(words, position), ((), 0)]
+    found: list[tuple[Any, int]] = [(words, position), ((), 0)]
     with contextlib.suppress(KeyError, AttributeError):
         found[1] = sys.modules["numpy.random.mtrand"]._rand.get_state()[1:3]
     return tuple(int(words[1]) if position == len(words) > 0 else None for words, position in found)
