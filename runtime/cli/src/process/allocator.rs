@@ -11,6 +11,13 @@ pub use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{c_int, c_long, c_void};
 
+/// Every block of mimalloc has at least this alignment.
+const BLOCK_ALIGNMENT: usize = align_of::<usize>();
+
+/// mimalloc gives this alignment to every block whose size is a multiple of 16, as C requires of `malloc`. Rounding the size up
+/// is therefore enough to obtain it. Lua requests this alignment for all its objects.
+const MALLOC_ALIGNMENT: usize = 16;
+
 /// The number of the mimalloc option that sets how long free pages are kept before they are returned to the operating system.
 /// See `mi_option_t` in mimalloc.h.
 const PURGE_DELAY: c_int = 15;
@@ -30,14 +37,20 @@ const HUGE_PAGE: usize = 2 << 20;
 
 unsafe extern "C" {
     fn mi_option_set_default(option: c_int, value: c_long);
+    safe fn mi_malloc(size: usize) -> *mut c_void;
+    safe fn mi_zalloc(size: usize) -> *mut c_void;
+    fn mi_realloc(block: *mut c_void, size: usize) -> *mut c_void;
 }
 
-/// Allocates with [`MiMalloc`], which does not pad a request for an alignment of up to 16 bytes. After `use_best_fit`, it takes large
-/// blocks from glibc instead.
+/// Allocates with mimalloc. The alignment is passed to mimalloc only if it exceeds [`BLOCK_ALIGNMENT`], which every block has
+/// anyway. `alloc` also obtains [`MALLOC_ALIGNMENT`] without passing it, by rounding the size up.
+///
+/// [`MiMalloc`] passes the alignment with every request, and mimalloc then often pads the request by `alignment - 1` bytes. A
+/// request that fills a size class exactly would get a block of the next class, which is up to a quarter larger.
 pub struct Unpadded;
 
-// SAFETY: every block has at least the requested size and alignment, and is freed or resized by the heap that it came from.
-// None of these functions unwinds.
+// SAFETY: every block has at least the requested size and alignment, and is freed or resized by the heap that it came from. mimalloc does
+// so in the same way, no matter which mimalloc function allocated the block. None of these functions unwinds.
 unsafe impl GlobalAlloc for Unpadded {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -46,12 +59,21 @@ unsafe impl GlobalAlloc for Unpadded {
         {
             return block;
         }
+        if layout.align() <= BLOCK_ALIGNMENT {
+            return mi_malloc(layout.size()).cast();
+        }
+        if layout.align() == MALLOC_ALIGNMENT {
+            return mi_malloc(layout.pad_to_align().size()).cast();
+        }
         // SAFETY: the caller has the same obligations.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        if layout.align() <= BLOCK_ALIGNMENT {
+            return mi_zalloc(layout.size()).cast();
+        }
         // SAFETY: the caller has the same obligations.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
@@ -71,6 +93,10 @@ unsafe impl GlobalAlloc for Unpadded {
         if best_fit::applies_to(size.max(layout.size())) {
             // SAFETY: the caller has the same obligations.
             return unsafe { best_fit::realloc(self, block, layout, size) };
+        }
+        if layout.align() <= BLOCK_ALIGNMENT {
+            // SAFETY: the caller passes a live block that is not in the other heap, and thus belongs to mimalloc.
+            return unsafe { mi_realloc(block.cast(), size).cast() };
         }
         // SAFETY: the caller has the same obligations.
         unsafe { MiMalloc.realloc(block, layout, size) }
@@ -180,15 +206,16 @@ mod tests {
     #[global_allocator]
     static ALLOCATOR: Unpadded = Unpadded;
 
-    /// Lua requests this alignment for all its objects.
-    const MALLOC_ALIGNMENT: usize = 16;
+    unsafe extern "C" {
+        fn mi_usable_size(block: *const c_void) -> usize;
+    }
 
     #[test]
     fn a_request_that_fills_a_size_class_gets_a_block_of_that_class() {
         for bytes in [48, 192, 1280, 3072] {
             for words in [Vec::<u64>::with_capacity(bytes / 8), vec![0; bytes / 8]] {
                 // SAFETY: the vector owns a live block of mimalloc.
-                assert_eq!(unsafe { mimalloc::usable_size(words.as_ptr().cast()) }, bytes);
+                assert_eq!(unsafe { mi_usable_size(words.as_ptr().cast()) }, bytes);
             }
         }
     }
