@@ -15,7 +15,7 @@ use ringwise::app::{App, Core, Result};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
-use std::{env, io};
+use std::{env, io, thread};
 
 /// The environment variable that names the program to run.
 const AS_CHILD: &str = "EMBEDDING_CHILD";
@@ -70,10 +70,13 @@ fn check((name, _, expected_end, expected_output): Case, driver: Option<(&str, &
     let mut command = Command::new("env");
     command.arg("--default-signal").arg(env::current_exe().unwrap()).env(AS_CHILD, name).envs(driver);
     let mut child = Process(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
+    // The backtraces of a few panics would fill the pipe, and block the child.
+    let stderr = child.0.stderr.take().unwrap();
+    let log = thread::spawn(|| io::read_to_string(stderr).unwrap());
     let status = wait_for(|| child.0.try_wait().unwrap());
     let end = status.code().map_or_else(|| End::Killed(status.signal().unwrap()), End::Status);
     let output = io::read_to_string(child.0.stdout.take().unwrap()).unwrap();
-    let log = io::read_to_string(child.0.stderr.take().unwrap()).unwrap();
+    let log = log.join().unwrap();
     assert_eq!((end, &*output), (expected_end, expected_output), "{driver:?}\n{log}");
 }
 
