@@ -4,6 +4,7 @@ The total would hide a quadratic step at sizes that Callgrind can run quickly, s
 """
 
 import collections
+import fnmatch
 import os
 import re
 import subprocess
@@ -24,8 +25,9 @@ CALLGRIND += ["--vgdb=no", "--fair-sched=yes", "--child-silent-after-fork=yes"]
 # Valgrind runs no other thread while a core sleeps in io_uring, so a reload would never end.
 ON_EPOLL = [sys.executable, "-P", without_io_uring.__file__]
 # The work of timers depends on how long a run takes, so only the main thread and the cores' loading are counted.
-SERVICE = "<balancer::service::Balancer<C> as machine::service::Service>"
-LOADING = ["ringwise_balancer::main", f"{SERVICE}::start", f"{SERVICE}::on_reload"]
+# The asterisks match the generic arguments of the methods.
+SERVICE = "<balancer::service::Balancer<balancer::config::Settings> as machine::service::Service>"
+LOADING = ["ringwise_balancer::main", f"{SERVICE}::start::<*>", f"{SERVICE}::on_reload::<*>"]
 WITHOUT_TIMERS = [f"--toggle-collect={function}" for function in LOADING]
 SMALL, LARGE = 6, 24
 # Linear work grows 4 times, and quadratic work 16 times. Sorting and searching trees lie between.
@@ -77,7 +79,8 @@ def test_no_function_grows_faster_than_the_file(load, tmp_path):
 
     small, large = measure(SMALL), measure(LARGE)
     assert len(small) > 100, "the functions must be recognized"
-    assert load is check or any(count for name, count in small.items() if name.endswith("::on_reload"))
+    for pattern in LOADING if load is start_and_reload else []:
+        assert any(small[name] for name in fnmatch.filter(small, pattern)), f"no instructions were counted in {pattern}"
     faster = [
         f"{function}: {small[function]} and {count} instructions"
         for function, count in large.items()
