@@ -80,6 +80,14 @@ def process_scope():
         yield
 
 
+@pytest.fixture(autouse=True)
+def unchanged_signal_mask():
+    """Fails a test that leaves a signal blocked, because the processes of later tests would inherit the mask."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, [])
+    yield
+    assert signal.pthread_sigmask(signal.SIG_SETMASK, before) == before
+
+
 @pytest.fixture(scope="module")
 def own_network():
     """Runs the module's tests in network and mount namespaces of their own. Every test of the module must use it."""

@@ -28,7 +28,10 @@ else:
     def defer_soft_limit():
         """Keeps the signal pending until `await_soft_limit`, so that a slow machine cannot make it arrive too early."""
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
-        yield
+        try:
+            yield
+        finally:
+            await_soft_limit()  # `apply` runs this hook in pytest's process, whose children inherit the mask.
 
 
 if alerts := os.environ.get("ALERTS"):

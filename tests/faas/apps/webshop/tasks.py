@@ -44,7 +44,7 @@ def export(self, pages):
 @shared_task(soft_time_limit=1, time_limit=600)
 def render():
     try:
-        time.sleep(5)  # The scenario submits the task again if the limit was lost, as happens on a busy Celery.
+        time.sleep(600)
     except SoftTimeLimitExceeded:
         return "gave up"
     finally:
