@@ -1,5 +1,6 @@
 """Samples the call stacks of our program with perf while one benchmark (a `Row`) runs."""
 
+import functools
 import re
 import subprocess
 from collections import Counter
@@ -19,12 +20,31 @@ LARGEST_COUNT = 6
 PERMISSION_ADVICE = "Run this as root, or run `sudo sysctl kernel.perf_event_paranoid=1 kernel.kptr_restrict=0`."
 
 
+@functools.cache
+def plain_name(symbol: str) -> str:
+    """Removes the generic arguments from a function's name, so that the name is short and its instances count as one.
+
+    The semicolon of an array type becomes a comma, because semicolons separate the frames of a folded stack.
+    """
+    # The arrow of a function type is not a closing bracket.
+    name, depth = "", 0
+    for character in symbol.replace("->", "→").replace("::<", "<").replace(";", ","):
+        if character == "<" and (depth or name[-1:].isalnum()):
+            depth += 1
+        elif not depth:
+            name += character
+        elif character == ">":
+            depth -= 1
+    return name
+
+
 def parse(script: str) -> Stacks:
     """Parses the output of `perf script -F ip,sym`, which has a paragraph for each sample."""
     stacks: Stacks = Counter()
     for paragraph in script.split("\n\n"):
         if lines := re.findall(r"(?m)^\s*([0-9a-f]+) (.+)$", paragraph):
-            stacks[tuple(Frame(int(ip, 16) >= KERNEL_ADDRESS_MIN, name) for ip, name in reversed(lines))] += 1
+            frames = (Frame(int(ip, 16) >= KERNEL_ADDRESS_MIN, plain_name(name)) for ip, name in reversed(lines))
+            stacks[tuple(frames)] += 1
     return stacks
 
 

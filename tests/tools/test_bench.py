@@ -205,6 +205,18 @@ def test_readme_claims_only_clear_differences_and_names_the_largest_losses(root)
     assert readme.index("dht, SET: ratio 0.51 to Valkey") < readme.index("dht, GET: ratio 0.81 to Valkey")
 
 
+@pytest.mark.parametrize(
+    ("symbol", "expected"),
+    [
+        ("<reactor::Core<dht::Dht<dht::Settings>>>::turn", "<reactor::Core>::turn"),
+        ("core::ptr::drop_in_place::<fn() -> wire::Frame>::{closure#0}", "core::ptr::drop_in_place::{closure#0}"),
+        ("<[u8; 4] as core::convert::From<u32>>::from", "<[u8, 4] as core::convert::From>::from"),
+    ],
+)
+def test_profile_names_have_no_generic_arguments(symbol, expected):
+    assert flame.fold(profiles.parse(f"\t 4a0 {symbol}\n")) == f"{expected} 1\n"
+
+
 def test_profile_is_published_with_its_flame_graph(root, tmp_path):
     sending = "\n\tffffffff81000010 copy\n\tffffffff81000020 tcp_sendmsg\n\t   4a0 main\n\n"
     stacks = profiles.parse(

@@ -92,7 +92,7 @@ fn frame(line: &str) -> Option<Frame> {
     let (address, rest) = line.trim().split_once(' ')?;
     let (symbol, file) = rest.rsplit_once(" (")?;
     let file = file.trim_end_matches(')').rsplit('/').next()?;
-    let symbol = if symbol == "[unknown]" { format!("[{file}]") } else { symbol.to_owned() };
+    let symbol = if symbol == "[unknown]" { format!("[{file}]") } else { plain_name(symbol) };
     Some(Frame { address: u64::from_str_radix(address, 16).ok()?, symbol, file: file.to_owned() })
 }
 
@@ -127,19 +127,29 @@ fn functions(text: &str) -> BTreeMap<u64, Vec<String>> {
             continue;
         }
         if is_name && line != "??" {
-            all.entry(place).or_default().push(without_hash(line).to_owned());
+            all.entry(place).or_default().push(plain_name(line));
         }
         is_name = !is_name;
     }
     all
 }
 
-/// Strips the compiler's hash from `name::h0123456789abcdef`.
-fn without_hash(name: &str) -> &str {
-    match name.rsplit_once("::h") {
-        Some((name, hash)) if hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()) => name,
-        _ => name,
+/// Removes the generic arguments from a function's name. They name types of other crates, which would put the function into the wrong
+/// group. The semicolon of an array type becomes a comma, because semicolons separate the frames of a folded stack.
+fn plain_name(symbol: &str) -> String {
+    let mut name = String::new();
+    let mut depth = 0_usize;
+    // The arrow of a function type is not a closing bracket.
+    for character in symbol.replace("->", "→").replace("::<", "<").chars() {
+        match character {
+            '<' if depth > 0 || name.ends_with(char::is_alphanumeric) => depth += 1,
+            '>' if depth > 0 => depth -= 1,
+            _ if depth > 0 => {}
+            ';' => name.push(','),
+            _ => name.push(character),
+        }
     }
+    name
 }
 
 #[cfg(test)]
@@ -161,8 +171,23 @@ mod tests {
     }
 
     #[test]
+    fn names_have_no_generic_arguments() {
+        let names = [
+            ("<reactor::Core<dht::Dht<dht::Settings>>>::turn", "<reactor::Core>::turn"),
+            (
+                "core::ptr::drop_in_place::<fn() -> wire::Frame>::{closure#0}",
+                "core::ptr::drop_in_place::{closure#0}",
+            ),
+            ("<[u8; 4] as core::convert::From<u32>>::from", "<[u8, 4] as core::convert::From>::from"),
+        ];
+        for (symbol, expected) in names {
+            assert_eq!(plain_name(symbol), expected);
+        }
+    }
+
+    #[test]
     fn frames_are_expanded_into_inlined_functions() {
-        let printed = "0x0000000000001233\nwire::read::h0123456789abcdef\na.rs:1\ndht::plain\nb.rs:2\n\
+        let printed = "0x0000000000001233\nwire::read::<dht::Request>\na.rs:1\ndht::plain\nb.rs:2\n\
                     0x0000000000000099\n??\n??:0\n";
         let folded = functions(printed);
         let mut all = Stacks::default();
