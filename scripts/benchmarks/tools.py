@@ -42,8 +42,10 @@ PROGRAMS = {
     "h2load": ("h2load", None, "nghttp2-client"),
     "openssl": ("openssl", None, "openssl"),
     "perf": ("perf", None, "linux-perf"),
-    "Node": ("node", None, "nodejs"),
+    "Node": ("node", None, None),
 }
+# Debian's package of Node.js is too old.
+NODE_SOURCE = "Node.js 26 or newer from https://nodejs.org"
 KNOWN = {*OURS, *CRATES, *LIBRARIES, *PROGRAMS}
 VERSION_OPTIONS = {"HAProxy": "-v", "nginx": "-v", "beanstalkd": "-v", "Caddy": "version", "openssl": "version"}
 
@@ -71,6 +73,8 @@ def find_program(name: str, may_install: bool) -> str:
     program, conda, debian = PROGRAMS[name]
     folders = [os.environ["PATH"], "/usr/sbin", *sorted(glob.glob("/usr/lib/postgresql/*/bin"), reverse=True)]
     advice = [f"run `sudo apt-get install {debian}`"] if debian else []
+    if name == "Node":
+        advice.append(f"install {NODE_SOURCE}")
     if conda:
         version = CONDA_VERSIONS[conda]
         if may_install and shutil.which("micromamba"):
@@ -86,14 +90,14 @@ def find_library(name: str, may_install: bool) -> str:
     """Returns the directory in which Celery or BullMQ is installed."""
     install: Callable[[Path], Path]
     if name == "Celery":
-        install, source, debian = installs.python_with, LIBRARIES[name], "python3-venv"
+        install, source, needed = installs.python_with, LIBRARIES[name], "the Debian package python3-venv"
     else:
-        install, source, debian = installs.node_modules, LIBRARIES[name].parent, "npm"
+        install, source, needed = installs.node_modules, LIBRARIES[name].parent, NODE_SOURCE
     try:
         if may_install:
             install(source)
     except (OSError, subprocess.SubprocessError) as error:
-        raise Unusable(f"Installing {name} needs the Debian package {debian}, and has failed: {error}") from error
+        raise Unusable(f"Installing {name} needs {needed}, and has failed: {error}") from error
     return installed(name, installs.folder_for(source))
 
 
