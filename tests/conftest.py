@@ -85,7 +85,8 @@ def unchanged_signal_mask():
     """Fails a test that leaves a signal blocked, because the processes of later tests would inherit the mask."""
     before = signal.pthread_sigmask(signal.SIG_BLOCK, [])
     yield
-    assert signal.pthread_sigmask(signal.SIG_SETMASK, before) == before
+    after = signal.pthread_sigmask(signal.SIG_SETMASK, before)
+    assert after == before, "the test has changed the signal mask"
 
 
 @pytest.fixture(scope="module")

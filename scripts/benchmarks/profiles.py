@@ -26,8 +26,9 @@ def plain_name(symbol: str) -> str:
 
     The semicolon of an array type becomes a comma, because semicolons separate the frames of a folded stack.
     """
+    name = ""
+    depth = 0
     # The arrow of a function type is not a closing bracket.
-    name, depth = "", 0
     for character in symbol.replace("->", "→").replace("::<", "<").replace(";", ","):
         if character == "<" and (depth or name[-1:].isalnum()):
             depth += 1

@@ -79,8 +79,9 @@ def test_no_function_grows_faster_than_the_file(load, tmp_path):
 
     small, large = measure(SMALL), measure(LARGE)
     assert len(small) > 100, "the functions must be recognized"
-    for pattern in LOADING if load is start_and_reload else []:
-        assert any(small[name] for name in fnmatch.filter(small, pattern)), f"no instructions were counted in {pattern}"
+    if load is start_and_reload:
+        for pattern in LOADING:
+            assert any(small[name] for name in fnmatch.filter(small, pattern)), f"nothing was counted in {pattern}"
     faster = [
         f"{function}: {small[function]} and {count} instructions"
         for function, count in large.items()

@@ -26,12 +26,12 @@ else:
     @app.around_task
     @contextlib.contextmanager
     def defer_soft_limit():
-        """Keeps the signal pending until `await_soft_limit`, so that a slow machine cannot make it arrive too early."""
+        """Keeps the signal pending until `unblock_soft_limit`, so that a slow machine cannot make it arrive too early."""
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
         try:
             yield
         finally:
-            await_soft_limit()  # `apply` runs this hook in pytest's process, whose children inherit the mask.
+            unblock_soft_limit()  # `apply` runs this hook in pytest's process, whose children inherit the mask.
 
 
 if alerts := os.environ.get("ALERTS"):
@@ -57,7 +57,7 @@ def hold(name):
         time.sleep(0.01)
 
 
-def await_soft_limit():
+def unblock_soft_limit():
     signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGUSR1])
 
 
@@ -113,7 +113,7 @@ def export(self, name, rows=1):
 def slow(name, catches):
     try:
         signal.alarm(0)
-        await_soft_limit()
+        unblock_soft_limit()
         hold("never")
     except SoftTimeLimitExceeded:
         if catches:
@@ -146,7 +146,7 @@ async def export_async(self, name, meta):
 async def slow_async(name, how, catches):
     async def wait():
         try:
-            await_soft_limit()
+            unblock_soft_limit()
             if "blocks" in how:
                 hold("never")
             elif "thread" in how:
@@ -171,7 +171,7 @@ async def slow_async(name, how, catches):
 async def leave_thread_stuck():
     stuck = asyncio.ensure_future(sync_to_async(threading.Event().wait)())
     await asyncio.sleep(0)
-    await_soft_limit()
+    unblock_soft_limit()
     await stuck
 
 
