@@ -141,6 +141,13 @@ def test_rounds_repeat_the_steps_and_give_whiskers(scale, tmp_path):
     scale("run", scenario, "--program", DHT, "--commit=0123abc", "--save", tmp_path)
     assert [step["clients"] for step in steps_in(tmp_path)] == [1, 2, 1, 2]
     assert "Commit 0123abc," in (tmp_path / "report.html").read_text()
+
+    # A busy machine may have made some rounds invalid, which the chart omits if another round is valid.
+    findings = json.loads((tmp_path / "findings.json").read_text())
+    for step in findings["steps"]:
+        step["doubts"] = []
+    (tmp_path / "findings.json").write_text(json.dumps(findings))
+    scale("report", tmp_path)
     assert "whiskers: lowest to highest round" in ElementTree.parse(tmp_path / "charts.svg").getroot().itertext()
 
 
