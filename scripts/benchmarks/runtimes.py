@@ -59,7 +59,8 @@ class Contestant:
     def start(self, bed: Testbed, cpus: list[int], upstream: int | None = None) -> Server:
         port = bed.port()
         words = shlex.split(self.command.format(port=port, upstream=upstream, cpu=cpus[0]))
-        return Server([bed.serve(words, port, cpus=cpus)], port)
+        # compio sometimes keeps its CPU busy after a load, until the next request arrives.
+        return Server([bed.serve(words, port, cpus=cpus)], port, may_spin=self.name.startswith("compio"))
 
 
 def exists(runtime: str, workload: str) -> bool:
