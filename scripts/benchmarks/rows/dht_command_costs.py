@@ -102,6 +102,8 @@ OPERATIONS = {
 }
 FILL_DEPTH = 1000
 TRIAL_DEPTH = 20
+# The first trial of an operation is cold, and would make its batches too small.
+TRIALS = 3
 # A batch takes about this long, or has DEPTH_MAX operations.
 BATCH_SECONDS = 0.002
 DEPTH_MAX = 100
@@ -112,7 +114,8 @@ LENGTH = 0.2
 SLEEP_SECONDS = 0.005
 END = b"end-of-batch"
 ERROR = re.compile(rb"\n-[A-Z]+ .*")
-# The CPU time of each operation in its first trial. All servers and rounds therefore get batches of the same size.
+# The CPU time of each operation in the fastest of its first trials. All servers and rounds therefore get batches of the
+# same size.
 trial_seconds: dict[str, float] = {}
 
 
@@ -175,8 +178,9 @@ def filled_store(bed: Testbed, name: str) -> Server:
 
 
 def cost(bed: Testbed, server: Server, operation: str) -> Sample:
-    trial = cpu_seconds_for(server, random_batches.__wrapped__(operation, TRIAL_DEPTH, 1, 0))
-    seconds = trial_seconds.setdefault(operation, trial / TRIAL_DEPTH)
+    trials = random_batches.__wrapped__(operation, TRIAL_DEPTH, 1 if operation in trial_seconds else TRIALS, 0)
+    fastest = min(cpu_seconds_for(server, [batch]) for batch in trials)
+    seconds = trial_seconds.setdefault(operation, fastest / TRIAL_DEPTH)
     depth = max(1, min(DEPTH_MAX, int(BATCH_SECONDS / seconds)))
     count = max(BATCHES_MIN, min(BATCHES_MAX, int(LENGTH * bed.seconds / seconds / depth)))
     # The first half is the warm-up. It also creates most of the keys that the operation writes.
