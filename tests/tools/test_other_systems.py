@@ -36,4 +36,4 @@ def test_the_build_script_names_the_docker_command(tmp_path):
 def test_no_crate_for_io_uring_is_compiled_before_the_build_script(target):
     tree = run("cargo", "tree", "--locked", "--edges=normal,build", "--prefix=none", "--target", target)
     crates = {line.partition(" ")[0] for line in tree.splitlines()}
-    assert "reactor" in crates and not crates & {"glommio-ng", "io-uring"}
+    assert "ringwise-reactor" in crates and not crates & {"glommio-ng", "io-uring"}

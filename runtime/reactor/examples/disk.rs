@@ -4,7 +4,7 @@
 //! Each method writes 4 KiB groups at ascending offsets and waits until each group is durable, as a core's log does. A
 //! disk's speed varies over time, so every round runs all methods. Compare results only within a round.
 //!
-//! `cargo run --release -p reactor --example disk -- DIRECTORY [ROUNDS]`
+//! `cargo run --release -p ringwise-reactor --example disk -- DIRECTORY [ROUNDS]`
 
 use glommio::io::DmaFile;
 use io_uring::{IoUring, opcode, types};

@@ -1,7 +1,7 @@
 //! Measures the memory footprint of a table. The program inserts keys of one size, and prints the resident memory
 //! per key, the memory per key that the table itself counts, and the time taken.
 //!
-//! `cargo run --profile profiling -p state --example footprint -- KEYS KEY_LEN VALUE_LEN [expiring|bounded]`
+//! `cargo run --profile profiling -p ringwise-state --example footprint -- KEYS KEY_LEN VALUE_LEN [expiring|bounded]`
 //!
 //! The default is 5,000,000 keys of 16 bytes with values of 32 bytes. With `bounded`, memory is limited to half of what
 //! the keys need, entries are evicted by LRU, and values have random lengths up to twice `VALUE_LEN`. Memory is

@@ -2,7 +2,7 @@
 //! and without batched prefetching. The machine may be busy, so the cases are interleaved and medians are printed.
 //! Rely on the ratios between the cases rather than on the absolute times.
 //!
-//! `cargo run --profile profiling -p state --example lookups -- KEYS LOOKUPS ROUNDS`
+//! `cargo run --profile profiling -p ringwise-state --example lookups -- KEYS LOOKUPS ROUNDS`
 //!
 //! The default is 5,000,000 keys of 16 bytes with values of 32 bytes, a million lookups per round, and 9 rounds. To
 //! count the instructions of a lookup, run one round with 200,000 keys under `valgrind --tool=callgrind

@@ -5,7 +5,7 @@
 //! To count the instructions per head, run one round with few heads under `valgrind --tool=callgrind
 //! --toggle-collect='*heads::whole*'`.
 //!
-//! `cargo run --profile profiling -p wire --example heads -- HEADS ROUNDS`
+//! `cargo run --profile profiling -p ringwise-wire --example heads -- HEADS ROUNDS`
 //!
 //! The default is 20,000 heads per round and 101 rounds.
 

@@ -30,7 +30,7 @@ const TEMPLATES: &[(&str, &str)] = &[
 /// Names that are reserved by Rust or already used in this workspace.
 const TAKEN: &str = "abstract as async await become box break const continue core crate do dyn else enum extern false \
                      final fn for gen if impl in let loop macro match mod move mut override priv proc_macro pub ref \
-                     return self serve static std struct super test trait true try type typeof unsafe unsized use \
+                     return self static std struct super test trait true try type typeof unsafe unsized use \
                      virtual where while yield alloc machine state wire sim reactor loadgen xtask manual macros";
 
 /// Writes `systems/NAME` and its program, and adds the system to the root manifest. Returns a report for the user.

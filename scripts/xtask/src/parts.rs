@@ -137,13 +137,13 @@ fn ecosystem(root: &Path, selection: &Selection) -> Result<(), String> {
 
 /// Runs the tests of the reactor and the library under AddressSanitizer.
 fn sanitizer(root: &Path) -> Result<(), String> {
-    let runs = [("uring", "reactor"), ("epoll", "reactor"), ("uring", "ringwise")];
+    let runs = [("uring", "ringwise-reactor"), ("epoll", "ringwise-reactor"), ("uring", "ringwise")];
     combined(runs.into_iter().map(|(driver, package)| {
         let mut command = cargo(
             root,
             &["test", "--locked", "--quiet", "--no-fail-fast", "-p", package, "--lib", "--test=integration"],
         );
-        command.args((package == "reactor").then_some("--test=processes"));
+        command.args((package == "ringwise-reactor").then_some("--test=processes"));
         command.env("RUSTC_WORKSPACE_WRAPPER", root.join("scripts/xtask/sanitizing-rustc"));
         // The library's tests repeat themselves on epoll. Programs that exit with live threads would seem to leak.
         command.envs([

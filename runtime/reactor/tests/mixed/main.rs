@@ -3,7 +3,7 @@
 //! were unavailable for long enough to explain it.
 //!
 //! The test binary runs itself as the server, so that the supervisor is forked before any thread exists. For a full-length run:
-//! `RINGWISE_MIXED_SECONDS=600 RINGWISE_MIXED_CONNECTIONS=10000 cargo test --release -p reactor --test mixed`.
+//! `RINGWISE_MIXED_SECONDS=600 RINGWISE_MIXED_CONNECTIONS=10000 cargo test --release -p ringwise-reactor --test mixed`.
 
 mod client;
 mod machine_pauses;

@@ -24,7 +24,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("cluster::wrong_key_is_refused_with_one_warning", keys),
         trial("cluster::a_node_of_an_older_version_is_named", older),
         trial("cluster::unauthenticated_connections_do_not_disturb_the_cluster", strangers),
-        // This test needs root, so it runs only with `cargo test -p reactor --test processes -- --ignored`.
+        // This test needs root, so it runs only with `cargo test -p ringwise-reactor --test processes -- --ignored`.
         trial("cluster::a_cut_network_is_noticed_and_links_come_up_again", silent).with_ignored_flag(true),
     ]
 }

@@ -14,7 +14,7 @@ use xtask::command::{cargo, combined, program, run_with_stdout, suite};
 const TAKES_SEEDS: &str = "seeds(";
 
 /// The name of the reactor crate. The tests of packages that depend on it start real cores, processes and sockets.
-const REAL: &str = "reactor";
+const REAL: &str = "ringwise-reactor";
 
 /// How many programs with real cores run at once. They pin their cores to the same CPUs, so a larger machine does not allow more.
 const REAL_PROGRAMS_MAX: usize = 2;
@@ -229,7 +229,10 @@ mod tests {
             .expect("cargo metadata failed");
         let expected = |name: &str| real.contains(name);
         assert!(
-            expected("reactor") && expected("ringwise-dht") && expected("loadgen") && !expected("dht"),
+            expected("ringwise-reactor")
+                && expected("ringwise-dht")
+                && expected("loadgen")
+                && !expected("dht"),
             "{real:?}"
         );
     }

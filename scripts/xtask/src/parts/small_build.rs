@@ -20,7 +20,8 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
     let packages = programs::packages(root)?;
     // Cargo unifies the features of all selected packages, so each one is examined alone.
     let programs = packages.iter().filter(|package| package.manifest_path.ends_with("program/Cargo.toml"));
-    let names = programs.map(|package| package.name.as_str()).chain(["loadgen", "reactor", "ringwise"]);
+    let names =
+        programs.map(|package| package.name.as_str()).chain(["loadgen", "ringwise-reactor", "ringwise"]);
     combined(names.map(|name| has_glommio(root, name)).chain([echo_server(root)]))
 }
 

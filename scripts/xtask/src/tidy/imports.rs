@@ -23,88 +23,117 @@ const FEATURES: &str = "workspace-features";
 /// allow enough. For example, `dht` also depends on its helper crate `scripting`. A crate outside systems/ must have a
 /// row, or it is reported as an error.
 const TABLE: &[Row] = &[
-    Row { name: "machine", may: &[], in_tests: &[] },
-    Row { name: "state", may: &["machine"], in_tests: &[] },
-    Row { name: "wire", may: &["machine"], in_tests: &[] },
-    Row { name: "consensus", may: &["machine"], in_tests: &["sim", "wire"] },
-    Row { name: "peers", may: &["machine", "wire"], in_tests: &["sim"] },
+    Row { name: "ringwise-machine", may: &[], in_tests: &[] },
+    Row { name: "ringwise-state", may: &["ringwise-machine"], in_tests: &[] },
+    Row { name: "ringwise-wire", may: &["ringwise-machine"], in_tests: &[] },
+    Row {
+        name: "ringwise-consensus",
+        may: &["ringwise-machine"],
+        in_tests: &["ringwise-sim", "ringwise-wire"],
+    },
+    Row { name: "peers", may: &["ringwise-machine", "ringwise-wire"], in_tests: &["ringwise-sim"] },
     Row { name: "timetable", may: &[], in_tests: &[] },
-    Row { name: "sim", may: &["machine"], in_tests: &["reactor", "wire"] },
-    Row { name: "reactor", may: &["machine", "wire"], in_tests: &[] },
-    Row { name: "tls", may: &["machine", "reactor"], in_tests: &["ringwise"] },
-    Row { name: "web", may: &["machine", "wire"], in_tests: &["sim", "reactor"] },
+    Row {
+        name: "ringwise-sim",
+        may: &["ringwise-machine"],
+        in_tests: &["ringwise-reactor", "ringwise-wire"],
+    },
+    Row { name: "ringwise-reactor", may: &["ringwise-machine", "ringwise-wire"], in_tests: &[] },
+    Row { name: "ringwise-tls", may: &["ringwise-machine", "ringwise-reactor"], in_tests: &["ringwise"] },
+    Row {
+        name: "ringwise-web",
+        may: &["ringwise-machine", "ringwise-wire"],
+        in_tests: &["ringwise-sim", "ringwise-reactor"],
+    },
     Row { name: "ringwise-macros", may: &[], in_tests: &[] },
     Row { name: "manual", may: &[], in_tests: &[] },
-    Row { name: "cli", may: &["machine", "manual", "wire", "reactor", "tls", "web"], in_tests: &[] },
-    Row { name: "cli-testing", may: &["sim"], in_tests: &[] },
     Row {
-        name: "ringwise",
-        may: &["consensus", "machine", "reactor", "ringwise-macros", "sim", "state", "tls", "web", "wire"],
-        in_tests: &["ringwise"],
-    },
-    Row { name: "scripting", may: &["wire"], in_tests: &["machine"] },
-    Row { name: "dht-data", may: &["machine", "state", "wire", "scripting"], in_tests: &["sim"] },
-    Row {
-        name: "dht",
-        may: &["machine", "state", "wire", "web", "consensus", "peers", "scripting", "dht-data"],
-        in_tests: &["sim"],
-    },
-    Row {
-        name: "serve",
+        name: "cli",
         may: &[
-            "cli",
-            "web",
-            "ringwise-balancer",
-            "ringwise-dht",
-            "ringwise-faas",
-            "ringwise-scheduler",
-            "ringwise-waves",
+            "ringwise-machine",
+            "manual",
+            "ringwise-wire",
+            "ringwise-reactor",
+            "ringwise-tls",
+            "ringwise-web",
         ],
         in_tests: &[],
     },
-    Row { name: "loadgen", may: &["machine", "manual", "wire", "reactor", "tls", "web"], in_tests: &["sim"] },
+    Row { name: "cli-testing", may: &["ringwise-sim"], in_tests: &[] },
+    Row {
+        name: "ringwise",
+        may: &[
+            "ringwise-consensus",
+            "ringwise-machine",
+            "ringwise-reactor",
+            "ringwise-macros",
+            "ringwise-sim",
+            "ringwise-state",
+            "ringwise-tls",
+            "ringwise-web",
+            "ringwise-wire",
+        ],
+        in_tests: &["ringwise"],
+    },
+    Row { name: "scripting", may: &["ringwise-wire"], in_tests: &["ringwise-machine"] },
+    Row {
+        name: "dht-data",
+        may: &["ringwise-machine", "ringwise-state", "ringwise-wire", "scripting"],
+        in_tests: &["ringwise-sim"],
+    },
+    Row {
+        name: "dht",
+        may: &[
+            "ringwise-machine",
+            "ringwise-state",
+            "ringwise-wire",
+            "ringwise-web",
+            "ringwise-consensus",
+            "peers",
+            "scripting",
+            "dht-data",
+        ],
+        in_tests: &["ringwise-sim"],
+    },
+    Row {
+        name: "loadgen",
+        may: &[
+            "ringwise-machine",
+            "manual",
+            "ringwise-wire",
+            "ringwise-reactor",
+            "ringwise-tls",
+            "ringwise-web",
+        ],
+        in_tests: &["ringwise-sim"],
+    },
     Row { name: "xtask", may: &[FEATURES], in_tests: &[] },
     Row { name: FEATURES, may: &[], in_tests: &[] },
     Row { name: "workspace-features-tls", may: &[FEATURES], in_tests: &[] },
     Row { name: "redis-rs-client", may: &[], in_tests: &[] },
-    Row { name: "released-programs", may: &["machine"], in_tests: &["reactor", "ringwise", "sim"] },
-    Row {
-        name: "released-names",
-        may: &[
-            "balancer",
-            "consensus",
-            "dht",
-            "faas",
-            "machine",
-            "reactor",
-            "ringwise",
-            "scheduler",
-            "scripting",
-            "serve",
-            "sim",
-            "state",
-            "tls",
-            "waves",
-            "web",
-            "wire",
-        ],
-        in_tests: &[],
-    },
 ];
 
 /// The default row for a system that is not listed in `TABLE`. A system may depend
 /// neither on another system nor on a crate that performs I/O.
 const SYSTEM: Row = Row {
     name: "a system",
-    may: &["machine", "state", "wire", "web", "consensus", "peers", "timetable"],
-    in_tests: &["sim"],
+    may: &[
+        "ringwise-machine",
+        "ringwise-state",
+        "ringwise-wire",
+        "ringwise-web",
+        "ringwise-consensus",
+        "peers",
+        "timetable",
+    ],
+    in_tests: &["ringwise-sim"],
 };
 
 /// The row for a program (a crate in systems/NAME/program), which may also depend on the system NAME. Only programs depend on both
 /// the reactor and a system. A program depends on no other system, so an edit of one system rebuilds one program.
 const PROGRAM: Row = Row {
     name: "a program",
-    may: &["cli", "machine", "wire", "reactor", "tls", "web"],
+    may: &["cli", "ringwise-machine", "ringwise-wire", "ringwise-reactor", "ringwise-tls", "ringwise-web"],
     in_tests: &["cli-testing"],
 };
 
@@ -140,16 +169,15 @@ fn violations(metadata: &Metadata) -> Vec<String> {
         };
         for dependency in &package.dependencies {
             let on = dependency.name.as_str();
-            if REACTOR_ONLY.contains(&on) && name != "reactor" {
+            if REACTOR_ONLY.contains(&on) && name != "ringwise-reactor" {
                 problems.push(format!("{name}: depends on {on}, which only the reactor may use"));
             }
             if on == "tokio"
                 && name != FEATURES
-                && (!matches!(name, "balancer" | "loadgen" | "ringwise" | "released-programs")
-                    || !dependency.features.is_empty())
+                && (!matches!(name, "balancer" | "loadgen" | "ringwise") || !dependency.features.is_empty())
             {
                 problems.push(format!(
-                    "{name}: only the library, its released programs, the balancer and loadgen may depend on tokio, and without features"
+                    "{name}: only the library, the balancer and loadgen may depend on tokio, and without features"
                 ));
             }
             if !ours.contains(&on) {
@@ -195,7 +223,7 @@ mod tests {
     fn workspace_with(dependencies: &str) -> Metadata {
         let text = format!(
             r#"{{"packages":[
-              {{"name":"reactor","version":"0.1.0","id":"r","dependencies":[],"targets":[],"features":{{}},
+              {{"name":"ringwise-reactor","version":"0.1.0","id":"r","dependencies":[],"targets":[],"features":{{}},
                 "manifest_path":"/w/runtime/reactor/Cargo.toml"}},
               {{"name":"tally","version":"0.1.0","id":"t","dependencies":[{dependencies}],"targets":[],"features":{{}},
                 "manifest_path":"/w/systems/tally/Cargo.toml"}}
@@ -213,21 +241,22 @@ mod tests {
 
     #[test]
     fn system_may_not_depend_on_the_reactor() {
-        let found = violations(&workspace_with(&dependency("reactor", "null")));
+        let found = violations(&workspace_with(&dependency("ringwise-reactor", "null")));
         assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].starts_with("tally: depends on reactor"), "{found:?}");
+        assert!(found[0].starts_with("tally: depends on ringwise-reactor"), "{found:?}");
     }
 
     #[test]
     fn system_may_not_have_the_reactor_as_a_dev_dependency() {
-        assert_eq!(violations(&workspace_with(&dependency("reactor", "\"dev\""))).len(), 1);
+        assert_eq!(violations(&workspace_with(&dependency("ringwise-reactor", "\"dev\""))).len(), 1);
     }
 
     #[test]
     fn program_may_depend_only_on_its_own_system() {
         let check = |folder: &str| {
-            let mut metadata =
-                workspace_with(&[dependency("reactor", "null"), dependency("tally", "null")].join(","));
+            let mut metadata = workspace_with(
+                &[dependency("ringwise-reactor", "null"), dependency("tally", "null")].join(","),
+            );
             metadata.packages[1].manifest_path = format!("/w/systems/{folder}/program/Cargo.toml").into();
             violations(&metadata).len()
         };

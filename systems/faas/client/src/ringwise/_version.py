@@ -3,4 +3,4 @@
 It has its own file so that the build can read it without importing the package.
 """
 
-__version__ = "0.1.6"
+__version__ = "0.1.7"

@@ -1,7 +1,5 @@
 //! Serves a backup of the tables of any app at `/backup`. With a third argument, it first restores that file.
 
-#![deny(warnings, clippy::all, reason = "the manifest turns off the lints for the released sources")]
-
 use ringwise::Runtime;
 use ringwise::app::{App, Core, Request, Response, Result};
 
