@@ -21,7 +21,7 @@ from support.waiting import until
 from dht.disks import memory_disk
 from dht.volumes import PLACEMENTS, Volume, next_second
 
-RELEASED = ROOT / "tests/released/caf0486a/dht-redis-volume.tar.xz"
+RELEASED = ROOT / "tests/stored_data/caf0486a/dht-redis-volume.tar.xz"
 REDIS_FILES = ["dump.rdb", "appendonlydir"]
 FILLER_BYTES = 2_000_000
 FUTURE_MS = 33_333_333_333_333

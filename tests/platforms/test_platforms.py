@@ -24,7 +24,7 @@ TESTS = [
 ]
 # These cover the three formats. All archives of dht would take over half an hour under emulation.
 RELEASED_DATA = [
-    f"released/test_data.py::test_recorded_data_opens_whole[{name}]"
+    f"stored_data/test_archives.py::test_recorded_data_opens_whole[{name}]"
     for name in ["e4a3403-dht-log", "9e792de-dht-snapshot", "caf0486a-dht-log", "caf0486a-dht-types"]
 ]
 CROSS_LIBRARIES = "/usr/aarch64-linux-gnu/lib"

@@ -135,7 +135,7 @@ def test_a_founder_that_has_switched_to_join_never_founds_again(cluster):
 
 
 def test_up_grows_from_released_data_and_restarts_on_other_ports(cluster):
-    with tarfile.open(ROOT / "tests/released/9e792de/scheduler.tar.xz") as archive:
+    with tarfile.open(ROOT / "tests/stored_data/9e792de/scheduler.tar.xz") as archive:
         archive.extractall(cluster.home / "up", filter="data")
     data = next(cluster.home.glob("up/**/members")).parent
     size = len((data / "members").read_text().split())

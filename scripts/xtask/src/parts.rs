@@ -7,6 +7,7 @@ mod clippy;
 mod console;
 mod counts;
 mod deny;
+mod documents;
 mod end_to_end;
 mod features;
 mod fuzz;
@@ -15,7 +16,6 @@ mod minutes;
 mod new_system;
 mod programs;
 mod python;
-mod released;
 mod selection;
 mod small_build;
 mod summary;
@@ -47,16 +47,13 @@ const PARTS: &[(&[Tier], Part)] = &[
     (&[System, All], Part::new("ecosystem", Compiler, ecosystem)),
     (&[All], Part::new("sanitizer", Compiler, |root, _| sanitizer(root))),
     (&[All], Part::new("new system", Compiler, |root, _| new_system::check(root))),
-    (&[Ci, System, All], Part::new("documents", Compiler, |root, _| released::documents(root))),
-    (&[Ci, System, All], Part::new("released api", Compiler, |root, _| released::api(root))),
-    (&[All], Part::new("semver", Compiler, |root, _| released::semver(root))),
+    (&[Ci, System, All], Part::new("documents", Compiler, |root, _| documents::check(root))),
     (&[Fast, Ci, System, All], Part::new("format", Foreground, |root, _| format(root))),
     (&[Fast, Ci, System, All], Part::new("python", Foreground, |root, _| python::check(root))),
     (&[Ci, System, All], Part::new("lint", Foreground, |root, _| lint(root))),
     (&[Ci, System, All], Part::new("install", Foreground, end_to_end::install)),
     (&[Ci, All], Part::new("deny", Foreground, |root, _| deny::check(root))),
     (&[Ci, All], Part::new("features", Foreground, |root, _| features::check(root))),
-    (&[All], Part::new("released library", Foreground, |root, _| released::library(root))),
     (&[All], Part::new("scaling", Foreground, |root, _| scaling(root))),
     (&[All], Part::new("fuzz", Foreground, |root, _| fuzz::run_all(root))),
     (&[Ci, System, All], Part::new("simulations", Background, programs::simulations).after(Compiler)),

@@ -3,13 +3,11 @@
 //! Each rule is a function that returns one message per violation. A test of this crate also checks all the rules, so
 //! `cargo test` and continuous integration always enforce them.
 
-mod contexts;
 mod cycles;
 mod imports;
 mod layers;
 mod map;
 mod modules;
-mod old_names;
 mod source;
 mod spread;
 mod tree;
@@ -40,8 +38,6 @@ fn problems(root: &Path) -> Vec<String> {
         all.extend(cycles::problems(&each));
         all.extend(layers::problems(&each));
     }
-    all.extend(contexts::problems(&sources));
-    all.extend(old_names::problems(&sources));
     all.extend(spread::problems(&sources, spread::EXCEPTIONS));
     all
 }

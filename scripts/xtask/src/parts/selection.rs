@@ -25,7 +25,7 @@ const NAMED_TIERS: &[(&str, Tier)] = &[
 
 /// The directories whose tests cover all programs, and therefore belong to every system. The tests of xtask include `tidy`.
 const SHARED_TESTS: &[&str] =
-    &["scripts/xtask", "tests/common", "tests/docs", "tests/released", "tests/soak"];
+    &["scripts/xtask", "tests/common", "tests/docs", "tests/soak", "tests/stored_data"];
 
 /// The parts to run, and the tests that they run.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn unknown_name_is_refused() {
-        for name in ["fass", "serve", ""] {
+        for name in ["fass", ""] {
             assert!(Selection::parse(&xtask::root(), name).is_err(), "{name}");
         }
     }

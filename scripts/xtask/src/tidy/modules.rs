@@ -125,10 +125,9 @@ impl<'a> Crate<'a> {
 
     /// Returns whether an import is subject to the rules. A module may use the items of its ancestors, so those imports
     /// are exempt. A module's imports of its descendants count, because a cycle can enter a directory through its parent
-    /// file and leave it through a child. The crate root and `released.rs` re-export items from the whole crate, so they
-    /// are exempt too.
+    /// file and leave it through a child. The crate root re-exports items from the whole crate, so it is exempt too.
     fn is_checked(&self, from: usize, to: usize) -> bool {
-        from != 0 && !self.is_within(from, to) && self.name(to) != "released.rs"
+        from != 0 && !self.is_within(from, to)
     }
 
     fn is_within(&self, mut module: usize, ancestor: usize) -> bool {

@@ -17,8 +17,8 @@ const PURE: &[&str] =
 const UNSAFE_MODULES: &[(&str, &str)] =
     &[("systems/dht/scripting/src/", "stack.rs"), ("runtime/cli/src/", "process/allocator.rs")];
 
-/// Directories that are not checked: build output, results, frozen release files and git's data.
-const SKIPPED: &[&str] = &["target", ".git", "report", "bench-results", "corpus", "artifacts", "released"];
+/// Directories that are not checked: build output, results and git's data.
+const SKIPPED: &[&str] = &["target", ".git", "report", "bench-results", "corpus", "artifacts"];
 
 /// Markers of unfinished work.
 const UNFINISHED: &[&str] =
@@ -95,13 +95,9 @@ fn in_source(file: &str, text: &str) -> Vec<String> {
     problems
 }
 
-/// Counts the lines above the test module. Test files, fuzz targets and `released.rs` count as empty.
+/// Counts the lines above the test module. Test files and fuzz targets count as empty.
 fn lines_without_tests(file: &str, text: &str) -> usize {
-    if file.ends_with("/released.rs")
-        || file.contains("/tests/")
-        || file.starts_with("fuzz/")
-        || file.ends_with("tests.rs")
-    {
+    if file.contains("/tests/") || file.starts_with("fuzz/") || file.ends_with("tests.rs") {
         return 0;
     }
     text.split("#[cfg(test)]\nmod tests {").next().unwrap_or("").lines().count()

@@ -1,0 +1,134 @@
+"""The functions, results and queued tasks of faas, in its log and in a shared store, and those of an application."""
+
+import base64
+import contextlib
+import hashlib
+import json
+import sys
+import tempfile
+import time
+from functools import partial
+from pathlib import Path
+
+import dill
+from support.programs import DHT, FAAS, ROOT
+
+from stored_data.programs import FLUSH_SECONDS, ask, run, serving
+
+APPLICATION = """
+import ringwise
+
+app = ringwise.App("shop")
+
+@app.task(retry_on=OSError, timeout=300)
+def total(prices, *, discount=0):
+    return sum(prices) - discount
+"""
+
+
+@contextlib.contextmanager
+def faas_store(folder, is_shared):
+    """Yields the value of `--store` for the data in `folder`. For a shared store, a dht serves that data."""
+    if not is_shared:
+        yield f"log:{folder}"
+        return
+    with serving(DHT, "serve", "--port", "0", "--data", folder) as ready:
+        yield f"redis://{ready['resp']}"
+
+
+def write(folder, is_shared):
+    pickled = lambda value: base64.b64encode(dill.dumps(value)).decode()
+    # A pickled function contains the name of its source file, which must not be a path of this machine.
+    triple = lambda x: 3 * x
+    triple.__code__ = triple.__code__.replace(co_filename="triple.py")
+    options = ["--port", "0", "--workers", "1", "--python", sys.executable]
+    options += [] if is_shared else ["--data-memory-max", "0"]
+    with (
+        faas_store(folder, is_shared) as store,
+        serving(FAAS, "serve", "--store", store, *options, kill=True) as ready,
+    ):
+        at = ready["http"]
+
+        def register(**settings):
+            body = {"name": "triple", "payload": pickled(triple), **settings}
+            return ask(at, "/register_function", body)["function_id"]
+
+        def submit(function, argument):
+            body = {"function_id": function, "payload": pickled(((argument,), {}))}
+            return ask(at, "/execute_function", body)["task_id"]
+
+        def result(task):
+            answer = ask(at, f"/result/{task}?wait=20")
+            assert answer["status"] == "COMPLETED", answer
+            return answer["result"]
+
+        function = register()
+        results = {task: result(task) for task in [submit(function, n) for n in range(20)]}
+        task = submit(function, b"x" * 700_000)
+        large = {task: hashlib.sha256(result(task).encode()).hexdigest()}
+        queued = [submit(register(queue="without-workers"), 1)]
+        time.sleep(FLUSH_SECONDS)
+    return {"function": function, "results": results, "large": large, "queued": queued}
+
+
+def read(where, facts, is_shared):
+    with (
+        faas_store(where, is_shared) as store,
+        serving(FAAS, "serve", "--port", "0", "--store", store, "--workers", "1") as ready,
+    ):
+        at = ready["http"]
+        result = lambda task: ask(at, f"/result/{task}")["result"]
+        digest = lambda task: hashlib.sha256(result(task).encode()).hexdigest()
+        wrong = [task for task, expected in facts["results"].items() if result(task) != expected]
+        wrong += [task for task, expected in facts.get("large", {}).items() if digest(task) != expected]
+        wrong += [task for task in facts.get("queued", []) if ask(at, f"/status/{task}")["status"] != "QUEUED"]
+        return wrong + list({facts["function"]} - {each["function_id"] for each in ask(at, "/functions")["functions"]})
+
+
+@contextlib.contextmanager
+def application(folder):
+    """Serves the log in `folder`. Yields a function that starts a worker, and one that evaluates code in a client."""
+    with tempfile.TemporaryDirectory() as home:
+        Path(home, "shop.py").write_text(APPLICATION)
+        tokens = Path(home, "tokens")
+        tokens.touch(0o600)
+        tokens.write_text("the-token-of-the-application")
+        options = ["--port", "0", "--mode", "push", "--store", f"log:{folder}", "--auth-file", tokens]
+        with serving(FAAS, "serve", *options, kill=True) as ready:
+            env = ["env", f"PYTHONPATH={ROOT}/systems/faas/client/src", "PYTHONDONTWRITEBYTECODE=1"]
+            env += [f"RINGWISE_URL=http://{ready['http']}", f"RINGWISE_TOKEN={tokens.read_text()}"]
+
+            def worker():
+                options = ["--app", "shop", "--auth-file", tokens, "--python", sys.executable]
+                return serving(*env, FAAS, "worker", "1", ready["dispatch"], *options, cwd=home)
+
+            def evaluate(code):
+                program = f"import json; from shop import app, total; print(json.dumps({code}))"
+                return json.loads(run(*env, sys.executable, "-c", program, cwd=home))
+
+            yield worker, evaluate
+
+
+def write_application(folder):
+    """Leaves a task that has completed, and a task that was submitted while no worker was running."""
+    with application(folder) as (worker, evaluate):
+        with worker():
+            completed = evaluate("total.delay([1, 2]).id")
+            assert evaluate(f"app.result({completed!r}).get()") == 3
+        queued = evaluate("total.delay([20, 30], discount=8).id")
+    return {"COMPLETED": {completed: 3}, "QUEUED": {queued: 42}}
+
+
+def read_application(where, facts):
+    with application(where) as (worker, evaluate):
+        wrong = [task for state in facts for task in facts[state] if evaluate(f"app.result({task!r}).state") != state]
+        with worker():
+            results = facts["COMPLETED"] | facts["QUEUED"]
+            return wrong + [task for task in results if evaluate(f"app.result({task!r}).get()") != results[task]]
+
+
+ARCHIVES = {
+    "faas-app": (write_application, read_application),
+    "faas": (partial(write, is_shared=False), partial(read, is_shared=False)),
+    "faas-shared": (partial(write, is_shared=True), partial(read, is_shared=True)),
+}
