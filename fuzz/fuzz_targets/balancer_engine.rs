@@ -2,8 +2,6 @@
 //! Nothing may panic, and every start and removal of a container must have exactly one result.
 #![no_main]
 
-#[path = "../../systems/balancer/tests/integration/test_context.rs"]
-mod test_context;
 
 use balancer::ReplicaInstance;
 use balancer::config::Docker;
@@ -12,7 +10,8 @@ use libfuzzer_sys::fuzz_target;
 use machine::{ConnId, Input, Instant, Signal};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use test_context::TestContext;
+
+type TestContext = sim::recording_context::RecordingContext<balancer::message::Message>;
 
 /// Valid response bodies, which reach more code than random bytes would.
 const ANSWERS: [&str; 8] = [

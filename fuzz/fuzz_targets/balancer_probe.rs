@@ -2,15 +2,14 @@
 //! must have exactly one result.
 #![no_main]
 
-#[path = "../../systems/balancer/tests/integration/test_context.rs"]
-mod test_context;
 
 use balancer::ReplicaInstance;
 use balancer::config::HealthCheck;
 use balancer::health::Probes;
 use libfuzzer_sys::fuzz_target;
 use machine::{Address, Input, Instant};
-use test_context::TestContext;
+
+type TestContext = sim::recording_context::RecordingContext<balancer::message::Message>;
 
 fuzz_target!(|data: &[u8]| {
     let Some((size, bytes)) = data.split_first() else { return };

@@ -3,7 +3,5 @@
 
 #[path = "../../runtime/web/tests/processes/server_oracle.rs"]
 mod server_oracle;
-#[path = "../../runtime/web/tests/processes/test_context.rs"]
-mod test_context;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| server_oracle::check(bytes));

@@ -38,7 +38,6 @@ use std::process::ExitCode;
 pub fn main() -> ExitCode {
     fatal::install("loadgen");
     reactor::fork_if_init().unwrap_or_else(|why| fatal::exit(why));
-    reactor::end_on_hangup();
     wire::advice::name_options();
     let done = match manual::answer_with(&options::Cli::command(), &options::HELP) {
         Some(written) => written.map(|()| 0).map_err(|error| ExitError::misuse(format!("manual: {error}"))),

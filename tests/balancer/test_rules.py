@@ -117,16 +117,18 @@ def test_rules_apply_to_http2_over_tls():
         assert curl("/", "-I").startswith("HTTP/2 429")
 
 
-def test_a_reload_switches_maintenance_and_reads_pages_in_any_encoding():
+def test_a_reload_switches_maintenance_and_reads_pages_in_utf_8_and_utf_16():
     def shows(text):
         assert text in get(balancer, Accept=HTML).text, text
 
     with mirror() as replica, configured(replica) as balancer:
         closed = replica + 'maintenance = "on"\n'
-        for encoding in ["utf-8", "utf-8-sig", "utf-16", "latin-1"]:
+        for encoding in ["utf-8", "utf-8-sig", "utf-16"]:
             (balancer.folder / "page.html").write_text(f"<p>Fermé {{{{status}}}} {encoding}.\r\n", encoding)
             assert reload(balancer, closed + 'maintenance-page = "page.html"') == 200
             shows(f"<p>Fermé 503 {encoding}.")
+        (balancer.folder / "old.html").write_text("<p>Fermé", "latin-1")
+        assert reload(balancer, closed + 'maintenance-page = "old.html"') == 400
         assert reload(balancer, replica + 'error-page = "missing.html"') == 400
         refused = get(balancer)
         assert (refused.status_code, refused.headers["Retry-After"], refused.json()["status"]) == (503, "60", "failure")

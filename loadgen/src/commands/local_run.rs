@@ -35,6 +35,7 @@ pub(super) fn run_locally(
         spin: plan.spin,
         shutdown_timeout: plan.load.timeout + Duration::from_secs(1),
         reload: when_prepared,
+        ends_on_hangup: true,
         metrics_hook: Some((UPDATE_INTERVAL, Box::new(move |cores| lock(&shown).update(cores)))),
         ..defaults
     })?;

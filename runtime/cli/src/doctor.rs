@@ -71,7 +71,6 @@ pub fn show_with(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
 }
 
 /// Like [`show_with`], but also runs the trials, which start this program with `--help`. They fork, so no other thread may exist.
-#[doc(hidden)]
 pub fn show_with_trials(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
     show_with(start, run_trials().into_iter().chain(others).collect())
 }

@@ -2,15 +2,14 @@
 //! reactor. This crate merges options from the command line, the environment and configuration files, binds ports, prints the READY
 //! line (which announces a successful start and the bound ports), writes the log and reports startup errors. It depends on no service.
 //!
-//! The crate is internal. Only the items that `serve` re-exports are released, and all others may change.
+//! The crate is internal.
 
 #![deny(unsafe_code)]
-#![doc(hidden)]
 
 pub mod doctor;
 pub mod network;
 pub mod options;
 pub mod process;
-mod released;
 pub mod sandbox;
 pub mod security;
+pub mod text;

@@ -3,5 +3,4 @@
 pub mod connect;
 pub mod free_ports;
 pub mod ports;
-#[doc(hidden)]
 pub mod server_options;

@@ -7,9 +7,7 @@
 
 mod config_file;
 pub mod config_text;
-#[doc(hidden)]
 pub mod environment;
-#[doc(hidden)]
 pub mod ip_list;
 mod nginx_directives;
 mod redis_conf;
@@ -18,9 +16,7 @@ mod service_links;
 pub mod values;
 
 pub use config_file::suggestion;
-#[doc(hidden)]
 pub use manual::{Help, Page, sizes};
-#[doc(hidden)]
 pub use redis_conf::is_redis_server;
 
 use crate::process::logs;
@@ -108,6 +104,7 @@ impl Common {
         runtime.shutdown_timeout = self.drain_timeout;
         runtime.limits.keepalive = self.tcp_keepalive;
         runtime.spin = Duration::from_micros(self.spin_us);
+        runtime.work.lowers_priority = false;
         runtime.warn = |sentence| logs::say(logs::Level::Warn, sentence);
         runtime.warn_of_single_core();
         runtime
@@ -184,7 +181,6 @@ pub fn run_edited<T: Parser>(
     reactor::fork_if_init().unwrap_or_else(|why| fatal::exit(why));
     let was_hangup_blocked = reactor::set_hangup_blocked(true);
     wire::advice::name_options();
-    reactor::keep_work_priority();
     let command = command::<T>();
     let mut words = std::env::args_os().collect();
     edit(&command, &mut words);

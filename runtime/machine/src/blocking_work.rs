@@ -5,6 +5,7 @@ use crate::id::Key;
 use crate::panics::catch_panic;
 use crate::parcel::Parcel;
 use crate::reply_queue::Ticket;
+use crate::runtime::{RuntimeRequests as _, RuntimeStatus as _};
 use crate::slab::Slab;
 use crate::work::{WORK_PENDING_MAX, Work};
 use core::fmt;
@@ -105,8 +106,8 @@ impl<T, R: Send + 'static> BlockingWork<T, R> {
     pub fn run(&mut self, tag: T, work: impl FnOnce() -> R + Send + 'static, cx: &mut impl Context) {
         let key = self.tags.insert(tag);
         let parcel = move |result| Parcel::new(Outcome::<R>(key, result), size_of::<Outcome<R>>());
-        if self.accepted >= self.pending_max || cx.pending_work() + 1 >= WORK_PENDING_MAX {
-            return cx.refuse_work(self.ticket, parcel(Err(WorkError::Busy)));
+        if self.accepted >= self.pending_max || cx.runtime_status().pending_work() + 1 >= WORK_PENDING_MAX {
+            return cx.runtime_requests().refuse_work(self.ticket, parcel(Err(WorkError::Busy)));
         }
         self.accepted += 1;
         cx.run_blocking(

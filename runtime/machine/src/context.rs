@@ -1,13 +1,10 @@
 //! The operations that a service can request from the runtime.
 
-mod emulated_sockets;
-mod fallback;
-
 use crate::blob::Blob;
 use crate::blob_store::BlobRequest;
+use crate::child::{Command, Signal};
 use crate::closing::Progress;
-use crate::event::{Address, Command, Dial, Signal, User};
-use crate::forward::ForwardedCall;
+use crate::event::{Address, Dial, User};
 use crate::id::{ChildId, ConnId, CoreId, ListenerId, LogPosition, NodeId, Peer, ShardInfo, TimerId};
 use crate::input::Input;
 use crate::parcel::Parcel;
@@ -20,11 +17,16 @@ use crate::tls::{TlsRole, TlsSession};
 use crate::work::Work;
 use core::borrow::Borrow;
 use core::ops::{DerefMut, Range};
-use core::task::Waker;
 use core::time::Duration;
 use std::fs::File;
 use std::net::SocketAddr;
 use std::sync::Arc;
+
+/// Seals [`Context`]. The library does not export this trait, so a context can gain methods without breaking its users.
+///
+/// A provided method of `Context` only calls other methods, and is right for every context. The compiler therefore reports each method that
+/// a wrapper has to forward or change. A request that no wrapper changes belongs in [`RuntimeRequests`] or [`RuntimeStatus`].
+pub trait Sealed {}
 
 /// The handle through which a [`Service`](crate::Service) requests I/O, timers, storage and processes, and sends messages.
 ///
@@ -33,8 +35,9 @@ use std::sync::Arc;
 ///
 /// No method waits for a peer, but some make system calls at once. The internal requests that write the log or send a file can make the
 /// core wait for the disk, and those that move a connection to another core can be refused, which their result shows.
-#[expect(unused_variables, reason = "the names of the arguments are documentation")]
-pub trait Context {
+///
+/// This trait is sealed: only the runtime and the simulator implement it.
+pub trait Context: Sealed {
     /// The type of the messages that the service's cores send to each other.
     type Message;
 
@@ -85,22 +88,16 @@ pub trait Context {
     /// Like [`write`](Self::write), but may send large `bytes` at once instead of copying them. They can then leave before the messages and
     /// log records of this turn.
     #[doc(hidden)]
-    fn write_through(&mut self, conn: ConnId, bytes: &[u8]) {
-        self.write(conn, bytes);
-    }
+    fn write_through(&mut self, conn: ConnId, bytes: &[u8]);
 
     /// Returns whether [`write_file`](Self::write_file) works on this connection. It works on sockets without TLS.
     #[doc(hidden)]
-    fn can_write_files(&self, conn: ConnId) -> bool {
-        false
-    }
+    fn can_write_files(&self, conn: ConnId) -> bool;
 
     /// Sends a range of a file without copying it. The core waits for the disk if the range is not in the page cache. The connection is
     /// reset if the file has become too short.
     #[doc(hidden)]
-    fn write_file(&mut self, conn: ConnId, file: Arc<File>, range: Range<u64>) {
-        self.fail("this context cannot send files");
-    }
+    fn write_file(&mut self, conn: ConnId, file: Arc<File>, range: Range<u64>);
 
     /// Sends a piece of a reply that a [`ReplyQueue`](crate::ReplyQueue) has released.
     fn write_piece(&mut self, conn: ConnId, piece: Piece<'_>) {
@@ -118,7 +115,7 @@ pub trait Context {
     /// service itself holds for the connection has changed from `before` to `after` bytes. The charge ends with the
     /// connection. If the budget is exceeded, accepted connections end with `BufferLimit`.
     #[doc(hidden)]
-    fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize) {}
+    fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize);
 
     /// Registers a short heartbeat message for `conn`. While this core is stuck in a long event, another thread writes
     /// the heartbeat to `conn`, so that the peer can see that the process is alive. `None` removes the registration.
@@ -128,63 +125,45 @@ pub trait Context {
     /// until the turn has lasted 30 s. No heartbeat is written while the process is stopped, for example by SIGSTOP.
     /// The registration takes effect after the first turn in which the connection is open and all its output has been
     /// sent. The registration lasts until the connection ends. Write nothing else to the connection after registering.
-    fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {}
+    fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>);
 
     /// Returns the connection's transfer progress. Use it when a timeout expires, to distinguish a slow peer from a
     /// stalled one. This method may make a system call, so do not call it for every request.
-    fn progress(&self, conn: ConnId) -> Progress {
-        Progress::NONE
-    }
+    fn progress(&self, conn: ConnId) -> Progress;
 
     /// Whether a connection that the service had closed by this time still has undelivered output. This visits every connection.
     #[doc(hidden)]
-    fn is_delivering(&self, closed_by: Instant) -> bool {
-        false
-    }
+    fn is_delivering(&self, closed_by: Instant) -> bool;
 
     /// Returns which user runs the peer process. Use it to restrict operations to the user who runs this program. It
     /// may make several system calls, so call it only for a connection's first request.
-    fn user(&self, conn: ConnId) -> User {
-        User::Own
-    }
+    fn user(&self, conn: ConnId) -> User;
 
     /// Returns the local address of an accepted connection, or `None` if it is unknown. For a listener on a wildcard
     /// address, this is the address that the client connected to. This method makes a system call.
-    fn local_address(&self, conn: ConnId) -> Option<SocketAddr> {
-        None
-    }
+    fn local_address(&self, conn: ConnId) -> Option<SocketAddr>;
 
     /// Returns the real connection that carries `conn`. The two differ only behind a layer that multiplexes connections.
     #[doc(hidden)]
-    fn carrier(&self, conn: ConnId) -> ConnId {
-        conn
-    }
+    fn carrier(&self, conn: ConnId) -> ConnId;
 
     /// Returns whether the connection uses TLS.
-    fn is_tls(&self, conn: ConnId) -> bool {
-        self.tls_session(conn).is_some()
-    }
+    fn is_tls(&self, conn: ConnId) -> bool;
 
     /// Returns the result of the connection's TLS handshake, or `None` for a plain connection. It copies the peer's
     /// certificate, so do not call it for every request.
-    fn tls_session(&self, conn: ConnId) -> Option<TlsSession> {
-        None
-    }
+    fn tls_session(&self, conn: ConnId) -> Option<TlsSession>;
 
     /// Switches a plain connection between two nodes to the mutual TLS of their cluster. Both ends must call this from
     /// `on_bytes`, right after they have consumed the last unencrypted byte. The rest of `input` is treated as TLS
     /// data, and later writes are encrypted. `on_close` reports a failed handshake.
     #[doc(hidden)]
-    fn start_link_tls(&mut self, conn: ConnId, role: TlsRole, input: &mut Input<'_>) {
-        self.fail("this context does not support TLS");
-    }
+    fn start_link_tls(&mut self, conn: ConnId, role: TlsRole, input: &mut Input<'_>);
 
     /// Moves a plain connection to another core. That core sees a newly accepted connection, with the listener
     /// `ListenerId::MOVED` and the peer address `from`. Returns false if the connection stays on this core.
     #[doc(hidden)]
-    fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool {
-        false
-    }
+    fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool;
 
     /// Transfers an open connection to another core, with its TLS state, its unconsumed input and its unsent output. This core gets no
     /// further event for the connection. The other core gets `state` in `Service::on_transfer`, after all messages that this core has sent
@@ -193,13 +172,12 @@ pub trait Context {
     /// # Errors
     /// Returns `state` if the connection stays on this core, because it is opening or closing, is receiving a blob, or is not a socket.
     #[doc(hidden)]
-    fn transfer_connection(&mut self, conn: ConnId, to: CoreId, state: Parcel) -> Result<(), Parcel> {
-        Err(state)
-    }
+    fn transfer_connection(&mut self, conn: ConnId, to: CoreId, state: Parcel) -> Result<(), Parcel>;
 
-    /// Returns the total number of bytes that this core has sent on all connections, or 0 if the context does not count them.
+    /// Returns the total number of bytes that this core has sent on all connections.
+    #[inline]
     fn sent_bytes(&self) -> u64 {
-        0
+        self.runtime_status().sent_bytes()
     }
 
     /// Stops reading from the connection. At most [`READ_SLACK`](crate::READ_SLACK) more bytes are delivered.
@@ -214,7 +192,7 @@ pub trait Context {
     /// Keeps the connection open if its peer resets it, so that no input that has arrived is lost. After a reset, the service gets
     /// `on_reset`, the remaining input, and `on_read_closed`, and its output is discarded.
     #[doc(hidden)]
-    fn keep_input_after_reset(&mut self, conn: ConnId) {}
+    fn keep_input_after_reset(&mut self, conn: ConnId);
 
     /// Shuts down the write side (FIN) after all buffered output is sent. The connection can still receive.
     fn close_write(&mut self, conn: ConnId);
@@ -240,57 +218,56 @@ pub trait Context {
     ///
     /// If a host name has several addresses, they are tried in turn. The next attempt starts as soon as an attempt
     /// fails, or after at most 250 ms. The first connection that is established is used.
-    fn dial(&mut self, dial: Dial) -> ConnId;
+    #[inline]
+    fn dial(&mut self, dial: Dial) -> ConnId {
+        self.runtime_requests().dial(dial)
+    }
 
     /// Like [`dial`](Self::dial), but if the connection uses TLS, the handshake offers `protocol` as the application
     /// protocol (ALPN), for example `h2`. [`tls_session`](Self::tls_session) shows whether the server has selected it.
     /// By default, simulated servers select no protocol.
-    fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId {
-        self.dial(dial)
-    }
+    fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId;
 
     /// Resolves a host name. The service chooses `ticket` to identify the request. `on_resolved` receives that ticket,
     /// together with either all addresses or an error. Each call makes a new lookup.
     ///
     /// The reactor, unlike the simulator, remembers the addresses. A later dial to `host` on any core uses them if its own lookup fails or
     /// takes more than 200 ms.
-    fn resolve(&mut self, ticket: Ticket, host: &str) {}
+    #[inline]
+    fn resolve(&mut self, ticket: Ticket, host: &str) {
+        self.runtime_requests().resolve(ticket, host);
+    }
 
     /// Starts listening at an address. `on_listen` reports the result. Several cores of a node may listen at the same
     /// address. New connections are then balanced between those cores.
-    fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
+    #[inline]
+    fn listen(&mut self, at: impl Into<Address>) -> ListenerId {
+        self.runtime_requests().listen(at)
+    }
 
     /// Chooses the cores that get the new connections of [`listen_through_first_core`](RuntimeRequests::listen_through_first_core). Every
     /// core must set the same range, which must not be empty. Initially, core 0 keeps all connections.
     #[doc(hidden)]
-    fn set_accepting_cores(&mut self, cores: Range<u16>) {}
+    fn set_accepting_cores(&mut self, cores: Range<u16>);
 
     /// Like [`listen`](Self::listen), but clients must use TLS. `on_open` is called when a client's handshake is
     /// complete, and the service never sees a client whose handshake fails. The runtime must have a certificate.
-    ///
-    /// # Panics
-    /// Panics if the context does not implement this method. The reactor and the simulator implement it.
+    #[inline]
     fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId {
-        panic!("this context cannot accept TLS connections at {}", at.into());
+        self.runtime_requests().listen_tls(at)
     }
 
     /// Returns the internal requests that no wrapper changes.
     #[doc(hidden)]
-    fn runtime_requests(&mut self) -> impl RuntimeRequests {
-        fallback::Fallback(self)
-    }
+    fn runtime_requests(&mut self) -> impl RuntimeRequests;
 
     /// Returns the internal queries that no wrapper changes.
     #[doc(hidden)]
-    fn runtime_status(&self) -> impl RuntimeStatus {
-        fallback::Fallback(())
-    }
+    fn runtime_status(&self) -> impl RuntimeStatus;
 
     /// Returns the operations for the streams and listeners of tasks. `on_socket_event` reports their results.
     #[doc(hidden)]
-    fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_> {
-        Box::new(emulated_sockets::EmulatedSockets(self)) as Box<dyn TaskSockets>
-    }
+    fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_>;
 
     /// Sends a message to a core of this node or of another node.
     ///
@@ -332,47 +309,29 @@ pub trait Context {
     /// in the cluster configuration. A host name is resolved at each dial. If the link is already up, it stays up, and
     /// the new address is used for the next dial. `None` closes the link and stops dialling. The call has no effect
     /// outside a cluster. By default, the simulator links all nodes regardless of their addresses.
-    fn set_node_address(&mut self, node: NodeId, address: Option<Address>) {}
+    #[inline]
+    fn set_node_address(&mut self, node: NodeId, address: Option<Address>) {
+        self.runtime_requests().set_node_address(node, address);
+    }
 
     /// Moves a value to a core of this node, where `on_parcel` receives it. The parcels and messages that this core
     /// sends to another core arrive in the order in which they were sent.
-    ///
-    /// # Panics
-    /// Panics if the context does not implement this method. The reactor and the simulator implement it.
-    fn send_parcel(&mut self, core: CoreId, parcel: Parcel) {
-        panic!("this context cannot send a {parcel:?} to {core:?}");
-    }
+    fn send_parcel(&mut self, core: CoreId, parcel: Parcel);
 
     /// Like [`send_parcel`](Self::send_parcel), for a parcel that need not be handled promptly. If the service sets
     /// `Service::CAUSAL_DELIVERY`, a sleeping receiver is not woken until `LAZY_BYTES_MAX` bytes are queued for it. The receiver still
     /// handles the parcel before any later input, message or timer. The parcel's size must not be 0, or the queue could grow without ever
     /// reaching `LAZY_BYTES_MAX`.
     #[doc(hidden)]
-    fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel) {
-        self.send_parcel(core, parcel);
-    }
+    fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel);
 
     /// The low-level method on which all the methods that send messages are built.
     #[doc(hidden)]
     fn send_parts(&mut self, to: Peer, message: &Self::Message, blob: Option<Blob>);
 
-    /// Returns [`shard`](Self::shard) if this context can [forward calls](Self::forward_call), and `None` otherwise.
+    /// Returns [`shard`](Self::shard) if this context can [forward calls](RuntimeRequests::forward_call), and `None` otherwise.
     #[doc(hidden)]
-    fn forwarding_shard(&self) -> Option<ShardInfo> {
-        None
-    }
-
-    /// Lets a library component, such as the HTTP server, forward a call to its own instance on the core that owns `call.conn`. The call
-    /// arrives there as an `on_timer` event.
-    #[doc(hidden)]
-    fn forward_call(&mut self, call: ForwardedCall) {}
-
-    /// Takes the forwarded call that caused the current `on_timer` event. Returns `None` if there is no such call, or
-    /// if `is_own` returns false for the call's connection.
-    #[doc(hidden)]
-    fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> {
-        None
-    }
+    fn forwarding_shard(&self) -> Option<ShardInfo>;
 
     /// Returns how many more bytes can be sent to `core` before back-pressure applies. Back-pressure only stops the reading of sockets, so
     /// it does not slow down messages that are sent for other reasons, for example from a timer. A service that sends many such messages
@@ -385,7 +344,10 @@ pub trait Context {
     }
 
     /// Schedules `on_timer` at the given time or soon afterwards. Replaces any pending timer with the same id. `None` cancels the timer.
-    fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>);
+    #[inline]
+    fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>) {
+        self.runtime_requests().set_timer_at(timer, at);
+    }
 
     /// Cancels a timer.
     fn cancel_timer(&mut self, timer: TimerId) {
@@ -394,33 +356,52 @@ pub trait Context {
 
     /// Appends a record to this core's log and returns the position after it. `on_storage` reports when the log is
     /// durable up to that position.
-    fn append_record(&mut self, record: &[u8]) -> LogPosition;
+    #[inline]
+    fn append_record(&mut self, record: &[u8]) -> LogPosition {
+        self.runtime_requests().append_record(record)
+    }
 
     /// Returns whether the disk is running out of space, so that the service should begin a snapshot now, even if its own schedule does
     /// not call for one yet. If the service waits, the log may take the space that a snapshot needs. The call is cheap.
+    #[inline]
     fn is_snapshot_needed(&self) -> bool {
-        false
+        self.runtime_status().is_snapshot_needed()
     }
 
     /// Adds a part to the current snapshot, starting a new snapshot if none is in progress.
-    fn write_snapshot(&mut self, part: &[u8]);
+    #[inline]
+    fn write_snapshot(&mut self, part: &[u8]) {
+        self.runtime_requests().write_snapshot(part);
+    }
 
     /// Returns how many more snapshot bytes can be buffered for the disk. A service with a large snapshot should check this value before
     /// each part. When the value reaches 0, the service should set a timer and write the remaining parts later.
-    fn snapshot_bytes_free(&self) -> usize;
+    #[inline]
+    fn snapshot_bytes_free(&self) -> usize {
+        self.runtime_status().snapshot_bytes_free()
+    }
 
     /// Commits the current snapshot, which replaces all records before `upto`. Once the snapshot is durable,
     /// `on_storage` is called and those records are removed from the log.
-    fn commit_snapshot(&mut self, upto: LogPosition);
+    #[inline]
+    fn commit_snapshot(&mut self, upto: LogPosition) {
+        self.runtime_requests().commit_snapshot(upto);
+    }
 
     /// Discards the snapshot in progress. The last committed snapshot remains valid.
-    fn abort_snapshot(&mut self);
+    #[inline]
+    fn abort_snapshot(&mut self) {
+        self.runtime_requests().abort_snapshot();
+    }
 
     /// Stores, loads, removes or lists large values in the data directory. `on_blob_store` reports the result.
     ///
     /// The requests of a core run one at a time, in order. Queued requests keep their bytes in memory, so to limit
     /// memory use, store the next blob only when the previous blob is durable.
-    fn blob_store(&mut self, request: BlobRequest) {}
+    #[inline]
+    fn blob_store(&mut self, request: BlobRequest) {
+        self.runtime_requests().blob_store(request);
+    }
 
     /// Runs `work` on the process's thread pool, where the closure may block or compute for a long time. `on_work_done` receives the result
     /// on this core, together with `ticket`, which the service chooses. Most services use [`BlockingWork`](crate::BlockingWork) instead,
@@ -432,67 +413,50 @@ pub trait Context {
     ///
     /// The runtime cannot cancel work, so a closure that may need to stop early should check an atomic flag. A panic in
     /// the closure terminates the program. The program exits without waiting for unfinished work.
-    ///
-    /// # Panics
-    /// Panics if the context does not implement this method. The reactor and the simulator implement it.
+    #[inline]
     fn run_blocking(&mut self, ticket: Ticket, work: Work) {
-        panic!("this context cannot run the blocking work of {ticket:?}");
-    }
-
-    /// Returns the number of this core's [`run_blocking`](Self::run_blocking) requests that have no result yet, or 0 if
-    /// the context does not count them.
-    #[doc(hidden)]
-    fn pending_work(&self) -> usize {
-        0
-    }
-
-    /// Returns a waker with which another thread can make `timer` expire.
-    #[doc(hidden)]
-    fn timer_waker(&self, timer: TimerId) -> Waker {
-        Waker::noop().clone()
-    }
-
-    /// Delivers `result` to `on_work_done`, to report that blocking work was refused because of overload. The default implementation sends
-    /// the result through the thread pool. The reactor and the simulator deliver it directly, and do not count the request as pending work.
-    #[doc(hidden)]
-    fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
-        self.run_blocking(ticket, Work::new(|| result));
+        self.runtime_requests().run_blocking(ticket, work);
     }
 
     /// Starts a child process in its own process group. `on_child` reports the result.
-    fn spawn(&mut self, command: Command) -> ChildId;
+    #[inline]
+    fn spawn(&mut self, command: Command) -> ChildId {
+        self.runtime_requests().spawn(command)
+    }
 
     /// Sends a signal to a child's process group. Does nothing if the child has exited.
-    fn signal(&mut self, child: ChildId, signal: Signal);
-
-    /// Lets this core's [leased children](crate::child_options::LEASE_GRACE) run until the given time. Unless another call renews the
-    /// lease, the supervisor then stops them, even if this process is frozen. Do not use this method in a program that supports hot
-    /// upgrades, because they keep the running supervisor, which may be from an earlier release without leases.
-    #[doc(hidden)]
-    fn lease_children(&mut self, until: Instant) {}
+    #[inline]
+    fn signal(&mut self, child: ChildId, signal: Signal) {
+        self.runtime_requests().signal(child, signal);
+    }
 
     /// Adopts a child of the previous process after a hot upgrade. `child` is the id that the previous process used for it. `on_child`
     /// reports whether the child is still running, and is called again when it exits. Its pipes stay with the previous process.
-    fn adopt(&mut self, child: ChildId);
+    #[inline]
+    fn adopt(&mut self, child: ChildId) {
+        self.runtime_requests().adopt(child);
+    }
 
     /// Exports this core's state to the new process in a hot upgrade. Call it once for each [`on_upgrade`](crate::Service::on_upgrade).
-    fn export_state(&mut self, state: &[u8]);
+    #[inline]
+    fn export_state(&mut self, state: &[u8]) {
+        self.runtime_requests().export_state(state);
+    }
 
     /// Reloads the configuration, as SIGHUP does. Every core then receives `on_reload` or `on_reload_failed`.
-    fn reload_config(&mut self);
-
-    /// Returns whether this core has called `reload_config` and still awaits the outcome. If so, `on_reload` or `on_reload_failed`
-    /// belongs to an earlier reload, such as that of a SIGHUP. In the simulator, the outcome arrives with `Simulation::reload`.
-    #[doc(hidden)]
-    fn is_reload_pending(&self) -> bool {
-        false
+    #[inline]
+    fn reload_config(&mut self) {
+        self.runtime_requests().reload_config();
     }
 
     /// Collects the metrics of all cores of this node, including this core. `on_metrics` receives the metrics together
     /// with `ticket`, which the service chooses.
     ///
     /// A core that does not respond within a second contributes no metrics. Every core copies its metrics, so use this only for monitoring.
-    fn collect_metrics(&mut self, ticket: Ticket);
+    #[inline]
+    fn collect_metrics(&mut self, ticket: Ticket) {
+        self.runtime_requests().collect_metrics(ticket);
+    }
 
     /// Reports that this core has finished, either after `on_shutdown` or because its work is done.
     ///
@@ -501,14 +465,18 @@ pub trait Context {
     fn shutdown_complete(&mut self);
 
     /// Terminates the program with an error message. Use it when the service cannot continue.
-    fn fail(&mut self, why: &str);
+    #[inline]
+    fn fail(&mut self, why: &str) {
+        self.runtime_requests().fail(why);
+    }
 
     /// Discards this node's memory and starts it again from its stored data, as after `kill -9` and a restart. `why` is logged as a
     /// warning. The process keeps its id, arguments and environment. If the process is shutting down, it exits instead of restarting.
     ///
     /// All connections are lost. Unsent output and records that are not yet durable may be lost too. The call returns, and the
     /// cores may receive a few more events before the restart takes effect.
+    #[inline]
     fn restart(&mut self, why: &str) {
-        self.fail(why);
+        self.runtime_requests().restart(why);
     }
 }

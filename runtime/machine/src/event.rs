@@ -3,11 +3,7 @@
 use crate::id::{ChildId, ListenerId, LogPosition};
 use crate::time::Instant;
 use core::fmt;
-use core::time::Duration;
 use std::net::SocketAddr;
-
-#[doc(hidden)]
-pub use crate::released::{Close, End, Kept, Link, Stored, Why};
 
 /// An address to listen at or connect to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -175,93 +171,4 @@ pub enum LinkEvent {
     },
     /// The link has failed. Unanswered messages may or may not have arrived.
     Down(DisconnectReason),
-}
-
-/// The description of a child process, which is started in its own process group.
-#[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Command {
-    /// The program: a path, or a name looked up in PATH.
-    pub program: Box<str>,
-    /// The arguments, excluding the program name.
-    pub args: Vec<Box<str>>,
-    /// The child's environment variables. In addition, the child inherits `PATH`, `HOME` and `LANG`, except for any of
-    /// them that are set here. No other variable is inherited.
-    pub env: Vec<(Box<str>, Box<str>)>,
-    /// The working directory, or `None` to inherit it.
-    pub dir: Option<Box<str>>,
-    /// The child's standard streams that the service receives as connections. The other streams are redirected to
-    /// `/dev/null`, unless [`Limit::StandardError`] applies.
-    pub pipes: Vec<PipeKind>,
-    /// The resource limits and sandbox settings.
-    pub limits: Vec<Limit>,
-}
-
-/// A restriction or permission for a child process. Except for `ResidentMemory`, numeric limits use setrlimit(2).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Limit {
-    /// Bytes of address space.
-    Memory(u64),
-    /// Bytes of memory and swap that the child and its descendants may use together, excluding reclaimable file pages.
-    /// A child that exceeds the limit is killed, which is reported as [`ChildEvent::Unstarted`] with the reason.
-    ResidentMemory(u64),
-    /// CPU time, in whole seconds, rounded up.
-    Cpu(Duration),
-    /// The number of open file descriptors.
-    Files(u64),
-    /// The size in bytes of any file that the child writes.
-    FileSize(u64),
-    /// The number of processes and threads of the child's user.
-    Processes(u64),
-    /// Runs an untrusted program in a sandbox.
-    ///
-    /// The child starts in a new directory inside `Command::dir`. The new directory is also its `TMPDIR`, and is removed when the child
-    /// exits. The child cannot see the paths that the process supervisor was configured to hide. Where the system
-    /// supports it, the files of other users are hidden too. All of the child's descendants are killed at most a second
-    /// after the child exits, even those that left its process group. [`Signal::Kill`] kills them immediately.
-    Isolated,
-    /// Redirects the child's standard output and standard error to this program's standard error. A stream that is
-    /// listed in `Command::pipes` is not redirected. This option is implemented by the process supervisor, which a hot
-    /// upgrade does not replace. If the running supervisor is from a release without this option, the child's output is
-    /// discarded until this program is restarted.
-    StandardError,
-}
-
-/// A signal for a child's process group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Signal {
-    /// SIGINT.
-    Interrupt,
-    /// SIGTERM.
-    Terminate,
-    /// SIGKILL.
-    Kill,
-    /// SIGHUP.
-    HangUp,
-    /// SIGSTOP.
-    Stop,
-    /// SIGCONT.
-    Continue,
-    /// SIGUSR1.
-    User1,
-    /// SIGUSR2.
-    User2,
-}
-
-/// A state change of a child process.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ChildEvent {
-    /// The child is running. `on_open` follows for each of its pipes.
-    Started {
-        /// The process id.
-        pid: u32,
-    },
-    /// The child could not be started, for the given reason. No further event follows.
-    ///
-    /// If this event comes after `Started`, it means that the child exceeded [`Limit::ResidentMemory`] and was killed.
-    /// That case has no variant of its own, because adding one would break services that match this enum exhaustively.
-    Unstarted(Box<str>),
-    /// The child exited with this status. Its pipes may still hold output, and are closed separately.
-    Exited(i32),
-    /// The child was terminated by this signal.
-    Killed(i32),
 }

@@ -3,9 +3,6 @@
 use crate::rng::mix;
 use core::fmt;
 
-#[doc(hidden)]
-pub use crate::released::{LogMark, Seat};
-
 /// Identifies a node, which is one process of a distributed service.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash))]

@@ -13,7 +13,7 @@
 //! | topic | module |
 //! |---|---|
 //! | the events of a service, and its requests | `service`, `context` |
-//! | the internal requests that wrappers do not see | `runtime` |
+//! | the requests that wrappers do not see | `runtime` |
 //! | requests and replies between cores | `core_call` |
 //! | calls for a connection of another core | `forward` |
 //! | the budget for the buffers of all connections | `buffer_budget` |
@@ -32,8 +32,7 @@ mod blocking_work;
 #[doc(hidden)]
 pub mod buffer_budget;
 mod buffer_pressure;
-#[doc(hidden)]
-pub mod child_options;
+mod child;
 pub mod closing;
 pub mod context;
 mod core_call;
@@ -51,15 +50,12 @@ pub mod id;
 pub mod input;
 #[doc(hidden)]
 pub mod log_reader;
-#[doc(hidden)]
-pub mod lookup;
+mod lookup;
 pub mod message;
 pub mod metrics;
 pub mod names;
 mod panics;
 pub mod parcel;
-#[doc(hidden)]
-pub mod released;
 pub mod replies;
 pub mod reply_queue;
 pub mod rng;
@@ -83,25 +79,27 @@ pub use blob_store::{BlobError, BlobEvent, BlobKey, BlobRequest};
 pub use blocking_work::{BlockingWork, WorkError};
 #[doc(hidden)]
 pub use buffer_pressure::BufferPressure;
+pub use child::{
+    ChildEvent, ChildLease, Command, Limit, PrivateDirectory, RunAs, Sandbox, Signal, StopCause,
+};
 pub use closing::{Closing, Ending, Progress, Reader};
 pub use context::Context;
 pub use core_call::{ArchivedCoreCall, Caller, CoreCall, CoreCallEvent};
 #[doc(hidden)]
 pub use disk_use::DiskUse;
 pub use event::{
-    Address, ChildEvent, Command, Dial, DisconnectReason, Identity, Limit, LinkEvent, Listening, Opened,
-    PipeKind, Recovered, Signal, StorageEvent, Tls, User,
+    Address, Dial, DisconnectReason, Identity, LinkEvent, Listening, Opened, PipeKind, Recovered,
+    StorageEvent, Tls, User,
 };
 pub use id::{ChildId, ConnId, CoreId, ListenerId, LogPosition, NodeId, Peer, ShardInfo, TimerId};
 pub use input::Input;
+pub use lookup::{LookupError, LookupFailure};
 pub use message::{Archived, FromArchived, Message};
 pub use metrics::Metrics;
 pub use names::distinct_addresses;
 #[doc(hidden)]
 pub use panics::{catch_panic, is_catching_panics, record_caught_panic, take_caught_panic};
 pub use parcel::Parcel;
-#[doc(hidden)]
-pub use released::*;
 pub use replies::Replies;
 pub use reply_queue::{Piece, ReplyQueue, Ticket};
 pub use rng::{Rng, Seed};

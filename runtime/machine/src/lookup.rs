@@ -1,14 +1,15 @@
-//! Decides what a failed lookup of a host name means, for the reactor's known hosts and for services that follow names.
+//! The failure of a lookup of a host name.
 
-use crate::shortage::ERROR_NUMBERS;
+use core::fmt;
 
-/// The texts of glibc and musl for `EAI_NONAME` and `EAI_NODATA`.
-const DENIALS: [&str; 4] = [
-    "name or service not known",
-    "no address associated with hostname",
-    "name does not resolve",
-    "name has no usable address",
-];
+/// The reason why a host name could not be resolved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LookupError {
+    /// What the failure means for the name.
+    pub kind: LookupFailure,
+    /// The resolver's description of the failure.
+    pub message: Box<str>,
+}
 
 /// The meaning of a failed lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,17 +22,18 @@ pub enum LookupFailure {
     Shortage,
 }
 
-impl LookupFailure {
-    /// Classifies an error of `Service::on_resolved`. Neither that method nor the standard library has a code for it.
+impl LookupError {
+    /// Creates an error of this kind.
     #[must_use]
-    pub fn of(error: &str) -> Self {
-        let error = error.to_ascii_lowercase();
-        if DENIALS.iter().any(|text| error.ends_with(text)) {
-            Self::Denial
-        } else if ERROR_NUMBERS.iter().any(|number| error.ends_with(&format!("(os error {number})"))) {
-            Self::Shortage
-        } else {
-            Self::Outage
-        }
+    pub fn new(kind: LookupFailure, message: impl fmt::Display) -> Self {
+        Self { kind, message: message.to_string().into() }
     }
 }
+
+impl fmt::Display for LookupError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl core::error::Error for LookupError {}

@@ -78,12 +78,6 @@ pub trait Message {
     /// Validates an archive and returns a reference into it. The bytes must be aligned to [`ALIGN`], like the archive
     /// of an [`Envelope`]. Misaligned bytes cause an error, not a panic.
     fn access(archive: &[u8]) -> Result<&Self::Archived, ParseError>;
-
-    #[doc(hidden)]
-    /// The former name of [`access`](Self::access).
-    fn hear(archive: &[u8]) -> Result<&Self::Archived, ParseError> {
-        Self::access(archive)
-    }
 }
 
 impl<T> Message for T

@@ -1,23 +1,31 @@
-//! The internal requests and queries that go straight to the reactor or the simulator.
+//! The requests and queries that go straight to the reactor or the simulator.
 //!
 //! A wrapper of a [`Context`](crate::Context) forwards only the two accessors, so a new method of these traits changes no wrapper. A
 //! wrapper cannot intercept such a method either, so none may take a connection, which could be a wrapper's own.
 //!
 //! The traits are implemented for references, and their methods take `self`. A call therefore costs as much as a method of the context.
 
+use crate::blob_store::BlobRequest;
 use crate::buffer_pressure::BufferPressure;
-use crate::event::Address;
+use crate::child::{Command, Signal};
+use crate::event::{Address, Dial};
 use crate::file_io::{FileRequest, KnownFiles};
-use crate::id::{ListenerId, LogPosition};
+use crate::forward::ForwardedCall;
+use crate::id::{ChildId, ConnId, ListenerId, LogPosition, NodeId, TimerId};
+use crate::parcel::Parcel;
 use crate::reply_queue::Ticket;
 use crate::shortage::ReserveRequest;
+use crate::time::Instant;
 use crate::udp::{UdpId, UdpRequest};
+use crate::work::Work;
 use core::fmt::Display;
+use core::task::Waker;
 use core::time::Duration;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 /// The result of [`Context::runtime_requests`](crate::Context::runtime_requests).
+#[expect(missing_docs, reason = "`Context` documents the methods that it shares")]
 pub trait RuntimeRequests {
     /// Sets the budget of [`charge_buffers`](crate::Context::charge_buffers), and lets the runtime slow connections down as the
     /// budget fills. Every core must set the same number of bytes.
@@ -65,9 +73,48 @@ pub trait RuntimeRequests {
 
     /// Shuts down all cores of this node gracefully, as SIGTERM does. It has no effect during a shutdown.
     fn begin_shutdown(self);
+
+    /// Lets a library component, such as the HTTP server, forward a call to its own instance on the core that owns `call.conn`. The call
+    /// arrives there as an `on_timer` event.
+    fn forward_call(self, call: ForwardedCall);
+
+    /// Takes the forwarded call that caused the current `on_timer` event. Returns `None` if there is no such call, or
+    /// if `is_own` returns false for the call's connection.
+    fn take_forwarded_call(self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall>;
+
+    /// Delivers `result` to `on_work_done`, to report that blocking work was refused because of overload. The request does not count as
+    /// pending work.
+    fn refuse_work(self, ticket: Ticket, result: Parcel);
+
+    /// Lets this core's [leased children](crate::ChildLease) run until the given time. Unless another call renews the
+    /// lease, the supervisor then stops them, even if this process is frozen.
+    fn lease_children(self, until: Instant);
+
+    // `Context` documents the remaining methods, and calls them from its own methods of the same names.
+    fn dial(self, dial: Dial) -> ConnId;
+    fn resolve(self, ticket: Ticket, host: &str);
+    fn listen(self, at: impl Into<Address>) -> ListenerId;
+    fn listen_tls(self, at: impl Into<Address>) -> ListenerId;
+    fn set_node_address(self, node: NodeId, address: Option<Address>);
+    fn set_timer_at(self, timer: TimerId, at: impl Into<Option<Instant>>);
+    fn append_record(self, record: &[u8]) -> LogPosition;
+    fn write_snapshot(self, part: &[u8]);
+    fn commit_snapshot(self, upto: LogPosition);
+    fn abort_snapshot(self);
+    fn blob_store(self, request: BlobRequest);
+    fn run_blocking(self, ticket: Ticket, work: Work);
+    fn spawn(self, command: Command) -> ChildId;
+    fn signal(self, child: ChildId, signal: Signal);
+    fn adopt(self, child: ChildId);
+    fn export_state(self, state: &[u8]);
+    fn reload_config(self);
+    fn collect_metrics(self, ticket: Ticket);
+    fn fail(self, why: &str);
+    fn restart(self, why: &str);
 }
 
 /// The result of [`Context::runtime_status`](crate::Context::runtime_status).
+#[expect(missing_docs, reason = "`Context` documents the methods that it shares")]
 pub trait RuntimeStatus {
     /// Returns how much of the budget from [`set_buffer_budget`](RuntimeRequests::set_buffer_budget) is in use.
     fn buffer_pressure(self) -> BufferPressure;
@@ -81,18 +128,23 @@ pub trait RuntimeStatus {
     fn idle_cpu_time(self) -> Option<Duration>;
 
     /// Returns `None` if every file needs a request, as in a simulation.
-    fn known_files(self) -> Option<Rc<dyn KnownFiles>>
-    where
-        Self: Sized,
-    {
-        None
-    }
+    fn known_files(self) -> Option<Rc<dyn KnownFiles>>;
 
     /// Returns whether a simulation asks the service to choose randomly wherever it promises no order.
-    fn varies_order(self) -> bool
-    where
-        Self: Sized,
-    {
-        false
-    }
+    fn varies_order(self) -> bool;
+
+    /// Returns the number of this core's [`run_blocking`](crate::Context::run_blocking) requests that have no result yet.
+    fn pending_work(self) -> usize;
+
+    /// Returns a waker with which another thread can make `timer` expire.
+    fn timer_waker(self, timer: TimerId) -> Waker;
+
+    /// Returns whether this core has called `reload_config` and still awaits the outcome. If so, `on_reload` or `on_reload_failed`
+    /// belongs to an earlier reload, such as that of a SIGHUP. In the simulator, the outcome arrives with `Simulation::reload`.
+    fn is_reload_pending(self) -> bool;
+
+    // `Context` documents the remaining methods, and calls them from its own methods of the same names.
+    fn sent_bytes(self) -> u64;
+    fn is_snapshot_needed(self) -> bool;
+    fn snapshot_bytes_free(self) -> usize;
 }

@@ -2,12 +2,14 @@
 
 use crate::blob::Blob;
 use crate::blob_store::BlobEvent;
+use crate::child::ChildEvent;
 use crate::context::Context;
-use crate::event::{ChildEvent, DisconnectReason, LinkEvent, Listening, Opened, Recovered, StorageEvent};
+use crate::event::{DisconnectReason, LinkEvent, Listening, Opened, Recovered, StorageEvent};
 use crate::file_io::FileReply;
 use crate::id::{ChildId, ConnId, CoreId, ListenerId, NodeId, Peer, TimerId};
 use crate::input::Input;
 use crate::log_reader::LogReader;
+use crate::lookup::LookupError;
 use crate::message::{Archived, Message};
 use crate::metrics::Metrics;
 use crate::parcel::Parcel;
@@ -290,12 +292,12 @@ pub trait Service: Sized + 'static {
         missing::<Self>("on_metrics", "it collects metrics");
     }
 
-    /// Called with the result of [`Context::resolve`]: either the host's distinct addresses, IPv4 first, or an error
-    /// message.
+    /// Called with the result of [`Context::resolve`]: either the host's distinct addresses, IPv4 first, or the
+    /// reason for the failure.
     fn on_resolved(
         &mut self,
         ticket: Ticket,
-        found: Result<Vec<IpAddr>, Box<str>>,
+        found: Result<Vec<IpAddr>, LookupError>,
         cx: &mut impl Context<Message = Self::Message>,
     ) {
     }

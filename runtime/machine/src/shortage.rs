@@ -8,7 +8,7 @@ use std::io;
 pub const IDLE_MIN: Duration = Duration::from_secs(1);
 
 /// `ENOMEM`, `ENFILE`, `EMFILE` and `ENOBUFS`.
-pub(crate) const ERROR_NUMBERS: [i32; 4] = [12, 23, 24, 105];
+const ERROR_NUMBERS: [i32; 4] = [12, 23, 24, 105];
 
 /// Whether a call has failed for lack of descriptors or memory, so that it may succeed once connections have closed.
 #[must_use]

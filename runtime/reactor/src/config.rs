@@ -6,9 +6,12 @@ use crate::lifecycle::fatal::{self, ExitError};
 use crate::limits::Limits;
 use crate::listeners::ListenAddresses;
 use crate::metrics::collector::MetricsCollector;
+use crate::stand_in::StandInConfig;
 use crate::supervisor::ProcessSupervisor;
 use crate::wal::WalOptions;
+use crate::wal::errors::LogError;
 use crate::wal::generations::RecoveryScope;
+use crate::work::WorkOptions;
 use machine::{Metrics, NodeId};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -41,6 +44,12 @@ pub struct RuntimeConfig<C> {
     pub wal_options: WalOptions,
     /// Which logs a core recovers at startup.
     pub recovery: RecoveryScope,
+    /// Words the error of a failed recovery for the operator.
+    #[doc(hidden)]
+    pub recovery_advice: fn(LogError) -> ExitError,
+    /// Answers clients while the cores recover their data. It is not used if the recovery is quick.
+    #[doc(hidden)]
+    pub stand_in: Option<StandInConfig>,
     /// The supervisor that starts child processes. It must be forked before any thread is spawned.
     pub supervisor: Option<ProcessSupervisor>,
     /// The state and sockets inherited from the previous process in a hot upgrade.
@@ -51,8 +60,15 @@ pub struct RuntimeConfig<C> {
     /// Reloads the configuration on SIGHUP or at a service's request. If this is `None` and the program has no TLS
     /// certificates to reload, SIGHUP has no effect.
     pub reload: Option<ReloadFn<C>>,
+    /// Whether SIGHUP keeps its default action, which ends the process. This is for clients, which should end with their terminal.
+    pub ends_on_hangup: bool,
     /// The cluster configuration, or `None` if the service runs on a single node.
     pub cluster: Option<ClusterConfig>,
+    /// Whether a dial uses the last addresses of a host name while the resolver fails. This applies to the names of other nodes, and to
+    /// those that the service has passed to `Context::resolve`.
+    pub remembers_addresses: bool,
+    /// The settings of the threads that run blocking work.
+    pub work: WorkOptions,
     /// Limits on the buffers and queues of each core.
     pub limits: Limits,
     /// Whether input on dialled connections carries the kernel's receive timestamp. This costs about 100 ns per
@@ -114,11 +130,16 @@ impl<C> RuntimeConfig<C> {
             log_version: 1,
             wal_options: WalOptions::default(),
             recovery: RecoveryScope::Own,
+            recovery_advice: ExitError::from,
+            stand_in: None,
             supervisor: None,
             handover: None,
             hot_upgrade: false,
             reload: None,
+            ends_on_hangup: false,
             cluster: None,
+            remembers_addresses: true,
+            work: WorkOptions::default(),
             limits: Limits::default(),
             rx_timestamps: false,
             shutdown_timeout: Duration::from_secs(10),

@@ -18,6 +18,7 @@ use crate::supervisor::children::Children;
 use crate::timers::{RuntimeTimers, clock};
 use crate::udp::UdpSockets;
 use crate::wal::storage::Storage;
+use crate::work::WorkOptions;
 use machine::buffer_budget::{Budget, Buffers as _};
 use machine::file_io::{FileReply, FileRequest};
 use machine::forward::ForwardedCall;
@@ -27,7 +28,7 @@ use machine::udp::{UdpEvent, UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, BufferPressure, ChildEvent, ChildId, Command, ConnId, Context,
     CoreId, Dial, DisconnectReason, Event, EventTiming, Input, Instant, LinkEvent, ListenerId, Listening,
-    LogPosition, Message, Metrics, NodeId, Now, Opened, Parcel, Peer, Progress, RuntimeRequests,
+    LogPosition, LookupError, Message, Metrics, NodeId, Now, Opened, Parcel, Peer, Progress, RuntimeRequests,
     RuntimeStatus, Seed, Service, ShardInfo, Signal, StorageEvent, Ticket, TimerId, Timers, TlsRole,
     TlsSession, User, Work,
 };
@@ -64,6 +65,8 @@ pub(crate) struct CoreContext<M> {
     pub(crate) udp: UdpSockets,
     /// The number of `run_blocking` calls whose result has not arrived yet.
     pub(crate) pending_work: usize,
+    pub(crate) work_options: WorkOptions,
+    pub(crate) remembers_addresses: bool,
     pub(crate) storage: Storage,
     pub(crate) links: Links,
     pub(crate) collections: Collections,
@@ -96,7 +99,7 @@ pub(crate) enum PendingEvent {
     Child(ChildId, ChildEvent),
     Link(NodeId, LinkEvent),
     Metrics(Ticket, Vec<Metrics>),
-    Resolved(Ticket, Result<Vec<IpAddr>, Box<str>>),
+    Resolved(Ticket, Result<Vec<IpAddr>, LookupError>),
     WorkDone(Ticket, Parcel),
     File(Ticket, std::io::Result<FileReply>),
     Udp(UdpId, UdpEvent),
@@ -145,6 +148,8 @@ pub(crate) fn report_timing<S: Service>(
     let took = cx.stall_detector.event(event);
     service.on_event_timed(EventTiming { event, count, took }, cx);
 }
+
+impl<M> machine::context::Sealed for CoreContext<M> {}
 
 impl<M: Message> Context for CoreContext<M> {
     type Message = M;
@@ -222,10 +227,6 @@ impl<M: Message> Context for CoreContext<M> {
         Some(self.connections.tls_stream(conn)?.session())
     }
 
-    fn set_node_address(&mut self, node: NodeId, address: Option<Address>) {
-        self.set_link_address(node, address);
-    }
-
     fn start_link_tls(&mut self, conn: ConnId, role: TlsRole, input: &mut Input<'_>) {
         self.upgrade_link(conn, role, input.bytes());
         input.consume(input.bytes().len());
@@ -246,10 +247,6 @@ impl<M: Message> Context for CoreContext<M> {
         }
         self.begin_transfer(conn, self.existing(to), Arrival::Transfer(state));
         Ok(())
-    }
-
-    fn sent_bytes(&self) -> u64 {
-        self.counters.bytes_out
     }
 
     fn pause(&mut self, conn: ConnId) {
@@ -280,20 +277,8 @@ impl<M: Message> Context for CoreContext<M> {
         self.connections.of_service()
     }
 
-    fn dial(&mut self, dial: Dial) -> ConnId {
-        self.dial_for_service(dial, None)
-    }
-
     fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId {
         self.dial_for_service(dial, Some(protocol))
-    }
-
-    fn resolve(&mut self, ticket: Ticket, host: &str) {
-        self.resolve_for_service(ticket, host);
-    }
-
-    fn listen(&mut self, at: impl Into<Address>) -> ListenerId {
-        self.start_listening(at.into())
     }
 
     #[inline]
@@ -317,10 +302,6 @@ impl<M: Message> Context for CoreContext<M> {
         self.listeners.accepting_cores = cores;
     }
 
-    fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId {
-        self.start_listening_with_tls(at.into())
-    }
-
     #[inline]
     fn send_parts(&mut self, to: Peer, message: &M, blob: Option<Blob>) {
         match to {
@@ -341,111 +322,12 @@ impl<M: Message> Context for CoreContext<M> {
         Some(self.shard)
     }
 
-    fn forward_call(&mut self, call: ForwardedCall) {
-        self.channels.forward(call.conn.core(self.shard.cores), call);
-    }
-
-    fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> {
-        self.forwarded_call.take_if(|call| is_own(call.conn))
-    }
-
     fn core_queue_free(&self, core: CoreId) -> usize {
         self.channels.free_bytes(core)
     }
 
-    fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>) {
-        self.service_timers.set(timer, at.into());
-    }
-
-    fn append_record(&mut self, record: &[u8]) -> LogPosition {
-        self.storage.append_record(&[record])
-    }
-
-    fn write_snapshot(&mut self, part: &[u8]) {
-        self.storage.write_snapshot(part);
-    }
-
-    fn is_snapshot_needed(&self) -> bool {
-        self.storage.is_snapshot_needed()
-    }
-
-    fn snapshot_bytes_free(&self) -> usize {
-        self.storage.snapshot_bytes_free()
-    }
-
-    fn commit_snapshot(&mut self, upto: LogPosition) {
-        self.storage.commit_snapshot(upto);
-    }
-
-    fn abort_snapshot(&mut self) {
-        self.storage.abort_snapshot();
-    }
-
-    fn blob_store(&mut self, request: BlobRequest) {
-        self.blob_store.request(request);
-    }
-
-    fn run_blocking(&mut self, ticket: Ticket, work: Work) {
-        self.queue_work(ticket, work);
-    }
-
-    fn pending_work(&self) -> usize {
-        self.pending_work
-    }
-
-    fn timer_waker(&self, timer: TimerId) -> std::task::Waker {
-        self.channels.handles().clone().timer_waker(self.shard.core, timer)
-    }
-
-    fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
-        self.pending.push_back(PendingEvent::WorkDone(ticket, result));
-    }
-
-    fn spawn(&mut self, command: Command) -> ChildId {
-        let (child, failed) = self.children.spawn(&command);
-        self.report_spawn_failure(child, failed);
-        child
-    }
-
-    fn signal(&mut self, child: ChildId, signal: Signal) {
-        self.children.signal(child, signal);
-    }
-
-    fn lease_children(&mut self, until: Instant) {
-        self.children.lease(until);
-    }
-
-    fn adopt(&mut self, child: ChildId) {
-        let failed = self.children.adopt(child);
-        self.report_spawn_failure(child, failed);
-    }
-
-    fn export_state(&mut self, state: &[u8]) {
-        self.lifecycle.exported_state = Some(state.to_vec());
-    }
-
-    fn reload_config(&mut self) {
-        self.lifecycle.wants_reload = true;
-    }
-
-    fn is_reload_pending(&self) -> bool {
-        self.lifecycle.wants_reload || self.lifecycle.reloads_in_progress > 0
-    }
-
-    fn collect_metrics(&mut self, ticket: Ticket) {
-        self.start_collection(ticket, self.shard.cores);
-    }
-
     fn shutdown_complete(&mut self) {
         self.lifecycle.complete();
-    }
-
-    fn fail(&mut self, why: &str) {
-        self.lifecycle.failure.get_or_insert_with(|| self.storage.explain_failure(why));
-    }
-
-    fn restart(&mut self, why: &str) {
-        self.lifecycle.restart_reason.get_or_insert_with(|| why.to_owned());
     }
 }
 
@@ -499,6 +381,105 @@ impl<M: Message> RuntimeRequests for &mut CoreContext<M> {
     fn begin_shutdown(self) {
         self.lifecycle.wants_shutdown = true;
     }
+
+    fn dial(self, dial: Dial) -> ConnId {
+        self.dial_for_service(dial, None)
+    }
+
+    fn resolve(self, ticket: Ticket, host: &str) {
+        self.resolve_for_service(ticket, host);
+    }
+
+    fn listen(self, at: impl Into<Address>) -> ListenerId {
+        self.start_listening(at.into())
+    }
+
+    fn listen_tls(self, at: impl Into<Address>) -> ListenerId {
+        self.start_listening_with_tls(at.into())
+    }
+
+    fn set_node_address(self, node: NodeId, address: Option<Address>) {
+        self.set_link_address(node, address);
+    }
+
+    fn set_timer_at(self, timer: TimerId, at: impl Into<Option<Instant>>) {
+        self.service_timers.set(timer, at.into());
+    }
+
+    fn append_record(self, record: &[u8]) -> LogPosition {
+        self.storage.append_record(&[record])
+    }
+
+    fn write_snapshot(self, part: &[u8]) {
+        self.storage.write_snapshot(part);
+    }
+
+    fn commit_snapshot(self, upto: LogPosition) {
+        self.storage.commit_snapshot(upto);
+    }
+
+    fn abort_snapshot(self) {
+        self.storage.abort_snapshot();
+    }
+
+    fn blob_store(self, request: BlobRequest) {
+        self.blob_store.request(request);
+    }
+
+    fn run_blocking(self, ticket: Ticket, work: Work) {
+        self.queue_work(ticket, work);
+    }
+
+    fn spawn(self, command: Command) -> ChildId {
+        let (child, failed) = self.children.spawn(&command);
+        self.report_spawn_failure(child, failed);
+        child
+    }
+
+    fn signal(self, child: ChildId, signal: Signal) {
+        self.children.signal(child, signal);
+    }
+
+    fn adopt(self, child: ChildId) {
+        let failed = self.children.adopt(child);
+        self.report_spawn_failure(child, failed);
+    }
+
+    fn export_state(self, state: &[u8]) {
+        self.lifecycle.exported_state = Some(state.to_vec());
+    }
+
+    fn reload_config(self) {
+        self.lifecycle.wants_reload = true;
+    }
+
+    fn collect_metrics(self, ticket: Ticket) {
+        self.start_collection(ticket, self.shard.cores);
+    }
+
+    fn fail(self, why: &str) {
+        self.lifecycle.failure.get_or_insert_with(|| self.storage.explain_failure(why));
+    }
+
+    fn restart(self, why: &str) {
+        self.lifecycle.restart_reason.get_or_insert_with(|| why.to_owned());
+    }
+
+    fn forward_call(self, call: ForwardedCall) {
+        self.channels.forward(call.conn.core(self.shard.cores), call);
+    }
+
+    fn take_forwarded_call(self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> {
+        self.forwarded_call.take_if(|call| is_own(call.conn))
+    }
+
+    fn refuse_work(self, ticket: Ticket, result: Parcel) {
+        self.pending.push_back(PendingEvent::WorkDone(ticket, result));
+    }
+
+    fn lease_children(self, until: Instant) {
+        self.children.lease(until);
+    }
 }
 
 impl<M> RuntimeStatus for &CoreContext<M> {
@@ -516,6 +497,34 @@ impl<M> RuntimeStatus for &CoreContext<M> {
 
     fn known_files(self) -> Option<std::rc::Rc<dyn machine::file_io::KnownFiles>> {
         Some(self.files.table.clone())
+    }
+
+    fn varies_order(self) -> bool {
+        false
+    }
+
+    fn sent_bytes(self) -> u64 {
+        self.counters.bytes_out
+    }
+
+    fn is_snapshot_needed(self) -> bool {
+        self.storage.is_snapshot_needed()
+    }
+
+    fn snapshot_bytes_free(self) -> usize {
+        self.storage.snapshot_bytes_free()
+    }
+
+    fn pending_work(self) -> usize {
+        self.pending_work
+    }
+
+    fn timer_waker(self, timer: TimerId) -> std::task::Waker {
+        self.channels.handles().clone().timer_waker(self.shard.core, timer)
+    }
+
+    fn is_reload_pending(self) -> bool {
+        self.lifecycle.wants_reload || self.lifecycle.reloads_in_progress > 0
     }
 }
 

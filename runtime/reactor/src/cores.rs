@@ -7,6 +7,7 @@ pub mod cgroup;
 pub(crate) mod channels;
 pub(crate) mod coalescing;
 pub(crate) mod contention;
+pub(crate) mod cpu_list;
 pub(crate) mod cpu_time;
 pub(crate) mod executor;
 #[cfg(feature = "glommio")]

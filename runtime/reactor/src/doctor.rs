@@ -14,7 +14,6 @@ use crate::syscall::{check, limit_of};
 pub(crate) use core_setup::CoreSetup;
 use std::fs;
 use std::io;
-#[doc(hidden)]
 pub use trials::run_trials;
 use wire::advice::option_or_api;
 
@@ -267,7 +266,6 @@ fn check_cores(needs: &Needs, facts: &Facts) -> Finding {
 }
 
 /// Returns the kernel's release, such as `6.1.0-44-amd64`. Some sandboxes do not show it in /proc.
-#[doc(hidden)]
 #[must_use]
 pub fn kernel_release() -> String {
     // SAFETY: an all-zero `utsname` is valid. `uname` writes only to it, and ends each field with a NUL.

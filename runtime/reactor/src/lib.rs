@@ -9,6 +9,8 @@
 //! The event loop is the only task of the core's glommio executor, and does not use glommio's sockets or files. Where io_uring is
 //! unavailable, the loop runs on epoll, without an executor. Without the default feature `glommio`, it has no executor on io_uring either.
 //!
+//! This crate is internal. Programs use the items that the library `ringwise` re-exports, and all others may change in any release.
+//!
 //! | topic | module |
 //! |---|---|
 //! | the event loop, and sleeping between turns | `turn`, `cores::sleep`, `cores::coalescing` |
@@ -50,7 +52,6 @@ mod listeners;
 mod metrics;
 mod missing_settings;
 mod open_files;
-mod released;
 mod run;
 mod stall_detector;
 mod stall_heartbeats;
@@ -59,7 +60,6 @@ pub mod supervisor;
 mod syscall;
 mod thread_pool;
 mod timers;
-#[doc(hidden)]
 pub mod tls;
 mod turn;
 mod udp;
@@ -70,62 +70,40 @@ mod work;
 
 pub use cluster::ClusterConfig;
 pub use config::{MetricsHook, ReloadFn, RuntimeConfig};
-#[doc(hidden)]
-pub use connections::known_hosts::disable_last_addresses;
-#[doc(hidden)]
 pub use cores::ceiling::{FILES_PER_CORE, MEMORY_PER_CORE, fit_default_cores, limit_default_cores};
 pub use cores::cgroup;
+pub use cores::cpu_list::parse_cpu_list;
 pub use cores::pinning::{allowed_cores, core_count, default_cores, has_cpu_quota, wake_without_preempting};
-#[doc(hidden)]
 pub use driver::driver_name;
 pub use files::create_private_folder;
 pub use hot_upgrade::{PROTOCOL, UpgradeHandover};
-#[doc(hidden)]
 pub use lend::{Lent, consume_lent_bytes, lend, lend_bytes};
-#[doc(hidden)]
 pub use lend_job::{Job, lend_job};
 pub use lifecycle::fatal::{self, ExitError};
-#[doc(hidden)]
-pub use lifecycle::hangup::{end_on_hangup, set_hangup_blocked};
-#[doc(hidden)]
+pub use lifecycle::hangup::set_hangup_blocked;
 pub use lifecycle::init::{fork_if_init, was_started_as_init};
-#[doc(hidden)]
 pub use lifecycle::owner::Owner;
-#[doc(hidden)]
 pub use lifecycle::postponement::postpone_exit;
-#[doc(hidden)]
 pub use lifecycle::signals::{Signals, check_catchable, raise, signal_numbers, was_interrupted};
 pub use lifecycle::signals::{shutdown_requested, terminate, wait_for_shutdown};
 pub use limits::Limits;
-#[doc(hidden)]
 pub use listeners::in_use::wait_for_dead_listeners;
 pub use listeners::{AddressLimit, ListenAddresses, PortPolicy, TlsMode};
 pub use metrics::collector::MetricsCollector;
-#[doc(hidden)]
 pub use open_files::{FileHolder, FileUse};
-#[doc(hidden)]
-pub use released::*;
-pub use run::{run, run_for, run_here, run_local, run_with_setup, run_with_stand_in};
-pub use stand_in::StandIn;
+pub use run::{run, run_for};
+pub use stand_in::{StandIn, StandInConfig};
 pub use supervisor::ProcessSupervisor;
-#[doc(hidden)]
 pub use supervisor::accounts::{Account, with_privilege_in_supervisor};
-#[doc(hidden)]
 pub use timers::clock;
-#[doc(hidden)]
 pub use unpin::unpin_this_thread;
-#[doc(hidden)]
 pub use waker_cell::{HeaderWaker, WakeHeader, WakerCell};
 pub use wal::WalOptions;
-#[doc(hidden)]
-pub use wal::errors::{LogDamage, LogError, set_recovery_advice};
+pub use wal::errors::{LogDamage, LogError};
 pub use wal::generations::first_snapshot::FirstSnapshot;
 pub use wal::generations::{LogSummary, RecoveryScope, inspect_logs};
-#[doc(hidden)]
 pub use wal::generations::{lock_directory, read_logs};
-#[doc(hidden)]
 pub use wire::advice::option_or_api;
 pub use wire::auth;
 pub use wire::cluster_auth::Key as ClusterKey;
-#[doc(hidden)]
-pub use work::{keep_work_priority, set_work_stack_bytes};
+pub use work::WorkOptions;

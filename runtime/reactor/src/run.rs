@@ -22,43 +22,39 @@ use crate::lifecycle::fatal::{self, ExitError, ExitOnPanic, STATUS_BUG};
 use crate::lifecycle::main_thread::{MainThread, Outcome};
 use crate::lifecycle::owner::Owner;
 use crate::lifecycle::restart::Restarter;
-use crate::lifecycle::signals::Signals;
 use crate::limits::Limits;
 use crate::listeners::descriptor_reserve::DescriptorReserve;
 use crate::listeners::{ListenAddresses, Listeners};
 use crate::metrics::{Collections, Counters};
 use crate::stall_detector::{StallDetector, StallWarnings};
 use crate::stall_heartbeats::StallHeartbeats;
-use crate::stand_in::{self, EarlyConnection, Recovery, StandIn};
+use crate::stand_in::Recovery;
 use crate::supervisor::SupervisorClient;
 use crate::supervisor::children::Children;
 use crate::timers::{RuntimeTimers, clock};
 use crate::turn::Core;
 use crate::udp::UdpSockets;
-use crate::wal::errors::failed_recovery;
+use crate::wal::errors::LogError;
 use crate::wal::generations::{Generations, RecoveryScope};
 use crate::wal::shared_reading::{SharedReader, TaskChannel};
 use crate::wal::storage::Storage;
 use crate::wal::{Preparation, WalOptions};
+use crate::work::WorkOptions;
 use flume::{Receiver, Sender};
 use machine::buffer_budget::{Budget, SharedTotal};
 use machine::{CoreId, Recovered, Seed, Service, ShardInfo, Timers};
 use std::collections::VecDeque;
 use std::convert::identity;
 use std::marker::PhantomData;
-use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-type Setup<S> = Arc<dyn Fn(&mut S) + Send + Sync>;
-
 struct CoreStart<S: Service> {
     name: &'static str,
     shard: ShardInfo,
     config: S::Config,
-    setup: Setup<S>,
     configs: Receiver<S::Config>,
     seed: Seed,
     limits: Limits,
@@ -72,6 +68,9 @@ struct CoreStart<S: Service> {
     stall_warnings: Arc<StallWarnings>,
     warn: fn(&str),
     log_version: u32,
+    recovery_advice: fn(LogError) -> ExitError,
+    remembers_addresses: bool,
+    work_options: WorkOptions,
     wal_options: WalOptions,
     blob_store: BlobStore,
     generations: Option<Arc<Generations>>,
@@ -97,49 +96,19 @@ struct CoreStart<S: Service> {
 /// Returns the reason why the program could not start or continue, with an exit status. A service's panic is also
 /// returned as an error, unless [`fatal::install`] has been called. In that case a panic exits
 /// the process.
-pub fn run<S>(config: impl Into<RuntimeConfig<S::Config>>) -> Result<Vec<S>, ExitError>
+pub fn run<S>(config: RuntimeConfig<S::Config>) -> Result<Vec<S>, ExitError>
 where
     S: Service + Send,
     S::Config: Clone + Send,
 {
-    run_with_setup(config.into(), |_| {})
+    run_for(Owner::Program, config, identity)
 }
 
-/// Like [`run()`], but calls `setup` on each core's service right after `Service::start`. It remains for existing
-/// programs. To add settings to a released configuration, implement `Service` for every `C: Into<Settings>` instead.
+/// The general form of [`run()`], for any kind of caller. `finish` runs on each core and converts its service into the result, so the
+/// service need not be `Send`.
 ///
 /// # Errors
 /// The errors of [`run()`].
-#[doc(hidden)]
-pub fn run_with_setup<S>(
-    config: RuntimeConfig<S::Config>,
-    setup: impl Fn(&mut S) + Send + Sync + 'static,
-) -> Result<Vec<S>, ExitError>
-where
-    S: Service + Send,
-    S::Config: Clone + Send,
-{
-    run_cores::<S, S>(&Owner::Program, config, None, Arc::new(setup), identity, |_, _| Vec::new())
-}
-
-/// Like [`run()`], but drops each service on its own core, so that the service need not be `Send`.
-///
-/// # Errors
-/// The errors of [`run()`].
-#[doc(hidden)]
-pub fn run_local<S>(config: RuntimeConfig<S::Config>) -> Result<(), ExitError>
-where
-    S: Service,
-    S::Config: Clone + Send,
-{
-    run_for::<S, ()>(Owner::Program, config, drop).map(drop)
-}
-
-/// Like [`run()`], for any kind of caller. `finish` runs on each core, and converts its service into the result.
-///
-/// # Errors
-/// The errors of [`run()`].
-#[doc(hidden)]
 pub fn run_for<S, T: Send + 'static>(
     owner: Owner,
     config: RuntimeConfig<S::Config>,
@@ -149,76 +118,28 @@ where
     S: Service,
     S::Config: Clone + Send,
 {
-    run_cores::<S, T>(&owner, config, None, Arc::new(|_| {}), finish, |_, _| Vec::new())
-}
-
-/// Like [`run_local`], but core 0 runs on the calling thread, and signals are caught only on request.
-///
-/// # Errors
-/// The errors of [`run()`].
-#[doc(hidden)]
-pub fn run_here<S>(signals: Signals, config: RuntimeConfig<S::Config>) -> Result<(), ExitError>
-where
-    S: Service,
-    S::Config: Clone + Send,
-{
+    let Owner::BlockOn(_) = owner else { return run_cores(&owner, config, None, finish) };
     // Growing the table is slow once the process has a second thread.
     descriptor_table::reserve();
-    let owner = Owner::BlockOn(signals);
     // This may change the signal mask, so it must also happen on the thread of core 0.
     owner.catch_signals(&config)?;
-    with_caller(|caller| {
-        run_cores::<S, ()>(&owner, config, Some(caller), Arc::new(|_| {}), drop, |_, _| Vec::new()).map(drop)
-    })
-    .map_err(|error| ExitError::machine(format!("cannot start a thread: {error}")))?
+    with_caller(|caller| run_cores(&owner, config, Some(caller), finish))
+        .map_err(|error| ExitError::machine(format!("cannot start a thread: {error}")))?
 }
 
-/// Like [`run()`], but while the cores recover their data, `stand_in` answers the clients that connect to `addresses`.
-/// The stand-in is not used if recovery is quick. The addresses must be reserved in [`RuntimeConfig::listen`], and the
-/// service must be listening on them by the time `on_ready` is called. Clients of a port that accepts TLS wait until
-/// the recovery is over.
-///
-/// # Errors
-/// The errors of [`run()`].
-pub fn run_with_stand_in<S>(
-    config: RuntimeConfig<S::Config>,
-    addresses: &[SocketAddr],
-    mut stand_in: impl StandIn,
-) -> Result<Vec<S>, ExitError>
-where
-    S: Service + Send,
-    S::Config: Clone + Send,
-{
-    if config.data.is_none() {
-        return run(config);
-    }
-    let listeners = config.listen.listen_early(addresses, config.limits.keepalive)?;
-    run_cores::<S, S>(
-        &Owner::Program,
-        config,
-        None,
-        Arc::new(|_: &mut S| {}),
-        identity,
-        move |recovery, is_interrupted| stand_in::serve(&mut stand_in, &listeners, recovery, is_interrupted),
-    )
-}
-
-/// `during_recovery` runs on the main thread once the core threads have started. Its second argument is a function that
-/// returns true when a termination signal or a report is waiting for the main thread. `during_recovery` must then return.
-///
-/// `finish` runs on each core, and converts its service into the result.
+/// If there is a `caller`, core 0 runs on its thread.
 fn run_cores<S, T: Send + 'static>(
     owner: &Owner,
     mut config: RuntimeConfig<S::Config>,
     caller: Option<&Caller>,
-    setup: Setup<S>,
     finish: fn(S) -> T,
-    during_recovery: impl FnOnce(&Recovery, &dyn Fn() -> bool) -> Vec<EarlyConnection>,
 ) -> Result<Vec<T>, ExitError>
 where
     S: Service,
     S::Config: Clone + Send,
 {
+    let stand_in = config.stand_in.take().filter(|_| config.data.is_some());
+    let stand_in = stand_in.map(|stand_in| stand_in.listen(&config)).transpose()?;
     let (cpus, is_pinned) = config.chosen_cores()?;
     let signals = owner.catch_signals(&config)?;
     let restarter = Restarter::new();
@@ -237,7 +158,7 @@ where
     let imported = config.handover.as_mut().map(UpgradeHandover::receive_state).transpose()?;
     let imported = Arc::new(imported.unwrap_or_default());
     let open = |data| Generations::open(data, cpus.len() as u16, config.log_version, config.recovery);
-    let generations = config.data.as_deref().map(open).transpose().map_err(failed_recovery)?;
+    let generations = config.data.as_deref().map(open).transpose().map_err(config.recovery_advice)?;
     let (reports, reported) = flume::unbounded();
     let (cores, inboxes) = CoreHandles::new(cpus.len())
         .map_err(|error| ExitError::machine(format!("no descriptor left for a core's eventfd: {error}")))?;
@@ -259,7 +180,6 @@ where
             name: config.name,
             shard: ShardInfo { node: config.node, core, cores: cpus.len() as u16 },
             config: config.config.clone(),
-            setup: setup.clone(),
             configs: core_configs,
             seed: Seed::new(config.seed).derive("core", index as u64),
             limits: config.limits,
@@ -271,6 +191,9 @@ where
             stall_warnings: stall_warnings.clone(),
             warn: config.warn,
             log_version: config.log_version,
+            recovery_advice: config.recovery_advice,
+            remembers_addresses: config.remembers_addresses,
+            work_options: config.work,
             wal_options: config.wal_options.clone(),
             blob_store: BlobStore::new(config.data.clone(), core, cores.clone()),
             generations: generations.clone(),
@@ -291,8 +214,8 @@ where
     }
     drop(reports);
     let threads = core_threads.start(work);
-    let early_connections =
-        during_recovery(&recovery, &|| signals.termination().is_some() || !reported.is_empty());
+    let is_interrupted = || signals.termination().is_some() || !reported.is_empty();
+    let early_connections = stand_in.map(|serve| serve(&recovery, &is_interrupted)).unwrap_or_default();
     let main_thread = MainThread {
         is_shutdown_delayed: S::delays_shutdown(&config.config),
         config: &mut config,
@@ -377,6 +300,8 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         files: Files::default(),
         udp: UdpSockets::default(),
         pending_work: 0,
+        work_options: start.work_options,
+        remembers_addresses: start.remembers_addresses,
         storage: Storage::new(shard.core, start.generations.clone(), start.warn),
         links: Links::new(start.name, start.cluster, start.warn),
         collections: Collections::default(),
@@ -388,9 +313,8 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         message: PhantomData,
     };
     let mut service = S::start(&start.config, &mut cx);
-    (start.setup)(&mut service);
     if let Some(generations) = &start.generations {
-        let (name, version) = (start.name, start.log_version);
+        let (name, version, advise) = (start.name, start.log_version, start.recovery_advice);
         let options = match service.appends_records() {
             true => start.wal_options,
             // The log rounds this size up to one disk block.
@@ -411,7 +335,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
                         }
                         on_recovered(recovered);
                     })
-                    .map_err(failed_recovery)
+                    .map_err(advise)
             }
         };
         let opening = match (start.recovery_tasks, start.shared_reader) {
@@ -421,7 +345,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
             }
             (Some(tasks), None) => {
                 tasks.serve(|task| service.on_recovery_task(task));
-                generations.find_end(shard, name, version, &options).map_err(failed_recovery)
+                generations.find_end(shard, name, version, &options).map_err(advise)
             }
         };
         let (log, found) = generations.open_log(opening, &options, preparation)?;

@@ -4,6 +4,8 @@
 //! listening sockets that the cores use later. If a connection is still in a socket's backlog when the recovery ends, a
 //! core accepts it.
 
+use crate::config::RuntimeConfig;
+use crate::lifecycle::fatal::ExitError;
 use crate::listeners::descriptor_reserve::descriptor_limit;
 use socket2::Socket;
 use std::collections::VecDeque;
@@ -31,7 +33,7 @@ const INPUT_MAX: usize = 1024 * 1024;
 /// The maximum number of bytes per read from a connection.
 const READ_SIZE: usize = 16 * 1024;
 
-/// Answers clients in place of a service that is recovering its data. See [`run_with_stand_in`](crate::run_with_stand_in).
+/// Answers clients in place of a service that is recovering its data. See [`RuntimeConfig::stand_in`].
 pub trait StandIn {
     /// The state of one connection.
     type Session: Default;
@@ -46,6 +48,38 @@ pub trait StandIn {
     /// Returns whether the service can take over the connection when the recovery ends, treating it as newly accepted.
     /// If this returns false, the connection is closed when the recovery ends.
     fn can_hand_over(&self, session: &Self::Session) -> bool;
+}
+
+/// Answers the clients of these listeners until the recovery has ended or its function returns true, and returns their connections.
+type Serve =
+    Box<dyn FnOnce(&[(SocketAddr, Socket)], &Recovery, &dyn Fn() -> bool) -> Vec<EarlyConnection> + Send>;
+
+/// A [`StandIn`], and the addresses at which it answers.
+pub struct StandInConfig {
+    addresses: Vec<SocketAddr>,
+    serve: Serve,
+}
+
+impl StandInConfig {
+    /// The addresses must be reserved in [`RuntimeConfig::listen`], and the service must be listening on them by the time `on_ready` is
+    /// called. Clients of a port that accepts TLS wait until the recovery is over.
+    pub fn new(addresses: Vec<SocketAddr>, mut stand_in: impl StandIn + Send + 'static) -> Self {
+        let serve: Serve = Box::new(move |listeners, recovery, is_interrupted| {
+            serve(&mut stand_in, listeners, recovery, is_interrupted)
+        });
+        Self { addresses, serve }
+    }
+
+    /// Starts listening, and returns the function that answers the clients on the main thread.
+    pub(crate) fn listen<C>(
+        self,
+        config: &RuntimeConfig<C>,
+    ) -> Result<impl FnOnce(&Recovery, &dyn Fn() -> bool) -> Vec<EarlyConnection> + use<C>, ExitError> {
+        let listeners = config.listen.listen_early(&self.addresses, config.limits.keepalive)?;
+        Ok(move |recovery: &Recovery, is_interrupted: &dyn Fn() -> bool| {
+            (self.serve)(&listeners, recovery, is_interrupted)
+        })
+    }
 }
 
 /// The state of the recovery, which the cores share with the main thread.
@@ -81,7 +115,7 @@ struct Client<S> {
 
 /// Serves the connections of `listeners`, which are from `ListenAddresses::listen_early`, until the recovery is over or
 /// `is_interrupted` returns true. Returns the connections that the service can take over.
-pub(crate) fn serve<T: StandIn>(
+fn serve<T: StandIn>(
     stand_in: &mut T,
     listeners: &[(SocketAddr, Socket)],
     recovery: &Recovery,

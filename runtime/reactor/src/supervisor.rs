@@ -32,6 +32,7 @@ mod process_table;
 mod process_tree;
 mod protocol;
 mod spawn;
+mod spawn_options;
 
 pub use client::{ChildUpdate, SupervisorClient};
 pub use isolation::Isolation;

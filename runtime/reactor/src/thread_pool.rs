@@ -30,6 +30,8 @@ type Job = Box<dyn FnOnce() + Send>;
 pub(crate) struct ThreadPool {
     thread_name: &'static str,
     threads_max: usize,
+    /// The stack size of a thread that `try_run` starts.
+    stack_bytes: usize,
     state: Mutex<State>,
     job_queued: Condvar,
 }
@@ -39,18 +41,12 @@ struct State {
     threads: usize,
     /// The number of threads that are running a job. A thread without a job checks `waiting` before it sleeps or exits.
     busy: usize,
-    stack_bytes: usize,
 }
 
 impl ThreadPool {
     pub(crate) const fn new(thread_name: &'static str, threads_max: usize, stack_bytes: usize) -> Self {
-        let state = Mutex::new(State { waiting: VecDeque::new(), threads: 0, busy: 0, stack_bytes });
-        Self { thread_name, threads_max, state, job_queued: Condvar::new() }
-    }
-
-    /// Sets the stack size of the threads that start from now on.
-    pub(crate) fn set_stack_bytes(&self, bytes: usize) {
-        self.lock().stack_bytes = bytes;
+        let state = Mutex::new(State { waiting: VecDeque::new(), threads: 0, busy: 0 });
+        Self { thread_name, threads_max, stack_bytes, state, job_queued: Condvar::new() }
     }
 
     /// Queues a job, and starts a thread for it if necessary.
@@ -62,7 +58,7 @@ impl ThreadPool {
         if state.waiting.len() >= WAITING_MAX {
             return Err(io::Error::other("too many blocking calls are waiting for a thread"));
         }
-        self.start_threads_for(1, &mut state)?;
+        self.start_threads_for(1, self.stack_bytes, &mut state)?;
         state.waiting.push_back(Box::new(job));
         self.job_queued.notify_one();
         Ok(())
@@ -77,16 +73,21 @@ impl ThreadPool {
     }
 
     /// Starts the threads that the waiting jobs need, up to the pool's bound.
-    pub(crate) fn start_threads(&'static self) -> io::Result<()> {
-        self.start_threads_for(0, &mut self.lock())
+    pub(crate) fn start_threads(&'static self, stack_bytes: usize) -> io::Result<()> {
+        self.start_threads_for(0, stack_bytes, &mut self.lock())
     }
 
     /// Starts threads for the waiting jobs and for `new_jobs` more.
-    fn start_threads_for(&'static self, new_jobs: usize, state: &mut State) -> io::Result<()> {
+    fn start_threads_for(
+        &'static self,
+        new_jobs: usize,
+        stack_bytes: usize,
+        state: &mut State,
+    ) -> io::Result<()> {
         let wanted = (state.busy + state.waiting.len() + new_jobs).min(self.threads_max);
         while state.threads < wanted {
             let thread = std::thread::Builder::new().name(self.thread_name.to_owned());
-            thread.stack_size(state.stack_bytes).spawn(|| self.run_jobs())?;
+            thread.stack_size(stack_bytes).spawn(|| self.run_jobs())?;
             state.threads += 1;
         }
         Ok(())
@@ -163,7 +164,7 @@ mod tests {
         assert!(POOL.try_run(|| ()).is_err());
         assert_eq!(POOL.lock().waiting.len(), 0);
         POOL.queue(|| ());
-        assert!(POOL.start_threads().is_err());
+        assert!(POOL.start_threads(POOL.stack_bytes).is_err());
         let state = POOL.lock();
         assert_eq!((state.waiting.len(), state.threads), (1, 0));
     }

@@ -1,7 +1,6 @@
 //! The runtime's own timers on each core. The service's timers are kept in a separate [`Timers`], because the service
 //! chooses its timer IDs freely and they could collide with the runtime's. The [turn](crate::turn) fires both sets.
 
-#[doc(hidden)]
 pub mod clock;
 
 use machine::id::Key;

@@ -73,7 +73,6 @@ pub trait Stream {
 
     /// Returns the stream as a value that can move to another thread, or `None` if the implementation does not allow that. A connection
     /// with such a stream is closed when its service transfers it to another core.
-    #[doc(hidden)]
     fn into_send(self: Box<Self>) -> Option<Box<dyn Stream + Send>> {
         None
     }

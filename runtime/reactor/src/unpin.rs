@@ -1,4 +1,4 @@
-//! Reads and sets the CPU affinity of threads, and unpins helper threads from the CPU of the core that spawned them.
+//! Unpins threads, and reads the affinity of other threads. `core_affinity`, which pins them, can do neither.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -43,21 +43,11 @@ pub(crate) fn keeping_affinity<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Returns the CPUs on which a thread may run, in ascending order, or none if the kernel refuses. The id 0 means this thread.
+/// Returns the CPUs on which a thread may run, in ascending order, or none if the kernel refuses.
 pub(crate) fn cpus_of(thread: libc::pid_t) -> Vec<usize> {
     let Some(allowed) = affinity(thread) else { return Vec::new() };
     // SAFETY: the index is within the set.
     (0..libc::CPU_SETSIZE as usize).filter(|cpu| unsafe { libc::CPU_ISSET(*cpu, &allowed) }).collect()
-}
-
-/// Restricts this thread to `cpu`, which must be below `CPU_SETSIZE`. Returns whether the kernel agreed.
-pub(crate) fn pin_to(cpu: usize) -> bool {
-    // SAFETY: an all-zero `cpu_set_t` is a valid empty set, and `CPU_SET` checks the index.
-    unsafe {
-        let mut only: libc::cpu_set_t = std::mem::zeroed();
-        libc::CPU_SET(cpu, &mut only);
-        set_affinity(&only)
-    }
 }
 
 fn unpinned() -> MutexGuard<'static, Vec<libc::pid_t>> {

@@ -11,7 +11,6 @@ use crate::timers::RuntimeTimer;
 use machine::{Parcel, Ticket, WORK_PENDING_MAX, WORK_THREADS_MAX, Work};
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The stack size of a pool thread. It equals the usual stack size of a main thread on Linux, because interpreters and other C libraries
@@ -24,25 +23,28 @@ const START_RETRY_EVERY: Duration = Duration::from_millis(100);
 /// run.
 const NICE_INCREMENT: i32 = 10;
 
-static KEEPS_PRIORITY: AtomicBool = AtomicBool::new(false);
 static POOL: ThreadPool = ThreadPool::new("work", WORK_THREADS_MAX, STACK_BYTES);
 
-/// Makes blocking work run at the same priority as the cores, instead of at a lower priority. Use this if a few jobs can hold up all
-/// clients. For example, the clients of `dht` wait while a long script runs. Call this function before the cores start.
-pub fn keep_work_priority() {
-    KEEPS_PRIORITY.store(true, Ordering::Relaxed);
+/// The settings of the threads that run blocking work. All runs of a process share these threads.
+#[derive(Clone, Copy, Debug)]
+pub struct WorkOptions {
+    /// Whether blocking work runs at a lower priority than the cores, which is the default. Turn this off if a few jobs can hold up all
+    /// clients. For example, the clients of `dht` wait while a long script runs.
+    pub lowers_priority: bool,
+    /// The stack size of a new thread, 8 MiB by default. A whole stack counts towards `ulimit -d`, even if it is never touched.
+    pub stack_bytes: usize,
 }
 
-/// Replaces the default stack size for blocking work. A whole stack counts towards `ulimit -d`, even if it is never touched. Call this
-/// function before the cores start.
-pub fn set_work_stack_bytes(bytes: usize) {
-    POOL.set_stack_bytes(bytes);
+impl Default for WorkOptions {
+    fn default() -> Self {
+        Self { lowers_priority: true, stack_bytes: STACK_BYTES }
+    }
 }
 
 /// Lowers this thread's priority once, so that a pool full of computations does not starve the cores.
 fn lower_priority() {
     thread_local!(static IS_LOWERED: Cell<bool> = const { Cell::new(false) });
-    if !IS_LOWERED.replace(true) && !KEEPS_PRIORITY.load(Ordering::Relaxed) {
+    if !IS_LOWERED.replace(true) {
         // SAFETY: `nice` has no preconditions. On Linux, it affects only the calling thread.
         unsafe { libc::nice(NICE_INCREMENT) };
     }
@@ -52,8 +54,11 @@ impl<M> CoreContext<M> {
     pub(crate) fn queue_work(&mut self, ticket: Ticket, work: Work) {
         let (cores, core) = (self.channels.handles().clone(), self.shard.core);
         self.pending_work += 1;
+        let lowers_priority = self.work_options.lowers_priority;
         POOL.queue(move || {
-            lower_priority();
+            if lowers_priority {
+                lower_priority();
+            }
             // Skip the work if its core has exited. That can happen if the program continues after `reactor::run` has
             // returned, because the pool outlives the cores.
             let run = || (!cores.has_exited(core)).then(|| work.run());
@@ -65,7 +70,7 @@ impl<M> CoreContext<M> {
     }
 
     pub(crate) fn start_work_threads(&mut self) {
-        if POOL.start_threads().is_err() {
+        if POOL.start_threads(self.work_options.stack_bytes).is_err() {
             self.runtime_timers.set(RuntimeTimer::WorkThreads, self.now.at + START_RETRY_EVERY);
         }
     }

@@ -106,9 +106,9 @@ pub use log;
 pub use machine::{
     Address, Archived, Blob, BlobError, BlobEvent, BlobKey, BlobRequest, ChildEvent, ChildId, Command,
     ConnId, Context, CoreId, Dial, DisconnectReason, EventTiming, Identity, Input, Instant, Limit, LinkEvent,
-    ListenerId, Listening, LogPosition, Metrics, NodeId, Now, Opened, Parcel, Peer, Piece, PipeKind,
-    Progress, Recovered, Replies, ReplyQueue, Rng, Seed, Service, ShardInfo, Signal, Slab, StorageEvent,
-    Ticket, TimerId, Timers, Tls, TlsSession, User, WallTime, Work,
+    ListenerId, Listening, LogPosition, LookupError, LookupFailure, Metrics, NodeId, Now, Opened, Parcel,
+    Peer, Piece, PipeKind, Progress, Recovered, Replies, ReplyQueue, Rng, RunAs, Seed, Service, ShardInfo,
+    Signal, Slab, StopCause, StorageEvent, Ticket, TimerId, Timers, Tls, TlsSession, User, WallTime, Work,
 };
 #[doc(inline)]
 pub use machine::{BlockingWork, Caller, CoreCall, CoreCallEvent, FromArchived, WorkError};

@@ -200,7 +200,7 @@ impl<C: Clone + Send> Runtime<C> {
         mut self,
         name: &'static str,
     ) -> std::result::Result<(RuntimeConfig<C>, Option<metrics_server::Closer>), ExitError> {
-        reactor::set_recovery_advice(explain_foreign_data);
+        self.settings.recovery_advice = explain_foreign_data;
         if let Some(directory) = self.settings.data.as_ref().filter(|directory| !directory.exists()) {
             log::info!("{} does not exist, so {name} starts without data", directory.display());
         }

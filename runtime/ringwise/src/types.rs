@@ -54,10 +54,12 @@ pub mod metrics {
     pub use reactor::{MetricsCollector, MetricsHook};
 }
 
-/// The settings of [`RuntimeConfig`](crate::RuntimeConfig) for listeners, recovery and reloading.
+/// The settings of [`RuntimeConfig`](crate::RuntimeConfig) for listeners, recovery, reloading and blocking work.
 pub mod settings {
     #[doc(inline)]
-    pub use reactor::{AddressLimit, ListenAddresses, PortPolicy, RecoveryScope, ReloadFn, TlsMode};
+    pub use reactor::{
+        AddressLimit, ListenAddresses, PortPolicy, RecoveryScope, ReloadFn, TlsMode, WorkOptions,
+    };
 }
 
 /// The process that starts and watches [child processes](crate::guide::child_processes).

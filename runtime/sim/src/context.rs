@@ -26,8 +26,8 @@ use machine::task_sockets::SocketEvent;
 use machine::udp::{UdpEvent, UdpId, UdpRequest};
 use machine::{
     Address, Blob, BlobEvent, BlobRequest, ChildEvent, ChildId, Command, ConnId, CoreId, Dial,
-    DisconnectReason, Instant, LinkEvent, ListenerId, Listening, Metrics, NodeId, Now, Opened, Parcel,
-    PipeKind, Seed, ShardInfo, Signal, Slab, StorageEvent, Ticket, Timers, Tls, TlsSession, User,
+    DisconnectReason, Instant, LinkEvent, ListenerId, Listening, LookupError, Metrics, NodeId, Now, Opened,
+    Parcel, PipeKind, Seed, ShardInfo, Signal, Slab, StorageEvent, Ticket, Timers, Tls, TlsSession, User,
     WORK_PENDING_MAX, Work,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -92,7 +92,7 @@ pub(crate) enum CoreReport {
         is_requested: bool,
     },
     Gathered(Ticket, Vec<Metrics>),
-    Resolved(Ticket, Result<Vec<IpAddr>, Box<str>>),
+    Resolved(Ticket, Result<Vec<IpAddr>, LookupError>),
     WorkDone(Ticket, Parcel),
     File(Ticket, std::io::Result<FileReply>),
     Udp(UdpId, UdpEvent),

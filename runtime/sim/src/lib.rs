@@ -34,7 +34,8 @@ mod event_queue;
 mod file_system;
 mod link;
 mod net;
-mod released;
+#[doc(hidden)]
+pub mod recording_context;
 mod runs;
 mod seeds;
 mod server;
@@ -48,8 +49,6 @@ mod udp;
 pub use children::{ChildScript, Fate, Process, Stage};
 pub use counts::Counts;
 pub use disk::DiskDamage;
-#[doc(hidden)]
-pub use released::*;
 pub use runs::{Runs, seeds};
 pub use seeds::for_seeds;
 pub use server::{Client, Say, Server};

@@ -68,8 +68,6 @@ mod logins;
 mod network;
 mod origin;
 mod query;
-#[doc(hidden)]
-pub mod released;
 mod request;
 mod response;
 mod route;
@@ -87,8 +85,6 @@ pub use logins::{Login, Logins};
 pub use network::Network;
 pub use origin::is_of_another_site;
 pub use query::Query;
-#[doc(hidden)]
-pub use released::*;
 pub use request::{ArchivedRequestId, Request, RequestId};
 pub use response::{InvalidResponse, JSON, Response, ResponseBody, TEXT};
 pub use route::{BODY_MAX, BodyRule, PARAMETERS_MAX, Parameters, Route, Slash};

@@ -40,7 +40,9 @@ use confirmations::Confirmations;
 use host_calls::HostCalls;
 use inspections::Inspections;
 use limit_counters::LimitCounters;
-use machine::{ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, RuntimeRequests, Ticket};
+use machine::{
+    ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, LookupError, RuntimeRequests, Ticket,
+};
 use operation::Stage;
 use problem_list::ProblemList;
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,7 +82,7 @@ pub(crate) struct Controller {
     pub(crate) problems: ProblemList,
     inspections: Inspections,
     limit_counters: LimitCounters,
-    /// Whether a hot upgrade may have kept the supervisor of a release that ignores `GROUP_STOP`.
+    /// Whether a hot upgrade may have kept the supervisor of a release that ignores `Command::stops_group`.
     has_old_supervisor: bool,
     last_pool: PoolId,
     free_pools: Vec<PoolId>,
@@ -275,7 +277,12 @@ impl Controller {
         }
     }
 
-    pub(crate) fn on_resolved(&mut self, ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>, now: Instant) {
+    pub(crate) fn on_resolved(
+        &mut self,
+        ticket: Ticket,
+        found: Result<Vec<IpAddr>, LookupError>,
+        now: Instant,
+    ) {
         if let Some((id, ticket)) = self.lookups.remove(&ticket.0)
             && let Some(pool) = self.pool_mut(id)
             && let Some((host, new)) = pool.registry.on_resolved(ticket, found, now)

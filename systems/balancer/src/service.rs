@@ -23,8 +23,8 @@ use crate::rules::Bucket;
 use crate::timer::Timer;
 use machine::shortage::ReserveRequest;
 use machine::{
-    ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
-    Opened, Parcel, Peer, RuntimeRequests, Service, Ticket, TimerId,
+    ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening,
+    LookupError, Metrics, Opened, Parcel, Peer, RuntimeRequests, Service, Ticket, TimerId,
 };
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
@@ -306,7 +306,12 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         self.after_event(cx);
     }
 
-    fn on_resolved(&mut self, ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>, cx: &mut impl Context) {
+    fn on_resolved(
+        &mut self,
+        ticket: Ticket,
+        found: Result<Vec<IpAddr>, LookupError>,
+        cx: &mut impl Context,
+    ) {
         if let Some(controller) = self.controller_mut() {
             controller.on_resolved(ticket, found, cx.now());
         }

@@ -24,7 +24,9 @@ use attempt::{Attempt, StopReason};
 use core::time::Duration;
 use directory_probes::DirectoryProbes;
 use drain::Drain;
-use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, PipeKind};
+use machine::{
+    ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, PipeKind, RuntimeRequests as _,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use wire::cluster_auth::Key;
 
@@ -232,7 +234,7 @@ impl Worker {
             && !(self.attempts.is_empty() && self.requested.is_empty())
         {
             self.supervised_until = self.lease.until;
-            cx.lease_children(self.lease.until);
+            cx.runtime_requests().lease_children(self.lease.until);
         }
         self.start_requested(store, workspaces, cx);
         self.probes.forget_responses();

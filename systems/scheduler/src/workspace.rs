@@ -14,8 +14,7 @@ use crate::config::Settings;
 use crate::job::{Job, JobId, JobResult};
 use crate::state_machine::JobStore;
 use core::ops::Range;
-use machine::child_options::{self, DIRECTORY, DISCARD, PREPARED};
-use machine::{Blob, BlockingWork, Command, Context, Parcel, Rng, Ticket};
+use machine::{Blob, BlockingWork, Command, Context, Parcel, PrivateDirectory, Rng, Sandbox, Ticket};
 use phases::{Phase, Workspace};
 use std::collections::BTreeMap;
 
@@ -77,13 +76,11 @@ impl Workspaces {
             return Err(why.clone());
         }
         command.dir = Some(path.as_str().into());
-        command.env.push((PREPARED.into(), owner.map(|user| user.to_string()).unwrap_or_default().into()));
+        command.sandbox.directory = PrivateDirectory::Prepared { owner: *owner };
         command.env.push(("JOB_DIR".into(), path.as_str().into()));
-        // Another job may have replaced the directory with a symbolic link. With the `DIRECTORY` option, the path is resolved
+        // Another job may have replaced the directory with a symbolic link. A working directory is resolved
         // inside the sandbox, so such a link cannot lead out of the sandbox.
-        if child_options::get(command, DIRECTORY).is_none() {
-            command.env.push((DIRECTORY.into(), path.as_str().into()));
-        }
+        command.sandbox.working_directory.get_or_insert_with(|| path.as_str().into());
         Ok(())
     }
 
@@ -120,8 +117,8 @@ impl Workspaces {
             |id: &_, workspace: &mut Workspace| !matches!(workspace.phase, Phase::Working) && !is_needed(*id);
         for (id, mut workspace) in self.all.extract_if(.., is_over) {
             workspace.abandon_upload(chunks);
-            let env = vec![(DISCARD.into(), "".into())];
-            cx.spawn(Command { dir: Some(workspace.path.as_str().into()), env, ..Command::default() });
+            let sandbox = Sandbox { directory: PrivateDirectory::Discard, ..Sandbox::default() };
+            cx.spawn(Command { dir: Some(workspace.path.as_str().into()), sandbox, ..Command::default() });
             // The files with the program's output are already unlinked, so closing them frees their disk blocks. That is slow for a large
             // file, so the workspace is dropped on the thread pool.
             let close = move || {

@@ -178,6 +178,7 @@ impl<M: Clone + Into<Secured<MemberConfig>> + 'static> Service for MemberService
         let what = match event {
             ChildEvent::Started { .. } => return,
             ChildEvent::Unstarted(why) => format!("could not be started: {why}"),
+            ChildEvent::Stopped(cause) => format!("was stopped: {cause}"),
             ChildEvent::Exited(status) => format!("ended with status {status}"),
             ChildEvent::Killed(signal) => format!("was ended by signal {signal}"),
         };

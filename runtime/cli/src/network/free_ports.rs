@@ -17,7 +17,6 @@ pub fn find(listen: IpAddr, range: Range<u16>) -> impl Iterator<Item = u16> {
 }
 
 /// Like [`find`], for ports that are free on several addresses.
-#[doc(hidden)]
 pub fn find_on_all(addresses: IpList, range: Range<u16>) -> impl Iterator<Item = u16> {
     // If another address is missing, binding the port later reports that address.
     let is_in_use =

@@ -83,7 +83,6 @@ impl Ports {
     }
 
     /// Makes [`bind`](Self::bind) use all addresses of `list` when it is called with `option` and the list's main address.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_list(mut self, option: &'static str, list: &IpList) -> Self {
         self.lists.push((option, list.clone()));
@@ -91,7 +90,6 @@ impl Ports {
     }
 
     /// Returns a handle to the same ports, whose error for a port below 1024 has `advice` instead of the advice to choose a higher one.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_low_port_advice(&self, advice: Option<String>) -> Self {
         Self { low_port_advice: advice, ..self.clone() }
@@ -128,7 +126,6 @@ impl Ports {
 
     /// Allows all ports that are bound after this call to listen on any address, even without authentication. The caller must already
     /// have checked the addresses of the ports that need authentication.
-    #[doc(hidden)]
     pub fn allow_public(&mut self) {
         self.is_open = true;
     }
@@ -156,7 +153,6 @@ impl Ports {
     }
 
     /// Binds `port` for TLS in addition to the plain port `main`.
-    #[doc(hidden)]
     pub fn bind_tls_at(&self, main: SocketAddr, port: u16, guard: Guard) -> Result<SocketAddr, ExitError> {
         let at = self.bind("--listen", "tls", SocketAddr::new(main.ip(), port), guard)?;
         let mut policy = self.policy.clone();
@@ -170,7 +166,6 @@ impl Ports {
 
     /// Like [`bind_tls`](Self::bind_tls), but `main` accepts TLS too. This is needed because other nodes know only the port `main`, and
     /// redirect TLS clients to it.
-    #[doc(hidden)]
     pub fn bind_tls_of_node(&self, main: SocketAddr, guard: Guard) -> Result<Option<SocketAddr>, ExitError> {
         let at = self.bind_tls(main, guard)?;
         let mut policy = self.policy.clone();

@@ -62,7 +62,7 @@ pub(super) fn with_file(
             (gathered, command_line.defaults.max(Defaults::RedisConf))
         }
         Err(error) => {
-            let line = error.span().map(|span| config_text::line_at(&text, span.start));
+            let line = error.span().map(|span| crate::text::line_at(&text, span.start));
             let advice = line
                 .and_then(|line| syntax_advice(&command, text.lines().nth(line - 1)?))
                 .unwrap_or_default();
@@ -145,7 +145,7 @@ pub(super) fn located(file: &Path, line: Option<usize>, message: &str) -> String
 
 pub(super) fn read_text(file: &Path) -> Result<String, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
-    Ok(config_text::decode(&bytes)?)
+    config_text::decode(&bytes)
 }
 
 /// Runs the option's own parser on a value. Clap would find an invalid value later anyway, but its error message would not name

@@ -1,53 +1,39 @@
 //! Decodes the text of a configuration file, and finds the line number of each setting for error messages.
 
 use super::redis_conf::plain_name;
+use crate::text::{self, UNDECODED};
 use std::collections::BTreeMap;
-use toml::de::DeTable;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
 
-/// Decodes a file in one of the encodings that common editors use: UTF-8 with or without a byte order mark, UTF-16 with a byte
-/// order mark, or Latin-1. Lines may end in LF, CRLF or CR. A file that several editors have changed may mix UTF-8 and Latin-1.
+/// Decodes a TOML file or a redis.conf. Its comments may contain anything.
 ///
 /// # Errors
-/// Returns a description of the problem if the bytes are in none of these encodings.
-pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
-        _ => Some(decode_mixed(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes))),
-    };
-    match text {
-        Some(text) if !text.contains('\0') => Ok(text.replace("\r\n", "\n").replace('\r', "\n")),
-        Some(_) => Err(
-            "the file contains NUL bytes, so it is binary, UTF-32, or UTF-16 without a byte order mark; save it as UTF-8",
-        ),
-        None => Err("the file starts as UTF-16, but is not valid UTF-16; save it as UTF-8"),
+/// Returns a message with the line of the first name or value that cannot be decoded.
+pub fn decode(bytes: &[u8]) -> Result<String, String> {
+    text::decode_values(bytes, |text| match DeTable::parse(text) {
+        Ok(table) => undecoded_in_table(table.get_ref()),
+        Err(_) => text::undecoded_outside_comments(text),
+    })
+}
+
+fn undecoded_in_table(table: &DeTable<'_>) -> Option<usize> {
+    let offsets = table.iter().filter_map(|(key, value)| {
+        key.get_ref().contains(UNDECODED).then_some(key.span().start).or_else(|| undecoded_in_value(value))
+    });
+    offsets.min()
+}
+
+fn undecoded_in_value(value: &Spanned<DeValue<'_>>) -> Option<usize> {
+    match value.get_ref() {
+        DeValue::String(text) => text.contains(UNDECODED).then_some(value.span().start),
+        DeValue::Array(items) => items.iter().find_map(undecoded_in_value),
+        DeValue::Table(table) => undecoded_in_table(table),
+        DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_) | DeValue::Datetime(_) => None,
     }
 }
 
-/// Chooses between UTF-8 and Latin-1 separately for each line, and for each comment of TOML or HTML. A choice for each character would
-/// garble Latin-1 text such as `»Fuß«`, whose last two bytes are valid UTF-8.
-fn decode_mixed(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for part in bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r' | b'#' | b'<' | b'>')) {
-        match str::from_utf8(part) {
-            Ok(part) => text.push_str(part),
-            Err(_) => text.extend(part.iter().copied().map(char::from)),
-        }
-    }
-    text
-}
-
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (pairs, []) = bytes.as_chunks() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect()
-}
-
-/// The number of the line that contains this byte offset, counted from 1.
-pub fn line_at(text: &str, offset: usize) -> usize {
-    1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
-}
-
-/// Returns a function that works like [`line_at`], without reading the text again for each offset.
+/// Returns a function that works like [`text::line_at`], without reading the text again for each offset.
 pub(super) fn line_finder(text: &str) -> impl Fn(usize) -> usize {
     let line_ends: Vec<usize> = text.match_indices('\n').map(|(offset, _)| offset).collect();
     move |offset| 1 + line_ends.partition_point(|end| *end < offset)
@@ -86,28 +72,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_of_common_editors_decode_to_the_same_text() {
-        let (text, windows) = ("# für\nport = 7\n", "\u{feff}# für\r\nport = 7\r\n");
-        let utf16 = |bytes: fn(u16) -> [u8; 2]| windows.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-        let (little, big) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
-        for bytes in [text.as_bytes(), windows.as_bytes(), &little, &big, b"# f\xfcr\rport = 7\r"] {
-            assert_eq!(decode(bytes).as_deref(), Ok(text), "{bytes:?}");
+    fn latin_1_is_allowed_only_in_comments() {
+        for bytes in [&b"# f\xfcr\na = '\xc3\xbc' # f\xfcr\n"[..], b"# f\xfcr\nrequirepass \xc3\xbc\n"] {
+            assert!(decode(bytes).is_ok_and(|text| text.contains('ü')), "{bytes:?}");
         }
-        let utf32: Vec<u8> = windows.chars().flat_map(|letter| u32::from(letter).to_le_bytes()).collect();
-        for bytes in [&little[2..], &little[..7], &utf32] {
-            assert!(decode(bytes).unwrap_err().ends_with("save it as UTF-8"), "{bytes:?}");
-        }
-    }
-
-    #[test]
-    fn latin_1_in_a_comment_does_not_change_the_rest() {
-        for (bytes, text) in [
-            (&b"# f\xfcr\na = '\xc3\xbc'\n"[..], "# für\na = 'ü'\n"),
-            (b"a = '\xe2\x82\xac' # f\xfcr\rb = '\xc3\xbc'", "a = '€' # für\nb = 'ü'"),
-            (b"<!-- f\xfcr -->Gr\xc3\xbc\xc3\x9fe", "<!-- für -->Grüße"),
-            (b"a = '\xbbzu Fu\xdf\xab'", "a = '»zu Fuß«'"),
-        ] {
-            assert_eq!(decode(bytes).as_deref(), Ok(text));
+        for bytes in [&b"# f\xfcr\na = ['#\xfc']"[..], b"[app.a]\n'\xfc' = 1", b"port 1\nrequirepass \xfc"] {
+            assert!(decode(bytes).is_err_and(|why| why.starts_with("line 2: ")), "{bytes:?}");
         }
     }
 

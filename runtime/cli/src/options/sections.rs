@@ -96,8 +96,11 @@ pub struct Grammar<'a> {
 
 /// A parsed section.
 pub struct Section {
+    /// Where the section stands in its file.
     pub place: Place,
+    /// The options that the section sets.
     pub matches: ArgMatches,
+    /// The places and the options of its routes.
     pub routes: Vec<(Place, ArgMatches)>,
 }
 

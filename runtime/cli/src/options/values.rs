@@ -24,21 +24,9 @@ pub fn one_of<T: Clone + Send + Sync + 'static>(
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cores(pub Vec<usize>);
 
-/// The highest core number that is accepted. It is above any kernel's limit. The bound prevents a range such as `0-4000000000`
-/// from allocating a huge list.
-const CORE_MAX: usize = 65_535;
-
 /// Reads a list of core numbers and ranges, such as `0,2-5`.
 pub fn cores(text: &str) -> Result<Cores, String> {
-    let mut cores = Vec::new();
-    for part in text.split(',') {
-        let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let number = |text: &str| text.trim().parse::<usize>().ok().filter(|number| *number <= CORE_MAX);
-        match (number(first), number(last)) {
-            (Some(first), Some(last)) if first <= last => cores.extend(first..=last),
-            _ => return Err(format!("{part:?} is neither a core's number nor a range such as 2-5")),
-        }
-    }
+    let cores = reactor::parse_cpu_list(text)?;
     let mut seen = cores.clone();
     seen.sort_unstable();
     match seen.windows(2).find(|pair| pair[0] == pair[1]) {

@@ -5,7 +5,6 @@
 
 mod best_fit;
 
-#[doc(hidden)]
 pub use best_fit::use_best_fit;
 pub use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
@@ -151,7 +150,6 @@ pub fn start_with_small_pages(bytes: usize) {
 }
 
 /// Makes a range of the heap, in bytes from its start, use small pages. Call this function at the start of the process.
-#[doc(hidden)]
 pub fn use_small_pages(range: std::ops::Range<usize>) {
     let block = core::hint::black_box(Box::new(0_u8));
     let start =
@@ -162,7 +160,6 @@ pub fn use_small_pages(range: std::ops::Range<usize>) {
 
 /// Releases the unused parts of the huge pages that mimalloc has touched before `main`, for its metadata and its first blocks. Call this
 /// function before [`start_with_small_pages`]. It does nothing if the process has several threads.
-#[doc(hidden)]
 pub fn split_first_huge_pages() {
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
     // Under `ulimit -d`, the unused parts of the heap are inaccessible.

@@ -47,7 +47,6 @@ impl TemporaryFolder {
     ///
     /// # Errors
     /// Fails like `new`.
-    #[doc(hidden)]
     pub fn with_fallbacks(prefix: &str, mode: u32, fallbacks: &[Option<&Path>]) -> Result<Self, ExitError> {
         let parent = std::env::temp_dir();
         Self::within(&parent, prefix, mode).or_else(|error| {
@@ -78,7 +77,6 @@ impl TemporaryFolder {
     ///
     /// # Errors
     /// Fails if `parent` is not writable.
-    #[doc(hidden)]
     pub fn within(parent: &Path, prefix: &str, mode: u32) -> io::Result<Self> {
         remove_abandoned(parent, prefix);
         for _ in 0..ATTEMPTS_MAX {

@@ -1,15 +1,9 @@
 //! Reads token files (`--auth-file`) for all programs. [`reactor::auth`] describes the format.
 
+use crate::text::decode_with_comments;
 use reactor::{ExitError, auth};
 use std::fmt;
 use std::path::Path;
-
-/// Stands for bytes that are not UTF-8. No file that can be decoded contains this character.
-#[doc(hidden)]
-pub const UNDECODED: char = '\0';
-/// The error for such bytes.
-#[doc(hidden)]
-pub const NOT_UTF8: &str = "it is not UTF-8; save it as UTF-8";
 
 /// The credentials with which a client authenticates. They come from the first entry of a token file.
 #[derive(Clone, PartialEq, Eq)]
@@ -91,89 +85,9 @@ fn is_acl_rule(line: &str) -> bool {
     matches!(line.split_whitespace().take(3).collect::<Vec<_>>()[..], ["user", _, "on" | "off"])
 }
 
-/// Decodes text that is either UTF-8, or UTF-16 with a byte order mark. Windows PowerShell writes such UTF-16 files. No other
-/// encoding is guessed, because a wrong guess would change the passwords.
-pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
-    let text = decode_with_marks(bytes)?;
-    if text.contains(UNDECODED) { Err(NOT_UTF8) } else { Ok(text) }
-}
-
-/// Like [`decode`], but a line that begins with `#` may be in another encoding.
-#[doc(hidden)]
-pub fn decode_with_comments(bytes: &[u8]) -> Result<String, &'static str> {
-    let text = decode_with_marks(bytes)?;
-    let is_comment = |line: &str| line.trim_start_matches('\u{feff}').trim_start().starts_with('#');
-    if text.lines().any(|line| line.contains(UNDECODED) && !is_comment(line)) {
-        return Err(NOT_UTF8);
-    }
-    Ok(text.replace(UNDECODED, "\u{fffd}"))
-}
-
-/// Like [`decode`], but puts [`UNDECODED`] in place of bytes that are not UTF-8. The caller must refuse it outside comments.
-#[doc(hidden)]
-pub fn decode_with_marks(bytes: &[u8]) -> Result<String, &'static str> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        String::from_utf16(&units)
-            .ok()
-            .filter(|_| rest.is_empty())
-            .ok_or("it is invalid UTF-16; save it as UTF-8")
-    };
-    let mut text = String::new();
-    let has_nul = match bytes {
-        [first @ 0xff, 0xfe, rest @ ..] | [first @ 0xfe, 0xff, rest @ ..] => {
-            text = utf16(rest, if *first == 0xff { u16::from_le_bytes } else { u16::from_be_bytes })?;
-            text.contains('\0')
-        }
-        _ => {
-            for chunk in bytes.utf8_chunks() {
-                text.push_str(chunk.valid());
-                text.extend(chunk.invalid().first().map(|_| UNDECODED));
-            }
-            bytes.contains(&0)
-        }
-    };
-    if has_nul {
-        return Err("it has NUL bytes, as UTF-16 without a byte order mark and UTF-32 do; save it as UTF-8");
-    }
-    // A file that was made by concatenating other files can have a byte order mark at the start of each part.
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn decodes_supported_encodings_and_explains_unsupported_ones() {
-        let utf16 =
-            |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
-        for bytes in [
-            "ann:sésame\rother\r".into(),
-            "ann:sésame\r\n\u{feff}other\r\n".into(),
-            utf16("\u{feff}ann:sésame\r\nother\r\n", u16::to_le_bytes),
-            utf16("\u{feff}ann:sésame\rother\r", u16::to_be_bytes),
-        ] {
-            assert_eq!(decode(&bytes).as_deref(), Ok("ann:sésame\nother\n"), "{bytes:?}");
-        }
-        for (bytes, cause) in [
-            (&utf16("sesame", u16::to_le_bytes)[..], "UTF-16 without a byte order mark"),
-            (b"\xff\xfe\0\0s\0\0\0", "UTF-32"),
-            (b"\xff\xfes\0e", "invalid UTF-16"),
-            (b"s\xe9same", "not UTF-8"),
-        ] {
-            assert!(decode(bytes).is_err_and(|why| why.contains(cause)), "{bytes:?}");
-        }
-    }
-
-    #[test]
-    fn only_comments_may_have_another_encoding() {
-        let text = decode_with_comments(b"# f\xfcr Ann\ns\xc3\xa9same\n");
-        assert_eq!(text.as_deref(), Ok("# f\u{fffd}r Ann\nsésame\n"));
-        assert_eq!(decode_with_comments(b"sesame # f\xfcr Ann\n"), Err(NOT_UTF8));
-        assert_eq!(decode(b"#s\xe9same"), Err(NOT_UTF8));
-    }
 
     #[test]
     fn a_named_token_is_accepted_with_and_without_its_name() {

@@ -7,6 +7,7 @@ use tls::{CertificateFiles, LinkConfig, TlsConfig};
 use wire::cluster_auth::Key;
 use wire::link_tls::LinkTls;
 
+#[expect(missing_docs, reason = "clap would show the comment as the description of the command")]
 #[derive(Args)]
 pub struct LinkOptions {
     /// Whether the links between nodes use mutual TLS. Links without --key-file are always plain
@@ -37,6 +38,7 @@ enum Mode {
 }
 
 impl LinkOptions {
+    /// Returns the value of `--tls-links`.
     pub fn mode(&self) -> LinkTls {
         match self.tls_links {
             Mode::Auto => LinkTls::Auto,

@@ -87,7 +87,6 @@ impl AcceptOptions {
     }
 
     /// Like [`config`](Self::config), for a program that may also obtain certificates itself through ACME.
-    #[doc(hidden)]
     pub fn config_with(&self, managed: Option<ManagedCertificates>) -> Result<TlsConfig, ExitError> {
         self.check(self.has_tls() || managed.is_some()).map_err(ExitError::misuse)?;
         let mut config = TlsConfig::default();

@@ -6,6 +6,7 @@
 
 use super::connection::{Attempt, Connection, Delivery, Kind, Owner, State};
 use super::known_hosts;
+use super::resolver;
 use super::socket::{disconnect_reason, lacks_source_address, new_client_socket};
 use super::socket_file;
 use super::tls_layer::Handshake;
@@ -19,7 +20,10 @@ use crate::tls::Purpose;
 use machine::address_race::AddressRace;
 use machine::id::Key;
 use machine::shortage::is_shortage;
-use machine::{Address, ConnId, Dial, DisconnectReason, Instant, Opened, Ticket, distinct_addresses};
+use machine::{
+    Address, ConnId, Dial, DisconnectReason, Instant, LookupError, LookupFailure, Opened, Ticket,
+    distinct_addresses,
+};
 use socket2::SockAddr;
 use std::fs::File;
 use std::io;
@@ -104,7 +108,7 @@ impl<M> CoreContext<M> {
     pub(crate) fn dial_name(&mut self, owner: Owner, host: Box<str>, port: u16, by: Instant) -> ConnId {
         let id = self.insert(Connection::new(None, Kind::Socket, owner, State::Connecting));
         self.runtime_timers.set(RuntimeTimer::Connection(id), by);
-        known_hosts::remember(&host);
+        self.remember_addresses(&host);
         self.resolve_for_dial(id, host, port, None, by);
         id
     }
@@ -146,10 +150,16 @@ impl<M> CoreContext<M> {
     }
 
     pub(crate) fn resolve_for_service(&mut self, ticket: Ticket, host: &str) {
-        known_hosts::remember(host);
+        self.remember_addresses(host);
         let requester = Requester::Service(ticket);
         if let Err(error) = self.start_lookup(requester, host.into(), 0) {
-            self.resolved(requester, Err(error));
+            self.resolved(requester, Err(resolver::system_error(error)));
+        }
+    }
+
+    fn remember_addresses(&self, host: &str) {
+        if self.remembers_addresses {
+            known_hosts::remember(host);
         }
     }
 
@@ -167,8 +177,8 @@ impl<M> CoreContext<M> {
         })
     }
 
-    pub(crate) fn resolved(&mut self, requester: Requester, found: io::Result<Vec<SocketAddr>>) {
-        let is_short = found.as_ref().is_err_and(is_shortage);
+    pub(crate) fn resolved(&mut self, requester: Requester, found: Result<Vec<SocketAddr>, LookupError>) {
+        let is_short = found.as_ref().is_err_and(|error| error.kind == LookupFailure::Shortage);
         if is_short {
             self.listeners.report_shortage(self.channels.handles(), self.now.at);
         }
@@ -189,7 +199,6 @@ impl<M> CoreContext<M> {
             }
             Requester::Service(ticket) => {
                 let found = found.map(|all| distinct_addresses(all.iter().map(SocketAddr::ip)));
-                let found = found.map_err(|error| error.to_string().into());
                 self.pending.push_back(PendingEvent::Resolved(ticket, found));
             }
         }

@@ -6,12 +6,9 @@
 
 use super::resolver;
 use crate::timers::clock;
-use machine::Instant;
-use machine::lookup::LookupFailure;
+use machine::{Instant, LookupError, LookupFailure};
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -21,13 +18,6 @@ const PATIENCE: Duration = Duration::from_millis(200);
 const ABSENCE_MAX: Duration = Duration::from_secs(60);
 /// Beyond this number, each new name replaces another one.
 const HOSTS_MAX: usize = 4096;
-
-static IS_DISABLED: AtomicBool = AtomicBool::new(false);
-
-/// Makes every dial of this process to a host name depend on a successful lookup. Call it before the runtime starts.
-pub fn disable_last_addresses() {
-    IS_DISABLED.store(true, Relaxed);
-}
 
 #[derive(Default)]
 struct Host {
@@ -39,14 +29,12 @@ struct Host {
 }
 
 impl Host {
-    fn on_answer(&mut self, found: &io::Result<Vec<SocketAddr>>, now: Instant) {
+    fn on_answer(&mut self, found: &Result<Vec<SocketAddr>, LookupError>, now: Instant) {
         self.unanswered_since = None;
         if let Ok(addresses) = found {
             self.addresses.clone_from(addresses);
             self.absent_since = None;
-        } else if found
-            .as_ref()
-            .is_err_and(|error| LookupFailure::of(&error.to_string()) == LookupFailure::Denial)
+        } else if found.as_ref().is_err_and(|error| error.kind == LookupFailure::Denial)
             && now.since(*self.absent_since.get_or_insert(now)) >= ABSENCE_MAX
         {
             self.addresses.clear();
@@ -62,7 +50,7 @@ fn hosts() -> MutexGuard<'static, BTreeMap<Box<str>, Host>> {
 /// Keeps the results of all further lookups of `name`.
 pub(super) fn remember(name: &str) {
     let mut hosts = hosts();
-    if !IS_DISABLED.load(Relaxed) && !hosts.contains_key(name) {
+    if !hosts.contains_key(name) {
         if hosts.len() == HOSTS_MAX {
             hosts.pop_first();
         }
@@ -80,7 +68,7 @@ pub(super) fn fallback(name: &str, port: u16, now: Instant) -> Option<(Vec<Socke
 }
 
 /// Calls the resolver, and blocks until it returns.
-pub(super) fn look_up(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+pub(super) fn look_up(name: &str, port: u16) -> Result<Vec<SocketAddr>, LookupError> {
     if let Some(host) = hosts().get_mut(name) {
         host.unanswered_since.get_or_insert_with(clock::instant);
     }
@@ -97,16 +85,14 @@ mod tests {
 
     #[test]
     fn addresses_outlast_a_failing_resolver_but_not_their_name() {
-        for (error, expected) in
-            [("Temporary failure in name resolution", [1, 1]), ("Name or service not known", [1, 0])]
-        {
+        for (kind, expected) in [(LookupFailure::Outage, [1, 1]), (LookupFailure::Denial, [1, 0])] {
             let mut host = Host::default();
             host.on_answer(&Ok(vec![([127, 0, 0, 1], 1).into()]), Instant::ZERO);
             let counts = [1, 2].map(|periods| {
-                host.on_answer(&Err(io::Error::other(error)), Instant::ZERO + ABSENCE_MAX * periods);
+                host.on_answer(&Err(LookupError::new(kind, "failed")), Instant::ZERO + ABSENCE_MAX * periods);
                 host.addresses.len()
             });
-            assert_eq!(counts, expected, "{error}");
+            assert_eq!(counts, expected, "{kind:?}");
         }
     }
 }

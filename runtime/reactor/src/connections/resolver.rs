@@ -3,15 +3,13 @@
 //! `getaddrinfo` asks the sources in `/etc/nsswitch.conf` in turn, and reports the failure of the last one. With Red Hat's
 //! `hosts: files dns myhostname`, an outage of DNS therefore looks like an unknown name. So does a lack of descriptors on any system.
 
-use machine::lookup::LookupFailure;
+use dns_lookup::{AddrInfoHints, LookupErrorKind};
 use machine::shortage::is_shortage;
+use machine::{LookupError, LookupFailure};
 use std::ffi::{CString, c_char, c_int, c_void};
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::sync::LazyLock;
-
-/// The standard library's text for `EAI_AGAIN` of glibc.
-const OUTAGE: &str = "failed to lookup address information: Temporary failure in name resolution";
 
 /// The Internet class, and the record types A and AAAA (RFC 1035 and RFC 3596).
 const CLASS_IN: c_int = 1;
@@ -27,25 +25,48 @@ unsafe extern "C" {
     fn __h_errno_location() -> *mut c_int;
 }
 
-/// Resolves a name. This call blocks. [`LookupFailure`] tells what an error means.
-pub(super) fn resolve(name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    // SAFETY: the pointer refers to this thread's `errno`.
-    unsafe { *libc::__errno_location() = 0 };
-    let error = match (name, port).to_socket_addrs() {
-        Ok(found) => return Ok(found.collect()),
+/// Resolves a name. This call blocks.
+pub(super) fn resolve(name: &str, port: u16) -> Result<Vec<SocketAddr>, LookupError> {
+    let error = match get_addresses(name, port) {
+        Ok(found) => return Ok(found),
         Err(error) => error,
     };
-    // If glibc cannot open a socket, it reports a system error, but has already restored `errno`.
-    if error.raw_os_error() == Some(0) {
-        return Err(io::Error::from_raw_os_error(libc::EMFILE));
-    }
-    let is_denial = LookupFailure::of(&error.to_string()) == LookupFailure::Denial;
     match std::fs::read("/etc/nsswitch.conf").map(|text| hides_dns_failures(&String::from_utf8_lossy(&text)))
     {
-        Err(cause) if is_shortage(&cause) => Err(cause),
-        Ok(true) if is_denial && !is_denied_by_dns(name) => Err(io::Error::other(OUTAGE)),
+        Err(cause) if is_shortage(&cause) => Err(system_error(cause)),
+        Ok(true) if error.kind == LookupFailure::Denial && !is_denied_by_dns(name) => {
+            Err(classify(dns_lookup::LookupError::new(libc::EAI_AGAIN)))
+        }
         Ok(_) | Err(_) => Err(error),
     }
+}
+
+fn get_addresses(name: &str, port: u16) -> Result<Vec<SocketAddr>, LookupError> {
+    // SAFETY: the pointer refers to this thread's `errno`.
+    unsafe { *libc::__errno_location() = 0 };
+    let hints = AddrInfoHints { socktype: libc::SOCK_STREAM, ..AddrInfoHints::default() };
+    let found =
+        dns_lookup::getaddrinfo(Some(name), Some(&port.to_string()), Some(hints)).map_err(classify)?;
+    Ok(found.flatten().map(|info| info.sockaddr).collect())
+}
+
+fn classify(error: dns_lookup::LookupError) -> LookupError {
+    match error.kind() {
+        LookupErrorKind::NoName | LookupErrorKind::NoData => LookupError::new(LookupFailure::Denial, error),
+        LookupErrorKind::Memory => LookupError::new(LookupFailure::Shortage, error),
+        _ => match io::Error::from(error) {
+            // If glibc cannot open a socket, it reports a system error, but has already restored `errno`.
+            error if error.raw_os_error() == Some(0) => {
+                system_error(io::Error::from_raw_os_error(libc::EMFILE))
+            }
+            error => system_error(error),
+        },
+    }
+}
+
+/// Describes a lookup that has failed for a reason other than an answer of the resolver.
+pub(super) fn system_error(error: io::Error) -> LookupError {
+    LookupError::new(if is_shortage(&error) { LookupFailure::Shortage } else { LookupFailure::Outage }, error)
 }
 
 /// Whether a source that asks DNS servers is followed by another source. `resolve` is the source of systemd-resolved.
@@ -120,6 +141,14 @@ fn find_search() -> Option<Search> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failures_are_classified_by_their_code() {
+        let kind_of = |code| classify(dns_lookup::LookupError::new(code)).kind;
+        assert_eq!([libc::EAI_NONAME, libc::EAI_NODATA].map(kind_of), [LookupFailure::Denial; 2]);
+        assert_eq!([libc::EAI_AGAIN, libc::EAI_FAIL].map(kind_of), [LookupFailure::Outage; 2]);
+        assert_eq!(system_error(io::Error::from_raw_os_error(libc::ENFILE)).kind, LookupFailure::Shortage);
+    }
 
     #[test]
     fn an_alias_alone_is_no_address() {

@@ -5,13 +5,17 @@ use super::ceiling::Ceiling;
 use super::cgroup::ContainerLimits;
 use crate::config::RuntimeConfig;
 use crate::lifecycle::fatal::ExitError;
-use crate::unpin::{cpus_of, pin_to};
+use core_affinity::CoreId;
 use wire::advice::names_options;
 
 /// Returns the CPUs that this process may run on, as numbered by the kernel.
 #[must_use]
 pub fn allowed_cores() -> Vec<usize> {
-    test_cpus().map_or_else(|| cpus_of(0), |count| (0..count).collect())
+    test_cpus().map_or_else(cpus_of_this_thread, |count| (0..count).collect())
+}
+
+fn cpus_of_this_thread() -> Vec<usize> {
+    core_affinity::get_core_ids().into_iter().flatten().map(|cpu| cpu.id).collect()
 }
 
 /// Returns the number of CPUs that a test pretends to have. The threads of those CPUs share the real ones.
@@ -68,7 +72,7 @@ fn advice_for(count: usize, allowed: &[usize]) -> String {
 }
 
 pub(crate) fn pin_this_thread(core: usize) -> Result<(), String> {
-    let is_pinned = test_cpus().is_some() || pin_to(core);
+    let is_pinned = test_cpus().is_some() || core_affinity::set_for_current(CoreId { id: core });
     is_pinned.then_some(()).ok_or_else(|| format!("cannot pin a thread to core {core}"))
 }
 
@@ -142,10 +146,15 @@ mod tests {
 
     #[test]
     fn pinned_thread_has_only_its_cpu() {
-        let allowed = cpus_of(0);
+        let allowed = cpus_of_this_thread();
         assert!(allowed.len() >= std::thread::available_parallelism().unwrap().get());
         for cpu in allowed {
-            assert!(crate::unpin::keeping_affinity(|| pin_to(cpu) && cpus_of(0) == [cpu]), "{cpu}");
+            assert!(
+                crate::unpin::keeping_affinity(
+                    || pin_this_thread(cpu).is_ok() && cpus_of_this_thread() == [cpu]
+                ),
+                "{cpu}"
+            );
         }
     }
 

@@ -81,10 +81,9 @@ fn start_process(directory: &Path) -> Result<String, Failure> {
     let command = Command {
         program: std::env::current_exe()?.to_string_lossy().into(),
         args: vec!["--help".into()],
-        env: Vec::new(),
         dir: Some(directory.to_string_lossy().into()),
-        pipes: Vec::new(),
         limits: vec![Limit::Isolated],
+        ..Command::default()
     };
     let mut supervisor = ProcessSupervisor::fork(1)?;
     let mut client = supervisor.client(CoreId(0));

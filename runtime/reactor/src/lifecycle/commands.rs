@@ -4,7 +4,7 @@ use super::fatal::ExitError;
 use crate::file_io::open_file::{OpenFile, Volume};
 use flume::Sender;
 use machine::file_io::{FileId, FileReply};
-use machine::{Address, BlobEvent, ConnId, CoreId, Instant, Metrics, Parcel, Ticket, TimerId};
+use machine::{Address, BlobEvent, ConnId, CoreId, Instant, LookupError, Metrics, Parcel, Ticket, TimerId};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -40,7 +40,7 @@ pub(crate) enum CoreCommand {
     /// Like `Stop`, but discard unsent output.
     Abandon,
     /// The result of a host name lookup.
-    Resolved(Requester, io::Result<Vec<SocketAddr>>),
+    Resolved(Requester, Result<Vec<SocketAddr>, LookupError>),
     /// The result of a blob store request.
     BlobStore(BlobEvent),
     /// The result of blocking work, or its panic.

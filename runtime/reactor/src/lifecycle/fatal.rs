@@ -85,9 +85,6 @@ impl fmt::Display for ExitError {
 
 impl std::error::Error for ExitError {}
 
-#[doc(hidden)]
-pub use ExitError as Fatal;
-
 static NAME: OnceLock<&'static str> = OnceLock::new();
 
 /// Sets the program name for messages, and installs a panic hook that prints a bug report and exits with status 101.
@@ -107,13 +104,11 @@ pub fn install(name: &'static str) {
 }
 
 /// Sets the program name for messages. Later calls have no effect.
-#[doc(hidden)]
 pub fn set_name(name: &'static str) {
     NAME.get_or_init(|| name);
 }
 
 /// A guard that exits with status 101 if a panic unwinds through it. The program's panic hook has reported the panic by then.
-#[doc(hidden)]
 pub struct ExitOnPanic {
     /// Whether the guard was created by a destructor that runs because of an earlier panic.
     was_panicking: bool,
@@ -149,7 +144,6 @@ pub fn exit(error: ExitError) -> ! {
 }
 
 /// Writes a line to standard error. Unlike `eprintln!`, it does not panic if the terminal or the reader of a pipe is gone.
-#[doc(hidden)]
 pub fn print_line(line: &str) {
     let _ = std::io::stderr().write_all(format!("{line}\n").as_bytes());
 }

@@ -3,15 +3,11 @@
 //! A running server catches it in [`signals`](super::signals), and reloads if it can.
 
 use super::init::signal_set;
-use std::sync::atomic::{AtomicBool, Ordering};
-
-static ENDS_PROGRAM: AtomicBool = AtomicBool::new(false);
 
 /// Blocks or unblocks SIGHUP in this thread and in its later threads, and returns whether the signal was blocked before.
 ///
 /// A server blocks it at the start of `main`. A signal that arrives during start-up or a restart then stays pending until the server can
 /// reload. The supervisor unblocks it for its children.
-#[doc(hidden)]
 pub fn set_hangup_blocked(is_blocked: bool) -> bool {
     let how = if is_blocked { libc::SIG_BLOCK } else { libc::SIG_UNBLOCK };
     let hangup = signal_set(&[libc::SIGHUP]);
@@ -21,14 +17,4 @@ pub fn set_hangup_blocked(is_blocked: bool) -> bool {
         libc::pthread_sigmask(how, &raw const hangup, &raw mut before);
         libc::sigismember(&raw const before, libc::SIGHUP) == 1
     }
-}
-
-/// Makes [`run`](crate::run()) keep the default action of SIGHUP. This is for clients, which should end with their terminal.
-#[doc(hidden)]
-pub fn end_on_hangup() {
-    ENDS_PROGRAM.store(true, Ordering::Relaxed);
-}
-
-pub(super) fn ends_program() -> bool {
-    ENDS_PROGRAM.load(Ordering::Relaxed)
 }

@@ -17,7 +17,8 @@ pub enum Owner {
     Server(Signals),
     /// Like `Server`, but the panic of a core is returned as an error.
     FallibleServer(Signals),
-    /// The library's `block_on`, which catches signals only on request. The panic of a core is returned as an error.
+    /// The library's `block_on`, which runs core 0 on its own thread and catches signals only on request. The
+    /// panic of a core is returned as an error.
     BlockOn(Signals),
 }
 
@@ -30,12 +31,12 @@ impl Owner {
             reload.into_iter().chain(config.hot_upgrade.then_some(libc::SIGUSR2)).collect();
         let Some(signals) = self.own_signals() else {
             let signals = signals::of_program(&optional)?;
-            return signals.survive_disconnections().map(|()| signals);
+            return signals.survive_disconnections(config.ends_on_hangup).map(|()| signals);
         };
         signals.obey(&optional)?;
         if !matches!(self, Self::BlockOn(_)) {
             signals.shut_down_on_termination()?;
-            signals.survive_disconnections()?;
+            signals.survive_disconnections(config.ends_on_hangup)?;
         }
         if config.handover.is_some() || *HAS_RESTARTED {
             // A `block_on` may precede the server for which these signals are pending.

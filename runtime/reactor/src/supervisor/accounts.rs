@@ -1,4 +1,4 @@
-//! Runs children as other users ([`child_options::USER`](machine::child_options::USER)).
+//! Runs children as other users ([`RunAs`](machine::RunAs)).
 //!
 //! The supervisor needs root, or the capabilities to change users and to signal their processes. The program gives those capabilities up
 //! once it has forked the supervisor, and no child inherits them.

@@ -219,7 +219,10 @@ impl SupervisorClient {
             ChildEvent::Started { pid } => {
                 self.alive.insert(child, Some(pid));
             }
-            ChildEvent::Unstarted(_) | ChildEvent::Exited(_) | ChildEvent::Killed(_) => {
+            ChildEvent::Unstarted(_)
+            | ChildEvent::Exited(_)
+            | ChildEvent::Killed(_)
+            | ChildEvent::Stopped(_) => {
                 self.alive.remove(&child);
             }
         }

@@ -1,4 +1,4 @@
-//! Stops a child's process group without interrupting its work. See [`GROUP_STOP`](machine::child_options::GROUP_STOP).
+//! Stops a child's process group without interrupting its work. See [`Command::stops_group`](machine::Command::stops_group).
 //!
 //! Servers such as Celery finish their tasks after SIGTERM, but their pool processes die at once if they get the signal too. Wrappers such
 //! as `sh`, `flock` and `npm` exit before their server, and may not forward the signal.

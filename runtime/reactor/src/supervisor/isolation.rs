@@ -7,7 +7,6 @@
 use super::accounts::own_user;
 use super::descriptors;
 use crate::syscall::check;
-use machine::child_options::is_option;
 use std::ffi::{CStr, CString, OsStr, OsString};
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
@@ -91,7 +90,7 @@ impl Isolation {
         self.first_user.is_some()
     }
 
-    /// Returns the user IDs that the service may choose for children with a [prepared](machine::child_options::PREPARED)
+    /// Returns the user IDs that the service may choose for children with a [prepared](machine::PrivateDirectory::Prepared)
     /// directory. The range is empty unless each child has a user of its own.
     #[must_use]
     pub fn prepared_users(&self) -> std::ops::Range<u32> {
@@ -219,7 +218,7 @@ fn cover(path: &CStr) -> io::Result<()> {
 pub(super) fn prepare_folder(
     above: &Path,
     name: u64,
-    env: &[(Box<str>, Box<str>)],
+    files: &[(Box<str>, Box<str>)],
     user: Option<u32>,
 ) -> io::Result<PathBuf> {
     let prepare_in = |above: &Path| {
@@ -228,7 +227,7 @@ pub(super) fn prepare_folder(
             return Err(io::ErrorKind::NotFound.into());
         }
         let folder = create_folder(above, name, user)?;
-        write_files(&folder, env, user).inspect_err(|_| remove_folder(&folder))?;
+        write_files(&folder, files, user).inspect_err(|_| remove_folder(&folder))?;
         Ok(folder)
     };
     prepare_in(above).or_else(|error: io::Error| {
@@ -257,18 +256,15 @@ fn create_folder(above: &Path, name: u64, user: Option<u32>) -> io::Result<PathB
     Err(io::ErrorKind::AlreadyExists.into())
 }
 
-/// Whether an entry of `Command::env` describes a file instead of a variable. For an isolated child, such a file is
-/// created in the child's directory. The entry's name is `=` followed by the file name, which is unambiguous because
-/// the name of a real variable cannot contain `=`.
-pub(super) fn is_file(name: &str) -> bool {
-    name.starts_with('=')
-}
-
-/// Creates the files that `env` describes (see `is_file`) in a child's directory, and makes `user` their owner.
-pub(super) fn write_files(folder: &Path, env: &[(Box<str>, Box<str>)], user: Option<u32>) -> io::Result<()> {
-    for (name, text) in env.iter().filter(|(name, _)| is_file(name) && !is_option(name)) {
+/// Creates `files` in a child's directory, and makes `user` their owner.
+pub(super) fn write_files(
+    folder: &Path,
+    files: &[(Box<str>, Box<str>)],
+    user: Option<u32>,
+) -> io::Result<()> {
+    for (name, text) in files {
         let mut file =
-            File::options().write(true).create_new(true).mode(FOR_OWNER).open(folder.join(&name[1..]))?;
+            File::options().write(true).create_new(true).mode(FOR_OWNER).open(folder.join(&**name))?;
         file.write_all(text.as_bytes())?;
         fchown(&file, user, user)?;
     }
@@ -319,17 +315,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_entries_in_the_environment_are_written_to_the_directory() {
+    fn files_are_written_to_the_directory() {
         let name = u64::from(std::process::id());
         let folder = create_folder(&std::env::temp_dir(), name, None).expect("cannot create the directory");
-        let env: [(Box<str>, Box<str>); 2] =
-            [("=.program".into(), "print(1)".into()), ("db.url".into(), "here".into())];
-        write_files(&folder, &env, None).expect("cannot write the files");
-        let [file, variable] = [".program", "db.url"].map(|name| fs::read_to_string(folder.join(name)).ok());
+        write_files(&folder, &[(".program".into(), "print(1)".into())], None)
+            .expect("cannot write the files");
+        let file = fs::read_to_string(folder.join(".program")).ok();
         assert!(is_small(&folder), "a directory with one small file should be removable without a fork");
         fs::create_dir(folder.join("deep")).expect("cannot create the directory");
         assert!(!is_small(&folder));
         fs::remove_dir_all(&folder).expect("cannot remove the directory");
-        assert_eq!((file.as_deref(), variable), (Some("print(1)"), None));
+        assert_eq!(file.as_deref(), Some("print(1)"));
     }
 }

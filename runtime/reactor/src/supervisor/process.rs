@@ -21,8 +21,7 @@ use super::spawn::{self, ChildDefaults};
 use super::{CHILDREN_MAX, CLEANUP_MAX, MESSAGE_MAX};
 use crate::syscall::check;
 use crate::timers::clock;
-use machine::child_options::{self, GROUP_STOP, LEASE_EXPIRED, lease_extension, lease_grace};
-use machine::{ChildEvent, ChildId, Command, PipeKind};
+use machine::{ChildEvent, ChildId, Command, PipeKind, StopCause};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -294,16 +293,16 @@ impl Supervisor {
     }
 
     fn start(&mut self, index: usize, child: ChildId, command: &Command) {
-        let extension = lease_extension(command);
-        let lease = lease_grace(command).map(|grace| ChildLease::Held { grace, extension });
-        let has_expired = |client: &mut Client| {
-            let now = clock::instant();
-            client.inbox.refresh_lease(now, &client.socket, &mut self.buffer);
-            client.inbox.lease.is_none_or(|until| until + extension <= now)
-        };
-        let started = if lease.is_some() && self.clients[index].as_mut().is_none_or(has_expired) {
-            Err(LEASE_EXPIRED.into())
-        } else if self.children.len() < CHILDREN_MAX {
+        if let Some(lease) = command.lease
+            && self.clients[index].as_mut().is_none_or(|client| {
+                let now = clock::instant();
+                client.inbox.refresh_lease(now, &client.socket, &mut self.buffer);
+                client.inbox.lease.is_none_or(|until| until + lease.extension <= now)
+            })
+        {
+            return self.report(index, child, ChildEvent::Stopped(StopCause::LeaseExpired), Vec::new());
+        }
+        let started = if self.children.len() < CHILDREN_MAX {
             spawn::spawn(child, command, &mut self.defaults)
         } else {
             Err(format!(
@@ -320,8 +319,10 @@ impl Supervisor {
                     folder,
                     program,
                     memory,
-                    lease,
-                    group_stop: child_options::get(command, GROUP_STOP).map(|_| GroupStop::default()),
+                    lease: command
+                        .lease
+                        .map(|lease| ChildLease::Held { grace: lease.grace, extension: lease.extension }),
+                    group_stop: command.stops_group.then(GroupStop::default),
                     started_at: Instant::now(),
                 };
                 self.children.insert(started.pid, owned);
@@ -439,9 +440,13 @@ impl Supervisor {
         let Some(owned) = self.children.remove(&pid) else { return };
         self.pids.remove(&owned.child);
         owned.folder.as_deref().map(remove_folder);
-        let excess = owned.memory.as_ref().and_then(MemoryLimit::excess);
-        let expired = owned.lease.is_some_and(ChildLease::has_expired).then(|| LEASE_EXPIRED.into());
-        let end = expired.or(excess).map_or(end, |sentence| ChildEvent::Unstarted(sentence.into()));
+        let excess = owned
+            .memory
+            .as_ref()
+            .and_then(MemoryLimit::excess)
+            .map(|usage| StopCause::OutOfMemory(usage.into()));
+        let expired = owned.lease.is_some_and(ChildLease::has_expired).then_some(StopCause::LeaseExpired);
+        let end = expired.or(excess).map_or(end, ChildEvent::Stopped);
         for owner in owned.owners {
             self.report(owner, owned.child, end.clone(), Vec::new());
         }

@@ -200,7 +200,9 @@ fn exit_like(end: &ChildEvent) -> ! {
             }
             128 + signal
         }
-        ChildEvent::Started { .. } | ChildEvent::Unstarted(_) => unreachable!("not an exit event"),
+        ChildEvent::Started { .. } | ChildEvent::Unstarted(_) | ChildEvent::Stopped(_) => {
+            unreachable!("not an exit event")
+        }
     };
     // SAFETY: `_exit` has no preconditions. The parent's exit handlers must not run and its buffers must not be
     // flushed.

@@ -1,10 +1,11 @@
 //! The messages between a core and the supervisor. Each packet holds one message, whose first byte is its type.
 //!
-//! Both ends use the same protocol version: either they run the same binary, or a hot upgrade has compared their
-//! versions ([`PROTOCOL`](crate::PROTOCOL)). The parsers still return `None` for malformed input instead of panicking,
+//! The supervisor survives every hot upgrade, so the other end may be from an earlier release with the same
+//! [`PROTOCOL`](crate::PROTOCOL). The bytes of a message therefore never change. The parsers still return `None` for malformed input instead of panicking,
 //! because the supervisor must survive bugs in the program.
 
-use machine::{ChildEvent, ChildId, Command, Instant, Limit, PipeKind, Signal};
+use super::spawn_options;
+use machine::{ChildEvent, ChildId, Command, Instant, Limit, PipeKind, Signal, StopCause};
 use std::time::Duration;
 
 /// The error text of an `Unstarted` report is truncated to this many bytes.
@@ -19,6 +20,9 @@ const KILLED: u8 = 6;
 const ADOPT: u8 = 7;
 const ADD_CLIENT: u8 = 8;
 const LEASE: u8 = 9;
+// Only the clients of children with a memory limit or a lease receive these two, and they have no hot upgrades.
+const OUT_OF_MEMORY: u8 = 10;
+const LEASE_EXPIRED: u8 = 11;
 
 /// The order in which the descriptors of a child's pipes are attached to a packet.
 pub(super) const PIPE_KINDS: [PipeKind; 3] = [PipeKind::Input, PipeKind::Output, PipeKind::Error];
@@ -65,6 +69,7 @@ pub(super) fn signal_number(signal: Signal) -> i32 {
 }
 
 pub(super) fn write_spawn(child: ChildId, command: &Command) -> Vec<u8> {
+    let command = spawn_options::pack(command);
     let mut bytes = begin(SPAWN, child);
     put_text(&mut bytes, &command.program);
     put_count(&mut bytes, command.args.len());
@@ -114,7 +119,7 @@ pub(super) fn read_request(bytes: &[u8]) -> Option<Request> {
     let kind = reader.read_u8()?;
     let child = ChildId(reader.read_u64()?);
     let request = match kind {
-        SPAWN => Request::Spawn(child, reader.read_command()?),
+        SPAWN => Request::Spawn(child, spawn_options::unpack(reader.read_command()?)?),
         SIGNAL => Request::Signal(child, reader.read_i32()?),
         ADOPT => Request::Adopt(child),
         ADD_CLIENT => Request::AddClient,
@@ -131,11 +136,11 @@ pub(super) fn write_report(report: &Report) -> Vec<u8> {
             bytes.push(pipes_to_bits(&report.pipes));
             bytes
         }
-        ChildEvent::Unstarted(sentence) => {
-            let mut bytes = begin(UNSTARTED, report.child);
-            put_text(&mut bytes, &sentence[..sentence.floor_char_boundary(SENTENCE_MAX)]);
-            bytes
+        ChildEvent::Unstarted(sentence) => with_sentence(UNSTARTED, report.child, sentence),
+        ChildEvent::Stopped(StopCause::OutOfMemory(usage)) => {
+            with_sentence(OUT_OF_MEMORY, report.child, usage)
         }
+        ChildEvent::Stopped(StopCause::LeaseExpired) => begin(LEASE_EXPIRED, report.child),
         ChildEvent::Exited(status) => with_number(EXITED, report.child, *status),
         ChildEvent::Killed(signal) => with_number(KILLED, report.child, *signal),
     }
@@ -153,6 +158,8 @@ pub(super) fn read_report(bytes: &[u8]) -> Option<Report> {
             ChildEvent::Started { pid }
         }
         UNSTARTED => ChildEvent::Unstarted(reader.read_str()?),
+        OUT_OF_MEMORY => ChildEvent::Stopped(StopCause::OutOfMemory(reader.read_str()?)),
+        LEASE_EXPIRED => ChildEvent::Stopped(StopCause::LeaseExpired),
         EXITED => ChildEvent::Exited(reader.read_i32()?),
         KILLED => ChildEvent::Killed(reader.read_i32()?),
         _ => return None,
@@ -168,6 +175,12 @@ fn begin(kind: u8, child: ChildId) -> Vec<u8> {
 
 fn with_number(kind: u8, child: ChildId, number: i32) -> Vec<u8> {
     [&begin(kind, child)[..], &number.to_le_bytes()].concat()
+}
+
+fn with_sentence(kind: u8, child: ChildId, sentence: &str) -> Vec<u8> {
+    let mut bytes = begin(kind, child);
+    put_text(&mut bytes, &sentence[..sentence.floor_char_boundary(SENTENCE_MAX)]);
+    bytes
 }
 
 /// Writes a count as four bytes. A count above `u32::MAX` is clamped, which is harmless because such a message is too
@@ -301,6 +314,7 @@ mod tests {
                 Limit::ResidentMemory(1 << 30),
                 Limit::StandardError,
             ],
+            ..Command::default()
         }
     }
 
@@ -314,6 +328,8 @@ mod tests {
                 pipes: vec![PipeKind::Input, PipeKind::Error],
             },
             plain(ChildEvent::Unstarted("no such file".into())),
+            plain(ChildEvent::Stopped(StopCause::OutOfMemory("used 9 MiB".into()))),
+            plain(ChildEvent::Stopped(StopCause::LeaseExpired)),
             plain(ChildEvent::Exited(255)),
             plain(ChildEvent::Killed(9)),
         ]

@@ -6,14 +6,13 @@ use super::accounts::{Account, own_user};
 use super::descriptors;
 use super::exec::Exec;
 use super::isolation::{
-    Isolation, chown_pipes, is_file, prepare_folder, remove_folder, world_accessible_path, write_files,
+    Isolation, chown_pipes, prepare_folder, remove_folder, world_accessible_path, write_files,
 };
 use super::memory::MemoryLimit;
 use super::process_tree;
 use crate::driver;
 use crate::syscall::{check, limit_of};
-use machine::child_options::{self, DIRECTORY, DISCARD, NEEDS_RESTART, OUTPUT, PREPARED, USER};
-use machine::{ChildId, Command, Limit, PipeKind};
+use machine::{ChildId, Command, Limit, PipeKind, PrivateDirectory};
 use std::ffi::{CString, OsString};
 use std::io::{self, PipeReader};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -75,18 +74,13 @@ pub(super) struct Child {
 /// Starts a child. On failure, returns the error text for `Unstarted`. The call blocks until the fork and exec are
 /// done, which takes about half a millisecond.
 pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults) -> Result<Child, String> {
-    if let (Some(_), Some(dir)) = (child_options::get(command, DISCARD), command.dir.as_deref()) {
+    if let (PrivateDirectory::Discard, Some(dir)) = (command.sandbox.directory, command.dir.as_deref()) {
         remove_folder(Path::new(dir));
         return Err(format!("{dir} has been discarded"));
     }
-    let unwrapped = child_options::get(command, USER)
-        .filter(|_| *command.program == *NEEDS_RESTART)
-        .and(command.args.split_first())
-        .map(|(program, args)| Command { program: program.clone(), args: args.to_vec(), ..command.clone() });
-    let command = unwrapped.as_ref().unwrap_or(command);
     // Check the directory first. Otherwise a missing directory would produce the same error as a missing program.
     let is_temporary =
-        command.limits.contains(&Limit::Isolated) && child_options::get(command, PREPARED).is_none();
+        command.limits.contains(&Limit::Isolated) && command.sandbox.directory == PrivateDirectory::Temporary;
     if let Some(dir) = command.dir.as_deref().filter(|_| !is_temporary)
         && !Path::new(dir).is_dir()
     {
@@ -106,7 +100,7 @@ pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults
             own.as_deref().map(remove_folder);
             let is_closed = has_own_user && error.kind() == io::ErrorKind::PermissionDenied;
             let why = if is_closed { "; it runs as a separate user, which lacks permission" } else { "" };
-            let user = child_options::get(command, USER).map(|name| format!(" as the user {name}"));
+            let user = user_name(command).map(|name| format!(" as the user {name}"));
             let advice = match error.raw_os_error().filter(|_| user.is_some()) {
                 Some(libc::EPERM) => {
                     "; changing users needs root, or the capabilities CAP_SETUID, CAP_SETGID and CAP_KILL"
@@ -119,6 +113,10 @@ pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults
             Err(format!("cannot start {}{}: {error}{advice}", command.program, user.unwrap_or_default()))
         }
     }
+}
+
+fn user_name(command: &Command) -> Option<&str> {
+    command.user.as_ref().map(|user| &*user.name)
 }
 
 /// A child's working directory, user and sandbox.
@@ -136,18 +134,18 @@ impl Place {
         let dir = command.dir.as_deref().map(PathBuf::from);
         let is_isolated = command.limits.contains(&Limit::Isolated);
         let find = if is_isolated && own_user() == 0 { Account::find_any } else { Account::find };
-        let account = child_options::get(command, USER).map(find).transpose();
+        let account = user_name(command).map(find).transpose();
         let account = account.map_err(|error| format!("cannot start {}: {error}", command.program))?;
         if !is_isolated {
             return Ok(Self { dir, user: None, account, isolation: None });
         }
         let isolation = Some(defaults.isolation.clone());
-        if let (Some(owner), Some(own)) = (child_options::get(command, PREPARED), &dir) {
-            let user = owner.parse().ok().filter(|user| defaults.isolation.prepared_users().contains(user));
+        if let (PrivateDirectory::Prepared { owner }, Some(own)) = (command.sandbox.directory, &dir) {
+            let user = owner.filter(|user| defaults.isolation.prepared_users().contains(user));
             if user.is_some() != defaults.isolation.has_users() || own.is_symlink() || account.is_some() {
                 return Err(format!("{} has not been prepared for a child", own.display()));
             }
-            write_files(own, &command.env, user)
+            write_files(own, &command.sandbox.files, user)
                 .map_err(|error| format!("cannot write the program to {}: {error}", own.display()))?;
             return Ok(Self { dir, user, account, isolation });
         }
@@ -155,7 +153,7 @@ impl Place {
         defaults.isolated = defaults.isolated.wrapping_add(1);
         let owner = user.or(account.as_ref().map(|account| account.user).filter(|_| own_user() == 0));
         let above = dir.unwrap_or_else(std::env::temp_dir);
-        let own = prepare_folder(&above, id.0, &command.env, owner)
+        let own = prepare_folder(&above, id.0, &command.sandbox.files, owner)
             .map_err(|error| format!("cannot create a working directory in {}: {error}", above.display()))?;
         Ok(Self { dir: Some(own), user, account, isolation })
     }
@@ -174,7 +172,7 @@ fn prepare(
     if defaults.own_program.as_deref() == Some(Path::new(&*command.program)) {
         prepared.envs(std::env::var_os(driver::VARIABLE).map(|choice| (driver::VARIABLE, choice)));
     }
-    let user = child_options::get(command, USER);
+    let user = user_name(command);
     let has_tree = place.isolation.is_some();
     if let Some(dir) = place.dir.as_ref().filter(|_| user.is_none() || has_tree) {
         prepared.current_dir(dir);
@@ -188,9 +186,8 @@ fn prepare(
     if let Some((name, account)) = user.zip(place.account.as_ref()) {
         prepared.env("HOME", &account.home).env("USER", name).env("LOGNAME", name);
     }
-    let variables = command.env.iter().filter(|(name, _)| !is_file(name));
-    prepared.envs(variables.map(|(name, value)| (&**name, &**value)));
-    if has_tree && child_options::get(command, "TMPDIR") == Some("") {
+    prepared.envs(command.env.iter().map(|(name, value)| (&**name, &**value)));
+    if has_tree && command.variable("TMPDIR") == Some("") {
         prepared.env_remove("TMPDIR");
     }
     let stream = |kind| if command.pipes.contains(&kind) { Stdio::piped() } else { Stdio::null() };
@@ -205,7 +202,7 @@ fn prepare(
             prepared.stderr(Stdio::inherit());
         }
     }
-    if let Some(path) = child_options::get(command, OUTPUT).filter(|_| user.is_some()) {
+    if let Some(path) = command.user.as_ref().and_then(|user| user.output.as_deref()) {
         // The FIFO is also opened for reading, so that the child never gets SIGPIPE.
         let fifo = std::fs::File::options().read(true).write(true).open(path)?;
         if !fifo.metadata()?.file_type().is_fifo() {
@@ -214,8 +211,11 @@ fn prepare(
         prepared.stdout(fifo.try_clone()?).stderr(fifo);
     }
     // Only the other user may be able to enter its directory.
-    let directory =
-        child_options::get(command, DIRECTORY).or(user.filter(|_| !has_tree).and(command.dir.as_deref()));
+    let directory = command
+        .sandbox
+        .working_directory
+        .as_deref()
+        .or(user.filter(|_| !has_tree).and(command.dir.as_deref()));
     let directory = directory.map(|path| expand(path, &prepared)).transpose()?;
     let group = memory.map_or(Ok(None), MemoryLimit::open_group)?;
     let limits = limits_for(command, defaults)?;
@@ -256,9 +256,9 @@ fn prepare(
 /// supervisor has written to the child's private directory. If the child starts in a different directory, such an
 /// argument is replaced with the file's absolute path.
 fn argument(word: &str, command: &Command, place: &Place) -> OsString {
-    let is_written = |name: &str| command.env.iter().any(|(entry, _)| entry.strip_prefix('=') == Some(name));
+    let is_written = |name: &str| command.sandbox.files.iter().any(|(file, _)| **file == *name);
     match (word.strip_prefix("./"), &place.dir) {
-        (Some(name), Some(dir)) if is_written(name) && child_options::get(command, DIRECTORY).is_some() => {
+        (Some(name), Some(dir)) if is_written(name) && command.sandbox.working_directory.is_some() => {
             dir.join(name).into()
         }
         _ => word.into(),

@@ -4,7 +4,6 @@ use crate::lifecycle::fatal::ExitError;
 use std::fmt::{self, Display};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
 /// The reason why a log cannot be read.
 #[derive(Clone, Debug)]
@@ -56,17 +55,6 @@ impl From<LogError> for ExitError {
             LogError::Other(error) => error,
         }
     }
-}
-
-static ADVISE: OnceLock<fn(LogError) -> ExitError> = OnceLock::new();
-
-/// Lets `advise` word the error of each run of this process whose recovery fails. Later calls have no effect.
-pub fn set_recovery_advice(advise: fn(LogError) -> ExitError) {
-    ADVISE.get_or_init(|| advise);
-}
-
-pub(crate) fn failed_recovery(error: LogError) -> ExitError {
-    ADVISE.get().copied().unwrap_or(ExitError::from)(error)
 }
 
 pub(super) fn damaged(path: &Path, problem: impl Display) -> LogError {

@@ -1,14 +1,14 @@
 //! Tests host name lookups through the system's resolver.
 
 use crate::run_alone;
-use machine::{ConnId, Context, Input, Service, Ticket};
+use machine::{ConnId, Context, Input, LookupError, Service, Ticket};
 use reactor::RuntimeConfig;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// Collects the lookups' results by ticket.
 #[derive(Default)]
-struct Asker(BTreeMap<u64, Result<Vec<IpAddr>, Box<str>>>);
+struct Asker(BTreeMap<u64, Result<Vec<IpAddr>, LookupError>>);
 
 impl Service for Asker {
     type Config = ();
@@ -27,7 +27,7 @@ impl Service for Asker {
     fn on_resolved(
         &mut self,
         ticket: Ticket,
-        found: Result<Vec<IpAddr>, Box<str>>,
+        found: Result<Vec<IpAddr>, LookupError>,
         cx: &mut impl Context<Message = ()>,
     ) {
         self.0.insert(ticket.0, found);
@@ -48,5 +48,5 @@ fn lookup_returns_addresses_or_an_error() {
     assert!(!local.is_empty() && local.iter().all(IpAddr::is_loopback), "{local:?}");
     assert!(local.is_sorted_by_key(IpAddr::is_ipv6), "{local:?}");
     assert_eq!(answers[&2], Ok(vec!["::1".parse().unwrap()]));
-    assert!(answers[&3].as_ref().is_err_and(|why| !why.is_empty()), "{answers:?}");
+    assert!(answers[&3].as_ref().is_err_and(|why| !why.message.is_empty()), "{answers:?}");
 }

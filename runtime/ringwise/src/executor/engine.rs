@@ -18,7 +18,7 @@ use super::tasks::Tasks;
 use super::udp::UdpSockets;
 use super::user::User;
 use machine::id::Key;
-use machine::{Context, Instant, RuntimeRequests, TimerId, catch_panic};
+use machine::{Context, Instant, RuntimeRequests, RuntimeStatus as _, TimerId, catch_panic};
 use std::time::Duration;
 
 /// When a turn has used its [`Budget`], a timer continues the remaining work after this delay. The delay must not be zero, because the timer
@@ -61,7 +61,7 @@ impl Executor {
         if let Some(bytes) = setup.buffer_budget {
             cx.runtime_requests().set_buffer_budget(bytes);
         }
-        let core = LocalCore::new(setup.process.clone(), cx.timer_waker(THREAD_TIMER), cx);
+        let core = LocalCore::new(setup.process.clone(), cx.runtime_status().timer_waker(THREAD_TIMER), cx);
         Self {
             tasks: Tasks::new(core.run_queue.clone()),
             sockets: Sockets::new(

@@ -6,8 +6,8 @@ use machine::file_io::FileReply;
 use machine::task_sockets::SocketEvent;
 use machine::udp::{UdpEvent, UdpId};
 use machine::{
-    ConnId, Context, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics, Opened,
-    Parcel, Service, Ticket, TimerId,
+    ConnId, Context, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, LookupError, Metrics,
+    Opened, Parcel, Service, Ticket, TimerId,
 };
 use std::io;
 use std::net::IpAddr;
@@ -69,7 +69,12 @@ impl Service for TaskService {
         self.executor.advance(&mut (), cx);
     }
 
-    fn on_resolved(&mut self, ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>, cx: &mut impl Context) {
+    fn on_resolved(
+        &mut self,
+        ticket: Ticket,
+        found: Result<Vec<IpAddr>, LookupError>,
+        cx: &mut impl Context,
+    ) {
         self.executor.sockets.on_resolved(ticket, found);
         self.executor.advance(&mut (), cx);
     }

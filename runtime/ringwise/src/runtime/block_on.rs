@@ -4,7 +4,7 @@ use super::Runtime;
 use super::tasks::die_if_interrupted;
 use crate::executor::{LocalCore, Program, join_handle, main_task};
 use machine::Service;
-use reactor::{ExitError, Signals, fatal};
+use reactor::{ExitError, Owner, Signals, fatal};
 use std::panic::resume_unwind;
 
 /// The service that runs a plain future. With the feature `http`, it is an app without routes, so that every task can use `app::Core`.
@@ -37,7 +37,9 @@ impl<C> Runtime<C> {
             let is_alone = !self.settings.config.starts_tasks();
             main_task::set(self.settings.config.setup(), main, is_alone);
             let name = self.name.unwrap_or(kind);
-            self.run_tasks(name, |settings| reactor::run_here::<T>(signals.clone(), settings))
+            self.run_tasks(name, |settings| {
+                reactor::run_for::<T, ()>(Owner::BlockOn(signals.clone()), settings, drop).map(drop)
+            })
         });
         match handle.take_result() {
             Some(Ok(output)) => ended.map(|()| output),

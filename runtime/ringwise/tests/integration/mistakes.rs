@@ -41,14 +41,7 @@ impl Service for Mistaken {
             Mistake::Snapshot => cx.write_snapshot(b"a"),
             Mistake::Blob => cx.blob_store(BlobRequest::List),
             Mistake::Child => {
-                cx.spawn(Command {
-                    program: "true".into(),
-                    args: vec![],
-                    env: vec![],
-                    dir: None,
-                    pipes: vec![],
-                    limits: vec![],
-                });
+                cx.spawn(Command { program: "true".into(), ..Command::default() });
             }
             Mistake::ListenTls => _ = cx.listen_tls(SocketAddr::from(([127, 0, 0, 1], 0))),
             Mistake::DialTls(to) => {

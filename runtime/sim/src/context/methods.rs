@@ -9,7 +9,7 @@ use core::time::Duration;
 use machine::blob::BLOB_MIN;
 use machine::buffer_budget::Buffers as _;
 use machine::direct_io::ReadMode;
-use machine::file_io::FileRequest;
+use machine::file_io::{FileRequest, KnownFiles};
 use machine::forward::ForwardedCall;
 use machine::message::Message;
 use machine::shortage::ReserveRequest;
@@ -22,8 +22,11 @@ use machine::{
 };
 use std::fs::File;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
+
+impl<M> machine::context::Sealed for SimContext<M> {}
 
 impl<M: Message> Context for SimContext<M> {
     type Message = M;
@@ -93,10 +96,6 @@ impl<M: Message> Context for SimContext<M> {
 
     fn user(&self, conn: ConnId) -> User {
         self.conns.get(conn.0).and_then(|found| found.user).unwrap_or(User::Own)
-    }
-
-    fn sent_bytes(&self) -> u64 {
-        self.sent_bytes
     }
 
     fn writable_bytes(&self, conn: ConnId) -> usize {
@@ -212,24 +211,10 @@ impl<M: Message> Context for SimContext<M> {
         self.conns.get(conn.0)?.tls_session.as_deref().cloned()
     }
 
-    fn dial(&mut self, dial: Dial) -> ConnId {
-        let conn = ConnId(self.conns.insert(Conn { dial_tls: dial.tls.clone(), ..Conn::default() }));
-        self.requests.push(Request::Dial(conn, dial));
-        conn
-    }
-
     fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId {
-        let conn = self.dial(dial);
+        let conn = Context::dial(self, dial);
         self.conn(conn).expect("it was just added").dial_protocol = Some(protocol.into());
         conn
-    }
-
-    fn resolve(&mut self, ticket: Ticket, host: &str) {
-        self.requests.push(Request::Resolve(ticket, host.into()));
-    }
-
-    fn listen(&mut self, at: impl Into<Address>) -> ListenerId {
-        self.request_listener(at.into(), false)
     }
 
     #[inline]
@@ -250,10 +235,6 @@ impl<M: Message> Context for SimContext<M> {
         self.accepting_cores = cores;
     }
 
-    fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId {
-        self.request_listener(at.into(), true)
-    }
-
     fn send_parts(&mut self, to: Peer, message: &M, blob: Option<Blob>) {
         self.fanout += 1;
         let parcel = MessageBytes::new(message, blob);
@@ -264,15 +245,6 @@ impl<M: Message> Context for SimContext<M> {
                 self.sends.push((node, core, parcel));
             }
         }
-    }
-
-    fn set_node_address(&mut self, node: NodeId, address: Option<Address>) {
-        let is_changed = if address.is_some() {
-            self.removed_nodes.remove(&node)
-        } else {
-            self.removed_nodes.insert(node)
-        };
-        self.requests.extend(is_changed.then_some(Request::NodeAddress(node)));
     }
 
     fn send_parcel(&mut self, core: CoreId, parcel: Parcel) {
@@ -293,114 +265,12 @@ impl<M: Message> Context for SimContext<M> {
         Some(self.shard_info)
     }
 
-    fn forward_call(&mut self, call: ForwardedCall) {
-        let owner = call.conn.core(self.shard_info.cores);
-        self.enter_lane(owner, MessageBytes { call: Some(call), ..MessageBytes::default() });
-    }
-
-    fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> {
-        self.forwarded_call.take_if(|call| is_own(call.conn))
-    }
-
     fn core_queue_free(&self, core: CoreId) -> usize {
         self.limits.lane_high.saturating_sub(self.lane_waiting[core.index()])
     }
 
-    fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>) {
-        self.deadlines.set(timer, at.into());
-    }
-
-    fn append_record(&mut self, record: &[u8]) -> LogPosition {
-        self.log.append(record)
-    }
-
-    fn is_snapshot_needed(&self) -> bool {
-        self.log.needs_snapshot
-    }
-
-    fn write_snapshot(&mut self, part: &[u8]) {
-        self.log.save(part);
-    }
-
-    fn snapshot_bytes_free(&self) -> usize {
-        self.log.save_room()
-    }
-
-    fn commit_snapshot(&mut self, upto: LogPosition) {
-        self.log.saved(upto);
-    }
-
-    fn abort_snapshot(&mut self) {
-        self.log.unsave();
-    }
-
-    fn blob_store(&mut self, request: BlobRequest) {
-        self.requests.push(Request::BlobStore(request));
-    }
-
-    fn run_blocking(&mut self, ticket: Ticket, work: Work) {
-        self.pending_work += 1;
-        self.requests.push(Request::Work(ticket, work));
-    }
-
-    fn pending_work(&self) -> usize {
-        self.pending_work
-    }
-
-    fn timer_waker(&self, timer: TimerId) -> Waker {
-        let request = WokenTimer { shard: self.shard_info, generation: self.process.generation, timer };
-        Arc::new(TimerWaker { request, queue: self.process.woken_timers.clone() }).into()
-    }
-
-    fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
-        self.requests.push(Request::RefuseWork(ticket, result));
-    }
-
-    fn spawn(&mut self, command: Command) -> ChildId {
-        let child =
-            ChildId(self.children * u64::from(self.shard_info.cores) + u64::from(self.shard_info.core.0));
-        self.children += 1;
-        self.requests.push(Request::Spawn(child, command));
-        child
-    }
-
-    fn signal(&mut self, child: ChildId, signal: Signal) {
-        self.requests.push(Request::Signal(child, signal));
-    }
-
-    fn lease_children(&mut self, until: Instant) {
-        self.child_lease = until;
-    }
-
-    /// Does nothing, because the simulator has no hot upgrades.
-    fn adopt(&mut self, _: ChildId) {}
-
-    fn export_state(&mut self, _: &[u8]) {}
-
-    /// Only the test knows the new configuration, so the request waits for `Simulation::reload`.
-    fn reload_config(&mut self) {
-        self.wants_reload = true;
-    }
-
-    fn is_reload_pending(&self) -> bool {
-        self.wants_reload
-            || self.reports.iter().any(|report| matches!(report, CoreReport::Reload { is_requested: true }))
-    }
-
-    fn collect_metrics(&mut self, ticket: Ticket) {
-        self.requests.push(Request::Gather(ticket, self.shard_info.cores));
-    }
-
     fn shutdown_complete(&mut self) {
         self.drained = true;
-    }
-
-    fn fail(&mut self, why: &str) {
-        self.requests.push(Request::Fail(why.to_owned()));
-    }
-
-    fn restart(&mut self, _: &str) {
-        self.requests.push(Request::Restart);
     }
 }
 
@@ -420,19 +290,19 @@ impl<M: Message> RuntimeRequests for &mut SimContext<M> {
     }
 
     fn listen_for_nodes(self, at: impl Into<Address>) -> ListenerId {
-        let listener = self.listen(at);
+        let listener = self.request_listener(at.into(), false);
         self.node_listeners.push(listener);
         listener
     }
 
     fn listen_through_first_core(self, at: SocketAddr) -> ListenerId {
-        let listener = self.listen(at);
+        let listener = self.request_listener(at.into(), false);
         self.delegated_listeners.push(listener);
         listener
     }
 
     fn append_record_parts(self, parts: &[&[u8]]) -> LogPosition {
-        self.append_record(&parts.concat())
+        self.log.append(&parts.concat())
     }
 
     fn write_log(self) -> LogPosition {
@@ -457,6 +327,113 @@ impl<M: Message> RuntimeRequests for &mut SimContext<M> {
     fn begin_shutdown(self) {
         self.requests.extend((!self.draining).then_some(Request::ShutDown));
     }
+
+    fn dial(self, dial: Dial) -> ConnId {
+        let conn = ConnId(self.conns.insert(Conn { dial_tls: dial.tls.clone(), ..Conn::default() }));
+        self.requests.push(Request::Dial(conn, dial));
+        conn
+    }
+
+    fn resolve(self, ticket: Ticket, host: &str) {
+        self.requests.push(Request::Resolve(ticket, host.into()));
+    }
+
+    fn listen(self, at: impl Into<Address>) -> ListenerId {
+        self.request_listener(at.into(), false)
+    }
+
+    fn listen_tls(self, at: impl Into<Address>) -> ListenerId {
+        self.request_listener(at.into(), true)
+    }
+
+    fn set_node_address(self, node: NodeId, address: Option<Address>) {
+        let is_changed = if address.is_some() {
+            self.removed_nodes.remove(&node)
+        } else {
+            self.removed_nodes.insert(node)
+        };
+        self.requests.extend(is_changed.then_some(Request::NodeAddress(node)));
+    }
+
+    fn set_timer_at(self, timer: TimerId, at: impl Into<Option<Instant>>) {
+        self.deadlines.set(timer, at.into());
+    }
+
+    fn append_record(self, record: &[u8]) -> LogPosition {
+        self.log.append(record)
+    }
+
+    fn write_snapshot(self, part: &[u8]) {
+        self.log.save(part);
+    }
+
+    fn commit_snapshot(self, upto: LogPosition) {
+        self.log.saved(upto);
+    }
+
+    fn abort_snapshot(self) {
+        self.log.unsave();
+    }
+
+    fn blob_store(self, request: BlobRequest) {
+        self.requests.push(Request::BlobStore(request));
+    }
+
+    fn run_blocking(self, ticket: Ticket, work: Work) {
+        self.pending_work += 1;
+        self.requests.push(Request::Work(ticket, work));
+    }
+
+    fn spawn(self, command: Command) -> ChildId {
+        let child =
+            ChildId(self.children * u64::from(self.shard_info.cores) + u64::from(self.shard_info.core.0));
+        self.children += 1;
+        self.requests.push(Request::Spawn(child, command));
+        child
+    }
+
+    fn signal(self, child: ChildId, signal: Signal) {
+        self.requests.push(Request::Signal(child, signal));
+    }
+
+    /// Does nothing, because the simulator has no hot upgrades.
+    fn adopt(self, _: ChildId) {}
+
+    fn export_state(self, _: &[u8]) {}
+
+    /// Only the test knows the new configuration, so the request waits for `Simulation::reload`.
+    fn reload_config(self) {
+        self.wants_reload = true;
+    }
+
+    fn collect_metrics(self, ticket: Ticket) {
+        self.requests.push(Request::Gather(ticket, self.shard_info.cores));
+    }
+
+    fn fail(self, why: &str) {
+        self.requests.push(Request::Fail(why.to_owned()));
+    }
+
+    fn restart(self, _: &str) {
+        self.requests.push(Request::Restart);
+    }
+
+    fn forward_call(self, call: ForwardedCall) {
+        let owner = call.conn.core(self.shard_info.cores);
+        self.enter_lane(owner, MessageBytes { call: Some(call), ..MessageBytes::default() });
+    }
+
+    fn take_forwarded_call(self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall> {
+        self.forwarded_call.take_if(|call| is_own(call.conn))
+    }
+
+    fn refuse_work(self, ticket: Ticket, result: Parcel) {
+        self.requests.push(Request::RefuseWork(ticket, result));
+    }
+
+    fn lease_children(self, until: Instant) {
+        self.child_lease = until;
+    }
 }
 
 impl<M> RuntimeStatus for &SimContext<M> {
@@ -472,7 +449,37 @@ impl<M> RuntimeStatus for &SimContext<M> {
         Some(self.idle_cpu_time)
     }
 
+    fn known_files(self) -> Option<Rc<dyn KnownFiles>> {
+        None
+    }
+
     fn varies_order(self) -> bool {
         self.process.checks.varies_order
+    }
+
+    fn sent_bytes(self) -> u64 {
+        self.sent_bytes
+    }
+
+    fn is_snapshot_needed(self) -> bool {
+        self.log.needs_snapshot
+    }
+
+    fn snapshot_bytes_free(self) -> usize {
+        self.log.save_room()
+    }
+
+    fn pending_work(self) -> usize {
+        self.pending_work
+    }
+
+    fn timer_waker(self, timer: TimerId) -> Waker {
+        let request = WokenTimer { shard: self.shard_info, generation: self.process.generation, timer };
+        Arc::new(TimerWaker { request, queue: self.process.woken_timers.clone() }).into()
+    }
+
+    fn is_reload_pending(self) -> bool {
+        self.wants_reload
+            || self.reports.iter().any(|report| matches!(report, CoreReport::Reload { is_requested: true }))
     }
 }

@@ -7,11 +7,10 @@ use crate::children::{Child, ChildScript, Fate, Process, Stage};
 use crate::context::{CoreReport, Ends};
 use crate::net::{Owner, Wire};
 use core::time::Duration;
-use machine::child_options::{LEASE_EXPIRED, lease_extension, lease_grace};
 use machine::id::Key;
 use machine::{
-    ChildEvent, ChildId, Command, ConnId, CoreId, DisconnectReason, NodeId, Opened, PipeKind, Rng, Service,
-    Signal,
+    ChildEvent, ChildId, ChildLease, Command, ConnId, CoreId, DisconnectReason, NodeId, Opened, PipeKind,
+    Rng, Service, Signal, StopCause,
 };
 
 /// The capacity of a kernel pipe in bytes.
@@ -86,16 +85,16 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Sends SIGTERM to a child whose lease (see `Context::lease_children`) has expired, and SIGKILL after the child's grace period. The
+    /// Sends SIGTERM to a child whose lease (see `RuntimeRequests::lease_children`) has expired, and SIGKILL after the child's grace period. The
     /// signals are sent even while the node is paused, because the real supervisor is a separate process.
     pub(super) fn check_child_lease(&mut self, node: NodeId, child: ChildId) {
         let found = &mut self.nodes[usize::from(node.0)];
         let Some(leased) = found.children.get_mut(&child) else { return };
-        let Some(grace) = lease_grace(&leased.command) else { return };
+        let Some(ChildLease { grace, extension }) = leased.command.lease else { return };
         if leased.has_lost_lease {
             return self.signal(node, child, Signal::Kill);
         }
-        let until = found.cores[leased.core.index()].context.child_lease + lease_extension(&leased.command);
+        let until = found.cores[leased.core.index()].context.child_lease + extension;
         let mut next = found.clock.time_of(until);
         if next <= self.time {
             leased.has_lost_lease = true;
@@ -211,7 +210,7 @@ impl<S: Service> Simulation<S> {
     pub(super) fn child_dies(&mut self, node: NodeId, child: ChildId) {
         let Some(found) = self.node_mut(node).children.remove(&child) else { return };
         let outcome = match found.fate {
-            _ if found.has_lost_lease => ChildEvent::Unstarted(LEASE_EXPIRED.into()),
+            _ if found.has_lost_lease => ChildEvent::Stopped(StopCause::LeaseExpired),
             Fate::Exits(status) => ChildEvent::Exited(status),
             Fate::Killed(signal) => ChildEvent::Killed(signal),
             Fate::Lives => return,

@@ -139,6 +139,7 @@ impl<S: Service> Simulation<S> {
         let (name, detail) = match &event {
             ChildEvent::Started { pid } => ("on_child started", u64::from(*pid)),
             ChildEvent::Unstarted(_) => ("on_child unstarted", 0),
+            ChildEvent::Stopped(_) => ("on_child stopped", 0),
             ChildEvent::Exited(status) => ("on_child exited", *status as u64),
             ChildEvent::Killed(signal) => ("on_child killed", *signal as u64),
         };

@@ -4,7 +4,7 @@ use super::Simulation;
 use super::events::NodeEvent;
 use crate::context::CoreReport;
 use crate::net::{ip_of, name_of};
-use machine::{CoreId, NodeId, Service, Ticket, distinct_addresses};
+use machine::{CoreId, LookupError, LookupFailure, NodeId, Service, Ticket, distinct_addresses};
 use std::net::IpAddr;
 
 impl<S: Service> Simulation<S> {
@@ -30,7 +30,11 @@ impl<S: Service> Simulation<S> {
         if found.is_empty() {
             found.extend((0..self.setup.nodes).map(NodeId).filter(|node| name_of(*node) == host).map(ip_of));
         }
-        let found = if found.is_empty() { Err("name or service not known".into()) } else { Ok(found) };
+        let found = if found.is_empty() {
+            Err(LookupError::new(LookupFailure::Denial, "name or service not known"))
+        } else {
+            Ok(found)
+        };
         self.core_mut(node, core).context.reports.push_back(CoreReport::Resolved(ticket, found));
         self.wake_soon(node, core);
     }

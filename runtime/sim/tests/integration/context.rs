@@ -88,7 +88,7 @@ fn answer(conn: ConnId, query: &str, cx: &impl Context) -> String {
         "sent?" => cx.sent_bytes().to_string(),
         "busy?" => cx.runtime_status().busy_time().as_micros().to_string(),
         "idle?" => cx.runtime_status().idle_cpu_time().unwrap().as_secs().to_string(),
-        "reloading?" => cx.is_reload_pending().to_string(),
+        "reloading?" => cx.runtime_status().is_reload_pending().to_string(),
         other => panic!("unknown command {other}"),
     }
 }
@@ -109,7 +109,7 @@ impl Service for Probe {
             events: Vec::new(),
             blobs: Vec::new(),
             sent_bytes: 0,
-            waker: cx.timer_waker(TimerId(7)),
+            waker: cx.runtime_status().timer_waker(TimerId(7)),
         }
     }
 

@@ -1,6 +1,6 @@
 //! A host name resolves to its current addresses, without duplicates and with IPv4 first. An unknown name fails.
 
-use machine::{ConnId, Context, CoreId, Input, NodeId, Service, Ticket, TimerId};
+use machine::{ConnId, Context, CoreId, Input, LookupError, NodeId, Service, Ticket, TimerId};
 use sim::{Faults, Setup, Simulation, for_seeds};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -31,7 +31,7 @@ impl Service for Resolver {
     fn on_resolved(
         &mut self,
         ticket: Ticket,
-        found: Result<Vec<IpAddr>, Box<str>>,
+        found: Result<Vec<IpAddr>, LookupError>,
         _: &mut impl Context<Message = ()>,
     ) {
         assert!(self.0.insert(ticket.0, found.ok()).is_none(), "a ticket was answered twice");

@@ -104,7 +104,10 @@ impl Service for Pipe {
         match what {
             ChildEvent::Started { .. } => {}
             ChildEvent::Killed(9) => cx.shutdown_complete(),
-            ChildEvent::Unstarted(_) | ChildEvent::Exited(_) | ChildEvent::Killed(_) => {
+            ChildEvent::Unstarted(_)
+            | ChildEvent::Exited(_)
+            | ChildEvent::Killed(_)
+            | ChildEvent::Stopped(_) => {
                 panic!("the child should only end by SIGKILL: {what:?}")
             }
         }

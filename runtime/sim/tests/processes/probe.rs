@@ -221,6 +221,7 @@ impl Service for Probe {
                 self.fact("started", cx);
             }
             ChildEvent::Unstarted(_) => self.fact("unstarted", cx),
+            ChildEvent::Stopped(cause) => self.fact(&format!("stopped: {cause}"), cx),
             ChildEvent::Exited(status) => self.fact(&format!("exited {status}"), cx),
             ChildEvent::Killed(signal) => self.fact(&format!("killed {signal}"), cx),
         }

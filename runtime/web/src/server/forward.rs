@@ -10,7 +10,7 @@ use crate::server::session::Session;
 use crate::server::{HttpServer, TIMER};
 use core::fmt;
 use machine::forward::ForwardedCall;
-use machine::{Blob, ConnId, Context};
+use machine::{Blob, ConnId, Context, RuntimeRequests as _};
 
 /// A call to an [`HttpServer`] method, with owned copies of the arguments.
 pub(crate) enum Call {
@@ -77,7 +77,12 @@ pub(crate) fn forward(conn: ConnId, cx: &mut impl Context, call: impl FnOnce() -
     let is_elsewhere = cx.forwarding_shard().is_some_and(|shard| conn.core(shard.cores) != shard.core);
     if is_elsewhere {
         let call = call();
-        cx.forward_call(ForwardedCall { conn, timer: TIMER, bytes: call.bytes(), call: Box::new(call) });
+        cx.runtime_requests().forward_call(ForwardedCall {
+            conn,
+            timer: TIMER,
+            bytes: call.bytes(),
+            call: Box::new(call),
+        });
     }
     is_elsewhere
 }
@@ -117,7 +122,9 @@ impl<R: Copy> HttpServer<R> {
     /// If the current timer event carries a call that another core forwarded, runs that call. Returns whether there was
     /// such a call.
     pub(crate) fn run_forwarded_call(&mut self, cx: &mut impl Context) -> bool {
-        let Some(forwarded) = cx.take_forwarded_call(&|conn| self.owns(conn)) else { return false };
+        let Some(forwarded) = cx.runtime_requests().take_forwarded_call(&|conn| self.owns(conn)) else {
+            return false;
+        };
         let conn = forwarded.conn;
         match *forwarded.call.downcast().expect("only HTTP servers forward calls to this timer") {
             Call::Respond(id, response) => response.with_response(|response| self.respond(id, response, cx)),

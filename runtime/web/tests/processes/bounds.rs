@@ -1,9 +1,9 @@
 //! Checks invariants that must hold no matter how the input is split or how clients behave: requests are delivered
 //! complete and in order, buffers stay bounded, and ended connections leave no state.
 
-use crate::test_context::{Ended, TestContext};
 use machine::id::Key;
 use machine::{ConnId, DisconnectReason, Input, Instant, Metrics, Seed};
+use sim::recording_context::{Ended, RecordingContext};
 use web::{BodyRule, HttpConfig, HttpEvent, HttpServer, Method, RequestId, Response, Route};
 
 const CONN: ConnId = ConnId(Key { index: 0, generation: 1 });
@@ -42,7 +42,7 @@ fn server() -> HttpServer<To> {
 /// A server with one connection.
 struct Fixture {
     server: HttpServer<To>,
-    cx: TestContext,
+    cx: RecordingContext<()>,
     unread: Vec<u8>,
     later: Vec<RequestId>,
     parts: Vec<u8>,
@@ -52,7 +52,7 @@ impl Fixture {
     fn new() -> Self {
         let mut fixture = Self {
             server: server(),
-            cx: TestContext { room: ROOM, ..TestContext::default() },
+            cx: RecordingContext::with_connection(CONN, ROOM),
             unread: Vec::new(),
             later: Vec::new(),
             parts: Vec::new(),
@@ -89,7 +89,7 @@ impl Fixture {
     }
 
     fn written(&self) -> String {
-        String::from_utf8_lossy(&self.cx.written).into_owned()
+        String::from_utf8_lossy(self.cx.written(CONN)).into_owned()
     }
 }
 
@@ -118,7 +118,7 @@ fn responses_do_not_depend_on_input_splits() {
     let mut fixture = Fixture::new();
     ALL.iter().for_each(|byte| fixture.receive(&[*byte]));
     assert_eq!(fixture.written(), expected, "byte by byte");
-    assert!(fixture.cx.ended.is_some() && fixture.server.is_empty());
+    assert!(fixture.cx.ended(CONN).is_some() && fixture.server.is_empty());
 }
 
 fn paused_body_resumes_with_one_place() {
@@ -130,9 +130,9 @@ fn paused_body_resumes_with_one_place() {
     fixture.receive(b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4\r\n\r\nab");
     fixture.server.pause(CONN);
     fixture.receive(b"cd");
-    assert!(fixture.cx.is_paused);
+    assert!(fixture.cx.paused.contains(&CONN));
     fixture.server.resume(CONN, &mut fixture.cx);
-    assert!(!fixture.cx.is_paused);
+    assert!(!fixture.cx.paused.contains(&CONN));
     fixture.receive(b"");
     assert!(fixture.written().ends_with("abcd"));
 }
@@ -194,11 +194,13 @@ fn slow_listener_is_disconnected() {
         fixture.server.publish(1, "", &large, &mut fixture.cx);
     }
     assert!(
-        fixture.cx.written.len() < ROOM + 2 * large.len(),
+        fixture.cx.written(CONN).len() < ROOM + 2 * large.len(),
         "the output must be bounded: {}",
-        fixture.cx.written.len()
+        fixture.cx.written(CONN).len()
     );
-    assert!(fixture.cx.ended.is_some() && !fixture.server.has_listeners(1) && fixture.server.is_empty());
+    assert!(
+        fixture.cx.ended(CONN).is_some() && !fixture.server.has_listeners(1) && fixture.server.is_empty()
+    );
 }
 
 fn stalled_client_is_paused_and_reset() {
@@ -208,25 +210,25 @@ fn stalled_client_is_paused_and_reset() {
     for _ in 0..50 {
         fixture.receive(&[head.as_bytes(), &body].concat());
     }
-    assert!(fixture.cx.is_paused && fixture.cx.written.len() < ROOM + 2 * body.len());
+    assert!(fixture.cx.paused.contains(&CONN) && fixture.cx.written(CONN).len() < ROOM + 2 * body.len());
     // Fire the server's timer until the connection ends.
     for _ in 0..100 {
-        let Some(timer) = fixture.cx.timer.take() else { break };
+        let Some(timer) = fixture.cx.timers.remove(&web::TIMER) else { break };
         fixture.cx.now = timer;
         assert!(fixture.server.on_timer(web::TIMER, &mut fixture.cx));
     }
-    assert!(fixture.cx.ended == Some(Ended::Aborted) && fixture.server.is_empty());
+    assert!(fixture.cx.ended(CONN) == Some(Ended::Aborted) && fixture.server.is_empty());
 }
 
 fn metrics_are_collected_after_their_request() {
     let mut fixture = Fixture::new();
     let request = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n";
     fixture.receive(request);
-    assert_eq!(fixture.cx.collections, 1);
+    assert_eq!(fixture.cx.collections, [web::TICKET]);
     // Requests that arrive during a collection are answered by the next collection.
     fixture.receive(request);
     fixture.receive(request);
-    assert_eq!(fixture.cx.collections, 1);
+    assert_eq!(fixture.cx.collections, [web::TICKET]);
     let count = |value| {
         let mut metrics = Metrics::new();
         metrics.counter("things_total", "things", value);
@@ -234,12 +236,12 @@ fn metrics_are_collected_after_their_request() {
     };
     fixture.server.on_metrics(web::TICKET, &count(7), &mut fixture.cx);
     assert_eq!(
-        (fixture.cx.collections, fixture.written().matches("things_total{core=\"0\"} 7").count()),
+        (fixture.cx.collections.len(), fixture.written().matches("things_total{core=\"0\"} 7").count()),
         (2, 1)
     );
     fixture.server.on_metrics(web::TICKET, &count(8), &mut fixture.cx);
     assert_eq!(
-        (fixture.cx.collections, fixture.written().matches("things_total{core=\"0\"} 8").count()),
+        (fixture.cx.collections.len(), fixture.written().matches("things_total{core=\"0\"} 8").count()),
         (2, 2)
     );
 }
@@ -250,13 +252,14 @@ fn one_connection_too_many_is_refused() {
         ..HttpConfig::default()
     };
     let mut server: HttpServer<To> = HttpServer::new(config, []);
-    let mut first = TestContext { room: ROOM, ..TestContext::default() };
+    let mut first = RecordingContext::<()>::with_connection(CONN, ROOM);
     server.on_open(CONN, &mut first);
-    let mut second = TestContext { room: ROOM, ..TestContext::default() };
-    server.on_open(ConnId(Key { index: 1, generation: 1 }), &mut second);
-    let written = String::from_utf8_lossy(&second.written).into_owned();
+    let late = ConnId(Key { index: 1, generation: 1 });
+    let mut second = RecordingContext::<()>::with_connection(late, ROOM);
+    server.on_open(late, &mut second);
+    let written = String::from_utf8_lossy(second.written(late)).into_owned();
     assert!(written.starts_with("HTTP/1.1 503 ") && written.contains("\r\nRetry-After: 1\r\n"), "{written}");
-    assert!(second.ended.is_some() && first.ended.is_none() && server.len() == 1);
+    assert!(second.ended(late).is_some() && first.ended(CONN).is_none() && server.len() == 1);
 }
 
 fn a_drained_server_is_empty() {
@@ -264,14 +267,14 @@ fn a_drained_server_is_empty() {
     fixture.receive(b"GET /later HTTP/1.1\r\nHost: x\r\n\r\n");
     fixture.server.drain(&mut fixture.cx);
     assert!(
-        !fixture.server.is_empty() && fixture.cx.ended.is_none(),
+        !fixture.server.is_empty() && fixture.cx.ended(CONN).is_none(),
         "a pending request should keep its connection open"
     );
     answer_later(&mut fixture, 0);
     assert!(fixture.written().contains("\r\nConnection: close\r\n") && fixture.server.is_empty());
     let mut idle = Fixture::new();
     idle.server.drain(&mut idle.cx);
-    assert!(idle.server.is_empty() && idle.cx.ended.is_some());
+    assert!(idle.server.is_empty() && idle.cx.ended(CONN).is_some());
     let mut gone = Fixture::new();
     gone.receive(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n");
     gone.server.on_close(CONN, DisconnectReason::Reset, &mut gone.cx);

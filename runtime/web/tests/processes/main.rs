@@ -18,7 +18,6 @@ mod rows;
 mod server_oracle;
 mod slow;
 mod stand;
-mod test_context;
 
 use libtest_mimic::{Arguments, Trial};
 use machine::NodeId;

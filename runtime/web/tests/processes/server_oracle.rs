@@ -1,9 +1,9 @@
 //! Feeds arbitrary bytes in arbitrary pieces to the HTTP server. The server must not panic, must respond in request order, and must keep no
 //! state for a closed connection.
 
-use crate::test_context::TestContext;
 use machine::id::Key;
 use machine::{ConnId, DisconnectReason, Input, Instant};
+use sim::recording_context::RecordingContext;
 use web::{BodyRule, HttpConfig, HttpEvent, HttpServer, Message, Method, RequestId, Response, Route};
 
 const CONN: ConnId = ConnId(Key { index: 0, generation: 1 });
@@ -21,7 +21,7 @@ enum To {
 
 struct Session {
     server: HttpServer<To>,
-    cx: TestContext,
+    cx: RecordingContext<()>,
     left: Vec<u8>,
     asked: u64,
     /// Requests to be answered later, each with its sequence number on the connection.
@@ -44,7 +44,7 @@ impl Session {
         let config = HttpConfig { limits, host_names, ..HttpConfig::default() };
         let mut session = Self {
             server: HttpServer::new(config, routes),
-            cx: TestContext { room: ROOM, ..TestContext::default() },
+            cx: RecordingContext::with_connection(CONN, ROOM),
             left: Vec::new(),
             asked: 0,
             later: Vec::new(),
@@ -116,7 +116,7 @@ impl Session {
             let last = self.later.len() - 1;
             let chosen = self.later.remove(last);
             self.answer(chosen);
-            if !self.cx.is_paused {
+            if !self.cx.paused.contains(&CONN) {
                 self.receive(b"");
             }
         }
@@ -124,7 +124,7 @@ impl Session {
 
     fn check(mut self) {
         self.answer_deferred();
-        let written = String::from_utf8_lossy(&self.cx.written);
+        let written = String::from_utf8_lossy(self.cx.written(CONN));
         let numbers: Vec<u64> =
             written.split("<ask ").skip(1).filter_map(|rest| rest.split('>').next()?.parse().ok()).collect();
         assert!(
@@ -153,7 +153,7 @@ pub(crate) fn check(bytes: &[u8]) {
         session.receive(piece);
         rest = behind;
     }
-    let half = session.cx.ended.is_none() && bytes.len() % 2 == 1;
+    let half = session.cx.ended(CONN).is_none() && bytes.len() % 2 == 1;
     if half {
         session.server.on_read_closed(CONN, &mut session.cx);
     }

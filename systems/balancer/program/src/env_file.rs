@@ -5,7 +5,7 @@
 
 mod references;
 
-use cli::security::auth::{self, NOT_UTF8, UNDECODED};
+use cli::text::{NOT_UTF8, UNDECODED, decode_values};
 use references::{ESCAPED, Expansion, look_up};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,7 +22,8 @@ type Values<'a> = BTreeMap<&'a str, String>;
 
 pub(super) fn read(path: &Path) -> Result<Variables, String> {
     let bytes = links::read(path, Purpose::Configure, FILE_KIB_MAX).map_err(|error| error.to_string())?;
-    parse(&auth::decode_with_marks(&bytes)?)
+    // Only the parser knows where the comments are, so it refuses the undecoded bytes.
+    parse(&decode_values(&bytes, |_| None)?)
 }
 
 fn parse(text: &str) -> Result<Variables, String> {

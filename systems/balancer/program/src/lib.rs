@@ -163,7 +163,9 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
     plan.reload = Some(Box::new(move || reloader.reload()));
     plan.supervisor = Some(supervisor);
     // A server that takes over the address of a stopped `forward-auth` service must not get to approve requests.
-    reactor::disable_last_addresses();
+    plan.remembers_addresses = false;
+    // The balancer's work runs no interpreter, so the stack size of a core is enough.
+    plan.work.stack_bytes = 2 << 20;
     let gatherer = plan.metrics.clone();
     let ready = move || {
         let ready = format!("READY balancer http={traffic} admin={admin}{tls} pid={}", std::process::id());

@@ -17,8 +17,6 @@ fn main() -> ! {
     allocator::set_purge_delay_ms(10);
     // Buffers are scattered over the heap, so huge pages would add about 20 MB, and another 50 MiB for 1,000 slow clients.
     allocator::use_small_pages(0..512 << 20);
-    // The balancer's work runs no interpreter, so the stack size of a core is enough.
-    reactor::set_work_stack_bytes(2 << 20);
     reactor::fit_default_cores(reactor::MEMORY_PER_CORE);
     if let Some(bytes) = getrlimit(Resource::Data).current {
         reactor::limit_default_cores((bytes / DATA_PER_CORE) as usize, Some("ulimit -d"));

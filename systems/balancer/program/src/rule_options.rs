@@ -8,7 +8,6 @@ use balancer::rules::{
     SharedRules,
 };
 use clap::Args;
-use cli::options::config_text;
 use cli::options::values::one_of;
 use cli::process::logs::{self, Level};
 use reactor::ExitError;
@@ -203,7 +202,7 @@ fn read_page(option: &str, file: &str) -> Result<Box<str>, ExitError> {
         if !metadata.is_file() || metadata.len() > PAGE_KIB_MAX * 1024 {
             return Err(format!("a page must be a regular file of at most {PAGE_KIB_MAX} KiB").into());
         }
-        Ok(config_text::decode(&links::read(file.as_ref(), Purpose::Publish, PAGE_KIB_MAX)?)?)
+        Ok(cli::text::decode(&links::read(file.as_ref(), Purpose::Publish, PAGE_KIB_MAX)?)?)
     };
     read().map(Into::into).map_err(|why| ExitError::misuse(format!("{option} {file}: {why}")))
 }

@@ -21,7 +21,7 @@ struct Exported {
     /// All containers, including those that the old process is still draining.
     containers: Vec<Box<str>>,
     last_id: u32,
-    /// Whether the supervisor is known to support `GROUP_STOP`.
+    /// Whether the supervisor is known to support `Command::stops_group`.
     #[serde(default)]
     stops_groups: bool,
 }

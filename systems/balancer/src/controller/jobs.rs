@@ -41,6 +41,7 @@ impl Pool {
                 ChildEvent::Exited(status) => Err(format!("exited with status {status}")),
                 ChildEvent::Killed(signal) => Err(format!("was ended by signal {signal}")),
                 ChildEvent::Unstarted(why) => Err(format!("could not be started: {why}")),
+                ChildEvent::Stopped(cause) => Err(format!("was stopped: {cause}")),
                 ChildEvent::Started { .. } => return,
             };
             self.registry.forget_all();

@@ -6,8 +6,7 @@ use crate::config::{Driver, Role, Run};
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::ReplicaState;
-use machine::child_options::{GROUP_STOP, NEEDS_RESTART, OUTPUT, USER};
-use machine::{Address, ChildEvent, ChildId, Command, Limit};
+use machine::{Address, ChildEvent, ChildId, Command, Limit, RunAs};
 
 /// The shell's arguments for a command whose output is captured. They are followed by the path of the output FIFO and then by
 /// the command. The shell redirects its output to the FIFO and replaces itself with the command. The FIFO is opened for
@@ -168,16 +167,9 @@ impl Controller {
             env.push(variable.clone());
         }
         let shell = self.shell_for(&env);
-        // Otherwise a stop would silently kill a server as soon as its wrapper has exited.
-        env.push((GROUP_STOP.into(), Box::default()));
         let prefix = match (user, fifo) {
-            (Some(user), _) => {
-                env.push((USER.into(), user.clone()));
-                env.extend(fifo.map(|fifo| (OUTPUT.into(), fifo.into())));
-                vec![NEEDS_RESTART]
-            }
             (None, Some(fifo)) => [shell, &REDIRECTION, &[fifo]].concat(),
-            (None, None) => Vec::new(),
+            (Some(_), _) | (None, None) => Vec::new(),
         };
         let mut words = prefix.into_iter().map(Box::from).chain(command.iter().map(|word| fill(word)));
         Command {
@@ -186,6 +178,9 @@ impl Controller {
             env,
             dir: settings.replica_directory.clone(),
             limits: settings.config.shows_output.then_some(Limit::StandardError).into_iter().collect(),
+            user: user.map(|name| RunAs { name: name.clone(), output: fifo.map(Into::into) }),
+            // Otherwise a stop would silently kill a server as soon as its wrapper has exited.
+            stops_group: true,
             ..Command::default()
         }
     }

@@ -9,6 +9,7 @@ use crate::config::Settings;
 use crate::control::{Requester, error_body};
 use crate::message::Context;
 use crate::replica_id::PoolId;
+use machine::RuntimeStatus as _;
 use std::collections::BTreeSet;
 
 /// The maximum number of requests that wait for a reload. Further requests get status 503.
@@ -54,7 +55,7 @@ impl ReloadQueue {
     /// Returns the waiters of the reload that has just ended, and requests the next reload. A reload that SIGHUP has caused has
     /// no waiters.
     fn finish(&mut self, cx: &mut impl Context) -> Vec<Waiter> {
-        if cx.is_reload_pending() {
+        if cx.runtime_status().is_reload_pending() {
             return Vec::new();
         }
         let finished = self.waiters.drain(..core::mem::take(&mut self.in_progress)).collect();

@@ -6,18 +6,15 @@ use super::multiplexer::Multiplexer;
 use super::stream::{State, is_stream};
 use super::{PRIVATE_PROTOCOL, PROTOCOL};
 use crate::message::Message;
-use machine::forward::ForwardedCall;
 use machine::task_sockets::TaskSockets;
 use machine::{
-    Address, Blob, BlobRequest, ChildId, Command, ConnId, Context, CoreId, Dial, Input, Instant, ListenerId,
-    LogPosition, NodeId, Now, Parcel, Peer, Progress, RuntimeRequests, RuntimeStatus, Seed, ShardInfo,
-    Signal, Ticket, TimerId, TlsRole, TlsSession, User, Work,
+    Address, Blob, ConnId, Context, CoreId, Dial, Input, Instant, Now, Parcel, Peer, Progress,
+    RuntimeRequests, RuntimeStatus, Seed, ShardInfo, TlsRole, TlsSession, User,
 };
 use std::fs::File;
 use std::net::SocketAddr;
 use std::ops::{DerefMut, Range};
 use std::sync::Arc;
-use std::task::Waker;
 
 pub(super) struct LayerContext<'a, C> {
     multiplexer: &'a mut Multiplexer,
@@ -57,6 +54,8 @@ macro_rules! delegate {
         $(#[inline] fn $name(&mut self $(, $argument: $type)*) $(-> $result)? { self.runtime.$name($($argument),*) })*
     };
 }
+
+impl<C> machine::context::Sealed for LayerContext<'_, C> {}
 
 impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
     type Message = Message;
@@ -244,45 +243,15 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn runtime_status(&self) -> impl RuntimeStatus;
         fn shard(&self) -> ShardInfo;
         fn seed(&self) -> Seed;
-        fn sent_bytes(&self) -> u64;
         fn forwarding_shard(&self) -> Option<ShardInfo>;
         fn core_queue_free(&self, core: CoreId) -> usize;
-        fn snapshot_bytes_free(&self) -> usize;
-        fn pending_work(&self) -> usize;
-        fn is_reload_pending(&self) -> bool;
-        fn is_snapshot_needed(&self) -> bool;
-        fn timer_waker(&self, timer: TimerId) -> Waker;
     }
 
     delegate! {
-        fn dial(&mut self, dial: Dial) -> ConnId;
-        fn resolve(&mut self, ticket: Ticket, host: &str);
-        fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
-        fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId;
         fn send_parcel(&mut self, core: CoreId, parcel: Parcel);
-        fn forward_call(&mut self, call: ForwardedCall);
-        fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall>;
-        fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>);
-        fn append_record(&mut self, record: &[u8]) -> LogPosition;
-        fn write_snapshot(&mut self, part: &[u8]);
-        fn commit_snapshot(&mut self, upto: LogPosition);
-        fn abort_snapshot(&mut self);
-        fn blob_store(&mut self, request: BlobRequest);
-        fn run_blocking(&mut self, ticket: Ticket, work: Work);
-        fn refuse_work(&mut self, ticket: Ticket, result: Parcel);
-        fn spawn(&mut self, command: Command) -> ChildId;
-        fn signal(&mut self, child: ChildId, signal: Signal);
-        fn adopt(&mut self, child: ChildId);
-        fn export_state(&mut self, state: &[u8]);
-        fn reload_config(&mut self);
-        fn collect_metrics(&mut self, ticket: Ticket);
         fn set_accepting_cores(&mut self, cores: Range<u16>);
         fn runtime_requests(&mut self) -> impl RuntimeRequests;
         fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_>;
-        fn set_node_address(&mut self, node: NodeId, address: Option<Address>);
         fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel);
-        fn lease_children(&mut self, until: Instant);
-        fn fail(&mut self, why: &str);
-        fn restart(&mut self, why: &str);
     }
 }

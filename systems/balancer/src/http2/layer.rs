@@ -14,8 +14,8 @@ use machine::task_sockets::SocketEvent;
 use machine::udp::{UdpEvent, UdpId};
 use machine::{
     Blob, BlobEvent, ChildEvent, ChildId, ConnId, CoreId, DisconnectReason, EventTiming, Input, Instant,
-    LinkEvent, ListenerId, Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, RuntimeRequests,
-    Service, StorageEvent, Ticket, TimerId,
+    LinkEvent, ListenerId, Listening, LookupError, Metrics, NodeId, Opened, Parcel, Peer, Recovered,
+    RuntimeRequests, Service, StorageEvent, Ticket, TimerId,
 };
 use std::net::IpAddr;
 
@@ -211,7 +211,7 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
         fn on_listen(listener: ListenerId, event: Listening);
         fn on_socket_event(event: SocketEvent);
         fn on_metrics(ticket: Ticket, cores: &[Metrics]);
-        fn on_resolved(ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>);
+        fn on_resolved(ticket: Ticket, found: Result<Vec<IpAddr>, LookupError>);
         fn on_reload_failed(why: &str);
         fn on_upgrade();
         fn on_upgrade_aborted();

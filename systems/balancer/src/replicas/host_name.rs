@@ -7,8 +7,7 @@
 //! of a stopped service to the machine's resolver, and systemd-resolved answers such a name with a failure instead of a denial.
 
 use crate::control::REPLICAS_MAX;
-use machine::Instant;
-use machine::lookup::LookupFailure;
+use machine::{Instant, LookupError, LookupFailure};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -19,14 +18,14 @@ const MISSED_MAX: u32 = 3;
 const SHORT_NAME_OUTAGE_MAX: Duration = Duration::from_secs(300);
 
 /// Returns the usable addresses from a lookup, which are none if the name does not exist. Returns `None` if the resolver has failed.
-pub(super) fn answer_of(found: &Result<Vec<IpAddr>, Box<str>>) -> Option<Vec<IpAddr>> {
+pub(super) fn answer_of(found: &Result<Vec<IpAddr>, LookupError>) -> Option<Vec<IpAddr>> {
     match found {
         Ok(all) => {
             // IPv4 and IPv6 addresses are assumed to belong to the same servers, like 127.0.0.1 and ::1.
             let has_ipv4 = all.iter().any(IpAddr::is_ipv4);
             Some(all.iter().copied().filter(|ip| ip.is_ipv4() == has_ipv4).take(REPLICAS_MAX).collect())
         }
-        Err(why) => (LookupFailure::of(why) == LookupFailure::Denial).then(Vec::new),
+        Err(why) => (why.kind == LookupFailure::Denial).then(Vec::new),
     }
 }
 
@@ -112,12 +111,12 @@ mod tests {
     use super::*;
 
     /// Returns the number of lookups, one a minute, after which a name loses its address.
-    fn lookups_until_dropped(text: &str, error: &str, sign: &str) -> Option<u32> {
+    fn lookups_until_dropped(text: &str, failure: LookupFailure, sign: &str) -> Option<u32> {
         let addresses = [IpAddr::from([10, 0, 0, 1])];
         let mut name = HostName::new(text, addresses.to_vec());
         name.contest(if sign == "contested" { "admin" } else { text }, &addresses);
         let interrupted = if sign == "interrupted" { &addresses[..] } else { &[] };
-        let answer = answer_of(&Err(error.into()));
+        let answer = answer_of(&Err(LookupError::new(failure, "failed")));
         (1..100).find(|count| {
             let now = Instant::ZERO + Duration::from_secs(60) * *count;
             name.update(answer.as_deref(), interrupted, now).1 == addresses
@@ -126,14 +125,14 @@ mod tests {
 
     #[test]
     fn an_address_outlasts_a_failing_resolver_but_not_its_name() {
-        for (name, error, expected) in [
-            ("web.example", "Name or service not known", [Some(3), Some(1), Some(1)]),
-            ("web.example", "Temporary failure in name resolution", [None, None, Some(1)]),
-            ("web", "Temporary failure in name resolution", [Some(6), Some(1), Some(1)]),
+        for (name, failure, expected) in [
+            ("web.example", LookupFailure::Denial, [Some(3), Some(1), Some(1)]),
+            ("web.example", LookupFailure::Outage, [None, None, Some(1)]),
+            ("web", LookupFailure::Outage, [Some(6), Some(1), Some(1)]),
         ] {
             let counts =
-                ["", "interrupted", "contested"].map(|sign| lookups_until_dropped(name, error, sign));
-            assert_eq!(counts, expected, "{name}: {error}");
+                ["", "interrupted", "contested"].map(|sign| lookups_until_dropped(name, failure, sign));
+            assert_eq!(counts, expected, "{name}: {failure:?}");
         }
     }
 }

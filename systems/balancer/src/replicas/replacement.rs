@@ -28,6 +28,7 @@ impl ReplicaRegistry {
         let why = match event {
             ChildEvent::Started { .. } => return,
             ChildEvent::Unstarted(why) => format!("could not be started: {why}"),
+            ChildEvent::Stopped(cause) => format!("was stopped: {cause}"),
             ChildEvent::Exited(status) => format!("exited with status {status}"),
             ChildEvent::Killed(signal) => format!("was ended by signal {signal}"),
         };

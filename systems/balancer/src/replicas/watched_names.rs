@@ -6,8 +6,7 @@ use super::host_name::{HostName, answer_of};
 use super::replica::{Presence, Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
 use crate::control::replica_names;
-use machine::lookup::LookupFailure;
-use machine::{Address, Instant, Ticket};
+use machine::{Address, Instant, LookupError, LookupFailure, Ticket};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -106,7 +105,7 @@ impl ReplicaRegistry {
     pub(crate) fn on_resolved(
         &mut self,
         ticket: Ticket,
-        found: Result<Vec<IpAddr>, Box<str>>,
+        found: Result<Vec<IpAddr>, LookupError>,
         now: Instant,
     ) -> Option<(Box<str>, Vec<IpAddr>)> {
         let index = self.watched_names.iter().position(|name| name.ticket == ticket)?;
@@ -116,8 +115,7 @@ impl ReplicaRegistry {
             return None;
         }
         let name = &self.watched_names[index].host;
-        let is_own_failure =
-            found.as_ref().is_err_and(|why| LookupFailure::of(why) == LookupFailure::Shortage);
+        let is_own_failure = found.as_ref().is_err_and(|why| why.kind == LookupFailure::Shortage);
         if is_own_failure && name.addresses().next().is_some() {
             return None;
         }

@@ -4,4 +4,3 @@ mod balancing;
 mod control;
 mod inner_links;
 mod partial_input;
-mod test_context;

@@ -1,7 +1,6 @@
 //! Tests the parsers with input that is split or truncated at every byte offset. The inputs are Docker Engine responses,
 //! heartbeat responses and the bodies of control requests.
 
-use crate::test_context::TestContext;
 use balancer::ReplicaInstance;
 use balancer::config::{Docker, HealthCheck};
 use balancer::control::{self, ReplicaSelection};
@@ -9,6 +8,8 @@ use balancer::docker::{ContainerEvent, Engine, StopMode};
 use balancer::health::{ProbeResult, Probes};
 use machine::{Address, ConnId, Input, Instant, Signal};
 use std::time::Duration;
+
+type TestContext = sim::recording_context::RecordingContext<balancer::message::Message>;
 
 const REPLICA: ReplicaInstance = ReplicaInstance::new(0, 7);
 

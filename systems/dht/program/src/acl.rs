@@ -148,7 +148,7 @@ fn read(path: &Path) -> Result<String, String> {
         File::open(path).and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
     result.map_err(|error| error.to_string())?;
     check_size(&bytes)?;
-    Ok(auth::decode_with_comments(&bytes)?.trim_start_matches('\u{feff}').to_owned())
+    cli::text::decode_with_comments(&bytes)
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {

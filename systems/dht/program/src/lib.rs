@@ -48,8 +48,7 @@ use limits::{LimitOptions, Refinements};
 use listeners::PortOptions;
 use loading::Loading;
 use picked_ports::PickedPorts;
-use reactor::log::Keeping;
-use reactor::{ExitError, RecoveryScope};
+use reactor::{ExitError, RecoveryScope, WalOptions};
 use redis_options::RedisOptions;
 use replica_of::ReplicaOfOptions;
 use replication::ReplicationOptions;
@@ -364,7 +363,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     plan.recovery = RecoveryScope::All;
     plan.log_version = dht::LOG_VERSION;
     plan.wal_options =
-        Keeping { segment_bytes: args.limits.log_segment, calls: args.limits.log_calls.clone() };
+        WalOptions { segment_bytes: args.limits.log_segment, calls: args.limits.log_calls.clone() };
     if let Some(data) = plan.data.as_deref().filter(|_| plan.config.dumps.is_some()) {
         plan.wal_options.segment_bytes = args.limits.log_segment.min(small_disk::segment_bytes_max(data));
     }
@@ -387,8 +386,9 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         }
     });
     let exit_report = plan.config.exit_report.clone();
-    reactor::set_recovery_advice(data_directory::advise);
-    let outcome = reactor::run_with_stand_in::<DhtWithSettings>(plan, &resp_addresses, loading);
+    plan.recovery_advice = data_directory::advise;
+    plan.stand_in = Some(reactor::StandInConfig::new(resp_addresses, loading));
+    let outcome = reactor::run::<DhtWithSettings>(plan);
     let cause = exit_report.cause();
     volume.close(outcome.map(drop), cause).map_err(|error| replication::exit_error(error, cause))?;
     logs::say(Level::Info, "drained");

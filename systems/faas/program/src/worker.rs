@@ -368,6 +368,7 @@ fn run(cli: &Worker, settings: Settings, supervisor: ProcessSupervisor) -> Resul
     let service = cli.service.iter().map(|service| service.at.to_string()).collect::<Vec<_>>().join(",");
     let mode = if cli.push { "push" } else { "pull" };
     let mut plan = RuntimeConfig::new("worker", settings);
+    plan.work.lowers_priority = false;
     if let Some(tls) = cli.tls()? {
         plan.listen.set_tls(tls_options::load(tls)?);
         plan.listen.encrypt_dials();

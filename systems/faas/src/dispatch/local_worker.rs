@@ -88,6 +88,7 @@ impl Dispatcher {
         let how = match event {
             ChildEvent::Started { .. } => return,
             ChildEvent::Unstarted(why) => format!("could not be started: {why}"),
+            ChildEvent::Stopped(cause) => format!("was stopped: {cause}"),
             ChildEvent::Exited(status) => format!("ended with status {status}"),
             ChildEvent::Killed(signal) => format!("was ended by signal {signal}"),
         };

@@ -108,7 +108,7 @@ impl Zygote {
             env,
             dir: Some(config.directory.clone()),
             pipes: vec![PipeKind::Input, PipeKind::Output],
-            limits: Vec::new(),
+            ..Command::default()
         };
         if let Some(app) = &self.app {
             command.env.extend_from_slice(&app.env);

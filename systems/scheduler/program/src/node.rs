@@ -17,7 +17,7 @@ use cli::process::logs::{self, Level};
 use cli::security::auth;
 use cli::security::link_options::LinkOptions;
 use reactor::supervisor::Isolation;
-use reactor::{ExitError, Neighbours, ProcessSupervisor, default_cores, fatal};
+use reactor::{ClusterConfig, ExitError, ProcessSupervisor, default_cores, fatal};
 use scheduler::cron::{AtShutdown, Foreground};
 use scheduler::{Config, CrashPoint, NodeKind, ProcessHooks, Scheduler, Settings, Severity};
 use std::io::Write as _;
@@ -276,7 +276,7 @@ pub(super) fn run_with(
     plan.log_version = DATA_VERSION;
     plan.wal_options.segment_bytes = SEGMENT_BYTES;
     plan.supervisor = Some(supervisor);
-    plan.cluster = Some(Neighbours {
+    plan.cluster = Some(ClusterConfig {
         at: link,
         version: VERSION,
         // This list starts empty, because the running node adds a link for each current member.

@@ -99,6 +99,7 @@ impl NodeSupervisor {
         let how = match event {
             ChildEvent::Started { .. } => return None,
             ChildEvent::Unstarted(why) => why.to_string(),
+            ChildEvent::Stopped(cause) => format!("was stopped: {cause}"),
             ChildEvent::Exited(status) => {
                 if CANNOT_RUN.contains(status) && !child.is_ready {
                     self.failed = Some((at, *status as u8));

@@ -7,8 +7,7 @@
 //! names it considers invalid, such as `db.url`.
 
 use super::JobSpec;
-use machine::child_options::DIRECTORY;
-use machine::{Command, Limit, PipeKind};
+use machine::{Command, Limit, PipeKind, Sandbox};
 use std::time::Duration;
 
 /// The minimum memory limit of a program, in MiB. An interpreter cannot start with less.
@@ -37,11 +36,12 @@ impl JobSpec {
         env.extend(variables.map(|(name, value)| (name.as_str().into(), value.as_str().into())));
         env.push(("JOB_ID".into(), id.into()));
         env.push(("ATTEMPT".into(), attempt.to_string().into()));
-        // In a `Command`, a leading `=` has another meaning: the supervisor of an isolated process writes the value to a file with that
-        // name, instead of setting a variable.
-        env.push((format!("={file}").into(), plain_text(&self.program).into()));
         let options = self.options();
-        env.extend(options.directory.as_deref().map(|directory| (DIRECTORY.into(), directory.into())));
+        let sandbox = Sandbox {
+            files: vec![(file.into(), plain_text(&self.program).into())],
+            working_directory: options.directory.as_deref().map(Into::into),
+            ..Sandbox::default()
+        };
         let mut limits = vec![Limit::Isolated];
         if !options.soft_limits {
             // The CPU time limit is (time limit + grace period) * (declared CPUs, rounded up) + 1 second. A job can therefore reach this
@@ -52,7 +52,16 @@ impl JobSpec {
             limits.push(Limit::Cpu(cpu + Duration::from_secs(1)));
         }
         let pipes = vec![PipeKind::Input, PipeKind::Output, PipeKind::Error];
-        Command { program, args: words.collect(), env, dir: Some(dir.into()), pipes, limits }
+        Command {
+            program,
+            args: words.collect(),
+            env,
+            dir: Some(dir.into()),
+            pipes,
+            limits,
+            sandbox,
+            ..Command::default()
+        }
     }
 
     fn file_name(&self) -> String {
@@ -84,7 +93,8 @@ mod tests {
             let command = spec.command("id", 1, "/");
             assert_eq!(format!("{} {}", command.program, command.args.join(" ")), expected);
             let names: Vec<&str> = command.env.iter().map(|(name, _)| &**name).collect();
-            assert_eq!(names, ["PYTHONUNBUFFERED", "db.url", "JOB_ID", "ATTEMPT", "=.program"]);
+            assert_eq!(names, ["PYTHONUNBUFFERED", "db.url", "JOB_ID", "ATTEMPT"]);
+            assert_eq!(command.sandbox.files, [(".program".into(), "TEXT".into())]);
         }
         check("python3", "python3 ./.program a b");
         check("bash -e", "bash -e ./.program a b");

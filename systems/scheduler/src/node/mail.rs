@@ -136,6 +136,7 @@ impl Mailer {
             ChildEvent::Exited(status) => {
                 Err(Failure::Temporary(format!("sendmail exited with status {status}")))
             }
+            ChildEvent::Stopped(cause) => Err(Failure::Temporary(format!("sendmail was stopped: {cause}"))),
             ChildEvent::Killed(signal) => {
                 Err(Failure::Temporary(format!("sendmail was killed by signal {signal}")))
             }

@@ -12,8 +12,7 @@ use crate::job::JobResult;
 use crate::job::output::OutputPart;
 use crate::state_machine::CANCELLED;
 use core::time::Duration;
-use machine::child_options::LEASE_EXPIRED;
-use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Instant, PipeKind, Signal};
+use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Instant, PipeKind, Signal, StopCause};
 
 /// After the process has exited, the worker checks its streams for EOF at most this many times, and then closes them.
 /// All descendants are killed with the process, so a stream stays open only if it was passed to another process or a
@@ -288,25 +287,25 @@ impl Attempt {
 
     pub(super) fn on_child(&mut self, now: Instant, event: &ChildEvent) {
         let draining = |exit, signal| Phase::Draining { exit, signal, checks: 0, next_check: now };
-        let has_lease_expired = matches!(event, ChildEvent::Unstarted(why) if **why == *LEASE_EXPIRED);
-        if has_lease_expired {
+        if *event == ChildEvent::Stopped(StopCause::LeaseExpired) {
             self.stop_reason.get_or_insert(StopReason::LeaseExpired);
         }
+        let unstarted = |why: String| {
+            Phase::Done(Box::new(JobResult { exit: NOT_STARTED, why: Some(why), ..JobResult::default() }))
+        };
         self.phase = match event {
             ChildEvent::Started { pid } => {
                 self.started_at = now;
                 Phase::Running { pid: *pid }
             }
-            // If the process was already running, `Unstarted` means that the supervisor has stopped it.
-            ChildEvent::Unstarted(why) if matches!(self.phase, Phase::Running { .. }) => {
-                self.over_memory = (!has_lease_expired).then(|| why.clone());
+            ChildEvent::Stopped(cause) if matches!(self.phase, Phase::Running { .. }) => {
+                if let StopCause::OutOfMemory(usage) = cause {
+                    self.over_memory = Some(usage.clone());
+                }
                 draining(128 + SIGKILL, Some(SIGKILL))
             }
-            ChildEvent::Unstarted(why) => Phase::Done(Box::new(JobResult {
-                exit: NOT_STARTED,
-                why: Some(why.to_string()),
-                ..JobResult::default()
-            })),
+            ChildEvent::Stopped(cause) => unstarted(cause.to_string()),
+            ChildEvent::Unstarted(why) => unstarted(why.to_string()),
             ChildEvent::Exited(status) => draining(*status, None),
             ChildEvent::Killed(signal) => draining(128 + *signal, Some(*signal)),
         };
@@ -452,8 +451,12 @@ mod tests {
         attempt.on_open(PipeKind::Output, OUT);
         attempt.on_open(PipeKind::Error, ERR);
         attempt.on_bytes(OUT, b"half");
-        attempt
-            .on_child(at(2), &ChildEvent::Unstarted("used 143 MiB, but its memory limit is 128 MiB".into()));
+        attempt.on_child(
+            at(2),
+            &ChildEvent::Stopped(StopCause::OutOfMemory(
+                "used 143 MiB, but its memory limit is 128 MiB".into(),
+            )),
+        );
         attempt.on_close(OUT, DisconnectReason::Closed);
         attempt.on_close(ERR, DisconnectReason::Closed);
         attempt.try_finish(at(3));

@@ -7,8 +7,7 @@ use crate::config::{FOREGROUND_FILE, Launcher, LineStyle, Settings};
 use crate::job::cron_mail::is_plain_address;
 use crate::job::{Job, JobSpec};
 use crate::state_machine::JobStore;
-use machine::Command;
-use machine::child_options::{self, DIRECTORY, PREPARED, USER};
+use machine::{Command, PrivateDirectory};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -126,27 +125,26 @@ impl Cron {
         }
         let options = spec.options();
         // Only the supervisor enforces limits, and knows when a job's files are complete.
-        let is_free = options.soft_limits && child_options::get(command, PREPARED).is_none();
+        let is_free = options.soft_limits && command.sandbox.directory == PrivateDirectory::Temporary;
         let launcher = self.launcher.clone().filter(|_| is_free);
         let is_passed = |name: &str, value: &str| match name {
             "PYTHONUNBUFFERED" => spec.variable(name).is_some(),
             "JOB_ID" | "ATTEMPT" => spec.variable(name).is_none_or(|own| own == value),
             "TMPDIR" => !value.is_empty(),
-            _ => !name.starts_with('='),
+            _ => true,
         };
         let variables = command.env.iter().filter(|(name, value)| is_passed(name, value));
         let session = Session {
             user: options.user.filter(|_| launcher.is_some()),
-            directory: child_options::get(command, DIRECTORY).map(str::to_owned),
+            directory: command.sandbox.working_directory.as_deref().map(str::to_owned),
             variables: variables.map(|(name, value)| (name.to_string(), value.to_string())).collect(),
         };
         command.program = OWN_PROGRAM.into();
         command.args = vec![PROXY.into()];
-        command.env.retain(|(name, _)| match &**name {
-            USER => launcher.is_none(),
-            DIRECTORY => !is_free,
-            name => child_options::is_option(name),
-        });
+        command.env.clear();
+        command.sandbox.files.clear();
+        command.sandbox.working_directory.take_if(|_| is_free);
+        command.user.take_if(|_| launcher.is_some());
         let mail = spec.recipients().filter(|to| launcher.is_some() && is_plain_address(to)).map(|to| Mail {
             sendmail: self.sendmail.clone(),
             to: to.into(),

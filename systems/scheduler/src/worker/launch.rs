@@ -8,8 +8,7 @@ use crate::job::{Job, TIMEOUT_MAX};
 use crate::state_machine::JobStore;
 use crate::workspace::Workspaces;
 use core::time::Duration;
-use machine::Context;
-use machine::child_options::{LEASE_EXTENSION, LEASE_GRACE, USER};
+use machine::{ChildLease, Context, RunAs};
 
 /// A proxy needs time to pass SIGTERM on before it is killed.
 const PROXY_GRACE_MIN: Duration = Duration::from_secs(2);
@@ -32,18 +31,17 @@ impl Worker {
             options.secrets.iter().zip(values).map(|(name, value)| (name.as_str().into(), value.into())),
         );
         let tolerated = store.timeout_of(job).max(self.lease.timeout);
-        let lease = [
-            (LEASE_GRACE, tolerated.limit_grace(options.grace())),
-            (LEASE_EXTENSION, tolerated.get() - self.lease.timeout.get()),
-        ];
-        command.env.extend(lease.map(|(option, time)| (option.into(), time.as_millis().to_string().into())));
+        command.lease = Some(ChildLease {
+            extension: tolerated.get() - self.lease.timeout.get(),
+            grace: tolerated.limit_grace(options.grace()),
+        });
         if let Some(user) = &options.user {
             if self.allowed_users.as_ref().is_some_and(|allowed| !allowed.contains(user)) {
                 return Err(format!(
                     "this node does not run jobs as {user}; start it with --job-user {user}"
                 ));
             }
-            command.env.push((USER.into(), user.as_str().into()));
+            command.user = Some(RunAs { name: user.as_str().into(), output: None });
         }
         workspaces.adapt((job.id, job.attempt), &mut command)?;
         let cron = self.cron.as_ref().filter(|_| store.has_level(2));

@@ -120,12 +120,9 @@ pub(crate) fn config() -> Config {
 /// its job ID and attempt number.
 fn script(starts: Starts) -> impl FnMut(&Command, &mut Rng) -> ChildScript + 'static {
     move |command, _| {
-        let variable = |name: &str| {
-            let found = command.env.iter().find(|(known, _)| **known == *name);
-            found.map(|(_, value)| value.to_string()).unwrap_or_default()
-        };
+        let variable = |name| command.variable(name).unwrap_or_default().to_owned();
         let (id, attempt) = (variable("JOB_ID"), variable("ATTEMPT"));
-        let text = variable("=.program");
+        let text = command.sandbox.files[0].1.to_string();
         let mut words = text.split(' ').skip(1).map(|word| word.parse::<u64>().unwrap_or_default());
         let after = Duration::from_millis(words.next().unwrap_or_default());
         let status = words.next().unwrap_or_default() as i32;

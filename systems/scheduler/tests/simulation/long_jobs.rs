@@ -1,7 +1,7 @@
 //! Leases, grace periods, labels and webhooks. Every test also checks that no job ever has two processes at once.
 
 use crate::cluster::{NODES, SERVERS, config, member};
-use machine::{Address, CoreId, NodeId, Signal, child_options};
+use machine::{Address, CoreId, NodeId, Signal};
 use scheduler::job::{Job, JobId, JobState};
 use scheduler::{Node, Scheduler, Settings};
 use serde_json::{Value, json};
@@ -48,10 +48,10 @@ impl Cluster {
         (0..NODES).for_each(|node| simulation.restart(NodeId(node)));
         let mut processes: BTreeMap<String, Rc<()>> = BTreeMap::new();
         simulation.children(move |command, _| {
-            let variable = |name| child_options::get(command, name).unwrap_or_default();
+            let variable = |name| command.variable(name).unwrap_or_default();
             let alive = processes.entry(variable("JOB_ID").into()).or_default();
             assert_eq!(Rc::strong_count(alive), 1, "two copies of job {} run at once", variable("JOB_ID"));
-            match variable("=.program") {
+            match &*command.sandbox.files[0].1 {
                 "fails" => ChildScript::Exits { says: Vec::new(), after: Duration::ZERO, status: 3 },
                 text => ChildScript::Acts(Box::new(Program {
                     is_polite: text == "polite",

@@ -3,18 +3,15 @@
 use super::delivery::{Deliveries, Delivery};
 use super::packet::Packet;
 use crate::message::{Cx, Message};
-use machine::forward::ForwardedCall;
 use machine::task_sockets::TaskSockets;
 use machine::{
-    Address, Blob, BlobRequest, ChildId, Command, ConnId, Context, CoreId, Dial, Input, Instant, ListenerId,
-    LogPosition, NodeId, Now, Parcel, Peer, Progress, RuntimeRequests, RuntimeStatus, Seed, ShardInfo,
-    Signal, Ticket, TimerId, TlsRole, TlsSession, User, Work,
+    Address, Blob, ConnId, Context, CoreId, Dial, Input, Instant, Now, Parcel, Peer, Progress,
+    RuntimeRequests, RuntimeStatus, Seed, ShardInfo, TlsRole, TlsSession, User,
 };
 use std::fs::File;
 use std::net::SocketAddr;
 use std::ops::{DerefMut, Range};
 use std::sync::Arc;
-use std::task::Waker;
 
 /// Wraps the runtime's context, so that the service sees its process as one core among many.
 pub(super) struct MemberContext<'a, C> {
@@ -33,6 +30,8 @@ macro_rules! delegate {
         $(fn $name(&mut self $(, $argument: $type)*) $(-> $result)? { self.cx.$name($($argument),*) })*
     };
 }
+
+impl<C> machine::context::Sealed for MemberContext<'_, C> {}
 
 impl<C: Cx> Context for MemberContext<'_, C> {
     type Message = Message;
@@ -98,13 +97,7 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn local_address(&self, conn: ConnId) -> Option<SocketAddr>;
         fn is_tls(&self, conn: ConnId) -> bool;
         fn tls_session(&self, conn: ConnId) -> Option<TlsSession>;
-        fn sent_bytes(&self) -> u64;
         fn connections(&self) -> Vec<ConnId>;
-        fn is_snapshot_needed(&self) -> bool;
-        fn snapshot_bytes_free(&self) -> usize;
-        fn pending_work(&self) -> usize;
-        fn timer_waker(&self, timer: TimerId) -> Waker;
-        fn is_reload_pending(&self) -> bool;
     }
 
     delegate! {
@@ -121,32 +114,8 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         fn close_write(&mut self, conn: ConnId);
         fn close(&mut self, conn: ConnId);
         fn abort(&mut self, conn: ConnId);
-        fn dial(&mut self, dial: Dial) -> ConnId;
         fn dial_with_protocol(&mut self, dial: Dial, protocol: &str) -> ConnId;
-        fn resolve(&mut self, ticket: Ticket, host: &str);
-        fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
-        fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId;
         fn runtime_requests(&mut self) -> impl RuntimeRequests;
         fn task_sockets(&mut self) -> impl DerefMut<Target = dyn TaskSockets + '_>;
-        fn set_node_address(&mut self, node: NodeId, address: Option<Address>);
-        fn forward_call(&mut self, call: ForwardedCall);
-        fn take_forwarded_call(&mut self, is_own: &dyn Fn(ConnId) -> bool) -> Option<ForwardedCall>;
-        fn set_timer_at(&mut self, timer: TimerId, at: impl Into<Option<Instant>>);
-        fn append_record(&mut self, record: &[u8]) -> LogPosition;
-        fn write_snapshot(&mut self, part: &[u8]);
-        fn commit_snapshot(&mut self, upto: LogPosition);
-        fn abort_snapshot(&mut self);
-        fn blob_store(&mut self, request: BlobRequest);
-        fn run_blocking(&mut self, ticket: Ticket, work: Work);
-        fn refuse_work(&mut self, ticket: Ticket, result: Parcel);
-        fn spawn(&mut self, command: Command) -> ChildId;
-        fn signal(&mut self, child: ChildId, signal: Signal);
-        fn lease_children(&mut self, until: Instant);
-        fn adopt(&mut self, child: ChildId);
-        fn export_state(&mut self, state: &[u8]);
-        fn reload_config(&mut self);
-        fn collect_metrics(&mut self, ticket: Ticket);
-        fn fail(&mut self, why: &str);
-        fn restart(&mut self, why: &str);
     }
 }

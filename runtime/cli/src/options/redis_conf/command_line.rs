@@ -42,7 +42,6 @@ pub(in crate::options) struct CommandLine {
 }
 
 /// Returns whether `program`, the first word of a command line, has the name of Redis's or Valkey's server.
-#[doc(hidden)]
 #[must_use]
 pub fn is_redis_server(program: &OsStr) -> bool {
     Path::new(program).file_name().is_some_and(|name| name == "redis-server" || name == "valkey-server")

@@ -3,7 +3,6 @@
 use super::handler::{self, Caught};
 use super::mask;
 use crate::lifecycle::fatal::{ExitError, ExitOnPanic};
-use crate::lifecycle::hangup;
 use flume::{Receiver, Sender};
 use libc::{SIGHUP, SIGINT, SIGPIPE, SIGTERM};
 use std::collections::BTreeMap;
@@ -112,8 +111,8 @@ impl Signals {
     }
 
     /// Keeps SIGHUP and SIGPIPE from ending a server. They are caught, because child processes would inherit `SIG_IGN`.
-    pub(crate) fn survive_disconnections(&self) -> Result<(), ExitError> {
-        let signals = iter::once(SIGPIPE).chain((!hangup::ends_program()).then_some(SIGHUP));
+    pub(crate) fn survive_disconnections(&self, ends_on_hangup: bool) -> Result<(), ExitError> {
+        let signals = iter::once(SIGPIPE).chain((!ends_on_hangup).then_some(SIGHUP));
         let mut fatal = signals.filter(|signal| !handler::is_ignored(*signal));
         fatal.try_for_each(|signal| self.catch(signal)).map_err(cannot_start)
     }

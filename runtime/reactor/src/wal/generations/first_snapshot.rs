@@ -70,7 +70,6 @@ impl FirstSnapshot {
     }
 
     /// Whether a service has used the directory.
-    #[doc(hidden)]
     pub fn is_used(data: &Path) -> io::Result<bool> {
         list(data)?.iter().try_fold(false, |is_used, generation| Ok(is_used || was_used(generation)?))
     }
@@ -97,7 +96,6 @@ impl FirstSnapshot {
     ///
     /// # Errors
     /// The errors of `commit`.
-    #[doc(hidden)]
     pub fn commit_for_good(mut self) -> Result<(), ExitError> {
         self.snapshot.commit(0);
         self.publish()

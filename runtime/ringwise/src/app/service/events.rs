@@ -15,7 +15,7 @@ use machine::task_sockets::SocketEvent;
 use machine::udp::{UdpEvent, UdpId};
 use machine::{
     Archived, ConnId, Context, CoreId, DisconnectReason, Input, Instant, LinkEvent, ListenerId, Listening,
-    Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
+    LookupError, Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
 use std::collections::BTreeMap;
 use std::io;
@@ -134,7 +134,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     fn on_resolved(
         &mut self,
         ticket: Ticket,
-        found: Result<Vec<IpAddr>, Box<str>>,
+        found: Result<Vec<IpAddr>, LookupError>,
         cx: &mut impl Context<Message = M>,
     ) {
         self.executor.sockets.on_resolved(ticket, found);

@@ -9,7 +9,8 @@ use crate::executor::run_queue::RunQueue;
 use crate::executor::runtime_ended;
 use machine::task_sockets::{Binding, SocketEvent};
 use machine::{
-    Address, ConnId, Context, CoreId, DisconnectReason, ListenerId, Listening, Parcel, Ticket, errno,
+    Address, ConnId, Context, CoreId, DisconnectReason, ListenerId, Listening, LookupError, Parcel, Ticket,
+    errno,
 };
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -216,9 +217,9 @@ impl Sockets {
         self.on_event(SocketEvent::Bound(listener, result), cx);
     }
 
-    pub(crate) fn on_resolved(&mut self, ticket: Ticket, found: Result<Vec<IpAddr>, Box<str>>) {
+    pub(crate) fn on_resolved(&mut self, ticket: Ticket, found: Result<Vec<IpAddr>, LookupError>) {
         if let Some(lookup) = self.lookups.remove(&ticket.0) {
-            lookup.send(found.map_err(|why| io::Error::other(&*why)));
+            lookup.send(found.map_err(io::Error::other));
         }
     }
 

@@ -1,42 +1,27 @@
-//! An app inside a service and a context that forward none of the optional hidden methods.
+//! An app inside a service that forwards none of the optional hidden methods.
 
 use ringwise::app::{App, AppService};
 use ringwise::prelude::*;
-use ringwise::{
-    Blob, ChildId, Command, Dial, ListenerId, Listening, LogPosition, Now, Parcel, Seed, ShardInfo, Signal,
-    sim,
-};
+use ringwise::{ListenerId, Listening, Parcel, sim};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-struct OuterService<const WRAPS_CONTEXT: bool>(AppService);
-
-struct OuterContext<'a, C>(&'a mut C);
+struct OuterService(AppService);
 
 macro_rules! forward_events {
     ($($name:ident($($argument:ident: $type:ty),*);)*) => {$(
         fn $name(&mut self, $($argument: $type,)* cx: &mut impl Context<Message = ()>) {
-            if WRAPS_CONTEXT { self.0.$name($($argument,)* &mut OuterContext(cx)) } else { self.0.$name($($argument,)* cx) }
+            self.0.$name($($argument,)* cx)
         }
     )*};
 }
 
-macro_rules! forward_calls {
-    ($receiver:ty: $($name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {$(
-        fn $name(self: $receiver, $($argument: $type),*) $(-> $result)? { self.0.$name($($argument),*) }
-    )*};
-}
-
-impl<const WRAPS_CONTEXT: bool> Service for OuterService<WRAPS_CONTEXT> {
+impl Service for OuterService {
     type Config = App;
     type Message = ();
 
     fn start(app: &App, cx: &mut impl Context<Message = ()>) -> Self {
-        Self(if WRAPS_CONTEXT {
-            AppService::start(app, &mut OuterContext(cx))
-        } else {
-            AppService::start(app, cx)
-        })
+        Self(AppService::start(app, cx))
     }
 
     forward_events! {
@@ -53,48 +38,8 @@ impl<const WRAPS_CONTEXT: bool> Service for OuterService<WRAPS_CONTEXT> {
     }
 }
 
-impl<C: Context> Context for OuterContext<'_, C> {
-    type Message = C::Message;
-
-    forward_calls! { &Self:
-        clocks() -> Now;
-        shard() -> ShardInfo;
-        seed() -> Seed;
-        writable_bytes(conn: ConnId) -> usize;
-        connections() -> Vec<ConnId>;
-        core_queue_free(core: CoreId) -> usize;
-        snapshot_bytes_free() -> usize;
-    }
-
-    forward_calls! { &mut Self:
-        write(conn: ConnId, bytes: &[u8]);
-        write_blob(conn: ConnId, blob: Blob);
-        pause(conn: ConnId);
-        resume(conn: ConnId);
-        close_write(conn: ConnId);
-        close(conn: ConnId);
-        abort(conn: ConnId);
-        dial(dial: Dial) -> ConnId;
-        listen(at: impl Into<Address>) -> ListenerId;
-        send_parcel(core: CoreId, parcel: Parcel);
-        send_parts(to: Peer, message: &C::Message, blob: Option<Blob>);
-        set_timer_at(timer: TimerId, at: impl Into<Option<Instant>>);
-        append_record(record: &[u8]) -> LogPosition;
-        write_snapshot(part: &[u8]);
-        commit_snapshot(upto: LogPosition);
-        abort_snapshot();
-        spawn(command: Command) -> ChildId;
-        signal(child: ChildId, signal: Signal);
-        adopt(child: ChildId);
-        export_state(state: &[u8]);
-        reload_config();
-        collect_metrics(ticket: Ticket);
-        shutdown_complete();
-        fail(why: &str);
-    }
-}
-
-fn check<S: Service<Config = App>>() {
+#[test]
+fn streams_work_inside_another_service() {
     let has_passed = Arc::new(AtomicBool::new(false));
     let result = has_passed.clone();
     let app = App::new().main(async move |core| {
@@ -112,18 +57,8 @@ fn check<S: Service<Config = App>>() {
         result.store(true, Ordering::Relaxed);
         std::future::pending().await
     });
-    sim::seeds(1).run(app, |sim: &mut sim::Simulation<S>| {
+    sim::seeds(1).run(app, |sim: &mut sim::Simulation<OuterService>| {
         has_passed.store(false, Ordering::Relaxed);
         assert!(sim.run_within(Duration::from_secs(60), |_| has_passed.load(Ordering::Relaxed)));
     });
-}
-
-#[test]
-fn streams_work_inside_another_service() {
-    check::<OuterService<false>>();
-}
-
-#[test]
-fn streams_work_inside_another_context() {
-    check::<OuterService<true>>();
 }

@@ -4,7 +4,7 @@
 
 use super::{SIZE_MAX, TOO_LARGE, Values};
 use cli::options::environment;
-use cli::security::auth::NOT_UTF8;
+use cli::text::NOT_UTF8;
 
 /// The deepest nesting of references. It bounds the recursion.
 const DEPTH_MAX: usize = 32;

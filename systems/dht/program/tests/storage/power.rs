@@ -6,8 +6,8 @@
 use crate::kept::{Connection, WriterHistory, eras, load_until, scratch, start, times, verify};
 use cli_testing::Program;
 use machine::{Rng, Seed};
-use reactor::log::calls::{self, Call};
-use reactor::log::power_cut::PowerCutDisk;
+use reactor::wal::calls::{self, Call};
+use reactor::wal::power_cut::PowerCutDisk;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;

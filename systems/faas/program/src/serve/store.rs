@@ -4,7 +4,6 @@ use clap::Args;
 use cli::options::values;
 use cli::options::{self, Common};
 use cli::process::logs::{self, Level};
-use cli::security::auth;
 use cli::security::tls_options::DialOptions;
 use faas::config::{RedisUrl, SharedStore};
 use reactor::ExitError;
@@ -142,7 +141,7 @@ fn reread_password() -> Option<String> {
 }
 
 fn read_password(path: &Path) -> Result<String, String> {
-    let text = auth::decode(&std::fs::read(path).map_err(|error| error.to_string())?)?;
+    let text = cli::text::decode(&std::fs::read(path).map_err(|error| error.to_string())?)?;
     match text.trim_start_matches('\u{feff}').trim().lines().collect::<Vec<_>>()[..] {
         [password] => Ok(password.into()),
         _ => Err("it must have exactly one line, which is the password".into()),

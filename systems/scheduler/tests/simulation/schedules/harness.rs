@@ -46,14 +46,11 @@ impl Harness {
         let mut harness = Self { simulation, nodes, config, starts: Rc::default() };
         let starts = harness.starts.clone();
         harness.simulation.children(move |command, _| {
-            let variable = |name: &str| {
-                let found = command.env.iter().find(|(known, _)| **known == *name);
-                found.map(|(_, value)| value.to_string()).unwrap_or_default()
-            };
+            let variable = |name| command.variable(name).unwrap_or_default().to_owned();
             let time = variable("SCHEDULED_TIME").parse::<jiff::Timestamp>();
             let at = time.map_or(0, |time| time.as_millisecond() - EPOCH_MS);
             starts.borrow_mut().insert(variable("JOB_ID"), (variable("SCHEDULE"), at));
-            let takes_ms = variable("=.program").parse().expect("the program should be a number");
+            let takes_ms = command.sandbox.files[0].1.parse().expect("the program should be a number");
             ChildScript::Exits { says: Vec::new(), after: Duration::from_millis(takes_ms), status: 0 }
         });
         harness.settle();

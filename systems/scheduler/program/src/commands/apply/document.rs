@@ -1,7 +1,7 @@
 //! Parses a job file into sections whose settings remember their positions, so that every error can include a line number.
 
 use super::keys::{Key, Place};
-use cli::options::config_text::line_at;
+use cli::text::line_at;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Display;
