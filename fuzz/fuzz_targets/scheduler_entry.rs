@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use scheduler::state_machine::{Entry, JobStore};
+use scheduler::{Entry, JobStore};
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(entry) = Entry::from_bytes(bytes) {

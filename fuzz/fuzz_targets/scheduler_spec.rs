@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use scheduler::job::{COMMAND_BYTES_MAX, JobSpec};
+use scheduler::{COMMAND_BYTES_MAX, JobSpec};
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(spec) = JobSpec::parse(bytes) {

@@ -21,7 +21,7 @@ mod views;
 
 pub use submission::check_job;
 
-use crate::config::Config;
+use crate::config::Access;
 use crate::download::Downloads;
 use crate::job::JobId;
 use crate::node::Node;
@@ -33,8 +33,7 @@ use routes::{Answer, PendingCall, TopicRoute};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use web::{
-    BodyRule, HttpConfig, HttpEvent, HttpServer, Method, Request, RequestId, Response, Route, Slash, Tokens,
-    Watched,
+    BodyRule, HttpConfig, HttpEvent, HttpServer, Method, Request, RequestId, Response, Route, Slash, Watched,
 };
 
 /// The maximum size of a job as JSON, in bytes. It leaves room for every field at its maximum size, and for JSON escaping.
@@ -125,8 +124,8 @@ fn refusal(_: u16, sentence: &str, into: &mut Vec<u8>) -> &'static str {
 }
 
 impl Api {
-    pub(crate) fn new(config: &Config) -> Self {
-        let http = HttpConfig { watched: Watched::Elsewhere, ..http_config(&config.host_names) };
+    pub(crate) fn new(access: &Access) -> Self {
+        let http = HttpConfig { watched: Watched::Elsewhere, ..http_config(&access.host_names) };
         let submit = Route::new(Method::Post, "/api/v1/jobs", Endpoint::Submit);
         let routes = [
             Route::get("/", Endpoint::Page).read_only(),
@@ -148,8 +147,8 @@ impl Api {
         ];
         let routes: Vec<_> = routes.into_iter().chain(routes::all()).chain(files::transfers()).collect();
         let mut server = HttpServer::new(http, routes).with_fallback(Endpoint::Unknown);
-        server.guard(Tokens::new(config.tokens.clone()), |to| to == Endpoint::Health);
-        if !config.allow_other_users {
+        server.guard(access.tokens.clone(), |to| to == Endpoint::Health);
+        if !access.allow_other_users {
             server.refuse_other_users(|to| matches!(to, Endpoint::Health | Endpoint::Metrics));
         }
         Self {
@@ -215,7 +214,7 @@ impl Api {
         if core::mem::take(&mut node.is_changed) || self.updated_at.is_none() {
             self.updated_at = Some(cx.now());
             let overview = views::overview(node, cx.now());
-            let buttons = if node.settings.serves_front_page { Buttons::Jobs } else { Buttons::None };
+            let buttons = if node.config.api.serves_front_page { Buttons::Jobs } else { Buttons::None };
             let update = page::Update::new(&overview, &overview, &summary(&overview), buttons).to_json(None);
             self.server.publish(UPDATES, "", &update, cx);
         }
@@ -235,7 +234,7 @@ impl Api {
         match request.to {
             Endpoint::Page => {
                 let overview = views::overview(node, cx.now());
-                let html = match node.settings.serves_front_page {
+                let html = match node.config.api.serves_front_page {
                     true => page::front_page(None, &overview, &overview, &summary(&overview)),
                     false => page::node_page(&node.me.name, &overview, &summary(&overview)),
                 };

@@ -12,8 +12,9 @@ mod payload;
 mod service;
 
 pub use node_supervisor::NodeSpec;
-pub use service::{ClientPage, ClientPageService};
+pub use service::ClientPage;
 
+use crate::config::Access;
 use core::time::Duration;
 use machine::Address;
 
@@ -28,36 +29,18 @@ pub struct ClientPageConfig {
     pub local_nodes: Vec<NodeSpec>,
     /// The delay before a child that has exited is restarted. `None` disables restarts.
     pub restart_after: Option<Duration>,
-    /// Clients must present one of these tokens. If there are none, no token is required.
-    pub tokens: Vec<Box<str>>,
-    /// Whether other users of this machine may submit jobs when there are no tokens.
-    pub allow_other_users: bool,
-    /// Host names to accept in addition to `localhost` and IP addresses. Requests for other hosts are rejected.
-    pub host_names: Vec<Box<str>>,
+    /// Whether the page also dials nodes that join later. Disable this if it lacks the TLS certificates for those nodes.
+    pub follows_members: bool,
+    /// The clients that may send requests.
+    pub access: Access,
+    /// The token with which the page sends its own requests to the nodes.
+    pub own_token: Option<Box<str>>,
     /// Prints a log line.
     pub print_line: fn(&str),
     /// Called once, when all children are serving and there is a leader.
     pub on_ready: fn(),
     /// Exits the process with the given status and message.
     pub fail: fn(u8, &str),
-}
-
-/// A [`ClientPageConfig`] with further settings. Run it as `ClientPageService<ClientPageSettings>`.
-#[doc(hidden)]
-#[derive(Clone, Debug)]
-pub struct ClientPageSettings {
-    /// The basic configuration.
-    pub config: ClientPageConfig,
-    /// Replaces [`ClientPageConfig::tokens`], to add read-only tokens or a limit on failed logins.
-    pub tokens: Option<web::Tokens>,
-    /// Whether the page also dials nodes that join later.
-    pub follows_members: bool,
-}
-
-impl From<ClientPageConfig> for ClientPageSettings {
-    fn from(config: ClientPageConfig) -> Self {
-        Self { config, tokens: None, follows_members: true }
-    }
 }
 
 impl ClientPageConfig {
@@ -69,9 +52,9 @@ impl ClientPageConfig {
             nodes,
             local_nodes: Vec::new(),
             restart_after: None,
-            tokens: Vec::new(),
-            allow_other_users: false,
-            host_names: Vec::new(),
+            follows_members: true,
+            access: Access::default(),
+            own_token: None,
             print_line: |_| {},
             on_ready: || {},
             fail: |status, why| panic!("{why}, status {status}"),

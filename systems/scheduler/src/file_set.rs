@@ -17,7 +17,7 @@ mod tar;
 mod tests;
 mod unpack;
 
-pub use index::{Entry, EntryKind, relative_path};
+pub use index::{EntryKind, FileEntry, relative_path};
 pub use pack::{Chunk, Packer};
 pub use read::{Reader, Sink};
 pub use unpack::Unpacker;

@@ -2,7 +2,7 @@
 //!
 //! One node is the leader and assigns each job to a worker with free resources. If the leader dies, another node takes
 //! over. If a worker dies, its jobs run elsewhere. All nodes have the same jobs, because each applies the same log to
-//! its [`state_machine`]. The log is replicated by Raft ([`consensus`]).
+//! its `state_machine`. The log is replicated by Raft ([`consensus`]).
 //!
 //! Invariants:
 //!
@@ -41,45 +41,55 @@
 mod api;
 mod chunks;
 mod cipher;
-pub mod client;
+mod client;
 mod config;
 mod crash_point;
 mod download;
 mod event_log;
-pub mod file_set;
-pub mod job;
+mod file_set;
+mod job;
 mod leader;
 mod lease;
-pub mod members;
-pub mod message;
+mod members;
+mod message;
 mod node;
 mod page;
 mod resources;
 mod schedule;
 mod service;
-pub mod state_machine;
+mod state_machine;
 mod worker;
 mod workspace;
 
 /// The interface to the program's helper processes for imported jobs.
-#[doc(hidden)]
 pub mod cron {
-    pub use crate::config::{AtShutdown, FOREGROUND_FILE, Foreground, Helpers, Launcher, LineStyle};
+    pub use crate::config::cron::{
+        AtShutdown, CronConfig, FOREGROUND_FILE, Foreground, Helpers, Launcher, LineStyle,
+    };
     pub use crate::job::cron_mail::{MAILED, NO_MAILER, REFUSED, is_plain_address};
     pub use crate::worker::cron::{Console, Mail, NOTIFIER, OWN_PROGRAM, PROXY, Report, Request, Session};
     pub use crate::worker::mask::Mask;
 }
 
-pub use api::check_job;
-#[doc(hidden)]
-pub use client::ClientPageSettings;
-pub use client::{ClientPage, ClientPageConfig, ClientPageService};
-#[doc(hidden)]
-pub use config::Severity;
-pub use config::{Config, Member, NodeKind, ProcessHooks, Settings};
+// The two services and their configurations.
+pub use client::{ClientPage, ClientPageConfig, NodeSpec};
+pub use config::process::{Logger, ProcessConfig, Severity};
+pub use config::{Access, ApiConfig, ClusterConfig, Config, SENDMAIL, StorageConfig, WorkerConfig};
 pub use crash_point::CrashPoint;
-pub use node::Node;
-pub use schedule::check_schedule;
-#[doc(hidden)]
-pub use schedule::ever_matches;
+pub use members::member::{Member, NodeKind};
+pub use members::{LINK_OFFSET, MemberList, REMOVED, REMOVED_LINE, SUPERVISED_VARIABLE, key_check};
 pub use service::Scheduler;
+
+// The checks and formats that the program's client commands share with the nodes.
+pub use api::check_job;
+pub use file_set::{Chunk, EntryKind, FileEntry, Manifest, Packer, Reader, Sink, Unpacker, relative_path};
+pub use job::{JobId, parse_duration, parse_label};
+pub use timetable::{check_schedule, ever_matches};
+
+// The state that simulations, integration tests and fuzzers inspect.
+pub use job::{COMMAND_BYTES_MAX, Job, JobResult, JobSpec, JobState};
+pub use message::{ArchivedMessage, Cx, Message};
+pub use node::Node;
+pub use state_machine::{
+    ATTEMPTS_MAX, ApplyResult, Change, Counts, Entry, JobStore, NODE_STOPPED, Origin, Rejection,
+};

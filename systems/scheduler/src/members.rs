@@ -24,11 +24,9 @@ pub const REMOVED: &str = "this node has been removed from its cluster; to make 
     directory away and start it with --join";
 
 /// The environment variable that is set for the nodes of a single-machine cluster.
-#[doc(hidden)]
 pub const SUPERVISED_VARIABLE: &str = "SCHEDULER_SUPERVISED";
 
 /// Such a node prints this line to standard output when it exits because it has been removed, so that it is not restarted.
-#[doc(hidden)]
 pub const REMOVED_LINE: &str = "REMOVED";
 
 /// The members of a cluster, as `POST /api/v1/nodes` returns them in the field `members`.

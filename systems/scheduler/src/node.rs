@@ -42,9 +42,10 @@ pub(crate) use unlogged_starts::UNLOGGED_STARTS;
 pub(crate) use waiting::WaitingReasons;
 
 use crate::chunks::ChunkStore;
-use crate::config::{Config, Member, NodeKind, Settings};
+use crate::config::Config;
 use crate::crash_point::CrashPoint;
 use crate::leader::Leader;
+use crate::members::member::{Member, Members, NodeKind};
 use crate::message::Cx;
 use crate::resources::{LoadSensor, Resources};
 use crate::state_machine::JobStore;
@@ -89,10 +90,8 @@ const ROUNDS_MAX: usize = 16;
 /// One node.
 pub struct Node {
     pub(crate) me: Member,
-    /// The configuration, whose `members` are kept equal to the current members.
+    pub(crate) members: Members,
     pub(crate) config: Config,
-    /// The settings with which the node was started.
-    pub(crate) settings: Settings,
     /// A random number that changes at each start, so that other nodes can detect a restart.
     boot_id: u64,
     rng: Rng,
@@ -150,12 +149,11 @@ impl Node {
     ///
     /// # Panics
     /// Panics if the node is not a member of its cluster.
-    pub(crate) fn new(settings: &Settings, shard: ShardInfo, seed: Seed) -> Self {
-        let config = &settings.config;
-        let me = config.member(shard.node).expect("a node is a member of its cluster").clone();
-        let discovery = Discovery::new(settings);
+    pub(crate) fn new(config: &Config, shard: ShardInfo, seed: Seed) -> Self {
+        let me = config.cluster.member(shard.node).expect("a node is a member of its cluster").clone();
+        let discovery = Discovery::new(config);
         let founders: Vec<NodeId> = discovery.list.founders.iter().copied().map(NodeId).collect();
-        let raft = consensus::Config { is_reluctant: me.kind == NodeKind::Log, ..config.raft };
+        let raft = consensus::Config { is_reluctant: me.kind == NodeKind::Log, ..config.cluster.raft };
         let mut rng = seed.stream("node");
         let boot_id = rng.next_u64();
         let number = shard.node.0;
@@ -173,8 +171,13 @@ impl Node {
             confined_runs: ConfinedRuns::default(),
             reported_disk_low: None,
             disk_marker: DiskMarker::default(),
-            chunks: ChunkStore::new(number, boot_id, settings.data_dir.clone(), config.result_ttl),
-            workspaces: Workspaces::new(settings, seed.stream("workspaces")),
+            chunks: ChunkStore::new(
+                number,
+                boot_id,
+                config.storage.data_dir.clone(),
+                config.storage.result_ttl,
+            ),
+            workspaces: Workspaces::new(config, seed.stream("workspaces")),
             copy_goal: CopyGoal::default(),
             proposals: Proposals::new(number, boot_id),
             reads: PendingReads::default(),
@@ -182,9 +185,9 @@ impl Node {
             leader: None,
             schedule_timer: ScheduleTimer::default(),
             alarm_at: Instant::ZERO,
-            worker: is_worker.then(|| Worker::new(number, boot_id, settings)),
+            worker: is_worker.then(|| Worker::new(number, boot_id, config)),
             webhooks: webhooks::Webhooks::default(),
-            resources: Resources::idle(config.resources.0, config.resources.1),
+            resources: Resources::idle(config.worker.resources.0, config.worker.resources.1),
             load_sensor: LoadSensor::default(),
             peers: BTreeMap::new(),
             discovery,
@@ -202,7 +205,7 @@ impl Node {
             acknowledged: 0,
             me,
             config: config.clone(),
-            settings: settings.clone(),
+            members: Members::new(config.cluster.members.clone()),
         }
     }
 
@@ -232,21 +235,21 @@ impl Node {
     /// Starts the node once its data has been recovered.
     pub(crate) fn start(&mut self, cx: &mut impl Cx) {
         self.restore_jobs();
-        self.unlogged_starts = UnloggedStarts::open(&self.settings, cx);
-        self.disk_marker = DiskMarker::open(&self.settings, cx);
-        self.confined_runs = ConfinedRuns::open(&self.settings, cx);
+        self.unlogged_starts = UnloggedStarts::open(&self.config, cx);
+        self.disk_marker = DiskMarker::open(&self.config, cx);
+        self.confined_runs = ConfinedRuns::open(&self.config, cx);
         self.raft.on_start(cx.now());
         self.check_identity();
         self.connect_members(cx);
         self.follow_stored_members(cx);
-        cx.listen(self.settings.listen.as_ref().unwrap_or(&self.me.http).clone());
-        if let Some(command) = &self.config.load_sensor {
+        cx.listen(self.config.api.listen.as_ref().unwrap_or(&self.me.http).clone());
+        if let Some(command) = &self.config.worker.load_sensor {
             self.load_sensor.process = Some(cx.spawn(command.clone()));
         }
         self.storage.snapshot_index = self.raft.applied();
         if self.storage.has_recovered {
             self.log("has recovered");
-        } else if self.config.first_leader == Some(self.me.node) {
+        } else if self.config.cluster.first_leader == Some(self.me.node) {
             self.raft.campaign(cx.now());
         }
         self.leaderless_since = Some(cx.now());
@@ -261,7 +264,7 @@ impl Node {
     /// Applies committed entries, and lets the leader and the worker act.
     pub(crate) fn advance(&mut self, cx: &mut impl Cx) {
         if let Some(point) = self.pending_crash.take() {
-            (self.config.hooks.crash)(point);
+            (self.config.process.crash)(point);
         }
         if self.is_active() {
             let leads_all = self.is_leader() && self.peers.values().all(|peer| peer.is_alive(cx.now()));

@@ -9,13 +9,3 @@ mod spec;
 pub(crate) use position::{CATCH_UP_MAX, Occurrence, Occurrences, Position, REWIND_AFTER_MS, Step};
 pub(crate) use spec::{MissedPolicy, OverlapPolicy, ScheduleSpec};
 pub(crate) use timetable::Timetable;
-pub use timetable::ever_matches;
-
-/// Checks a cron expression and the IANA name of a time zone.
-///
-/// # Errors
-/// Returns a message for the user if the expression is invalid or never matches, or if the zone is unknown.
-pub fn check_schedule(cron: &str, timezone: &str) -> Result<(), String> {
-    // This function is released, and cargo-semver-checks cannot follow a re-export from another crate.
-    timetable::check_schedule(cron, timezone)
-}

@@ -2,12 +2,11 @@
 
 use crate::api::{Api, COMPUTATION};
 use crate::chunks::CHECKS;
-use crate::config::{Config, Settings};
+use crate::config::Config;
 use crate::download::DOWNLOADS;
 use crate::message::{ArchivedMessage, Cx, Message};
 use crate::node::{ADVANCE, CONFINED_RUNS, CORE, DISK_MARKER, Node, RAFT, TICK, UNLOGGED_STARTS};
 use crate::workspace::WORKSPACES;
-use core::marker::PhantomData;
 use machine::{
     Blob, BlobEvent, ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, LinkEvent,
     ListenerId, Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket,
@@ -15,20 +14,12 @@ use machine::{
 };
 
 /// One core of a node. Only the first core does any work, because the replicated log is sequential.
-///
-/// `C` is the type of the configuration, either [`Config`] or [`Settings`].
-pub struct Scheduler<C = Config> {
+pub struct Scheduler {
     node: Option<Box<Node>>,
     api: Api,
-    config: PhantomData<fn(C)>,
 }
 
-impl<C> Scheduler<C> {
-    /// Replaces the accepted tokens. Use this to add read-only tokens or a limit on failed logins.
-    pub fn set_tokens(&mut self, tokens: web::Tokens) {
-        self.api.server.set_tokens(tokens);
-    }
-
+impl Scheduler {
     /// Returns the node, or `None` on any core but the first.
     #[must_use]
     pub fn node(&self) -> Option<&Node> {
@@ -64,16 +55,13 @@ impl<C> Scheduler<C> {
     }
 }
 
-impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
-    type Config = C;
+impl Service for Scheduler {
+    type Config = Config;
     type Message = Message;
 
-    fn start(config: &C, cx: &mut impl Cx) -> Self {
-        let settings: Settings = config.clone().into();
-        let node = (cx.core() == CORE).then(|| Box::new(Node::new(&settings, cx.shard(), cx.seed())));
-        let mut scheduler = Self { node, api: Api::new(&settings.config), config: PhantomData };
-        settings.tokens.into_iter().for_each(|tokens| scheduler.set_tokens(tokens));
-        scheduler
+    fn start(config: &Config, cx: &mut impl Cx) -> Self {
+        let node = (cx.core() == CORE).then(|| Box::new(Node::new(config, cx.shard(), cx.seed())));
+        Self { node, api: Api::new(&config.api.access) }
     }
 
     fn on_recover(&mut self, stored: Recovered<'_>) {
@@ -199,7 +187,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
 
     fn on_listen(&mut self, _: ListenerId, event: Listening, _: &mut impl Cx) {
         if let (Listening::Failed(why), Some(node)) = (event, &self.node) {
-            (node.config.hooks.fail)(&why);
+            (node.config.process.fail)(&why);
         }
     }
 

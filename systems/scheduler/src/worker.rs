@@ -14,7 +14,7 @@ mod launch;
 pub(crate) mod mask;
 mod output;
 
-use crate::config::Settings;
+use crate::config::Config;
 use crate::job::output::OutputPart;
 use crate::job::{JobId, JobState};
 use crate::lease::{OwnLease, WorkerTimeout};
@@ -83,16 +83,16 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn new(me: u16, boot_id: u64, settings: &Settings) -> Self {
+    pub(crate) fn new(me: u16, boot_id: u64, config: &Config) -> Self {
         Self {
             me,
             boot_id,
-            work_dir: settings.config.work_dir.clone(),
-            cluster_key: settings.cluster_key.clone(),
-            allowed_users: settings.allowed_users.clone(),
-            kept_output_max: settings.kept_output_max,
-            cron: cron::Cron::new(settings),
-            lease: OwnLease::new(WorkerTimeout::new(settings.worker_timeout)),
+            work_dir: config.worker.work_dir.clone(),
+            cluster_key: config.cluster.key.clone(),
+            allowed_users: config.worker.allowed_users.clone(),
+            kept_output_max: config.worker.kept_output_max,
+            cron: cron::Cron::new(config),
+            lease: OwnLease::new(WorkerTimeout::new(config.worker.timeout)),
             supervised_until: Instant::ZERO,
             drain: None,
             attempts: BTreeMap::new(),
@@ -347,7 +347,7 @@ impl Worker {
     }
 
     /// Kills all programs and forgets all attempts, as a crash would.
-    pub(crate) fn crash(&mut self, boot_id: u64, settings: &Settings, cx: &mut impl Context) {
+    pub(crate) fn crash(&mut self, boot_id: u64, config: &Config, cx: &mut impl Context) {
         for process in self.by_process.keys() {
             cx.signal(*process, machine::Signal::Kill);
         }
@@ -355,7 +355,7 @@ impl Worker {
             cx.abort(*conn);
         }
         let (started, fenced) = (self.started, self.fenced);
-        *self = Self { started, fenced, ..Self::new(self.me, boot_id, settings) };
+        *self = Self { started, fenced, ..Self::new(self.me, boot_id, config) };
     }
 }
 

@@ -10,7 +10,7 @@ mod phases;
 mod sources;
 
 use crate::chunks::{ChunkStore, Failure};
-use crate::config::Settings;
+use crate::config::Config;
 use crate::job::{Job, JobId, JobResult};
 use crate::state_machine::JobStore;
 use core::ops::Range;
@@ -30,7 +30,7 @@ type AttemptId = (JobId, u32);
 #[derive(Debug)]
 pub(crate) struct Workspaces {
     parent: Box<str>,
-    /// Cycles through the Unix user IDs in `Settings::job_users`. A new workspace is owned by the next ID that is not in use.
+    /// Cycles through the Unix user IDs in `WorkerConfig::job_users`. A new workspace is owned by the next ID that is not in use.
     users: core::iter::Cycle<Range<u32>>,
     rng: Rng,
     all: BTreeMap<AttemptId, Workspace>,
@@ -38,10 +38,10 @@ pub(crate) struct Workspaces {
 }
 
 impl Workspaces {
-    pub(crate) fn new(settings: &Settings, rng: Rng) -> Self {
+    pub(crate) fn new(config: &Config, rng: Rng) -> Self {
         Self {
-            parent: settings.config.work_dir.clone(),
-            users: settings.job_users.clone().cycle(),
+            parent: config.worker.work_dir.clone(),
+            users: config.worker.job_users.clone().cycle(),
             rng,
             all: BTreeMap::new(),
             work: BlockingWork::new().ticket(WORKSPACES),

@@ -4,9 +4,9 @@
 //! entries can race with each other, so the state machine must not assume that a proposed change is still valid.
 
 use machine::{Rng, Seed};
-use scheduler::job::{Job, JobId, JobResult, JobSpec, JobState};
-use scheduler::state_machine::{
-    ATTEMPTS_MAX, ApplyResult, Change, Entry, JobStore, NODE_STOPPED, Origin, Rejection,
+use scheduler::{
+    ATTEMPTS_MAX, ApplyResult, Change, Entry, Job, JobId, JobResult, JobSpec, JobState, JobStore,
+    NODE_STOPPED, Origin, Rejection,
 };
 use std::collections::BTreeMap;
 

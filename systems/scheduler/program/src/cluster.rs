@@ -5,8 +5,7 @@
 use cli::options::values;
 use machine::Address;
 use reactor::ExitError;
-use scheduler::members::LINK_OFFSET;
-use scheduler::{Member, NodeKind};
+use scheduler::{LINK_OFFSET, Member, NodeKind};
 use std::net::SocketAddr;
 
 /// One entry of `--cluster`.

@@ -4,11 +4,8 @@ use crate::cron::{find_sendmail, packaged_relay};
 use clap::Args;
 use cli::options::values;
 use reactor::ExitError;
-use scheduler::Settings;
-use scheduler::job::{parse_duration, parse_label};
+use scheduler::{ApiConfig, SENDMAIL, WorkerConfig, parse_duration, parse_label};
 use std::fs;
-use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tls::DialConfig;
@@ -62,26 +59,31 @@ fn worker_timeout(text: &str) -> Result<Duration, String> {
 }
 
 impl JobSettings {
-    /// `is_isolated` means that jobs come from people who must not have the node's permissions.
-    pub(super) fn add_to(&self, settings: &mut Settings, is_isolated: bool) {
+    /// Returns the default configuration with these options. `is_isolated` means that jobs come from people who must not have the node's
+    /// permissions.
+    pub(super) fn worker_config(&self, is_isolated: bool) -> WorkerConfig {
         let host =
             fs::read_to_string("/proc/sys/kernel/hostname").map(|name| ("host".into(), name.trim().into()));
-        settings.labels = host.into_iter().chain(self.label.iter().cloned()).collect();
-        settings.keeps_host_names = self.label.iter().all(|(name, _)| name != "host");
-        if let Some(timeout) = self.worker_timeout {
-            settings.worker_timeout = timeout;
-            settings.scheduled_timeout = timeout;
+        let defaults = WorkerConfig::default();
+        WorkerConfig {
+            labels: host.into_iter().chain(self.label.iter().cloned()).collect(),
+            keeps_host_names: self.label.iter().all(|(name, _)| name != "host"),
+            timeout: self.worker_timeout.unwrap_or(defaults.timeout),
+            scheduled_timeout: self.worker_timeout.unwrap_or(defaults.scheduled_timeout),
+            allowed_users: is_isolated.then(|| self.job_user.clone()),
+            kept_output_max: self.kept_output_max,
+            ..defaults
         }
-        if let Some(sendmail) = self.sendmail.clone().or_else(packaged_relay).or_else(find_sendmail) {
-            // Imported jobs send their mail from another directory.
-            let absolute = std::path::absolute(&sendmail).ok().filter(|_| sendmail.components().count() > 1);
-            let sendmail = absolute.unwrap_or(sendmail);
-            settings.sendmail = sendmail.to_string_lossy().into();
-        }
-        settings.allowed_users = is_isolated.then(|| self.job_user.clone());
-        settings.kept_output_max = self.kept_output_max;
-        settings.pid_space = pid_space();
-        settings.has_exited = has_exited;
+    }
+
+    /// Returns the program that sends mail.
+    pub(super) fn sendmail(&self) -> Box<str> {
+        let Some(sendmail) = self.sendmail.clone().or_else(packaged_relay).or_else(find_sendmail) else {
+            return SENDMAIL.into();
+        };
+        // Imported jobs send their mail from another directory.
+        let absolute = std::path::absolute(&sendmail).ok().filter(|_| sendmail.components().count() > 1);
+        absolute.unwrap_or(sendmail).to_string_lossy().into()
     }
 
     pub(super) fn has_sendmail(&self) -> bool {
@@ -95,18 +97,14 @@ impl JobSettings {
     }
 
     /// Adds the names of the tokens in `auth_file`, and the limits of `--token-secret`.
-    pub(super) fn add_token_limits(
-        &self,
-        settings: &mut Settings,
-        auth_file: &Path,
-    ) -> Result<(), ExitError> {
+    pub(super) fn add_token_limits(&self, config: &mut ApiConfig, auth_file: &Path) -> Result<(), ExitError> {
         for option in &self.token_secret {
             let (name, secret) = option.split_once('=').unwrap_or((option, ""));
-            settings.token_secrets.entry(name.into()).or_default().insert(secret.into());
+            config.token_secrets.entry(name.into()).or_default().insert(secret.into());
         }
-        settings.named_tokens = cli::security::auth::read_file(auth_file, |text| {
+        config.named_tokens = cli::security::auth::read_file(auth_file, |text| {
             let all = reactor::auth::read(text)?;
-            let mut limited = settings.token_secrets.keys();
+            let mut limited = config.token_secrets.keys();
             if let Some(name) = limited.find(|name| all.iter().all(|token| token.name != Some(name))) {
                 return Err(format!("it has no line {name}:TOKEN, which --token-secret needs"));
             }
@@ -139,27 +137,5 @@ impl JobSettings {
             (self.kept_output_max != 1 << 30).then(|| format!("--kept-output-max={}", self.kept_output_max)),
         );
         words
-    }
-}
-
-/// Returns an identifier that two nodes share only if they see the same process IDs. It consists of the kernel's boot ID, the PID
-/// namespace and the user ID, and changes at each boot of a machine or a container.
-/// The user matters because `/proc` may hide the processes of other users.
-fn pid_space() -> Option<String> {
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let namespace = fs::read_link("/proc/self/ns/pid").ok()?;
-    let user = fs::metadata("/proc/self").ok()?.uid();
-    let is_own_proc = fs::read_link("/proc/self").ok()?.to_str()?.parse() == Ok(std::process::id());
-    // Linux reuses the numbers of namespaces, so the start time of process 1 is added.
-    let first = fs::read_to_string("/proc/1/stat").unwrap_or_default();
-    let started = first.rsplit(')').next()?.split_whitespace().nth(19).unwrap_or_default();
-    is_own_proc.then(|| format!("{} {} {started} {user}", boot.trim(), namespace.display()))
-}
-
-/// Whether the process is gone, or is a zombie.
-fn has_exited(pid: u32) -> bool {
-    match fs::read_to_string(format!("/proc/{pid}/stat")) {
-        Ok(stat) => stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('Z')),
-        Err(error) => error.kind() == ErrorKind::NotFound,
     }
 }

@@ -4,8 +4,6 @@
 //! runs in a child process. `node`, `log` and `client` run one role each, for clusters that span machines. The other subcommands are
 //! clients of a cluster.
 //!
-//! This library is internal. Only the items that `serve` re-exports are released.
-//!
 //! | topic | module |
 //! |---|---|
 //! | job files and crontabs | `commands::apply`, `commands::crontab` |
@@ -14,7 +12,6 @@
 //! | the systemd service | `install` |
 
 #![forbid(unsafe_code)]
-#![doc(hidden)]
 
 mod cluster;
 mod commands;
@@ -150,13 +147,7 @@ struct Work {
     #[arg(long, env = "RINGWISE_RESULT_TTL", default_value = "24h", value_parser = values::span)]
     result_ttl: Duration,
     /// Write a snapshot after this many log entries, and drop the entries before it
-    #[arg(
-        long,
-        alias = "keep-every",
-        env = "RINGWISE_SNAPSHOT_EVERY",
-        default_value_t = 20_000,
-        value_name = "COUNT"
-    )]
+    #[arg(long, env = "RINGWISE_SNAPSHOT_EVERY", default_value_t = 20_000, value_name = "COUNT")]
     snapshot_every: u64,
     /// For tests: kill the first node that reaches this step of a job
     #[arg(long, value_name = "POINT", value_parser = point)]

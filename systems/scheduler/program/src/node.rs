@@ -1,5 +1,6 @@
 //! `scheduler node` and `scheduler log`: the options and startup of one node.
 
+mod config;
 pub(super) mod isolation;
 mod join;
 pub(super) mod removal;
@@ -11,21 +12,19 @@ use clap::Args;
 use cli::doctor;
 use cli::network::ports::{Guard, Ports, tls_field};
 use cli::network::server_options::ServerOptions;
-use cli::options;
 use cli::options::ip_list::IpList;
-use cli::process::logs::{self, Level};
+use cli::process::logs;
 use cli::security::auth;
 use cli::security::link_options::LinkOptions;
 use reactor::supervisor::Isolation;
-use reactor::{ClusterConfig, ExitError, ProcessSupervisor, default_cores, fatal};
+use reactor::{ClusterConfig, ExitError, ProcessSupervisor, default_cores};
 use scheduler::cron::{AtShutdown, Foreground};
-use scheduler::{Config, CrashPoint, NodeKind, ProcessHooks, Scheduler, Settings, Severity};
+use scheduler::{Config, CrashPoint, NodeKind, Scheduler, WorkerConfig};
 use std::io::Write as _;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
-use wire::cluster_auth::Key;
 
 /// The version of the protocol between nodes. Since version 2, a node reports how the memory of its jobs is limited.
 /// Since version 3, Raft messages carry the cluster's identity and member IDs. Version 4 adds workflows, files and
@@ -167,21 +166,8 @@ fn crash_once(point: CrashPoint) {
     }
 }
 
-fn exit_unreadable(why: &str) {
-    fatal::exit(ExitError::unreadable(why));
-}
-
 pub(super) fn line(line: &str) {
     let _ = std::io::stderr().write_all(format!("{line}\n").as_bytes());
-}
-
-fn plain_line(severity: Severity, line: &str) {
-    let level = match severity {
-        Severity::Warning => Level::Warn,
-        Severity::Info => Level::Info,
-        Severity::Debug => Level::Debug,
-    };
-    logs::say(level, line);
 }
 
 /// Returns the node's addresses, and the option that sets them. A node's entry in `--cluster` replaces a single `--listen` address, such
@@ -213,8 +199,7 @@ pub(super) fn run_with(
     ports.check(option, ip, guard)?;
     ports.check(option, ip, link_guard)?;
     args.refuse_open_links()?;
-    let tokens = auth::tokens(args.work.auth_file.as_deref())?;
-    let all_tokens = args.work.logins.tokens(&tokens)?;
+    let tokens = args.work.logins.tokens(&auth::tokens(args.work.auth_file.as_deref())?)?;
     let key = args.key_file.as_deref().map(cli::security::key_file::read).transpose()?;
     let Some(data) = &common.data else {
         return Err(ExitError::misuse("a node needs a data directory: set one with --data DIR"));
@@ -243,32 +228,30 @@ pub(super) fn run_with(
         let _ = CRASH_TOKEN.set(token.clone());
     }
     let folder = isolation::jobs_folder(args, data)?;
-    let mut config =
-        Config { tokens, allow_other_users: common.insecure_open, ..config(args, nodes, folder.path())? };
     let addresses = ports.into_addresses();
     if let Some(path) = &args.page_socket {
         addresses.reserve_unix(path, Some(0o600), http)?;
     }
-    if let Some(host) = args.announced_host(me) {
-        config.host_names.push(host.into());
-    }
-    let mut settings = settings(args, config, key.clone());
-    settings.listen = Some(http.into());
-    settings.links = nodes.iter().map(|node| (machine::NodeId(node.id), node.link_address())).collect();
-    settings.joined = registration.map(|registration| registration.members);
-    settings.data_dir = Some(data.clone());
-    let has_free_jobs = kind == NodeKind::Server && settings.allowed_users.is_none();
+    let worker = WorkerConfig { job_users, ..config::worker(args, folder.path())? };
+    let has_free_jobs = kind == NodeKind::Server && worker.allowed_users.is_none();
     let launcher = has_free_jobs
         .then(|| crate::cron::find_or_start_launcher(locked_memory, args.foreground.is_some()))
         .transpose()?;
-    let has_sendmail = args.work.jobs.has_sendmail();
-    settings.cron_helpers = Some(scheduler::cron::Helpers { launcher, has_sendmail });
-    settings.job_users = job_users;
-    settings.tokens = Some(all_tokens);
-    if let Some(file) = &args.work.auth_file {
-        args.work.jobs.add_token_limits(&mut settings, file)?;
-    }
-    let mut plan = common.runtime("scheduler", settings, addresses);
+    let config = Config {
+        cluster: config::cluster(
+            args,
+            nodes,
+            registration.map(|registration| registration.members),
+            key.clone(),
+        ),
+        storage: config::storage(args),
+        api: config::api(args, me, http, tokens)?,
+        worker,
+        cron: config::cron(args, launcher),
+        sendmail: args.work.jobs.sendmail(),
+        process: config::process(args),
+    };
+    let mut plan = common.runtime("scheduler", config, addresses);
     plan.node = machine::NodeId(me.id);
     // The replicated log is sequential, so a node runs on one core.
     plan.use_one_core(&common.cores(), usize::from(me.id) - 1);
@@ -292,60 +275,7 @@ pub(super) fn run_with(
         std::process::id()
     );
     plan.on_ready = Box::new(move || on_ready(ready));
-    reactor::run::<Scheduler<Settings>>(plan).map(drop)
-}
-
-fn settings(args: &NodeOptions, config: Config, key: Option<Key>) -> Settings {
-    let mut settings = Settings::from(config);
-    let work = &args.work;
-    work.jobs.add_to(&mut settings, work.auth_file.is_some() && !work.allow_unrestricted);
-    settings.serves_front_page = args.is_single;
-    settings.plain_log = args.is_single.then_some(plain_line);
-    let (foreground, at_shutdown) = args.foreground.unzip();
-    settings.foreground = foreground;
-    settings.at_shutdown =
-        at_shutdown.unwrap_or_else(|| crate::drain::of_imported_jobs(args.common.drain_timeout));
-    settings.options = work.jobs.arguments_without_labels();
-    settings.options.extend(work.cpu.map(|cpus| format!("--cpu={cpus}")));
-    settings.options.extend(work.memory_mb.map(|mib| format!("--memory-mb={mib}")));
-    settings.options.push(format!("--result-ttl={}s", work.result_ttl.as_secs().max(1)));
-    settings.options.push(format!("--drain-timeout={}ms", args.common.drain_timeout.as_millis()));
-    settings.options.extend(work.allow_unrestricted.then(|| "--allow-unrestricted".into()));
-    settings.options.extend(
-        work.logins.read_token_file.iter().map(|file| format!("--read-token-file={}", file.display())),
-    );
-    settings.slots = Some(slots::of_this_process());
-    settings.cluster_key = key;
-    let key_file = args.key_file.as_ref().and_then(|path| std::path::absolute(path).ok());
-    settings.key_file = key_file.map(|path| path.to_string_lossy().into());
-    settings.on_removed = removal::exit;
-    settings
-}
-
-fn config(args: &NodeOptions, nodes: &[ClusterNode], folder: &Path) -> Result<Config, ExitError> {
-    let work = &args.work;
-    let mut config = Config::new(nodes.iter().map(|node| node.member(args.announced_host(node))).collect());
-    let servers = args.cluster.iter().filter(|node| node.kind == NodeKind::Server);
-    config.first_leader = servers.map(|node| node.id).min().map(machine::NodeId);
-    config.resources = resources(work, 1);
-    config.work_dir = folder.to_string_lossy().into();
-    config.pid = std::process::id();
-    config.result_ttl = work.result_ttl;
-    config.snapshot_every = work.snapshot_every.max(100);
-    config.crash_point = work.crash;
-    config.host_names = args.common.host_names();
-    config.hooks = ProcessHooks { print_line: line, crash: crash_once, fail: exit_unreadable };
-    config.load_sensor = Some(machine::Command {
-        program: options::own_program()?,
-        args: [Path::new("sense"), Path::new("--"), folder]
-            .into_iter()
-            .chain(args.common.data.as_deref())
-            .map(|word| word.to_string_lossy().into())
-            .collect(),
-        pipes: vec![machine::PipeKind::Output],
-        ..machine::Command::default()
-    });
-    Ok(config)
+    reactor::run::<Scheduler>(plan).map(drop)
 }
 
 /// Returns the CPUs (in thousandths) and the memory (in MiB) that a node offers to jobs when `nodes` nodes share this

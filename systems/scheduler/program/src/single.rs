@@ -9,8 +9,7 @@ use cli::network::server_options::ServerOptions;
 use cli::options;
 use cli::security::link_options::LinkOptions;
 use reactor::ExitError;
-use scheduler::NodeKind;
-use scheduler::members::LINK_OFFSET;
+use scheduler::{LINK_OFFSET, NodeKind};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 

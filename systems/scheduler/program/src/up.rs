@@ -24,9 +24,7 @@ use cli::security::login_options::LoginOptions;
 use cli::security::tls_options::{AcceptOptions, DialOptions};
 use node_access::NodeAccess;
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, allowed_cores, fatal};
-use scheduler::client::NodeSpec;
-use scheduler::members::LINK_OFFSET;
-use scheduler::{ClientPageConfig, ClientPageService, ClientPageSettings, NodeKind};
+use scheduler::{Access, ClientPage, ClientPageConfig, LINK_OFFSET, NodeKind, NodeSpec};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -59,7 +57,7 @@ pub(super) struct Up {
     log_port: Option<u16>,
     /// CPUs and memory that each node offers to jobs, as a comma-separated list of CPU:MIB. The list is repeated if there
     /// are more nodes than entries
-    #[arg(long, alias = "rooms", env = "RINGWISE_NODE_RESOURCES", value_delimiter = ',', value_name = "CPU:MIB", value_parser = resources)]
+    #[arg(long, env = "RINGWISE_NODE_RESOURCES", value_delimiter = ',', value_name = "CPU:MIB", value_parser = resources)]
     node_resources: Vec<(f64, u64)>,
     /// Delay before a node that has died is restarted
     #[arg(long, env = "RINGWISE_RESTART_AFTER", default_value = "3s", value_parser = values::span)]
@@ -372,9 +370,7 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
         config.local_nodes.push(spec);
     }
     config.restart_after = (!args.no_restart).then_some(args.restart_after);
-    config.tokens = tokens;
-    config.allow_other_users = common.insecure_open;
-    config.host_names = common.host_names();
+    config.own_token = tokens.into_iter().next();
     let servers: Vec<SocketAddr> =
         all.iter().filter(|node| node.kind == NodeKind::Server).map(|node| node.http).collect();
     let log = all.iter().find(|node| node.kind == NodeKind::Log).map_or(client, |node| node.http);
@@ -386,8 +382,8 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     let _ = READY.set(line);
     // If nodes require TLS, the page connects only to the nodes that `up` has started, which it reaches through Unix sockets. The
     // page has no certificates for TLS connections to members that join later.
-    let follows_members = !bound.requires_tls();
-    serve(common, config, all_tokens, follows_members, bound.into_addresses(), Some(supervisor))
+    config.follows_members = !bound.requires_tls();
+    serve(common, config, all_tokens, bound.into_addresses(), Some(supervisor))
 }
 
 pub(super) fn client(args: &ClientOptions) -> Result<(), ExitError> {
@@ -409,25 +405,24 @@ pub(super) fn client(args: &ClientOptions) -> Result<(), ExitError> {
     let tls_field = tls_field(bound.bind_tls(at, guard)?);
     let nodes = args.nodes.iter().map(|node| (node.at.to_string().into(), node.at.clone())).collect();
     let mut config = ClientPageConfig::new(at.into(), nodes);
-    config.tokens = tokens;
-    config.allow_other_users = common.insecure_open;
-    config.host_names = common.host_names();
+    config.own_token = tokens.into_iter().next();
     let _ = READY.set(format!("READY scheduler client={at}{tls_field} pid={}", std::process::id()));
     let mut addresses = bound.into_addresses();
     if dials_tls {
         addresses.encrypt_dials();
     }
-    serve(common, config, all_tokens, true, addresses, None)
+    serve(common, config, all_tokens, addresses, None)
 }
 
 fn serve(
     common: &Common,
     mut config: ClientPageConfig,
     tokens: Tokens,
-    follows_members: bool,
     addresses: ListenAddresses,
     supervisor: Option<ProcessSupervisor>,
 ) -> Result<(), ExitError> {
+    config.access =
+        Access { tokens, allow_other_users: common.insecure_open, host_names: common.host_names() };
     config.print_line = node::line;
     let has_nodes = supervisor.is_some();
     if has_nodes {
@@ -436,8 +431,7 @@ fn serve(
     }
     let chosen = common.cores();
     let count = if chosen.is_empty() { allowed_cores().len() } else { chosen.len() };
-    let settings = ClientPageSettings { config, tokens: Some(tokens), follows_members };
-    let mut plan = common.runtime("scheduler", settings, addresses);
+    let mut plan = common.runtime("scheduler", config, addresses);
     // The front end needs only one core. It takes the last core, because the nodes take cores from the start of the list.
     plan.use_one_core(&chosen, count.saturating_sub(1));
     plan.supervisor = supervisor;
@@ -448,5 +442,5 @@ fn serve(
     } else {
         plan.on_ready = Box::new(ready);
     }
-    reactor::run::<ClientPageService<ClientPageSettings>>(plan).map(drop)
+    reactor::run::<ClientPage>(plan).map(drop)
 }

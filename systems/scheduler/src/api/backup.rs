@@ -54,7 +54,7 @@ fn import(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     node.require_level(1, "restore")?;
     let Import { secrets, history } = serde_json::from_slice(&call.body)
         .map_err(|why| Reply::error(400, format!("invalid backup: {why}")))?;
-    let key = node.settings.cluster_key.as_ref();
+    let key = node.config.cluster.key.as_ref();
     let (readable, others): (Vec<_>, Vec<_>) =
         secrets.into_iter().partition(|secret| cipher::open(key, &secret.name, &secret.sealed).is_some());
     let secrets =

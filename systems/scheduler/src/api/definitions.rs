@@ -40,7 +40,7 @@ fn show(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
 fn put(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let body = call.body.clone();
     let secrets = node.store().topics.secrets.clone();
-    let key = node.settings.cluster_key.clone();
+    let key = node.config.cluster.key.clone();
     let permissions = call.permissions.clone();
     let origin = call.query().get("origin").filter(|path| path.len() <= ORIGIN_BYTES_MAX).map(String::from);
     replace(call, node, move || {

@@ -39,7 +39,7 @@ impl Api {
             return self.send_reply(request.id, &reply, cx);
         }
         if let Some(notify) = &mut options.notify {
-            if let Err(why) = seal_webhook(node.settings.cluster_key.as_ref(), notify) {
+            if let Err(why) = seal_webhook(node.config.cluster.key.as_ref(), notify) {
                 return self.server.refuse(request.id, 409, &why, cx);
             }
             spec.set_options(&options);

@@ -104,7 +104,7 @@ impl<'a> Filter<'a> {
 
     fn allows(&self, job: &Job, node: &Node) -> bool {
         let has_name = |pattern: &str| job.spec.option("name").is_some_and(|name| matches(pattern, name));
-        let has_worker = |name: &str| job.worker.is_some_and(|worker| node.config.node_name(worker) == name);
+        let has_worker = |name: &str| job.worker.is_some_and(|worker| node.members.name(worker) == name);
         job.accepted_ms >= self.since_ms
             && self.state.is_none_or(|state| job.state_name() == state)
             && self.name.as_deref().is_none_or(has_name)

@@ -28,9 +28,9 @@ fn add(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
 
 /// Checks a new node's own request to join. That node's disk is still empty.
 fn check_join(node: &Node, id: u16, check: &str, now: Instant) -> Result<(), Reply> {
-    let key = node.settings.cluster_key.as_ref();
+    let key = node.config.cluster.key.as_ref();
     if check != key_check(key) {
-        let file = node.settings.key_file.as_deref().unwrap_or("the key file");
+        let file = node.config.cluster.key_file.as_deref().unwrap_or("the key file");
         let why = match key {
             Some(_) => format!("the node lacks the cluster's key: set --key-file to a copy of {file}"),
             None => "the cluster has no key: remove --key-file".to_owned(),
@@ -44,13 +44,13 @@ fn check_join(node: &Node, id: u16, check: &str, now: Instant) -> Result<(), Rep
         Some(_) if node.is_reachable(NodeId(id), now) => "is still running",
         Some(_) | None => return Ok(()),
     };
-    Err(Reply::error(503, format!("{} has the same address, and {conflict}", node.config.node_name(id))))
+    Err(Reply::error(503, format!("{} has the same address, and {conflict}", node.members.name(id))))
 }
 
 fn remove(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let mut list = node.next_member_list();
     let id = list.find(call.parameter("node")).map_err(refuse)?;
-    let name = node.config.node_name(id);
+    let name = node.members.name(id);
     let is_voter = list.get(id).is_some_and(|member| member.has_joined && member.plan != Plan::Leave);
     if is_voter && let Some(risk) = list.removal_risk(id, |id| node.is_up(id, call.now.at)) {
         return Err(Reply::error(409, format!("{name} cannot be removed, because {risk}")));
@@ -65,7 +65,7 @@ fn replace(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let id = list.replace(old, &parse(&call.body)?).map_err(refuse)?;
     let mut reply = describe_new(id, &list, node, call.now.at);
     reply["options"] = json!(options_of(old, node));
-    reply["leaving"] = (id != old).then(|| node.config.node_name(old)).into();
+    reply["leaving"] = (id != old).then(|| node.members.name(old)).into();
     Ok(propose(list, reply))
 }
 
@@ -85,7 +85,7 @@ fn describe_new(id: u16, list: &MemberList, node: &Node, now: Instant) -> Value 
         "id": list.get(id).map(|member| &member.name),
         "number": id,
         "running": node.is_reachable(NodeId(id), now),
-        "key_file": node.settings.key_file,
+        "key_file": node.config.cluster.key_file,
     })
 }
 

@@ -81,7 +81,7 @@ impl Api {
         node: &Node,
         cx: &mut impl Context,
     ) {
-        let worker = job.worker.and_then(|number| node.config.member(NodeId(number)));
+        let worker = job.worker.and_then(|number| node.members.get(NodeId(number)));
         let Some(worker) = worker else {
             return self.server.refuse(request.id, 503, "this node does not know the job's worker", cx);
         };

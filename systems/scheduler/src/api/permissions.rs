@@ -20,14 +20,15 @@ pub(crate) struct Permissions {
 
 impl Permissions {
     pub(super) fn of(head: &RequestHead<'_>, node: &Node) -> Self {
-        let named = node.settings.named_tokens.iter();
+        let named = node.config.api.named_tokens.iter();
         let mut names = named.filter(|(_, tokens)| tokens.allow(head.fields.get("authorization")));
         let secrets = names.find_map(|(name, _)| {
-            let members = node.config.members.iter();
+            let members = node.members.iter();
             let mut others = members.filter_map(|member| {
                 node.store().topics.workers.details(member.node.0).filter(|_| member.node != node.me.node)
             });
-            node.settings
+            node.config
+                .api
                 .token_secrets
                 .get(name)
                 .or_else(|| others.find_map(|other| other.token_secrets.get(name)))

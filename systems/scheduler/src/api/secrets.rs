@@ -42,14 +42,14 @@ fn field(call: &Call, field: &str) -> Result<String, Reply> {
 }
 
 fn store(node: &Node, name: String, value: &str) -> Result<Answer, Reply> {
-    let sealed = cipher::seal(node.settings.cluster_key.as_ref(), &name, value)
-        .map_err(|why| Reply::error(409, why))?;
+    let sealed =
+        cipher::seal(node.config.cluster.key.as_ref(), &name, value).map_err(|why| Reply::error(409, why))?;
     Ok(Answer::Propose(vec![Operation::SetSecret { name, sealed }]))
 }
 
 /// Returns why a secret cannot be used, if it cannot.
 fn problem(node: &Node, name: &str) -> Option<String> {
-    node.store().topics.secrets.reveal(node.settings.cluster_key.as_ref(), name).err()
+    node.store().topics.secrets.reveal(node.config.cluster.key.as_ref(), name).err()
 }
 
 fn list(_: &Call, node: &mut Node) -> Result<Answer, Reply> {

@@ -53,7 +53,7 @@ fn status(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let limit = call.number("limit")?.unwrap_or(LIMIT).min(LIMIT_MAX);
     let offset = call.number("offset")?.unwrap_or(0);
     let mut problems = node.problems(call.now);
-    let has_sendmail = node.settings.cron_helpers.as_ref().is_some_and(|helpers| helpers.has_sendmail);
+    let has_sendmail = node.config.cron.helpers.as_ref().is_some_and(|helpers| helpers.has_sendmail);
     let overview = Overview::of(node, call);
     Ok(Answer::compute(move || {
         problems.extend(overview.problems());
@@ -84,7 +84,7 @@ impl Overview {
             records: store.topics.records.clone(),
             secrets: store.topics.secrets.clone(),
             workers: store.topics.workers.clone(),
-            members: node.config.members.iter().map(|member| member.node.0).collect(),
+            members: node.members.iter().map(|member| member.node.0).collect(),
             unfinished: unfinished.collect(),
         }
     }

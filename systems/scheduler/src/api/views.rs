@@ -1,8 +1,8 @@
 //! Jobs and nodes as JSON.
 
-use crate::config::{Config, NodeKind};
 use crate::job::secrets::SEALED;
 use crate::job::{Job, JobEvent, JobResult};
+use crate::members::member::{Members, NodeKind};
 use crate::node::{MemberStatus, Node, WaitingReasons};
 use data_encoding::BASE64;
 use machine::Instant;
@@ -24,7 +24,7 @@ pub(super) fn job_summary(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
         "array": array,
         "index": job.element().map(|(_, index)| index),
         "attempt": job.attempt,
-        "worker": worker(job.worker, &node.config),
+        "worker": worker(job.worker, &node.members),
         "waits": reasons.of(job),
         "key": job.key,
         "accepted_at": job.accepted_ms,
@@ -53,9 +53,9 @@ pub(super) fn job_with_prerequisites(job: &Job, node: &Node, reasons: &WaitingRe
 
 /// Returns a job's summary together with its program, history and result.
 pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) -> Value {
-    let history: Vec<Value> = job.history.iter().map(|each| event(each, &node.config)).collect();
+    let history: Vec<Value> = job.history.iter().map(|each| event(each, &node.members)).collect();
     let late = job.late_results().map(|late| {
-        let worker = worker(Some(late.worker), &node.config);
+        let worker = worker(Some(late.worker), &node.members);
         json!({"attempt": late.attempt, "worker": worker, "result": job_result(&late.result)})
     });
     let spec = &node.store().array_or_self(job).spec;
@@ -113,19 +113,19 @@ pub(super) fn base64_unless_text(bytes: &[u8]) -> Option<String> {
     core::str::from_utf8(bytes).is_err().then(|| BASE64.encode(bytes))
 }
 
-fn event(event: &JobEvent, config: &Config) -> Value {
+fn event(event: &JobEvent, members: &Members) -> Value {
     json!({
         "index": event.index,
         "what": event.what,
         "at": event.at_ms,
         "why": event.why,
         "attempt": event.attempt,
-        "worker": worker(event.worker, config),
+        "worker": worker(event.worker, members),
     })
 }
 
-fn worker(number: Option<u16>, config: &Config) -> Value {
-    number.map_or(Value::Null, |number| config.node_name(number).into())
+fn worker(number: Option<u16>, members: &Members) -> Value {
+    number.map_or(Value::Null, |number| members.name(number).into())
 }
 
 /// Returns this node's view of all nodes.
@@ -166,7 +166,7 @@ fn member(status: &MemberStatus<'_>, node: &Node, now: Instant) -> Value {
 fn labels(member: machine::NodeId, node: &Node) -> Option<crate::job::labels::Labels> {
     let mut labels = node.store().topics.workers.profile(member.0)?.labels.clone();
     if member == node.me.node {
-        labels.extend(node.settings.labels.clone());
+        labels.extend(node.config.worker.labels.clone());
     }
     Some(labels)
 }
@@ -187,7 +187,7 @@ pub(super) fn overview(node: &Node, now: Instant) -> Value {
         "ended": counts.ended,
         "late": store.late(),
     });
-    all["leader"] = worker(node.raft.leader().map(|leader| leader.0), &node.config);
+    all["leader"] = worker(node.raft.leader().map(|leader| leader.0), &node.members);
     all["minority"] = node.minority_reason(now).into();
     all
 }

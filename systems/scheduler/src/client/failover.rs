@@ -1,7 +1,7 @@
 //! Sends HTTP requests to the scheduler's nodes. Each request uses its own connection, and fails over to the next node if a node does not
 //! respond or is unavailable. Resending is safe, because submissions carry an idempotency key and all other requests are idempotent.
 
-use crate::config::port;
+use crate::members::member::port;
 use core::time::Duration;
 use machine::{Address, Context, DisconnectReason, Instant};
 use std::collections::VecDeque;

@@ -5,16 +5,15 @@ mod downloads;
 mod members;
 mod requests;
 
+use super::ClientPageConfig;
 use super::cluster_view::ClusterView;
 use super::failover::{Failover, NodeResponse, OutgoingRequest};
 use super::node_supervisor::NodeSupervisor;
 use super::payload::Payload;
-use super::{ClientPageConfig, ClientPageSettings};
-use crate::config::port;
 use crate::download::Downloads;
 use crate::event_log::EventLog;
+use crate::members::member::port;
 use crate::page::{HTML, LogPage, Update, filtered_jobs};
-use core::marker::PhantomData;
 use core::time::Duration;
 use machine::{
     ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
@@ -58,11 +57,7 @@ enum Purpose {
 }
 
 /// The client page service. It runs entirely on the first core.
-pub type ClientPage = ClientPageService<ClientPageConfig>;
-
-/// The service [`ClientPage`] with a configuration of type `C`.
-#[doc(hidden)]
-pub struct ClientPageService<C> {
+pub struct ClientPage {
     config: ClientPageConfig,
     server: HttpServer<Endpoint>,
     failover: Failover<Purpose>,
@@ -91,15 +86,9 @@ pub struct ClientPageService<C> {
     ticked_at: Instant,
     is_checking_health: bool,
     is_shutting_down: bool,
-    config_type: PhantomData<fn(C)>,
 }
 
-impl<C> ClientPageService<C> {
-    /// Replaces the accepted tokens. Use this to add read-only tokens or a limit on failed logins.
-    pub fn set_tokens(&mut self, tokens: web::Tokens) {
-        self.server.set_tokens(tokens);
-    }
-
+impl ClientPage {
     fn log(&mut self, line: &str) {
         let line = self.log.add(line).to_owned();
         (self.config.print_line)(&format!("client,{line}"));
@@ -116,7 +105,7 @@ impl<C> ClientPageService<C> {
     }
 
     fn send_with_token(&mut self, mut request: OutgoingRequest<Purpose>, cx: &mut impl Context) {
-        if let Some(token) = self.config.tokens.first() {
+        if let Some(token) = &self.config.own_token {
             request.fields.push(("authorization".to_owned(), format!("Bearer {token}").into_bytes()));
         }
         self.failover.send(request, cx);
@@ -287,14 +276,13 @@ impl<C> ClientPageService<C> {
     }
 }
 
-impl<C: Clone + Into<ClientPageSettings> + 'static> Service for ClientPageService<C> {
-    type Config = C;
+impl Service for ClientPage {
+    type Config = ClientPageConfig;
     type Message = ();
 
-    fn start(config: &C, cx: &mut impl Context<Message = ()>) -> Self {
-        let ClientPageSettings { config, tokens, follows_members } = config.clone().into();
-        let mut page = Self {
-            server: http_server(&config),
+    fn start(config: &ClientPageConfig, cx: &mut impl Context<Message = ()>) -> Self {
+        Self {
+            server: http_server(&config.access),
             failover: Failover::new(config.nodes.iter().map(|(_, at)| at.clone()).collect()),
             known_nodes: members::KnownNodes::new(config.nodes.clone(), cx.now()),
             supervisor: NodeSupervisor::new(&config.local_nodes, config.restart_after),
@@ -314,14 +302,8 @@ impl<C: Clone + Into<ClientPageSettings> + 'static> Service for ClientPageServic
             ticked_at: cx.now(),
             is_checking_health: false,
             is_shutting_down: false,
-            config,
-            config_type: PhantomData,
-        };
-        tokens.into_iter().for_each(|tokens| page.set_tokens(tokens));
-        if !follows_members {
-            page.use_only_configured_nodes();
+            config: config.clone(),
         }
-        page
     }
 
     fn on_ready(&mut self, cx: &mut impl Context<Message = ()>) {

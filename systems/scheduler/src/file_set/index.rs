@@ -24,7 +24,7 @@ const LINK: u8 = b'l';
 /// A file, directory or symbolic link in a file set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Entry {
+pub struct FileEntry {
     /// A relative path without `.` and `..`.
     pub path: PathBuf,
     /// The permission bits.
@@ -33,7 +33,7 @@ pub struct Entry {
     pub kind: EntryKind,
 }
 
-/// The type of an [`Entry`].
+/// The type of an [`FileEntry`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EntryKind {
@@ -52,7 +52,7 @@ pub enum EntryKind {
     Link(PathBuf),
 }
 
-impl Entry {
+impl FileEntry {
     pub(super) fn encode(&self) -> Vec<u8> {
         let counted = |path: &Path| {
             let bytes = path.as_os_str().as_bytes();

@@ -6,7 +6,7 @@
 //! each opened file. The last check catches a hard link to another user's file.
 
 use super::index::{DEPTH_MAX, MODE_BITS, PATH_BYTES_MAX, is_storable, stays_inside};
-use super::{CHUNK_BYTES_MAX, Digest, Entry, EntryKind, Manifest, SET_CHUNKS_MAX, relative_path};
+use super::{CHUNK_BYTES_MAX, Digest, EntryKind, FileEntry, Manifest, SET_CHUNKS_MAX, relative_path};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 use std::collections::{BTreeMap, VecDeque};
 use std::ffi::{OsStr, OsString};
@@ -274,7 +274,7 @@ impl Packer {
             let why = format!("its path has more than {PATH_BYTES_MAX} bytes or {DEPTH_MAX} components");
             return Err(io::Error::other(why));
         }
-        let encoded = Entry { path: path.into(), mode: mode & MODE_BITS, kind }.encode();
+        let encoded = FileEntry { path: path.into(), mode: mode & MODE_BITS, kind }.encode();
         if self.index.len() + encoded.len() > CHUNK_BYTES_MAX {
             self.flush(true);
         }

@@ -1,7 +1,7 @@
 //! Reads selected entries of a *file set*, a tree of files that is stored in chunks. Index chunks list the entries, and data chunks hold
 //! their contents. The caller supplies the chunks, and the reader checks each chunk against its digest.
 
-use super::{Digest, Entry, EntryKind, Manifest, is_within};
+use super::{Digest, EntryKind, FileEntry, Manifest, is_within};
 use machine::Blob;
 use std::io;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ const MALFORMED: &str = "the index of the files is malformed, or has a path that
 #[allow(clippy::missing_errors_doc, reason = "each implementation has its own errors")]
 pub trait Sink {
     /// Begins an entry. For a file, returns whether the sink wants the contents.
-    fn begin(&mut self, entry: &Entry) -> io::Result<bool>;
+    fn begin(&mut self, entry: &FileEntry) -> io::Result<bool>;
 
     /// Receives the next part of a file's contents. An empty file has one empty part.
     fn write(&mut self, bytes: &[u8], is_last: bool) -> io::Result<()>;
@@ -106,7 +106,7 @@ impl Reader {
 
     fn begin_entry(&mut self, sink: &mut impl Sink) -> Result<(), String> {
         let mut rest = &*self.index;
-        let entry = Entry::decode(&mut rest).ok_or(MALFORMED)?;
+        let entry = FileEntry::decode(&mut rest).ok_or(MALFORMED)?;
         self.index = self.index.slice(self.index.len() - rest.len()..self.index.len());
         if !is_within(&entry.path, &self.selection) {
             return Ok(());

@@ -2,7 +2,7 @@
 //!
 //! The archive has the GNU format, which allows long names with any bytes, and files of 8 GiB and more.
 
-use super::{Entry, EntryKind, Sink};
+use super::{EntryKind, FileEntry, Sink};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
@@ -72,7 +72,7 @@ impl Download {
 }
 
 impl Sink for Download {
-    fn begin(&mut self, entry: &Entry) -> io::Result<bool> {
+    fn begin(&mut self, entry: &FileEntry) -> io::Result<bool> {
         let (kind, size, target) = match &entry.kind {
             EntryKind::File { .. } if entry.path == self.path => {
                 self.is_file = true;

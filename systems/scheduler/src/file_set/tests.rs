@@ -5,7 +5,7 @@ use super::*;
 /// Downloads a set with these entries, whose only data chunk is `abcdef`.
 fn download(entries: &[(&str, EntryKind)], path: &str) -> Result<Vec<u8>, String> {
     let encode = |(path, kind): &(&str, EntryKind)| {
-        Entry { path: path.into(), mode: 0o644, kind: kind.clone() }.encode()
+        FileEntry { path: path.into(), mode: 0o644, kind: kind.clone() }.encode()
     };
     let chunks = [entries.iter().flat_map(encode).collect(), b"abcdef".to_vec()];
     let manifest = Manifest { index: vec![Digest::of(&chunks[0])], data: vec![Digest::of(&chunks[1])] };

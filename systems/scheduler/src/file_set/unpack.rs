@@ -3,7 +3,7 @@
 //! Every name is created relative to an open directory, and no symbolic link is followed. A write therefore cannot be
 //! redirected, either by a link in the set or by a process that changes the directory concurrently.
 
-use super::{Entry, EntryKind, Sink};
+use super::{EntryKind, FileEntry, Sink};
 use rustix::fs::{AtFlags, Mode, OFlags, fchmod, mkdirat, openat, renameat, symlinkat, unlinkat};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
@@ -105,7 +105,7 @@ impl Unpacker {
 }
 
 impl Sink for Unpacker {
-    fn begin(&mut self, entry: &Entry) -> io::Result<bool> {
+    fn begin(&mut self, entry: &FileEntry) -> io::Result<bool> {
         let path = self.prefix.join(&entry.path);
         let (directory, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
         let parent = self.open_parent(directory)?;

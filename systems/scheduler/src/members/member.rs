@@ -1,6 +1,7 @@
 //! A member as the rest of the scheduler sees it.
 
 use machine::{Address, NodeId};
+use std::borrow::Cow;
 
 /// The role that a node is configured for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +34,34 @@ pub struct Member {
     pub kind: NodeKind,
     /// The address at which the node serves its page and the JSON API.
     pub http: Address,
+}
+
+/// The current members of a cluster, with the addresses at which this node reaches them.
+#[derive(Debug)]
+pub(crate) struct Members(Vec<Member>);
+
+impl Members {
+    pub(crate) fn new(members: Vec<Member>) -> Self {
+        Self(members)
+    }
+
+    pub(crate) fn iter(&self) -> core::slice::Iter<'_, Member> {
+        self.0.iter()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn get(&self, node: NodeId) -> Option<&Member> {
+        self.iter().find(|member| member.node == node)
+    }
+
+    /// Returns the name of the node with this ID, which may have been removed.
+    pub(crate) fn name(&self, node: u16) -> Cow<'_, str> {
+        self.get(NodeId(node))
+            .map_or_else(|| format!("node-{node}").into(), |member| Cow::from(&*member.name))
+    }
 }
 
 /// Returns the port of an address. For a Unix socket, the file name is parsed as the port, because a node names its socket after its port.

@@ -18,7 +18,7 @@ impl Node {
     /// Returns the cluster's time in Unix milliseconds, or `None` if this node lacks recent clock readings from a majority of the voters.
     pub(super) fn agreed_time_ms(&self, now: Now) -> Option<u64> {
         let own_ms = now.wall.millis();
-        let members = self.config.members.iter().map(|member| member.node);
+        let members = self.members.iter().map(|member| member.node);
         let peers = members.filter(|node| *node != self.me.node && self.is_voter(*node));
         let known = peers.clone().filter_map(|node| {
             let (received_at, wall_ms) = self.peers.get(&node.0)?.clock?;

@@ -3,7 +3,7 @@
 //! The log cannot provide this list: on a full disk, it shows attempts as running although they have finished. The file needs no fsync,
 //! because no attempt is repeated after a reboot. If the file is missing or invalid, the attempts stay lost.
 
-use crate::config::Settings;
+use crate::config::Config;
 use crate::job::JobId;
 use core::time::Duration;
 use machine::{Context, Instant, Parcel, Ticket, Work};
@@ -31,8 +31,8 @@ pub(crate) struct ConfinedRuns {
 }
 
 impl ConfinedRuns {
-    pub(super) fn open(settings: &Settings, cx: &mut impl Context) -> Self {
-        let path = settings.data_dir.as_ref().map(|directory| directory.join("confined-runs"));
+    pub(super) fn open(config: &Config, cx: &mut impl Context) -> Self {
+        let path = config.storage.data_dir.as_ref().map(|directory| directory.join("confined-runs"));
         if let Some(path) = path.clone() {
             let work = move || Parcel::new(read(&path).unwrap_or_default(), 0);
             cx.run_blocking(CONFINED_RUNS, Work::new(work));

@@ -7,14 +7,14 @@ use machine::Context;
 impl Node {
     /// Crashes now if `point` is the configured crash point.
     pub(super) fn crash_at(&self, point: CrashPoint) {
-        if self.config.crash_point == Some(point) {
-            (self.config.hooks.crash)(point);
+        if self.config.process.crash_point == Some(point) {
+            (self.config.process.crash)(point);
         }
     }
 
     /// Like `crash_at`, but crashes only after this event's writes and messages have been flushed.
     pub(super) fn exit_after_flush(&mut self, point: CrashPoint) {
-        if self.config.crash_point == Some(point) {
+        if self.config.process.crash_point == Some(point) {
             self.pending_crash.get_or_insert(point);
         }
     }
@@ -25,7 +25,7 @@ impl Node {
         self.is_changed = true;
         self.boot_id = self.rng.next_u64();
         if let Some(worker) = &mut self.worker {
-            worker.crash(self.boot_id, &self.settings, cx);
+            worker.crash(self.boot_id, &self.config, cx);
         }
         self.proposals.restart(self.boot_id);
         self.reads.clear();

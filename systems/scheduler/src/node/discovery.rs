@@ -5,7 +5,8 @@
 //! receiver can adopt any newer list of its cluster.
 
 use super::{CORE, Node};
-use crate::config::Settings;
+use crate::config::Config;
+use crate::members::member::Members;
 use crate::members::{ListedNode, Location, MemberList, REMOVED};
 use crate::message::{Cx, Message};
 use crate::state_machine::LEVEL;
@@ -46,11 +47,12 @@ pub(super) struct Discovery {
 }
 
 impl Discovery {
-    pub(super) fn new(settings: &Settings) -> Self {
-        let list = settings
+    pub(super) fn new(config: &Config) -> Self {
+        let list = config
+            .cluster
             .joined
             .clone()
-            .unwrap_or_else(|| MemberList::of_founders(&settings.config.members, &settings.links));
+            .unwrap_or_else(|| MemberList::of_founders(&config.cluster.members, &config.cluster.links));
         Self {
             list,
             announced: BTreeMap::new(),
@@ -79,8 +81,8 @@ impl Node {
     /// Returns the addresses of a member. Addresses in this node's own configuration take precedence over the addresses that the member has
     /// announced, which in turn take precedence over those in the member list.
     pub(super) fn location_of(&self, node: &ListedNode) -> Location {
-        let configured = self.settings.config.member(NodeId(node.id));
-        let configured = configured.map(|member| Location::configured(member, &self.settings.links));
+        let configured = self.config.cluster.member(NodeId(node.id));
+        let configured = configured.map(|member| Location::configured(member, &self.config.cluster.links));
         let location = configured.as_ref().or(self.discovery.announced.get(&node.id));
         location.unwrap_or(&node.location).or_host_of(&node.location.http)
     }
@@ -97,7 +99,7 @@ impl Node {
         if self.member_list().get(self.me.node.0).is_none() {
             self.halt(cx);
             self.log("Has been removed from the cluster");
-            return (self.settings.on_removed)(REMOVED);
+            return (self.config.process.on_removed)(REMOVED);
         }
         self.on_members_changed(&previous, cx.now());
         self.connect_members(cx);
@@ -105,12 +107,12 @@ impl Node {
         self.announce(cx);
     }
 
-    /// Applies the member list to `config.members`, the peers, the links, and the set of nodes that the Raft group admits.
+    /// Applies the member list to `members`, the peers, the links, and the set of nodes that the Raft group admits.
     pub(super) fn connect_members(&mut self, cx: &mut impl Cx) {
-        self.config.members.clear();
+        let mut members = Vec::new();
         for node in &self.discovery.list.nodes {
             let location = self.location_of(node);
-            self.config.members.push(node.to_member(&location));
+            members.push(node.to_member(&location));
             if node.id != self.me.node.0 {
                 // If the runtime's configuration has a node's address, the link to that node may have come up before the node appeared in
                 // the member list. A new peer can therefore be reachable already.
@@ -121,6 +123,7 @@ impl Node {
                 }
             }
         }
+        self.members = Members::new(members);
         let Discovery { list, announced, removed, .. } = &mut self.discovery;
         for (id, _) in self.peers.extract_if(.., |id, _| list.get(*id).is_none()) {
             announced.remove(&id);
@@ -142,7 +145,7 @@ impl Node {
         }
         let announcement = Announcement {
             list: self.member_list().clone(),
-            location: Location::configured(&self.me, &self.settings.links),
+            location: Location::configured(&self.me, &self.config.cluster.links),
             has_leader: self.raft.leader().is_some(),
             level: LEVEL,
         };
@@ -200,7 +203,7 @@ impl Node {
             ours.version == 0 && ours.get(from.0).is_none() && theirs.get(self.me.node.0).is_some();
         if let Some(sender) = theirs.get(from.0).filter(|_| is_expected) {
             self.halt(cx);
-            (self.config.hooks.fail)(&format!(
+            (self.config.process.fail)(&format!(
                 "the data belongs to a different cluster from that of {}, which has a member at this address. To \
                  become that member, start this node with an empty --data directory, and with --join {} instead of --cluster",
                 sender.name, sender.location.http.0

@@ -3,7 +3,7 @@
 //! The log has the same fact only if the disk has filled slowly enough for the node to write it. The marker is an empty file, which
 //! needs no data block.
 
-use crate::config::Settings;
+use crate::config::Config;
 use machine::{Context, Parcel, Ticket, Work};
 use std::fs;
 use std::path::PathBuf;
@@ -19,8 +19,8 @@ pub(crate) struct DiskMarker {
 }
 
 impl DiskMarker {
-    pub(super) fn open(settings: &Settings, cx: &mut impl Context) -> Self {
-        let path = settings.data_dir.as_ref().map(|directory| directory.join("disk-full"));
+    pub(super) fn open(config: &Config, cx: &mut impl Context) -> Self {
+        let path = config.storage.data_dir.as_ref().map(|directory| directory.join("disk-full"));
         if let Some(path) = path.clone() {
             cx.run_blocking(DISK_MARKER, Work::new(move || Parcel::new(path.exists(), 0)));
         }

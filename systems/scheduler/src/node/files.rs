@@ -60,7 +60,7 @@ impl Node {
             is_leaving: self.is_leaving(node),
             counts: self.member_list().joined().any(|joined| joined == node),
         };
-        self.config.members.iter().map(|member| view(member.node)).collect()
+        self.members.iter().map(|member| view(member.node)).collect()
     }
 
     /// Sends as many parts of chunks as the links have room for.

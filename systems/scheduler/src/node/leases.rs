@@ -2,9 +2,9 @@
 //! a worker's process has exited.
 
 use super::{CORE, Node};
-use crate::config::NodeKind;
 use crate::job::JobId;
 use crate::lease::WorkerTimeout;
+use crate::members::member::NodeKind;
 use crate::message::{Cx, Message};
 use crate::state_machine::Operation;
 use crate::state_machine::workers::{Details, Profile, Registration};
@@ -26,7 +26,7 @@ impl Node {
         // The stored value stays until `watch_disk` has compared it with the disk.
         let is_disk_low = if self.store.has_level(2) { self.reported_disk_low } else { self.is_disk_low() }
             .unwrap_or(was_low);
-        let slots = self.settings.slots.filter(|_| self.store.has_level(2));
+        let slots = self.config.worker.slots.filter(|_| self.store.has_level(2));
         let stored = self.store.topics.workers.details(self.me.node.0);
         let is_outdated = self.store.is_upgraded()
             && stored.is_none_or(|stored| (stored.is_disk_low, stored.slots) != (is_disk_low, slots));
@@ -42,21 +42,21 @@ impl Node {
             Some(true) => killed.clear(),
             None | Some(false) => {}
         }
-        let mut labels = self.settings.labels.clone();
+        let mut labels = self.config.worker.labels.clone();
         labels.insert("node".into(), self.me.name.to_string());
         let profile = Profile {
             boot_id: self.boot_id,
             labels,
             timeout: worker.lease.timeout,
-            pid: self.config.pid,
-            pid_space: self.settings.pid_space.clone(),
+            pid: self.config.process.pid,
+            pid_space: self.config.process.pid_space.clone(),
             details: Some(Details {
-                scheduled_timeout: WorkerTimeout::new(self.settings.scheduled_timeout),
+                scheduled_timeout: WorkerTimeout::new(self.config.worker.scheduled_timeout),
                 former_hosts: self.former_hosts(),
                 is_disk_low,
-                slots: self.settings.slots,
-                options: self.settings.options.clone(),
-                token_secrets: self.settings.token_secrets.clone(),
+                slots: self.config.worker.slots,
+                options: self.config.worker.replacement_options.clone(),
+                token_secrets: self.config.api.token_secrets.clone(),
             }),
         };
         self.propose_operation(
@@ -67,12 +67,12 @@ impl Node {
 
     fn former_hosts(&self) -> Vec<String> {
         let stored =
-            self.store.topics.workers.profile(self.me.node.0).filter(|_| self.settings.keeps_host_names);
+            self.store.topics.workers.profile(self.me.node.0).filter(|_| self.config.worker.keeps_host_names);
         let Some(stored) = stored else { return Vec::new() };
         let known =
             stored.details.iter().flat_map(|details| &details.former_hosts).chain(stored.labels.get("host"));
         let mut hosts: Vec<String> =
-            known.filter(|host| Some(*host) != self.settings.labels.get("host")).cloned().collect();
+            known.filter(|host| Some(*host) != self.config.worker.labels.get("host")).cloned().collect();
         if hosts.len() > FORMER_HOSTS_MAX {
             hosts.remove(1);
         }
@@ -90,7 +90,7 @@ impl Node {
         let submitted = self.store.array_or_self(job);
         let is_scheduled = submitted.run().is_some();
         let labels = submitted.spec.options().labels;
-        let servers = self.config.members.iter().filter(|member| member.kind == NodeKind::Server);
+        let servers = self.members.iter().filter(|member| member.kind == NodeKind::Server);
         let can_move = servers.map(|member| member.node.0).filter(|other| *other != worker).any(|other| {
             workers.profile(other).map_or(
                 self.member_list().joined().any(|node| node.0 == other),
@@ -154,12 +154,14 @@ impl Node {
     /// If this node is the leader, checks whether the processes of disconnected workers on the same machine have exited, and records the
     /// exits. A closed connection alone proves nothing, because a firewall or a proxy can close it while the worker's jobs keep running.
     pub(super) fn find_exited_workers(&mut self, now: Instant) {
-        let Some(leader) = self.leader.as_mut().filter(|_| self.settings.pid_space.is_some()) else { return };
+        let Some(leader) = self.leader.as_mut().filter(|_| self.config.process.pid_space.is_some()) else {
+            return;
+        };
         for (worker, _) in self.peers.iter().filter(|(_, peer)| !peer.is_connected) {
             if let Some(profile) = self.store.topics.workers.profile(*worker)
-                && profile.pid_space == self.settings.pid_space
+                && profile.pid_space == self.config.process.pid_space
                 && leader.exited_at(*worker, profile.boot_id).is_none()
-                && (self.settings.has_exited)(profile.pid)
+                && (self.config.process.has_exited)(profile.pid)
             {
                 leader.on_exit(now, *worker, profile.boot_id);
             }

@@ -1,9 +1,10 @@
 //! Human-readable logs. Each node keeps its own log lines. A log node (`NodeKind::Log`) also collects the lines of all other nodes.
 
 use super::{CORE, Node, reports};
-use crate::config::{NodeKind, Severity};
+use crate::config::process::{Logger, Severity};
 use crate::event_log::{EventLog, ReceivedLines};
 use crate::job::JobId;
+use crate::members::member::NodeKind;
 use crate::message::{Cx, Message};
 
 /// The maximum number of lines per message.
@@ -33,14 +34,14 @@ impl Node {
         self.add_line(Severity::Warning, line);
     }
 
-    /// Logs a step of the protocol between the leader and a worker. The wording of these lines is released.
+    /// Logs a step of the protocol between the leader and a worker. The manual documents the wording of these lines.
     pub(super) fn trace(&mut self, line: &str) {
         self.add_line(Severity::Debug, line);
     }
 
     /// Prints the notices of the last entry. Only the leader does, so that neither a follower nor a replay of the log repeats a line.
     pub(super) fn print_notices(&self) {
-        let with_progress = self.settings.plain_log.is_some();
+        let with_progress = matches!(self.config.process.logger, Logger::Plain(_));
         let notices = self.store.notices.iter().filter(|_| self.is_leader());
         for (severity, line) in
             notices.filter_map(|notice| reports::describe(notice, &self.store, with_progress))
@@ -50,17 +51,17 @@ impl Node {
     }
 
     fn print(&self, severity: Severity, line: &str) {
-        match self.settings.plain_log {
-            Some(print) => print(severity, line),
-            None => (self.config.hooks.print_line)(&format!("{},{line}", self.me.name)),
+        match self.config.process.logger {
+            Logger::Plain(print) => print(severity, line),
+            Logger::Cluster(print) => print(&format!("{},{line}", self.me.name)),
         }
     }
 
     fn add_line(&mut self, severity: Severity, line: &str) {
         let line = self.logs.own.add(line).to_owned();
-        match self.settings.plain_log {
-            Some(print) => print(severity, &format!("{}: {line}", self.me.name)),
-            None => self.print(severity, &line),
+        match self.config.process.logger {
+            Logger::Plain(print) => print(severity, &format!("{}: {line}", self.me.name)),
+            Logger::Cluster(_) => self.print(severity, &line),
         }
         self.is_changed = true;
         if self.me.kind == NodeKind::Log {
@@ -86,7 +87,7 @@ impl Node {
         }
         let known = self.logs.received.receive(from, boot_id, first, lines.len());
         for line in &lines[known..] {
-            self.logs.add_to_all(&self.config.node_name(from), line);
+            self.logs.add_to_all(&self.members.name(from), line);
         }
         self.is_changed = true;
     }
@@ -96,7 +97,7 @@ impl Node {
         if self.is_stopped || self.me.kind == NodeKind::Log {
             return;
         }
-        for member in self.config.members.iter().filter(|member| member.kind == NodeKind::Log) {
+        for member in self.members.iter().filter(|member| member.kind == NodeKind::Log) {
             let peer = self.peers.get_mut(&member.node.0).filter(|peer| peer.is_connected);
             let Some(peer) = peer else { continue };
             while peer.next_log_line < self.logs.own.next_number() {

@@ -1,6 +1,7 @@
 //! Sends notifications as mail, through the machine's `sendmail`.
+//!
+//! The node starts its own program as a *notifier*, which runs `sendmail` and reports the outcome by its exit status.
 
-use crate::config::Settings;
 use crate::job::cron_mail::{IMPLIED, REFUSED};
 use crate::job::secrets::check_addresses;
 use crate::job::{JobId, JobResult};
@@ -21,9 +22,6 @@ const SENDING_MAX: usize = 8;
 
 /// The maximum length of a subject, in characters.
 const SUBJECT_CHARS_MAX: usize = 160;
-
-/// The end of the supervisor's message for a missing program (`ENOENT`).
-const NOT_FOUND: &str = "(os error 2)";
 
 /// The notifier's exit status for a missing program.
 const NOT_STARTED: i32 = 127;
@@ -54,10 +52,10 @@ impl Mailer {
         self.sending.len() < SENDING_MAX
     }
 
-    /// Starts `sendmail`. `host` is the machine's name.
+    /// Starts the notifier with the program `sendmail`. `host` is the machine's name.
     pub(super) fn send(
         &mut self,
-        (settings, host): (&Settings, &str),
+        (sendmail, host): (&str, &str),
         to: &str,
         notification: Arc<Notification>,
         store: &JobStore,
@@ -74,16 +72,9 @@ impl Mailer {
         if body["event"] == "output" && result.is_some_and(|result| result.note.as_deref() == Some(REFUSED)) {
             return self.finished.push((notification, Err(Failure::Permanent(REFUSED.into()))));
         }
-        let (program, arguments): (_, Vec<&str>) = if settings.cron_helpers.is_some() {
-            (OWN_PROGRAM, [NOTIFIER, &settings.sendmail].into_iter().chain(from).collect())
-        } else {
-            // With `-odi`, most mailers leave no background process, which the supervisor would kill.
-            let sender = from.into_iter().flat_map(|from| ["-f", from]);
-            (&settings.sendmail, ["-i", "-odi", "-t"].into_iter().chain(sender).collect())
-        };
         let child = cx.spawn(Command {
-            program: program.into(),
-            args: arguments.into_iter().map(Into::into).collect(),
+            program: OWN_PROGRAM.into(),
+            args: [NOTIFIER, sendmail].into_iter().chain(from).map(Into::into).collect(),
             pipes: vec![PipeKind::Input],
             limits: vec![Limit::StandardError],
             ..Command::default()
@@ -119,15 +110,14 @@ impl Mailer {
     /// Returns whether the child is a `sendmail`.
     pub(super) fn on_child(&mut self, child: ChildId, event: &ChildEvent) -> bool {
         let Some(mail) = self.sending.get(&child) else { return false };
-        let missing = || match mail.notification.webhook.ends_with(IMPLIED) {
-            true => Failure::NoMailer,
-            false => {
-                Failure::Permanent("there is no sendmail; install a mail server, or set --sendmail".into())
-            }
-        };
         let outcome = match event {
             ChildEvent::Started { .. } => return true,
-            ChildEvent::Exited(NOT_STARTED) => Err(missing()),
+            ChildEvent::Exited(NOT_STARTED) if mail.notification.webhook.ends_with(IMPLIED) => {
+                Err(Failure::NoMailer)
+            }
+            ChildEvent::Exited(NOT_STARTED) => Err(Failure::Permanent(
+                "there is no sendmail; install a mail server, or set --sendmail".into(),
+            )),
             ChildEvent::Exited(0) => Ok(()),
             // These statuses of sysexits.h refuse the arguments, the message or a recipient. Other recipients may have the mail already.
             ChildEvent::Exited(status @ (64 | 65 | 67 | 68)) => {
@@ -140,10 +130,7 @@ impl Mailer {
             ChildEvent::Killed(signal) => {
                 Err(Failure::Temporary(format!("sendmail was killed by signal {signal}")))
             }
-            ChildEvent::Unstarted(why) if !why.ends_with(NOT_FOUND) => {
-                Err(Failure::Temporary(why.to_string()))
-            }
-            ChildEvent::Unstarted(_) => Err(missing()),
+            ChildEvent::Unstarted(why) => Err(Failure::Temporary(why.to_string())),
         };
         self.finished.extend(self.sending.remove(&child).map(|mail| (mail.notification, outcome)));
         true
@@ -161,7 +148,7 @@ impl Mailer {
 /// Formats a mail. It has the job's whole stored output if `result` is known, and otherwise the end that the notification holds.
 fn message(to: &str, from: Option<&str>, host: &str, body: &Value, result: Option<&JobResult>) -> Vec<u8> {
     let text = body["text"].as_str().unwrap_or_default();
-    let text = text.replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&");
+    let text = html_escape::decode_html_entities(text);
     let printable = |each: char| if each.is_control() { ' ' } else { each };
     let subject: String = format!("[{host}] {text}").chars().take(SUBJECT_CHARS_MAX).map(printable).collect();
     let subject = match subject.is_ascii() {

@@ -52,7 +52,7 @@ impl Node {
             }
         };
         self.storage.has_failed = true;
-        (self.config.hooks.fail)(&format!("{error}{advice}"));
+        (self.config.process.fail)(&format!("{error}{advice}"));
     }
 
     /// If this node is not a voter yet, and so has no usable copy of the jobs, returns a message that explains what it is waiting for.
@@ -64,7 +64,7 @@ impl Node {
                 let is_missing =
                     |node: &u16| !self.peers[node].is_alive(now) || !self.peers[node].is_reachable;
                 let missing = self.peers.keys().copied().filter(is_missing);
-                let missing: Vec<_> = missing.map(|node| self.config.node_name(node)).collect();
+                let missing: Vec<_> = missing.map(|node| self.members.name(node)).collect();
                 let missing =
                     if missing.is_empty() { "the other nodes".to_owned() } else { missing.join(", ") };
                 Some(format!(
@@ -108,7 +108,7 @@ impl Node {
             }
         }
         for node in newly_foreign {
-            let name = self.config.node_name(node);
+            let name = self.members.name(node);
             self.log(&format!(
                 "Ignoring {name}, which has different IDs in --cluster or the data of another cluster"
             ));

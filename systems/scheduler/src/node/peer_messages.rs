@@ -1,9 +1,9 @@
 //! Messages between this node and its peers, and this node's view of each peer.
 
 use super::{CORE, Node, bulk};
-use crate::config::NodeKind;
 use crate::job::JobId;
 use crate::lease::LEASE;
+use crate::members::member::NodeKind;
 use crate::message::{ArchivedMessage, Cx, Heartbeat, Message};
 use crate::resources::Resources;
 use crate::state_machine::JobStore;
@@ -65,7 +65,7 @@ impl Node {
             ArchivedMessage::Raft(_) if self.storage.is_full => {}
             ArchivedMessage::Raft(message) => {
                 if let Err(error) = self.raft.on_message(cx.now(), from, message) {
-                    self.warn(&format!("{}: {error}", self.config.node_name(from.0)));
+                    self.warn(&format!("{}: {error}", self.members.name(from.0)));
                     if error == ParseError::Contradiction {
                         self.on_disk_failed(cx);
                     }
@@ -136,7 +136,7 @@ impl Node {
         Heartbeat {
             boot_id: self.boot_id,
             number: self.heartbeats,
-            pid: self.config.pid,
+            pid: self.config.process.pid,
             resources: if self.storage.is_full { none } else { self.resources },
             applied: self.store.applied(),
             attempts: self.worker.as_ref().map(Worker::attempts).unwrap_or_default(),
@@ -192,7 +192,7 @@ impl Node {
 
     /// Passes a worker's heartbeat to the leader role, if this node is the leader.
     fn notify_leader(&mut self, now: Instant, from: NodeId, heartbeat: Heartbeat) {
-        let is_worker = self.config.member(from).is_some_and(|member| member.kind == NodeKind::Server);
+        let is_worker = self.members.get(from).is_some_and(|member| member.kind == NodeKind::Server);
         if let Some(leader) = self.leader.as_mut().filter(|_| is_worker) {
             leader.on_heartbeat(now, from.0, heartbeat);
         }
@@ -217,7 +217,7 @@ impl Node {
             // The node that is configured as `first_leader` cannot win the first election until a majority is
             // connected, so it starts a new election whenever a link comes up.
             let is_new = self.raft.term() <= 1 && self.raft.leader().is_none();
-            if is_new && self.config.first_leader == Some(self.me.node) {
+            if is_new && self.config.cluster.first_leader == Some(self.me.node) {
                 self.raft.campaign(now);
             }
             return;

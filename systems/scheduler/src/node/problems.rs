@@ -1,8 +1,8 @@
 //! Notices trouble that no job reports: overdue runs, lost nodes and full disks.
 
 use super::{Node, reports};
-use crate::config::Member;
 use crate::job::JobId;
+use crate::members::member::Member;
 use crate::state_machine::hung::{HungJob, hung_jobs};
 use crate::state_machine::{LEVEL, Operation, Run};
 use core::time::Duration;
@@ -88,7 +88,7 @@ impl Node {
                     peer.silence >= LOST_AFTER && !self.is_leaving(node)
                 }
             });
-            let name = self.config.node_name(node.0).into_owned();
+            let name = self.members.name(node.0).into_owned();
             (is_lost != was_lost).then_some(Operation::SetLost { node: node.0, name, is_lost })
         });
         if let Some(operation) = changed {
@@ -143,7 +143,7 @@ impl Node {
     /// Returns a sentence for each problem of the cluster that this node knows of.
     pub(crate) fn problems(&self, now: Now) -> Vec<String> {
         let mut problems: Vec<String> = self.refusal_of_changes(now.at).into_iter().collect();
-        problems.extend(self.settings.foreground.and_then(|cron| (cron.problem)()));
+        problems.extend(self.config.cron.foreground.and_then(|cron| (cron.problem)()));
         let topics = &self.store.topics;
         for status in self.members(now.at) {
             let name = &status.member.name;

@@ -129,7 +129,7 @@ impl Node {
             }
             Effect::Restore { index, bytes } => match JobStore::from_snapshot(index, &bytes) {
                 Ok(store) => self.store = store,
-                Err(why) => (self.config.hooks.fail)(&why.to_string()),
+                Err(why) => (self.config.process.fail)(&why.to_string()),
             },
             Effect::Role { role: _, leader, term: _ } => self.on_leader(cx.now(), leader),
             Effect::Leads { term: _ } => {
@@ -183,7 +183,7 @@ impl Node {
         };
         let (origin, outcome) = match applied {
             Ok(applied) => applied,
-            Err(why) => return (self.config.hooks.fail)(&format!("entry {index} cannot be read: {why}")),
+            Err(why) => return (self.config.process.fail)(&format!("entry {index} cannot be read: {why}")),
         };
         self.print_notices();
         if let Some(leader) = &mut self.leader {
@@ -239,8 +239,9 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, Member, NodeKind};
+    use crate::config::Config;
     use crate::job::{JobId, JobResult, JobSpec};
+    use crate::members::member::{Member, NodeKind};
     use crate::node::ReadKind;
     use machine::{Address, LogPosition, ShardInfo};
     use web::RequestId;
@@ -250,7 +251,7 @@ mod tests {
         let http = Address::Ip(([127, 0, 0, 1], 3002).into());
         let me = Member { node: NodeId(1), name: "node-1".into(), kind: NodeKind::Server, http };
         let shard = ShardInfo { node: NodeId(1), core: CORE, cores: 1 };
-        let mut node = Node::new(&Config::new(vec![me]).into(), shard, Seed::new(1));
+        let mut node = Node::new(&Config::new(vec![me]), shard, Seed::new(1));
         node.raft.on_start(Instant::ZERO);
         node
     }

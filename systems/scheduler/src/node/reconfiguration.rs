@@ -147,7 +147,7 @@ impl Node {
         let listed = self.member_list().get(node.0)?;
         match listed.plan {
             Plan::Leave => self.removal_delay(node, now).or_else(|| Some("is leaving".into())),
-            Plan::ReplaceWith(id) => Some(format!("leaves when {} has joined", self.config.node_name(id))),
+            Plan::ReplaceWith(id) => Some(format!("leaves when {} has joined", self.members.name(id))),
             Plan::Stay if listed.has_joined => None,
             Plan::Stay if self.is_reachable(node, now) => Some("is copying the jobs and files".into()),
             Plan::Stay => Some("has not been started with --join, or its link port is unreachable".into()),

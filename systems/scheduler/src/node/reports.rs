@@ -1,6 +1,6 @@
 //! The sentences about jobs that operators read in the log and in the list of problems.
 
-use crate::config::Severity;
+use crate::config::process::Severity;
 use crate::job::reasons::Reason;
 use crate::job::{Job, JobResult, JobState};
 use crate::state_machine::{JobStore, Notice};

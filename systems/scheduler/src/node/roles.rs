@@ -1,10 +1,10 @@
 //! Carries out the decisions of the leader and worker roles.
 
 use super::{CORE, Node};
-use crate::config::port;
 use crate::crash_point::CrashPoint;
 use crate::job::{Job, JobId};
 use crate::leader::Action;
+use crate::members::member::port;
 use crate::message::{Cx, Message};
 use crate::state_machine::{Change, Operation};
 use crate::worker::WorkerEvent;
@@ -41,8 +41,8 @@ impl Node {
             };
             let is_ready = |node| takes_jobs(node) && is_registered(node);
             leader.may_forget = self.storage.is_deferring();
-            leader.are_ages_known = self.clock_steps.is_steady_for(self.config.result_ttl);
-            let actions = leader.step(clocks, &self.store, is_ready, self.config.result_ttl);
+            leader.are_ages_known = self.clock_steps.is_steady_for(self.config.storage.result_ttl);
+            let actions = leader.step(clocks, &self.store, is_ready, self.config.storage.result_ttl);
             for action in actions {
                 self.carry_out(action, cx);
             }
@@ -72,7 +72,7 @@ impl Node {
     /// Returns whether an action may be carried out now, without the risk that a full disk makes an imported job run twice. The leader
     /// repeats an action that is held back.
     fn admit(&mut self, action: &Action, cx: &mut impl Cx) -> bool {
-        if self.config.members.len() > 1 {
+        if self.members.len() > 1 {
             return true;
         }
         let imported = |id| self.store.job(id).filter(|job: &&Job| job.spec.is_imported());
@@ -111,7 +111,7 @@ impl Node {
                     && self.store.job(id).is_some_and(|job| job.spec.at_most_once) => {}
             Action::RunJob { worker, id, attempt, index, boot_id } => {
                 self.crash_at(CrashPoint::BeforeSending);
-                let port = self.config.member(NodeId(worker)).map_or(0, |member| port(&member.http));
+                let port = self.members.get(NodeId(worker)).map_or(0, |member| port(&member.http));
                 self.trace(&format!("Sent payload: {id} for execution to port: {port}"));
                 if worker == self.me.node.0 {
                     self.on_run_job(id, attempt, index, boot_id);
@@ -142,7 +142,7 @@ impl Node {
             WorkerEvent::Started => self.crash_at(CrashPoint::AfterStarting),
             WorkerEvent::Ended => self.crash_at(CrashPoint::BeforeResult),
             WorkerEvent::ResultSent(id) => {
-                let leader = self.raft.leader().and_then(|node| self.config.member(node));
+                let leader = self.raft.leader().and_then(|node| self.members.get(node));
                 let port = leader.map_or(0, |member| port(&member.http));
                 self.trace(&format!("Sent result: {id} for leader to port: {port}"));
                 self.exit_after_flush(CrashPoint::AfterResult);

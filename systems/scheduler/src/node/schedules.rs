@@ -42,10 +42,10 @@ impl Node {
             return;
         };
         // The next process may have another crontab, so it starts the occurrences that are due during a shutdown.
-        if self.settings.foreground.is_some_and(|cron| !(cron.is_loaded)() || self.shutdown.is_some()) {
+        if self.config.cron.foreground.is_some_and(|cron| !(cron.is_loaded)() || self.shutdown.is_some()) {
             return;
         }
-        let is_single = self.config.members.len() == 1;
+        let is_single = self.members.len() == 1;
         if is_single && self.unlogged_starts.is_loading() {
             return;
         }

@@ -8,9 +8,10 @@
 //! once. A node that does not meet this condition waits until no worker has a job.
 
 use super::{Node, Peer};
-use crate::config::{NodeKind, Severity};
+use crate::config::process::{Logger, Severity};
 use crate::job::JobState;
 use crate::lease::LEASE;
+use crate::members::member::NodeKind;
 use crate::message::Cx;
 use crate::state_machine::Change;
 use crate::worker::Worker;
@@ -42,14 +43,14 @@ impl Node {
             worker.drain = Some(Drain {
                 began_at: cx.now(),
                 kill_at: stop_programs_at,
-                imported: self.settings.at_shutdown,
+                imported: self.config.cron.at_shutdown,
             });
         }
         self.shutdown =
             Some(Shutdown { stop_programs_at, is_announced: false, acted_at: None, is_complete: false });
         self.log("Is shutting down");
-        if let (Some(print), Some(running @ 1..)) =
-            (self.settings.plain_log, self.worker.as_ref().map(Worker::running))
+        if let (Logger::Plain(print), Some(running @ 1..)) =
+            (self.config.process.logger, self.worker.as_ref().map(Worker::running))
         {
             let seconds = left.as_secs_f64();
             print(
@@ -128,7 +129,7 @@ impl Node {
             let peer = self.peers.get(&node.0).filter(|peer| peer.is_alive(now) && self.is_voter(node))?;
             Some(peer.stopping_position(node.0, &self.store).unwrap_or(usize::MAX))
         };
-        let servers = self.config.members.iter().filter(|member| member.kind == NodeKind::Server);
+        let servers = self.members.iter().filter(|member| member.kind == NodeKind::Server);
         let successors = servers.filter_map(|member| Some((place(member.node)?, member.node)));
         successors.filter(|(place, _)| *place > own).max().map(|(_, node)| node)
     }

@@ -1,7 +1,7 @@
 //! This node's view of the cluster, for pages and the JSON API, and the node's metrics.
 
 use super::{Node, Peer};
-use crate::config::Member;
+use crate::members::member::Member;
 use crate::message::Heartbeat;
 use crate::worker::Worker;
 use consensus::Standing;
@@ -19,7 +19,7 @@ pub(crate) struct MemberStatus<'a> {
 
 impl Node {
     pub(crate) fn members(&self, now: Instant) -> impl Iterator<Item = MemberStatus<'_>> {
-        self.config.members.iter().map(move |member| {
+        self.members.iter().map(move |member| {
             if member.node == self.me.node {
                 let state = match self.shutdown {
                     _ if self.storage.has_failed || self.has_hung_disk() => "broken",

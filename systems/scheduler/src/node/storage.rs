@@ -28,7 +28,7 @@ const OFFER_STEP_BYTES: usize = 1 << 20;
 /// A snapshot is also due when the log has grown by this many bytes, and by more than the size of the jobs.
 const SNAPSHOT_AFTER_BYTES: u64 = 8 << 20;
 
-/// The deferred records are dropped when they have this many bytes, or when there are `Config::snapshot_every` of them.
+/// The deferred records are dropped when they have this many bytes, or when there are `StorageConfig::snapshot_every` of them.
 const DEFERRED_BYTES_MAX: usize = 16 << 20;
 
 /// The pause after a snapshot that should close a gap did not fit on the disk.
@@ -163,7 +163,7 @@ impl Node {
             }
         }
         if let Some(why) = &self.storage.unreadable {
-            (self.config.hooks.fail)(why);
+            (self.config.process.fail)(why);
         }
     }
 
@@ -174,12 +174,12 @@ impl Node {
         let storage = &mut self.storage;
         let bytes_max =
             SNAPSHOT_AFTER_BYTES.max((self.store.bytes() + self.store.definitions().bytes()) as u64);
-        let mut is_due = applied >= storage.snapshot_index + self.config.snapshot_every
+        let mut is_due = applied >= storage.snapshot_index + self.config.storage.snapshot_every
             || (applied > storage.snapshot_index
                 && (storage.logged_bytes >= bytes_max || cx.is_snapshot_needed()));
         if let Some(deferred) = &mut storage.deferred {
             if deferred.bytes >= DEFERRED_BYTES_MAX
-                || deferred.records.len() as u64 >= self.config.snapshot_every
+                || deferred.records.len() as u64 >= self.config.storage.snapshot_every
             {
                 deferred.drop_records(Gap::Open);
                 // This call frees the Raft group's copies of the entries.
@@ -258,7 +258,7 @@ impl Node {
                 }
                 self.storage.snapshot = SnapshotStage::None;
             }
-            StorageEvent::DiskFull if self.config.members.len() == 1 => self.begin_deferring(),
+            StorageEvent::DiskFull if self.members.len() == 1 => self.begin_deferring(),
             StorageEvent::DiskFull => {
                 if !self.storage.is_full {
                     self.storage.is_full = true;
@@ -310,7 +310,7 @@ impl Node {
         self.storage.snapshot = SnapshotStage::None;
         self.leader = None;
         if let Some(worker) = &mut self.worker {
-            worker.crash(self.boot_id, &self.settings, cx);
+            worker.crash(self.boot_id, &self.config, cx);
         }
     }
 }

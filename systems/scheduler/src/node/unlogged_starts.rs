@@ -7,7 +7,7 @@
 //! If even that write fails, as it can on a copy-on-write file system, the job still starts, because it may free the disk. A node that
 //! cannot write the file after a restart therefore assumes that all earlier occurrences have started.
 
-use crate::config::Settings;
+use crate::config::Config;
 use crate::job::Job;
 use crate::state_machine::{Cause, JobStore};
 use machine::{Context, Parcel, Ticket, Work};
@@ -45,10 +45,10 @@ pub(crate) struct UnloggedStarts {
 }
 
 impl UnloggedStarts {
-    pub(super) fn open(settings: &Settings, cx: &mut impl Context) -> Self {
-        let path = settings.data_dir.as_ref().map(|directory| directory.join("unlogged-starts"));
+    pub(super) fn open(config: &Config, cx: &mut impl Context) -> Self {
+        let path = config.storage.data_dir.as_ref().map(|directory| directory.join("unlogged-starts"));
         let mut starts =
-            Self { path, boot: settings.pid_space.clone().unwrap_or_default(), ..Self::default() };
+            Self { path, boot: config.process.pid_space.clone().unwrap_or_default(), ..Self::default() };
         starts.write(cx);
         starts
     }

@@ -2,9 +2,9 @@
 //! receives all heartbeats.
 
 use super::Node;
-use crate::config::NodeKind;
 use crate::job::{Job, JobId, JobState, labels};
 use crate::leader::{Candidate, Shares, exclude_leader, waiting_reason};
+use crate::members::member::NodeKind;
 use crate::state_machine::hung::HungJobs;
 use core::cell::OnceCell;
 use machine::Instant;
@@ -89,7 +89,7 @@ impl Node {
 
     /// Whether there is a waiting job for which at least one worker is large enough and has the required labels.
     pub(super) fn has_placeable_job(&self) -> bool {
-        let servers = self.config.members.iter().filter(|member| member.kind == NodeKind::Server);
+        let servers = self.members.iter().filter(|member| member.kind == NodeKind::Server);
         let rooms = servers.filter_map(|member| match self.peers.get(&member.node.0) {
             Some(peer) => {
                 peer.heartbeat.as_ref().map(|(_, heartbeat)| (member.node.0, heartbeat.resources.size()))

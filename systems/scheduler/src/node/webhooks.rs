@@ -141,17 +141,14 @@ impl Node {
         if self.webhooks.client.len() >= if failures == 0 { SENDING_MAX } else { SENDING_MAX / 2 } {
             return;
         }
-        let url = self
-            .store
-            .topics
-            .secrets
-            .reveal_webhook(self.settings.cluster_key.as_ref(), &notification.webhook);
+        let url =
+            self.store.topics.secrets.reveal_webhook(self.config.cluster.key.as_ref(), &notification.webhook);
         let queue = Queue::of(&notification);
         match url.as_deref().map(|url| (url, Webhook::of(url))) {
             Ok((_, Webhook::Mail(_))) if !self.webhooks.mailer.has_room() => return,
             Ok((_, Webhook::Mail(to))) => {
-                let host = self.settings.labels.get("host").map_or(&*self.me.name, String::as_str);
-                self.webhooks.mailer.send((&self.settings, host), to, notification, &self.store, cx);
+                let host = self.config.worker.labels.get("host").map_or(&*self.me.name, String::as_str);
+                self.webhooks.mailer.send((&self.config.sendmail, host), to, notification, &self.store, cx);
             }
             Ok((url, _)) => {
                 let request = ClientRequest::post(url).header("Content-Type", "application/json");

@@ -5,7 +5,7 @@ use super::queue::Fitting;
 use super::retries::AfterLoss;
 use super::transitions::AppliedEntry;
 use super::{ApplyResult, Change, Entry, JobStore, Notice, Rejection, UNFINISHED_MAX};
-use crate::config::FOREGROUND_FILE;
+use crate::config::cron::FOREGROUND_FILE;
 use crate::job::{Demand, Job, JobId, JobSpec, JobState};
 use crate::schedule::REWIND_AFTER_MS;
 use core::ops::RangeInclusive;

@@ -16,7 +16,7 @@ pub(crate) struct Profile {
     pub(crate) labels: Labels,
     pub(crate) timeout: WorkerTimeout,
     pub(crate) pid: u32,
-    /// See `Settings::pid_space`.
+    /// See `ProcessConfig::pid_space`.
     pub(crate) pid_space: Option<String>,
     /// Stored from feature level 1 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -31,11 +31,11 @@ pub(crate) struct Details {
     pub(crate) former_hosts: Vec<String>,
     /// The worker registers again when this changes.
     pub(crate) is_disk_low: bool,
-    /// See `Settings::options`.
+    /// See `WorkerConfig::replacement_options`.
     pub(crate) options: Vec<String>,
-    /// See `Settings::token_secrets`.
+    /// See `ApiConfig::token_secrets`.
     pub(crate) token_secrets: BTreeMap<String, BTreeSet<String>>,
-    /// See `Settings::slots`. Stored from feature level 2 on.
+    /// See `WorkerConfig::slots`. Stored from feature level 2 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) slots: Option<u64>,
 }

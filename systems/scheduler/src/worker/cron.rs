@@ -3,7 +3,8 @@
 //! The attempt's process is a proxy for the job. It reads a [`Request`] from its standard input, writes both of the job's streams to its
 //! standard output, and ends with a [`Report`] on its standard error.
 
-use crate::config::{FOREGROUND_FILE, Launcher, LineStyle, Settings};
+use crate::config::Config;
+use crate::config::cron::{FOREGROUND_FILE, Launcher, LineStyle};
 use crate::job::cron_mail::is_plain_address;
 use crate::job::{Job, JobSpec};
 use crate::state_machine::JobStore;
@@ -92,12 +93,12 @@ pub(super) struct Cron {
 
 impl Cron {
     /// Returns `None` if the node's program has no helpers.
-    pub(super) fn new(settings: &Settings) -> Option<Self> {
+    pub(super) fn new(config: &Config) -> Option<Self> {
         Some(Self {
-            launcher: settings.cron_helpers.clone()?.launcher,
-            sendmail: settings.sendmail.to_string(),
-            host: settings.labels.get("host").cloned().unwrap_or_default(),
-            style: settings.foreground.map(|foreground| foreground.style),
+            launcher: config.cron.helpers.clone()?.launcher,
+            sendmail: config.sendmail.to_string(),
+            host: config.worker.labels.get("host").cloned().unwrap_or_default(),
+            style: config.cron.foreground.map(|foreground| foreground.style),
         })
     }
 

@@ -1,7 +1,7 @@
 //! Ends the attempts of a worker that is shutting down.
 
 use super::attempt::{Attempt, StopReason};
-use crate::config::AtShutdown;
+use crate::config::cron::AtShutdown;
 use machine::{Context, Instant};
 
 #[derive(Clone, Copy, Debug)]

@@ -3,9 +3,7 @@
 
 use crate::faulty_node::{Defect, FaultyConfig, FaultyNode};
 use machine::{Command, CoreId, Instant, NodeId, Rng};
-use scheduler::job::{Job, JobId, JobState};
-use scheduler::state_machine::JobStore;
-use scheduler::{Config, Member, Node, NodeKind};
+use scheduler::{Config, Job, JobId, JobState, JobStore, Member, Node, NodeKind};
 use sim::{BrokenGuarantees, ChildScript, Client, Faults, Setup, Simulation};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -111,8 +109,8 @@ pub(crate) fn member(number: u16) -> Member {
 
 pub(crate) fn config() -> Config {
     let mut config = Config::new((0..NODES).map(member).collect());
-    config.snapshot_every = 60;
-    config.raft.tail = 40;
+    config.storage.snapshot_every = 60;
+    config.cluster.raft.tail = 40;
     config
 }
 

@@ -5,7 +5,7 @@
 use crate::cluster::{Cluster, NODES, SERVERS, Submission};
 use crate::faulty_node::Defect;
 use machine::{CoreId, NodeId};
-use scheduler::job::{Job, JobState};
+use scheduler::{Job, JobState};
 use sim::{BrokenGuarantees, Faults, for_seeds};
 use std::time::Duration;
 
@@ -294,7 +294,7 @@ fn job_that_kills_every_worker_ends_as_dead_with_a_reason() {
             cluster.simulation.restart(NodeId(worker));
         }
         let job = cluster.leaders_job(0).ok_or("gone")?;
-        assert_eq!((job.state, job.attempt), (JobState::Dead, scheduler::state_machine::ATTEMPTS_MAX));
+        assert_eq!((job.state, job.attempt), (JobState::Dead, scheduler::ATTEMPTS_MAX));
         assert!(job.history.last().is_some_and(|event| event.why.contains("lost their worker")));
         settle(&mut cluster)
     });

@@ -15,7 +15,7 @@ const STDIN_BYTES: u64 = 2000;
 
 fn form(seed: u64, size: u16, configure: impl FnOnce(&mut Config)) -> Cluster {
     let mut config = FaultyConfig::new(Config::new((0..size).map(member).collect()), Defect::None);
-    configure(&mut config.config);
+    configure(&mut config.node);
     let faults = Faults { cut: 20, stall: 1, slow_disk: 10, ..Faults::rough() };
     let mut cluster = Cluster::with_config(seed, config, (size, size), faults, BrokenGuarantees::none());
     cluster.simulation.allow_failures();
@@ -80,7 +80,8 @@ fn leader_lacks_a_job(cluster: &mut Cluster) -> bool {
 #[test]
 fn one_damaged_disk_of_three_loses_no_job() {
     for_seeds(SEEDS, |seed| {
-        let cluster = &mut form(seed, 3, |config| (config.snapshot_every, config.raft.tail) = (15, 5));
+        let cluster =
+            &mut form(seed, 3, |config| (config.storage.snapshot_every, config.cluster.raft.tail) = (15, 5));
         let damaged = damage_one_of_two_copies(DiskDamage::Any, cluster);
         assert!(!leader_lacks_a_job(cluster));
         assert_refused(damaged, cluster);
@@ -110,7 +111,7 @@ fn ignored_watermark_is_detected() {
 #[test]
 fn single_node_reports_a_damaged_disk() {
     for_seeds(SEEDS, |seed| {
-        let cluster = &mut form(seed, 1, |config| config.snapshot_every = 10);
+        let cluster = &mut form(seed, 1, |config| config.storage.snapshot_every = 10);
         submit(1 + seed as usize % 6, cluster);
         restart_damaged(NodeId(0), DiskDamage::Any, cluster);
         assert_refused(NodeId(0), cluster);
@@ -118,7 +119,7 @@ fn single_node_reports_a_damaged_disk() {
 }
 
 fn with_little_space(seed: u64, size: u16) -> Cluster {
-    let mut cluster = form(seed, size, |config| config.result_ttl = SECOND / 10);
+    let mut cluster = form(seed, size, |config| config.storage.result_ttl = SECOND / 10);
     cluster.simulation.set_disk_size(DISK_BYTES);
     cluster
 }

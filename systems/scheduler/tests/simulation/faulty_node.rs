@@ -5,11 +5,9 @@ use machine::{
     Blob, ChildEvent, ChildId, ConnId, DisconnectReason, Input, Instant, LinkEvent, ListenerId, Listening,
     Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
 };
-use scheduler::job::JobId;
-use scheduler::members::MemberList;
-use scheduler::message::{ArchivedMessage, Cx, Message};
-use scheduler::state_machine::{Change, Origin};
-use scheduler::{Config, Member, Node, Scheduler, Settings};
+use scheduler::{
+    ArchivedMessage, Change, Config, Cx, JobId, Member, MemberList, Message, Node, Origin, Scheduler,
+};
 use std::collections::BTreeMap;
 
 /// The guarantee that the node breaks.
@@ -24,9 +22,9 @@ pub(crate) enum Defect {
 
 #[derive(Clone, Debug)]
 pub(crate) struct FaultyConfig {
-    pub(crate) config: Config,
+    pub(crate) node: Config,
     pub(crate) defect: Defect,
-    /// Per-node member lists, which override the member list in `config`.
+    /// Per-node member lists, which override the member list in `node`.
     pub(crate) lists: BTreeMap<NodeId, Vec<Member>>,
     /// The member list that each node received when it joined the cluster.
     pub(crate) joined: BTreeMap<NodeId, MemberList>,
@@ -35,13 +33,13 @@ pub(crate) struct FaultyConfig {
 }
 
 impl FaultyConfig {
-    pub(crate) fn new(config: Config, defect: Defect) -> Self {
-        Self { config, defect, lists: BTreeMap::new(), joined: BTreeMap::new(), host: None }
+    pub(crate) fn new(node: Config, defect: Defect) -> Self {
+        Self { node, defect, lists: BTreeMap::new(), joined: BTreeMap::new(), host: None }
     }
 }
 
 pub(crate) struct FaultyNode {
-    inner: Scheduler<Settings>,
+    inner: Scheduler,
     defect: Defect,
     /// The number of timer events in which the node filled the snapshot's write buffer. Each is one step of writing a snapshot.
     pub(crate) snapshot_steps: usize,
@@ -79,12 +77,14 @@ impl Service for FaultyNode {
     type Message = Message;
 
     fn start(config: &FaultyConfig, cx: &mut impl Cx) -> Self {
-        let members = config.lists.get(&cx.shard().node).unwrap_or(&config.config.members).clone();
-        let mut settings = Settings::from(Config { members, ..config.config.clone() });
-        settings.joined = config.joined.get(&cx.shard().node).cloned();
-        settings.labels.extend(config.host.clone().map(|host| ("host".into(), host)));
-        settings.keeps_host_names = true;
-        let inner = Scheduler::start(&settings, cx);
+        let mut own = config.node.clone();
+        if let Some(members) = config.lists.get(&cx.shard().node) {
+            own.cluster.members.clone_from(members);
+        }
+        own.cluster.joined = config.joined.get(&cx.shard().node).cloned();
+        own.worker.labels.extend(config.host.clone().map(|host| ("host".into(), host)));
+        own.worker.keeps_host_names = true;
+        let inner = Scheduler::start(&own, cx);
         Self { inner, defect: config.defect, snapshot_steps: 0 }
     }
 

@@ -3,7 +3,6 @@
 use crate::cluster::{Cluster, NODES, config, member};
 use crate::faulty_node::{Defect, FaultyConfig};
 use machine::{BlobKey, NodeId};
-use scheduler::Config;
 use sha2::{Digest as _, Sha256};
 use sim::{BrokenGuarantees, Faults, for_seeds};
 use std::collections::BTreeSet;
@@ -39,8 +38,8 @@ fn copies(cluster: &mut Cluster, key: BlobKey) -> u16 {
 #[test]
 fn acknowledged_chunk_stays_on_a_majority_and_reaches_all_nodes() {
     for_seeds(3, |seed| {
-        let config =
-            FaultyConfig::new(Config { result_ttl: Duration::from_secs(1), ..config() }, Defect::None);
+        let mut config = FaultyConfig::new(config(), Defect::None);
+        config.node.storage.result_ttl = Duration::from_secs(1);
         // The test never completes its uploads, so a jump of the wall clock would make them expire. Such jumps are disabled.
         let faults =
             Faults { disk_fails: 0, wall_jumps: false, pauses: true, flaps: true, ..Faults::disastrous() };

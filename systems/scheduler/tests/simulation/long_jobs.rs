@@ -2,8 +2,7 @@
 
 use crate::cluster::{NODES, SERVERS, config, member};
 use machine::{Address, CoreId, NodeId, Signal};
-use scheduler::job::{Job, JobId, JobState};
-use scheduler::{Node, Scheduler, Settings};
+use scheduler::{Job, JobId, JobState, Node, Scheduler};
 use serde_json::{Value, json};
 use sim::{ChildScript, Client, Fate, Faults, Process, Say, Setup, Simulation, Stage, for_seeds};
 use std::cell::RefCell;
@@ -32,18 +31,18 @@ impl Process for Program {
     }
 }
 
-struct Cluster(Simulation<Scheduler<Settings>>);
+struct Cluster(Simulation<Scheduler>);
 
 impl Cluster {
     /// Starts a cluster whose workers have these timeouts.
     fn new(seed: u64, faults: Faults, timeouts_s: [u32; SERVERS as usize]) -> Self {
-        let mut settings = Settings::from(config());
-        settings.cluster_key = Key::new(&[7; 32]);
+        let mut config = config();
+        config.cluster.key = Key::new(&[7; 32]);
         let mut simulation =
-            Simulation::stopped(seed, Setup::new(settings.clone()).nodes(NODES).faults(faults));
+            Simulation::stopped(seed, Setup::new(config.clone()).nodes(NODES).faults(faults));
         for (node, timeout_s) in (0..).zip(timeouts_s) {
-            settings.worker_timeout = SECOND * timeout_s;
-            simulation.set_config(NodeId(node), settings.clone());
+            config.worker.timeout = SECOND * timeout_s;
+            simulation.set_config(NodeId(node), config.clone());
         }
         (0..NODES).for_each(|node| simulation.restart(NodeId(node)));
         let mut processes: BTreeMap<String, Rc<()>> = BTreeMap::new();

@@ -48,9 +48,9 @@ impl Operator {
         let size = if seed.is_multiple_of(2) { 3 } else { 5 };
         let mut config = FaultyConfig::new(config(), Defect::None);
         // Use small values, so that learners need snapshots to catch up.
-        (config.config.snapshot_every, config.config.raft.tail) = (20, 5);
+        (config.node.storage.snapshot_every, config.node.cluster.raft.tail) = (20, 5);
         // A node whose options conflict with its stored data does nothing until the operator restarts it.
-        config.config.hooks.fail = |why| assert!(why.contains("--cluster"), "{why}");
+        config.node.process.fail = |why| assert!(why.contains("--cluster"), "{why}");
         for node in 0..MACHINES {
             let count = if node < size { size } else { MACHINES };
             config.lists.insert(NodeId(node), (0..count).map(member).collect());

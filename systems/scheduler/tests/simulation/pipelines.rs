@@ -3,7 +3,7 @@
 use crate::cluster::{Cluster, Submission};
 use crate::faulty_node::Defect;
 use crate::random_faults::all_faults;
-use scheduler::job::{JobId, JobState};
+use scheduler::{JobId, JobState};
 use serde_json::json;
 use sim::{BrokenGuarantees, for_seeds};
 use std::collections::BTreeSet;

@@ -4,7 +4,7 @@
 use crate::cluster::{Cluster, Submission};
 use crate::faulty_node::Defect;
 use machine::Seed;
-use scheduler::job::JobState;
+use scheduler::JobState;
 use sim::{BrokenGuarantees, Faults, for_seeds};
 use std::time::Duration;
 

@@ -34,15 +34,15 @@ impl Operator {
     fn new(seed: u64, founders: u16, faults: Faults) -> Self {
         let mut config = FaultyConfig::new(config(), Defect::None);
         // Use small values, so that a new node needs a snapshot to catch up, and the snapshot has many parts.
-        config.config.snapshot_every = 10;
-        config.config.raft.tail = 5;
-        config.config.raft.part_max = 1024;
+        config.node.storage.snapshot_every = 10;
+        config.node.cluster.raft.tail = 5;
+        config.node.cluster.raft.part_max = 1024;
         for node in 0..MACHINES {
             // Until it joins, a spare machine waits for a cluster that never forms.
             let count = if node < founders { founders } else { MACHINES };
             config.lists.insert(NodeId(node), (0..count).map(member).collect());
         }
-        config.config.hooks.fail =
+        config.node.process.fail =
             |why| assert!(why.contains("--cluster names 0, 1, 2, 3, 4, 5, 6"), "{why}");
         let sizes = (founders, MACHINES);
         Self {

@@ -4,8 +4,7 @@
 use crate::cluster::{Cluster, NODES, SERVERS, Submission};
 use crate::crash_table::{job, over_seeds, settle, until_job};
 use machine::{CoreId, NodeId};
-use scheduler::job::JobState;
-use scheduler::state_machine::NODE_STOPPED;
+use scheduler::{JobState, NODE_STOPPED};
 use std::time::Duration;
 
 /// Runs until these nodes have exited. Each is killed once it reports that its shutdown is complete.

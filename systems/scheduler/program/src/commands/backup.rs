@@ -9,7 +9,7 @@ use super::{Server, files, item_path};
 use clap::Args;
 use cli::process::logs::print;
 use reactor::ExitError;
-use scheduler::job::JobId;
+use scheduler::JobId;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};

@@ -7,7 +7,7 @@ use crate::cluster::split_url;
 use clap::Args;
 use cli::process::logs::print;
 use reactor::ExitError;
-use scheduler::file_set::{Chunk, Entry, EntryKind, Manifest, Packer, Reader, Sink, Unpacker, relative_path};
+use scheduler::{Chunk, EntryKind, FileEntry, Manifest, Packer, Reader, Sink, Unpacker, relative_path};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
@@ -223,7 +223,7 @@ fn download(server: &Server, reader: &mut Reader, mut sink: impl Sink) -> Result
 struct Listing;
 
 impl Sink for Listing {
-    fn begin(&mut self, entry: &Entry) -> io::Result<bool> {
+    fn begin(&mut self, entry: &FileEntry) -> io::Result<bool> {
         let shown = |path: &Path| path.to_string_lossy().replace(char::is_control, "?");
         let (size, suffix) = match &entry.kind {
             EntryKind::File { size, .. } => (size.to_string(), String::new()),
@@ -243,7 +243,7 @@ impl Sink for Listing {
 struct Printer<'a>(&'a Path);
 
 impl Sink for Printer<'_> {
-    fn begin(&mut self, entry: &Entry) -> io::Result<bool> {
+    fn begin(&mut self, entry: &FileEntry) -> io::Result<bool> {
         let is_the_file = entry.path == self.0 && matches!(entry.kind, EntryKind::File { .. });
         if is_the_file {
             Ok(true)

@@ -1,7 +1,7 @@
 //! The options of `scheduler submit` that determine where and how a job runs.
 
 use clap::Args;
-use scheduler::job::parse_duration;
+use scheduler::parse_duration;
 use serde_json::{Value, json};
 
 #[derive(Args)]

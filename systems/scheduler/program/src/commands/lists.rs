@@ -31,7 +31,7 @@ pub(crate) struct List {
     #[arg(long, value_name = "NODE")]
     worker: Option<String>,
     /// Show only jobs that were accepted within this time, such as 12h or 3d
-    #[arg(long, value_parser = scheduler::job::parse_duration)]
+    #[arg(long, value_parser = scheduler::parse_duration)]
     since: Option<Duration>,
     /// Show the jobs of this run, prerequisites first
     #[arg(long, value_name = "ID", conflicts_with = "array")]

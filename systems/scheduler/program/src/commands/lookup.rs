@@ -4,7 +4,7 @@ use super::RequestError;
 use super::Server;
 use super::report::text;
 use reactor::ExitError;
-use scheduler::job::JobId;
+use scheduler::JobId;
 use web::client::{ClientRequest, percent_encode};
 
 /// The kind of job or run for which a name stands.

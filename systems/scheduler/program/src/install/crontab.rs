@@ -4,7 +4,7 @@ use super::{Consent, JOBS, run, write_private};
 use crate::commands::{self, Server, is_crontab_entry};
 use cli::process::logs::print;
 use reactor::ExitError;
-use scheduler::job::JobId;
+use scheduler::JobId;
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;

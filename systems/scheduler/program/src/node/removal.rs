@@ -2,7 +2,7 @@
 //! even if the node cannot reach its former cluster to learn of the removal again.
 
 use reactor::{ExitError, fatal};
-use scheduler::members::{REMOVED, REMOVED_LINE, SUPERVISED_VARIABLE};
+use scheduler::{REMOVED, REMOVED_LINE, SUPERVISED_VARIABLE};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 

@@ -2,7 +2,7 @@
 //! *manifest*) from the nodes. It then requests each chunk separately, so a download continues on another node if a node fails.
 
 use super::requests::Endpoint;
-use super::{ClientPageService, Purpose};
+use super::{ClientPage, Purpose};
 use crate::client::failover::OutgoingRequest;
 use machine::{ConnId, Context};
 use serde_json::Value;
@@ -16,7 +16,7 @@ pub(super) enum Piece {
     Chunk,
 }
 
-impl<C> ClientPageService<C> {
+impl ClientPage {
     pub(super) fn begin_download(&mut self, request: &Request<'_, Endpoint>, cx: &mut impl Context) {
         match self.downloads.admit(request) {
             Ok(()) => {

@@ -1,7 +1,7 @@
 //! The nodes to which the client page sends requests. When the cluster's membership changes, the page learns the new members from the
 //! nodes. It therefore keeps working even if all of its configured nodes are replaced.
 
-use super::{ClientPageService, Purpose};
+use super::{ClientPage, Purpose};
 use crate::client::failover::OutgoingRequest;
 use crate::members::NodeAddress;
 use core::time::Duration;
@@ -20,18 +20,16 @@ pub(super) struct KnownNodes {
     version: u64,
     asked_at: Instant,
     is_asking: bool,
-    /// Whether the page can reach only the configured nodes.
-    is_fixed: bool,
 }
 
 impl KnownNodes {
     pub(super) fn new(configured: Vec<NamedNode>, now: Instant) -> Self {
-        Self { configured, version: 0, asked_at: now, is_asking: false, is_fixed: false }
+        Self { configured, version: 0, asked_at: now, is_asking: false }
     }
 
     /// Returns whether the members should be requested now, and if so records the request.
     fn begin_refresh(&mut self, now: Instant, every: Duration) -> bool {
-        let is_due = !self.is_fixed && !self.is_asking && now.since(self.asked_at) >= every;
+        let is_due = !self.is_asking && now.since(self.asked_at) >= every;
         if is_due {
             self.asked_at = now;
             self.is_asking = true;
@@ -61,16 +59,13 @@ impl KnownNodes {
     }
 }
 
-impl<C> ClientPageService<C> {
-    /// Keeps the page from dialling nodes that join later. Use this if the page lacks the TLS certificates that it would need for those
-    /// nodes.
-    pub fn use_only_configured_nodes(&mut self) {
-        self.known_nodes.is_fixed = true;
-    }
-
+impl ClientPage {
     /// Requests the members, unless they were requested within the last `every`.
     pub(super) fn refresh_members(&mut self, every: Duration, cx: &mut impl Context) {
-        if !self.is_shutting_down && self.known_nodes.begin_refresh(cx.now(), every) {
+        if self.config.follows_members
+            && !self.is_shutting_down
+            && self.known_nodes.begin_refresh(cx.now(), every)
+        {
             self.send_with_token(OutgoingRequest::new("GET", Purpose::RefreshMembers, "/api/v1/nodes"), cx);
         }
     }

@@ -1,14 +1,14 @@
 //! Handles browser requests to the client page, and forwards JSON API requests to the nodes.
 
-use super::{ClientPageService, JOBS, Purpose};
+use super::{ClientPage, JOBS, Purpose};
 use crate::api::{JOB_BYTES_MAX, http_config};
-use crate::client::ClientPageConfig;
 use crate::client::failover::OutgoingRequest;
 use crate::client::payload::Payload;
+use crate::config::Access;
 use crate::download;
 use core::time::Duration;
 use machine::Context;
-use web::{BodyRule, HttpServer, Method, Query, Request, RequestId, Response, Route, Tokens};
+use web::{BodyRule, HttpServer, Method, Query, Request, RequestId, Response, Route};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Endpoint {
@@ -37,7 +37,7 @@ const PUT_BYTES_MAX: usize = 16 << 20;
 
 const NOTHING_HERE: &str = "there is no such route";
 
-pub(super) fn http_server(config: &ClientPageConfig) -> HttpServer<Endpoint> {
+pub(super) fn http_server(access: &Access) -> HttpServer<Endpoint> {
     let api =
         |method| Route::new(method, "/api/{rest..}", Endpoint::Api).body(BodyRule::Whole(JOB_BYTES_MAX));
     let routes = [
@@ -57,15 +57,15 @@ pub(super) fn http_server(config: &ClientPageConfig) -> HttpServer<Endpoint> {
         api(Method::Put).body(BodyRule::Whole(PUT_BYTES_MAX)),
         api(Method::Delete),
     ];
-    let mut server = HttpServer::new(http_config(&config.host_names), routes);
-    server.guard(Tokens::new(config.tokens.clone()), |_| false);
-    if !config.allow_other_users {
+    let mut server = HttpServer::new(http_config(&access.host_names), routes);
+    server.guard(access.tokens.clone(), |_| false);
+    if !access.allow_other_users {
         server.refuse_other_users(|_| false);
     }
     server
 }
 
-impl<C> ClientPageService<C> {
+impl ClientPage {
     pub(super) fn on_request(&mut self, request: &Request<'_, Endpoint>, cx: &mut impl Context) {
         let id = request.id;
         match request.to {

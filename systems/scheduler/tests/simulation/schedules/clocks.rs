@@ -2,7 +2,7 @@
 
 use super::harness::{HOUR, Harness, MINUTE, NODES, job};
 use machine::BlobKey;
-use scheduler::job::{JobId, JobState};
+use scheduler::{JobId, JobState};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use sim::{Counts, for_seeds};

@@ -3,8 +3,7 @@
 use crate::cluster::{config, member};
 use crate::faulty_node::{Defect, FaultyConfig, FaultyNode};
 use machine::{CoreId, NodeId};
-use scheduler::job::{Job, JobId, JobState};
-use scheduler::{Config, Node};
+use scheduler::{Job, JobId, JobState, Node};
 use serde_json::{Value, json};
 use sim::{ChildScript, Client, Setup, Simulation};
 use std::cell::RefCell;
@@ -40,7 +39,8 @@ impl Harness {
 
     /// Starts a cluster whose nodes all have the label `host=first`.
     pub(super) fn with_nodes(seed: u64, nodes: &'static [NodeId]) -> Self {
-        let config = Config { members: nodes.iter().map(|node| member(node.0)).collect(), ..config() };
+        let mut config = config();
+        config.cluster.members = nodes.iter().map(|node| member(node.0)).collect();
         let config = FaultyConfig { host: Some("first".into()), ..FaultyConfig::new(config, Defect::None) };
         let simulation = Simulation::new(seed, Setup::new(config.clone()).nodes(nodes.len() as u16));
         let mut harness = Self { simulation, nodes, config, starts: Rc::default() };

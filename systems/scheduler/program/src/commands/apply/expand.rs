@@ -74,7 +74,7 @@ impl Document {
                     scheduler::check_schedule(cron.text(), setting.text()).map(|()| setting.value.clone())
                 }
                 "missed-after" | "warn-after" if setting.value.is_string() => {
-                    scheduler::job::parse_duration(setting.text()).map(|time| time.as_secs().into())
+                    scheduler::parse_duration(setting.text()).map(|time| time.as_secs().into())
                 }
                 _ => Ok(setting.value.clone()),
             };

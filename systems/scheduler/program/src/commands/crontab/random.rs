@@ -1,7 +1,7 @@
 //! Cronie's random ranges, such as `0~30`. Cronie draws a value whenever it reads the crontab. The import derives one from a hash, so that
 //! importing the crontab again changes nothing.
 
-use scheduler::job::JobId;
+use scheduler::JobId;
 
 /// The smallest and the largest value of each field. The days end at 28, so that every month has the day.
 const RANGES: [(u64, u64); 5] = [(0, 59), (0, 23), (1, 28), (1, 12), (0, 6)];
