@@ -83,8 +83,6 @@ pub use group::streamed_snapshots::SnapshotPosition;
 pub use group::{Effect, Group, ProposalId, ReadId, Refused, Role};
 pub use identity::{ClusterId, IdentityError, Standing};
 pub use members::{Change, Members};
-#[doc(hidden)]
-pub use message::ParseError as Fault;
 pub use message::{ArchivedMessage, Message, ParseError};
 pub use record::Unreadable;
 pub use replay::Replay;

@@ -267,7 +267,6 @@ impl ArchivedMessage {
 
 impl Message {
     /// Calls `send` with slices whose concatenation is `head` and then the archive of this message. No entry is copied.
-    #[doc(hidden)]
     pub fn archive_in_parts(&self, head: &[u8], send: impl FnOnce(&[&[u8]])) {
         let entries = if let Body::Append { entries, .. } = &self.body { &entries[..] } else { &[] };
         archive_in_parts(&[head], self, entries.iter().filter_map(Entry::payload), send);

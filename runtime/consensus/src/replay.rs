@@ -36,7 +36,6 @@ impl Replay {
     }
 
     /// Takes the snapshot that the node has received from a leader, if it is newer than the service's own snapshot.
-    #[doc(hidden)]
     pub fn take_received_snapshot(&mut self) -> Option<Vec<u8>> {
         self.store.replayed.take()
     }

@@ -8,7 +8,6 @@ use machine::{Instant, LogPosition, NodeId};
 /// Appends the concatenation of the slices to the core's log as one record, and returns the position after it.
 pub(crate) type AppendParts<'a> = dyn FnMut(&[&[u8]]) -> LogPosition + 'a;
 
-#[doc(hidden)]
 impl Group {
     /// Like [`on_message`](Self::on_message), but long entries refer to `buffer`.
     ///

@@ -83,7 +83,6 @@ impl DiskSpeed {
 
 impl Group {
     /// If this node's disk is slow, returns how long a record takes to become durable. This is the median of the last three timed records.
-    #[doc(hidden)]
     #[must_use]
     pub fn slow_disk_latency(&self) -> Option<Duration> {
         let mut latencies = self.disk.speed.latencies;
@@ -93,7 +92,6 @@ impl Group {
 
     /// Returns a follower to which this leader should hand over now, because its own disk is much slower. A group without leases does so by
     /// itself. With leases, the service must call this method regularly, because only the service can stop using its lease.
-    #[doc(hidden)]
     pub fn take_faster_successor(&mut self) -> Option<NodeId> {
         let may_hand_over = self.role() == Role::Leader && !self.is_transferring();
         let speed = &mut self.disk.speed;
