@@ -1,7 +1,6 @@
 """Tests the mutual TLS between scheduler nodes."""
 
 import re
-import subprocess
 
 import pytest
 import requests
@@ -20,10 +19,9 @@ NEW = [SCHEDULER, "node"]
 
 @pytest.fixture(params=["current", "older"])
 def plain(request):
-    """The command of a node without TLS between nodes. The oldest releases have no option for it."""
+    """The command of a node without TLS between nodes."""
     program = request.getfixturevalue("older") / "scheduler" if request.param == "older" else SCHEDULER
-    manual = subprocess.check_output([program, "node", "--help"], text=True, timeout=WAIT_SECONDS_MAX)
-    return [program, "node", *(["--tls-links", "off"] if "--tls-links" in manual else [])]
+    return [program, "node", "--tls-links", "off"]
 
 
 class Nodes(Cluster):

@@ -39,3 +39,34 @@ impl Node {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use crate::members::member::{Member, NodeKind};
+    use crate::node::CORE;
+    use crate::state_machine::LEVEL;
+    use machine::{Address, NodeId, Seed, ShardInfo};
+
+    #[test]
+    fn a_feature_is_refused_until_every_member_has_announced_its_level() {
+        let kind = NodeKind::Server;
+        let member = |id| Member {
+            node: NodeId(id),
+            name: kind.node_name(id).into(),
+            kind,
+            http: Address::Ip(([127, 0, 0, 1], 3000 + id).into()),
+        };
+        let shard = ShardInfo { node: NodeId(1), core: CORE, cores: 1 };
+        let mut node = Node::new(&Config::new(vec![member(1), member(2)]), shard, Seed::new(1));
+        for (announced, expected) in [
+            (None, Err(Reply::error(503, "mail must wait until node-2 has reported its release"))),
+            (Some(LEVEL - 1), Err(Reply::error(409, "mail needs a newer release on node-2"))),
+            (Some(LEVEL), Ok(())),
+        ] {
+            node.peers.entry(2).or_default().level = announced;
+            assert_eq!(node.require_level(LEVEL, "mail"), expected);
+        }
+    }
+}
