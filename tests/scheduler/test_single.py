@@ -232,7 +232,7 @@ def test_the_command_for_a_replacement_has_the_options_of_the_old_node():
     with Single("--label", "role=two words", "--worker-timeout", "10m", "--cpu", "3") as node:
         node.serve().submit("true", "--wait")
         printed = node.run("nodes", "replace", "node-1", "127.0.0.1:{}/{}".format(*node.ports[2]))
-        for option in ["'--label=role=two words'", "--label=host=", "--worker-timeout=600000ms", "--cpu=3"]:
+        for option in ["--label='role=two words'", "--label='host=", "--worker-timeout=600000ms", "--cpu=3"]:
             assert option in printed
 
 

@@ -37,10 +37,10 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 /// The maximum number of events in a job's history, which is enough for several retries with all their attempts. When
 /// the history is full, old events are dropped, but the first event is always kept.
-pub const HISTORY_MAX: usize = 100;
+pub(crate) const HISTORY_MAX: usize = 100;
 
 /// The maximum number of `LateResult`s that are stored per job, not counting those that hold only the output of earlier attempts.
-pub const LATE_MAX: usize = 4;
+pub(crate) const LATE_MAX: usize = 4;
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Job {

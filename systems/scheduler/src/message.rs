@@ -99,7 +99,6 @@ pub struct Heartbeat {
 
 /// A message about a chunk, which is a piece of a job's files. A chunk's key is the SHA-256 hash of its bytes.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
-#[non_exhaustive]
 pub enum ChunkMessage {
     /// Asks the receiver to store a chunk, which it can fetch from the sender.
     Offer {

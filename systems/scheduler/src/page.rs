@@ -131,7 +131,7 @@ fn text<'v>(value: &'v Value, name: &str) -> &'v str {
 }
 
 fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+    html_escape::encode_quoted_attribute(text).into_owned()
 }
 
 /// Replaces the `<!--name-->` placeholders of a template with HTML.

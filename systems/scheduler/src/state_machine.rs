@@ -69,7 +69,7 @@ use std::sync::Arc;
 use topics::Topics;
 
 /// The maximum number of waiting and running jobs. Further submissions are rejected.
-pub const UNFINISHED_MAX: usize = 100_000;
+pub(crate) const UNFINISHED_MAX: usize = 100_000;
 
 /// All jobs, and the rest of the replicated state. Only log entries change it.
 #[derive(Clone, Debug, Default)]

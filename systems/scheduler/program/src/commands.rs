@@ -21,6 +21,7 @@ mod schedules;
 mod secrets;
 mod status;
 mod submit;
+pub(super) mod text_file;
 
 pub(super) use apply::{Apply, Definitions, apply, apply_file, definitions};
 pub(super) use backup::{Backup, Restore, backup, restore};
@@ -46,6 +47,7 @@ use data_encoding::BASE64;
 use lookup::{Wanted, with_id};
 use reactor::ExitError;
 use serde_json::{Value, json};
+use std::borrow::Cow;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
@@ -213,9 +215,8 @@ impl Server {
 }
 
 /// Quotes a word for a shell, if necessary.
-fn shell_word(text: &str) -> String {
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/_.:=-".contains(&byte));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+fn shell_word(text: &str) -> Cow<'_, str> {
+    shlex::Quoter::new().allow_nul(true).quote(text).expect("only a NUL cannot be quoted")
 }
 
 fn host_of(address: &str) -> &str {
@@ -231,7 +232,7 @@ fn read_json(at: &str, status: u16, mut answer: BlockingResponse<Stream>) -> Res
     if matches!(status, 200..=299) {
         return Ok(value);
     }
-    Err(RequestError::refused(status, value["error"].as_str()))
+    Err(RequestError::refused(status, value))
 }
 
 /// Returns a job's API path. An empty ID is refused, because its path would address all jobs.

@@ -6,6 +6,7 @@ mod systemd;
 
 use crate::CLIENT_PORT;
 use crate::commands::Server;
+use crate::commands::text_file::read_toml;
 use clap::Args;
 use cli::process::logs::{self, Level, print};
 use cli::security::tls_options::DialOptions;
@@ -133,11 +134,10 @@ pub(super) fn install(args: &Install) -> Result<(), ExitError> {
 
 /// Returns a client for the node. Before the first installation, it also checks that the port is free.
 fn client_for(config: &Path, port: u16) -> Result<Server, ExitError> {
-    let settings: toml::Table = match fs::read_to_string(config) {
-        Ok(text) => {
-            toml::from_str(&text).map_err(|why| ExitError::misuse(format!("{}: {why}", config.display())))?
-        }
-        Err(_) => {
+    let settings: toml::Table = match config.exists() {
+        true => toml::from_str(&read_toml(config)?)
+            .map_err(|why| ExitError::misuse(format!("{}: {why}", config.display())))?,
+        false => {
             TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|why| {
                 ExitError::taken(format!(
                     "port {port}: {why}; stop the program that uses it, or pass another --port. The cluster of \

@@ -26,9 +26,8 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// The version of the protocol between nodes. Since version 2, a node reports how the memory of its jobs is limited.
-/// Since version 3, Raft messages carry the cluster's identity and member IDs. Version 4 adds workflows, files and
-/// membership changes. Later releases keep this version, and raise the feature level in the log instead.
+/// The version of the protocol between nodes. A release keeps this version, so that a cluster can be upgraded node by
+/// node, and raises the feature level in the log instead.
 const VERSION: u16 = 4;
 
 /// The version of the stored data. Version 2 adds log entries and snapshot parts that hold JSON. Version 3 adds feature levels.

@@ -1,14 +1,14 @@
-//! Parses and validates the JSON of a definitions file, which defines named jobs and schedules. An error message identifies the job or
-//! schedule that is invalid.
+//! Parses and validates the JSON of a definitions file, which defines named jobs and schedules. A refusal identifies the job or
+//! schedule that is invalid, both in its message and in the field `cause`, from which `scheduler apply` finds the line.
 
 use super::submission;
 use crate::job::dependency_order;
 use crate::job::secrets::seal_webhook;
 use crate::schedule::ScheduleSpec;
 use crate::state_machine::secrets::Secrets;
-use crate::state_machine::{DefinitionFile, JobDefinition, RUN_JOBS_MAX};
+use crate::state_machine::{DefinitionFile, JobDefinition, RUN_JOBS_MAX, Reply};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use wire::cluster_auth::Key;
@@ -36,33 +36,42 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) fn parse(json: &[u8], secrets: &Secrets, key: Option<&Key>) -> Result<DefinitionFile, String> {
+pub(super) fn parse(json: &[u8], secrets: &Secrets, key: Option<&Key>) -> Result<DefinitionFile, Reply> {
     if !json.trim_ascii_start().starts_with(b"{") {
-        return Err("definitions must be a JSON object with \"jobs\" and \"schedules\"".into());
+        return Err(Reply::error(400, "definitions must be a JSON object with \"jobs\" and \"schedules\""));
     }
-    let FileJson { jobs, schedules } =
-        serde_json::from_slice(json).map_err(|error| format!("invalid definitions: {error}"))?;
+    let FileJson { jobs, schedules } = serde_json::from_slice(json)
+        .map_err(|error| Reply::error(400, format!("invalid definitions: {error}")))?;
     if jobs.len().max(schedules.len()) > DEFINITIONS_MAX {
-        return Err(format!(
-            "a file may have at most {DEFINITIONS_MAX} jobs, and as many schedules: split it"
+        return Err(Reply::error(
+            400,
+            format!("a file may have at most {DEFINITIONS_MAX} jobs, and as many schedules: split it"),
         ));
     }
     let mut file = DefinitionFile::default();
     for (name, source) in jobs {
         let job = sealed(source, key)
             .and_then(|source| parse_job(&name, source, secrets))
-            .map_err(|why| format!("job {name:?}: {why}"))?;
+            .map_err(|why| invalid_definition("job", &name, &why))?;
         file.jobs.insert(name, Arc::new(job));
     }
     let specs: Vec<_> = file.jobs.iter().map(|(name, job)| (name.as_str(), &job.spec)).collect();
-    dependency_order(&specs)?;
+    dependency_order(&specs).map_err(|error| {
+        let cause = json!({"kind": "dependencies", "name": error.job, "reason": error.message});
+        Reply::error(400, error.message).with_cause(cause)
+    })?;
     for (name, source) in schedules {
         let spec = sealed(source, key)
             .and_then(|source| parse_schedule(&name, source, &file, secrets))
-            .map_err(|why| format!("schedule {name:?}: {why}"))?;
+            .map_err(|why| invalid_definition("schedule", &name, &why))?;
         file.schedules.insert(name, Arc::new(spec));
     }
     Ok(file)
+}
+
+fn invalid_definition(kind: &str, name: &str, why: &str) -> Reply {
+    Reply::error(400, format!("{kind} {name:?}: {why}"))
+        .with_cause(json!({"kind": kind, "name": name, "reason": why}))
 }
 
 /// Encrypts the URLs of webhooks in the JSON of a job or a schedule.

@@ -44,7 +44,7 @@ fn put(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let permissions = call.permissions.clone();
     let origin = call.query().get("origin").filter(|path| path.len() <= ORIGIN_BYTES_MAX).map(String::from);
     replace(call, node, move || {
-        let mut file = parse(&body, &secrets, key.as_ref()).map_err(|why| Reply::error(400, why))?;
+        let mut file = parse(&body, &secrets, key.as_ref())?;
         file.jobs.values().try_for_each(|job| permissions.check_job(&job.spec.options()))?;
         file.schedules.values().try_for_each(|spec| permissions.check_schedule(spec))?;
         file.origin = origin;

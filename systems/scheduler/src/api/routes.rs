@@ -243,7 +243,7 @@ impl Api {
     pub(super) fn send_reply(&mut self, request: RequestId, reply: &Reply, cx: &mut impl Context) {
         self.calls.remove(&request);
         self.downloads.forget(request);
-        match reply.is_error() {
+        match reply.is_error() && !reply.has_cause() {
             true => self.server.refuse(request, reply.status, reply.sentence(), cx),
             false => self.server.respond_json(request, reply.status, &reply.body, cx),
         }

@@ -23,7 +23,6 @@ const LINK: u8 = b'l';
 
 /// A file, directory or symbolic link in a file set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FileEntry {
     /// A relative path without `.` and `..`.
     pub path: PathBuf,
@@ -35,7 +34,6 @@ pub struct FileEntry {
 
 /// The type of an [`FileEntry`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EntryKind {
     /// A regular file.
     File {

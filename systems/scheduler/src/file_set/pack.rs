@@ -27,7 +27,6 @@ const SPECIAL: &str = "it is not a regular file, a directory or a symbolic link"
 
 /// A chunk that a [`Packer`] has produced.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Chunk {
     /// The chunk's position among all chunks of the set, from 0.
     pub number: u32,

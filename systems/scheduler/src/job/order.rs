@@ -6,22 +6,41 @@ use std::collections::BTreeMap;
 /// The error message for a dependency cycle lists at most this many jobs.
 const CYCLE_NAMES_MAX: usize = 20;
 
+/// Why jobs cannot be sorted.
+#[derive(Debug)]
+pub(crate) struct OrderError {
+    /// The name of a job that causes the problem.
+    pub(crate) job: String,
+    pub(crate) message: String,
+}
+
+impl OrderError {
+    fn new(job: &str, message: String) -> Self {
+        Self { job: job.to_owned(), message }
+    }
+}
+
 /// Returns the positions of the jobs, ordered so that each job follows its prerequisites.
 ///
 /// # Errors
 /// Fails if two jobs have the same name, if a prerequisite is unknown, or if there is a cycle. The message includes the names involved.
-pub(crate) fn dependency_order(jobs: &[(&str, &JobSpec)]) -> Result<Vec<usize>, String> {
+pub(crate) fn dependency_order(jobs: &[(&str, &JobSpec)]) -> Result<Vec<usize>, OrderError> {
     let mut positions = BTreeMap::new();
     for (position, (name, _)) in jobs.iter().enumerate() {
         if positions.insert(*name, position).is_some() {
-            return Err(format!("there are two jobs named {name:?}"));
+            return Err(OrderError::new(name, format!("there are two jobs named {name:?}")));
         }
     }
     let mut prerequisites = vec![Vec::new(); jobs.len()];
     let mut dependents = vec![Vec::new(); jobs.len()];
     for (position, (name, spec)) in jobs.iter().enumerate() {
         for (needed, _) in spec.options().prerequisites() {
-            let unknown = || format!("the job {name:?} runs after {needed:?}, but there is no such job");
+            let unknown = || {
+                OrderError::new(
+                    name,
+                    format!("the job {name:?} runs after {needed:?}, but there is no such job"),
+                )
+            };
             let needed = *positions.get(needed).ok_or_else(unknown)?;
             prerequisites[position].push(needed);
             dependents[needed].push(position);
@@ -44,7 +63,10 @@ pub(crate) fn dependency_order(jobs: &[(&str, &JobSpec)]) -> Result<Vec<usize>, 
     let cycle = find_cycle(stuck, &prerequisites, &unmet);
     let mut names: Vec<&str> = cycle.iter().take(CYCLE_NAMES_MAX).map(|job| jobs[*job].0).collect();
     names.extend((cycle.len() > CYCLE_NAMES_MAX).then_some("..."));
-    Err(format!("the dependencies form a cycle: {} after {}", names.join(" after "), names[0]))
+    Err(OrderError::new(
+        names[0],
+        format!("the dependencies form a cycle: {} after {}", names.join(" after "), names[0]),
+    ))
 }
 
 /// Follows unmet prerequisites from `job` until a job is visited twice, and returns the jobs of that cycle.

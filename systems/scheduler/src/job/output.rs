@@ -16,13 +16,13 @@ const TAIL_BYTES: usize = 256;
 impl JobResult {
     /// Returns the program's standard output. It is borrowed unless it has to be decoded.
     #[must_use]
-    pub fn stdout_bytes(&self) -> Cow<'_, [u8]> {
+    pub(crate) fn stdout_bytes(&self) -> Cow<'_, [u8]> {
         to_bytes(&self.stdout)
     }
 
     /// Returns the program's standard error. It is borrowed unless it has to be decoded.
     #[must_use]
-    pub fn stderr_bytes(&self) -> Cow<'_, [u8]> {
+    pub(crate) fn stderr_bytes(&self) -> Cow<'_, [u8]> {
         to_bytes(&self.stderr)
     }
 
@@ -99,17 +99,18 @@ fn byte_of(each: char) -> Option<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn any_output_round_trips() {
         let every: Vec<u8> = (0..=255).collect();
         for bytes in [&every[..], b"\xff", b"a\xc3", "å\u{10ffff}\u{10ff80}\u{10ff7f}".as_bytes()] {
             let text = to_text(bytes);
-            assert!(matches!(to_bytes(&text), Cow::Owned(found) if found == bytes), "{bytes:?}");
+            assert_matches!(to_bytes(&text), Cow::Owned(found) if found == bytes, "{bytes:?}");
         }
         for text in ["", "plain", "å \u{fffd} \u{10ff7f}"] {
             assert_eq!(to_text(text.as_bytes()), text);
-            assert!(matches!(to_bytes(text), Cow::Borrowed(found) if found == text.as_bytes()), "{text}");
+            assert_matches!(to_bytes(text), Cow::Borrowed(found) if found == text.as_bytes(), "{text}");
         }
     }
 }

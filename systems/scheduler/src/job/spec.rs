@@ -198,28 +198,11 @@ fn first_line(program: &str) -> Option<Vec<String>> {
     (!words.is_empty()).then_some(words)
 }
 
-/// Splits a command line at spaces outside of quotes.
+/// Splits the interpreter into words, with the quotes and backslashes of a shell.
 fn split_words(text: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut word): (Vec<String>, Option<String>) = (Vec::new(), None);
-    let mut quote = None;
-    for each in text.chars() {
-        match (quote, each) {
-            (Some(open), each) if each == open => quote = None,
-            (Some(_), each) => word.get_or_insert_default().push(each),
-            (None, '"' | '\'') => {
-                quote = Some(each);
-                word.get_or_insert_default();
-            }
-            (None, each) if each.is_whitespace() => words.extend(word.take()),
-            (None, each) => word.get_or_insert_default().push(each),
-        }
-    }
-    words.extend(word);
-    match (quote, words.is_empty()) {
-        (Some(_), _) => Err(format!("the interpreter {text:?} has an unclosed quote")),
-        (None, true) => Err("the interpreter is empty".into()),
-        (None, false) => Ok(words),
-    }
+    let words = shlex::split(text)
+        .ok_or_else(|| format!("the interpreter {text:?} has an unclosed quote or ends with a backslash"))?;
+    if words.is_empty() { Err("the interpreter is empty".into()) } else { Ok(words) }
 }
 
 #[cfg(test)]
@@ -257,6 +240,16 @@ mod tests {
         check("#! /usr/bin/python3", None, &["/usr/bin/python3"]);
         check("#!/usr/bin/python3 -u", None, &["/usr/bin/python3", "-u"]);
         check("# !/bin/bash", None, &["python3"]);
+    }
+
+    #[test]
+    fn interpreter_is_split_as_by_a_shell() {
+        let json =
+            serde_json::json!({"program": "", "interpreter": r#"/my\ tools/awk -F '\t' -v "a=$b c" '' -f"#});
+        assert_eq!(
+            spec(&json.to_string()).interpreter,
+            ["/my tools/awk", "-F", r"\t", "-v", "a=$b c", "", "-f"]
+        );
     }
 
     #[test]

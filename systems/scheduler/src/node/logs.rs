@@ -34,7 +34,7 @@ impl Node {
         self.add_line(Severity::Warning, line);
     }
 
-    /// Logs a step of the protocol between the leader and a worker. The manual documents the wording of these lines.
+    /// Logs a step of the protocol between the leader and a worker.
     pub(super) fn trace(&mut self, line: &str) {
         self.add_line(Severity::Debug, line);
     }

@@ -21,7 +21,7 @@ impl JobStore {
     pub(super) fn notify(&mut self, receivers: Receivers, event: &str, text: &str, mut body: Value) {
         body["event"] = event.into();
         // Slack requires these escapes. Without them, the name of a job could become a mention or a link.
-        body["text"] = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").into();
+        body["text"] = html_escape::encode_text(text).into();
         let default = self.topics.secrets.contains(DEFAULT_WEBHOOK).then_some(DEFAULT_WEBHOOK);
         for receiver in receivers.iter().filter_map(|receiver| receiver.as_deref().or(default)) {
             if Webhook::of(receiver) != Webhook::None {

@@ -26,6 +26,16 @@ impl Reply {
         Self::new(status, json!({ "error": sentence.into() }))
     }
 
+    /// Adds a description of an error that programs can read.
+    pub(crate) fn with_cause(mut self, cause: Value) -> Self {
+        self.body["cause"] = cause;
+        self
+    }
+
+    pub(crate) fn has_cause(&self) -> bool {
+        self.body.get("cause").is_some()
+    }
+
     pub(super) fn submitted(result: ApplyResult) -> Self {
         Self { submitted: Some(result), ..Self::new(201, Value::Null) }
     }

@@ -143,7 +143,7 @@ impl JobStore {
         }
         self.check_room(templates.iter().map(|(_, spec)| spec))?;
         let named: Vec<_> = templates.iter().map(|(name, spec)| (name.as_str(), spec)).collect();
-        let order = dependency_order(&named).map_err(|why| Reply::error(400, why))?;
+        let order = dependency_order(&named).map_err(|error| Reply::error(400, error.message))?;
         let key_of = |name: &str| format!("{id}/{name}");
         let id_of = |name: &str| JobId::from_key(&key_of(name));
         let jobs: Arc<[JobId]> = order.iter().map(|position| id_of(named[*position].0)).collect();

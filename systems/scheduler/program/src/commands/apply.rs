@@ -8,8 +8,8 @@ mod expand;
 mod keys;
 
 use super::report::{items, print_reply, table, text, utc};
-use super::submit::read_text;
-use super::{RequestError, Server, files, item_path};
+use super::text_file::read_toml;
+use super::{Server, files, item_path};
 use clap::{Args, ValueEnum};
 use cli::process::logs;
 use document::{Document, FileError, check_name};
@@ -87,7 +87,7 @@ pub(crate) fn apply_file(server: &Server, file: &Path, dry_run: bool) -> Result<
 
 fn store(args: &Apply) -> Result<Value, ExitError> {
     let file = args.file.display();
-    let source = read_text(&args.file)?;
+    let source = read_toml(&args.file)?;
     let invalid = |error: FileError| ExitError::misuse(error.describe(&file, &source));
     let document = Document::parse(&source).map_err(invalid)?;
     if let Some(name) = document.top.get("name") {
@@ -108,29 +108,23 @@ fn store(args: &Apply) -> Result<Value, ExitError> {
     conflicts::check(&args.server, &name, origin.filter(|_| args.name.is_none()), &body)?;
     add_inputs(args, &document, base, &mut body)
         .map_err(|(status, error)| ExitError { status, ..invalid(error) })?;
-    let request = ClientRequest::put(target(Some(&name), args.dry_run)?).json(&body).timeout(APPLY_TIMEOUT);
-    let reply =
-        put(&args.server, request, origin).map_err(|error| match (error.http_status, &error.reason) {
-            (Some(400), Some(why)) => {
-                locate(&document, why).map_or_else(|| ExitError::misuse(format!("{file}: {why}")), invalid)
-            }
+    let mut request =
+        ClientRequest::put(target(Some(&name), args.dry_run)?).json(&body).timeout(APPLY_TIMEOUT);
+    if let Some(origin) = origin {
+        request = request.query("origin", origin);
+    }
+    let reply = args.server.json(request).map_err(|error| {
+        match (error.http_status, error.body["error"].as_str()) {
+            (Some(400), Some(why)) => locate(&document, &error.body["cause"])
+                .map_or_else(|| ExitError::misuse(format!("{file}: {why}")), invalid),
             (Some(503), _) => {
                 error.with_advice("\nThe file may have been stored, and it is safe to apply it again.").into()
             }
             _ => error.into(),
-        })?;
+        }
+    })?;
     defaults::warn(&body);
     Ok(reply)
-}
-
-/// Sends the request with the file's directory. Nodes of earlier releases refuse that parameter, so a refused request is repeated
-/// without it. An invalid file is then refused again.
-fn put(server: &Server, request: ClientRequest, origin: Option<&str>) -> Result<Value, RequestError> {
-    let Some(origin) = origin else { return server.json(request) };
-    match server.json(request.clone().query("origin", origin)) {
-        Err(error) if error.http_status == Some(400) => server.json(request),
-        reply => reply,
-    }
 }
 
 fn stored_name(args: &Apply, document: &Document) -> Result<String, String> {
@@ -167,16 +161,17 @@ fn add_inputs(
     Ok(())
 }
 
-/// Finds the TOML table to which the cluster's error message `why` refers, and returns an error located at that table.
-fn locate(document: &Document, why: &str) -> Option<FileError> {
-    if let Some((_, last)) = why.rsplit_once(" after ") {
-        let in_cycle = document.jobs.get(last)?;
-        return Some(in_cycle.get("after").or(in_cycle.get("after-any"))?.origin.error(why));
-    }
-    let (subject, rest) = why.split_once("\": ")?;
-    let (kind, name) = subject.split_once(" \"")?;
-    let schedule = document.schedules.get(name).filter(|_| kind == "schedule");
-    Some(schedule.or(document.jobs.get(name))?.origin.error(rest))
+/// Returns an error at the table or key to which the `cause` of the cluster's refusal refers.
+fn locate(document: &Document, cause: &Value) -> Option<FileError> {
+    let name = cause["name"].as_str()?;
+    let job = document.jobs.get(name);
+    let origin = match cause["kind"].as_str()? {
+        "dependencies" => &job?.get("after").or(job?.get("after-any"))?.origin,
+        // A job's key `schedule` defines a schedule with the name of the job.
+        "schedule" => &document.schedules.get(name).or(job)?.origin,
+        _ => &job?.origin,
+    };
+    Some(origin.error(cause["reason"].as_str()?))
 }
 
 fn target(name: Option<&str>, is_dry_run: bool) -> Result<String, ExitError> {

@@ -9,7 +9,7 @@ mod random;
 pub(super) mod supercronic;
 mod syntax;
 
-use super::submit::read_text;
+use super::text_file::read_crontab;
 use clap::Args;
 use cli::process::logs::{self, Level, print};
 use convert::{Remark, Source, convert};
@@ -65,7 +65,7 @@ impl<'a> Account<'a> {
 }
 
 pub(crate) fn import_crontab(args: &ImportCrontab) -> Result<(), ExitError> {
-    print(&converted(args, &read_text(&args.file)?)?);
+    print(&converted(args, &read_crontab(&args.file)?)?);
     Ok(())
 }
 

@@ -143,9 +143,14 @@ fn start_command(entry: &Entry, reply: &Value, server: &Server) -> String {
         Address::Unix(_) => unreachable!("an entry has a TCP address"),
     });
     words.extend(entry.link_port.map(|port| format!("--link-port {port}")));
-    words.extend(reply["key_file"].as_str().map(|path| format!("--key-file {path}")));
-    words.extend(items(&reply["options"]).iter().map(|option| shell_word(text(option))));
+    words.extend(reply["key_file"].as_str().map(|path| format!("--key-file {}", shell_word(path))));
+    words.extend(items(&reply["options"]).iter().map(|option| shell_option(text(option))));
     words.join(" ") + &server.access_options()
+}
+
+/// Quotes `--NAME=VALUE` for a shell. The parts are quoted separately, because the `=` alone would put every option in quotes.
+fn shell_option(option: &str) -> String {
+    option.splitn(2, '=').map(shell_word).collect::<Vec<_>>().join("=")
 }
 
 fn wait_for_removal(server: &Server, reply: &Value) -> Result<(), ExitError> {

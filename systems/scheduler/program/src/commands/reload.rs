@@ -6,7 +6,7 @@
 use super::apply::conflicts::{commands, stored_files};
 use super::crontab::supercronic::{Crontab, Entry, Policy, When};
 use super::report::{items, text};
-use super::submit::read_text;
+use super::text_file::read_crontab;
 use super::{RequestError, Server, item_path, set_file_paused};
 use cli::process::logs::{self, Level};
 use reactor::ExitError;
@@ -33,7 +33,7 @@ pub(crate) struct FollowedCrontab {
 
 impl FollowedCrontab {
     pub(crate) fn open(path: PathBuf, may_overlap: bool, drain_timeout: Duration) -> Result<Self, ExitError> {
-        let text = read_text(&path)?;
+        let text = read_crontab(&path)?;
         let crontab = parse(&path, &text).map_err(ExitError::misuse)?;
         Ok(Self { path, policy: Policy { may_overlap, drain_timeout }, seen: Ok(text), crontab })
     }
@@ -86,7 +86,7 @@ impl FollowedCrontab {
 
     /// Reads the file, and returns whether it has a new valid version. Each invalid version is reported once.
     fn refresh(&mut self) -> bool {
-        let read = || read_text(&self.path).map_err(|error| error.sentence);
+        let read = || read_crontab(&self.path).map_err(|error| error.sentence);
         let current = read();
         if current == self.seen {
             return false;

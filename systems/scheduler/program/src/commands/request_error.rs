@@ -1,6 +1,7 @@
 //! The error of a client subcommand, for as long as a caller may still act on the server's response.
 
 use reactor::ExitError;
+use serde_json::Value;
 
 /// An [`ExitError`] together with the response that caused it.
 #[derive(Debug)]
@@ -8,24 +9,20 @@ pub(crate) struct RequestError {
     pub(crate) exit: ExitError,
     /// The status of the server's response, or `None` if the error has another cause.
     pub(crate) http_status: Option<u16>,
-    /// The server's own message.
-    pub(super) reason: Option<String>,
+    /// The body of the server's response, or null.
+    pub(super) body: Value,
 }
 
 impl RequestError {
-    pub(super) fn refused(status: u16, reason: Option<&str>) -> Self {
-        let sentence = match reason {
+    pub(super) fn refused(status: u16, body: Value) -> Self {
+        let sentence = match body["error"].as_str() {
             Some(why) if status == 401 => {
                 format!("{status}: {why}\nPass --auth-file, or set RINGWISE_AUTH_FILE.")
             }
             Some(why) => format!("{status}: {why}"),
             None => format!("the server responded with status {status}"),
         };
-        Self {
-            exit: ExitError { status: 1, sentence },
-            http_status: Some(status),
-            reason: reason.map(str::to_owned),
-        }
+        Self { exit: ExitError { status: 1, sentence }, http_status: Some(status), body }
     }
 
     /// Whether the request might succeed if it is repeated.
@@ -47,7 +44,7 @@ impl RequestError {
 
 impl From<ExitError> for RequestError {
     fn from(exit: ExitError) -> Self {
-        Self { exit, http_status: None, reason: None }
+        Self { exit, http_status: None, body: Value::Null }
     }
 }
 
@@ -63,8 +60,8 @@ mod tests {
 
     #[test]
     fn only_the_status_of_the_response_makes_a_refusal_transient() {
-        assert!(RequestError::refused(503, None).is_transient());
-        assert!(!RequestError::refused(400, Some("503")).is_transient());
+        assert!(RequestError::refused(503, Value::Null).is_transient());
+        assert!(!RequestError::refused(400, serde_json::json!({"error": "503"})).is_transient());
         assert!(!RequestError::from(ExitError::misuse("503.token: no such file")).is_transient());
     }
 }

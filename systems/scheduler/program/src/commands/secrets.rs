@@ -2,14 +2,14 @@
 //! machine can see a command line.
 
 use super::follow::note;
-use super::{Server, submit};
+use super::{Server, text_file};
 use clap::{Args, Subcommand};
 use cli::process::logs::print;
 use reactor::ExitError;
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use serde_json::json;
 use std::io::{IsTerminal as _, stdin};
 use std::path::PathBuf;
-use std::process::Command;
 use web::client::{ClientRequest, percent_encode};
 
 const WEBHOOK: &str = "/api/v1/webhook";
@@ -73,21 +73,25 @@ pub(crate) struct Source {
 impl Source {
     fn read(&self) -> Result<String, ExitError> {
         let is_typed = self.file.as_os_str() == "-" && stdin().is_terminal();
-        let text = if is_typed { prompt()? } else { submit::read(&self.file)? };
-        let text = text.trim_start_matches('\u{feff}');
-        Ok(text.strip_suffix("\r\n").or(text.strip_suffix('\n')).unwrap_or(text).to_owned())
+        let text = if is_typed { prompt()? } else { text_file::read_exact(&self.file)? };
+        Ok(text.strip_suffix("\r\n").or(text.strip_suffix('\n')).unwrap_or(&text).to_owned())
     }
 }
 
 /// Reads one line from the terminal without echoing it.
 fn prompt() -> Result<String, ExitError> {
-    let stty = |mode| Command::new("stty").arg(mode).status().is_ok_and(|status| status.success());
-    if !stty("-echo") {
-        return Err(ExitError::misuse("cannot hide what you type: use a pipe or --file"));
-    }
+    let set_mode = |mode: &Termios| tcsetattr(stdin(), OptionalActions::Now, mode);
+    let hide_input = |usual: Termios| {
+        let mut hidden = usual.clone();
+        hidden.local_modes.remove(LocalModes::ECHO);
+        set_mode(&hidden).map(|()| usual)
+    };
+    let usual = tcgetattr(stdin())
+        .and_then(hide_input)
+        .map_err(|_| ExitError::misuse("cannot hide what you type: use a pipe or --file"))?;
     note("type the value and press Enter; it is not shown");
     let line = stdin().lines().next().transpose();
-    stty("echo");
+    let _ = set_mode(&usual);
     line.map(Option::unwrap_or_default).map_err(|error| ExitError::misuse(format!("standard input: {error}")))
 }
 

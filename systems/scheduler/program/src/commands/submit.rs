@@ -2,14 +2,12 @@
 
 use super::job_options::{RunOptions, seconds};
 use super::pipelines::PipelineOptions;
+use super::text_file::read_exact;
 use super::{Server, print_result, wait};
 use clap::Args;
 use cli::process::logs::{self, Level, print};
 use reactor::ExitError;
 use serde_json::{Value, json};
-use std::fmt::Display;
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use web::client::ClientRequest;
 
@@ -92,45 +90,9 @@ pub(super) fn check_key(key: &str) -> Result<(), ExitError> {
     Ok(())
 }
 
-fn unreadable(path: &Path, why: &dyn Display) -> ExitError {
-    ExitError::misuse(format!("{}: {why}", path.display()))
-}
-
-fn read_bytes(path: &Path) -> Result<Vec<u8>, ExitError> {
-    let mut bytes = Vec::new();
-    let read = match path.as_os_str() == "-" {
-        true => std::io::stdin().read_to_end(&mut bytes),
-        false => File::open(path).and_then(|mut file| file.read_to_end(&mut bytes)),
-    };
-    read.map(|_| bytes).map_err(|error| unreadable(path, &error))
-}
-
-/// Reads a crontab or a TOML file for `scheduler apply`. The accepted encodings and line endings are those of configuration files.
-pub(super) fn read_text(path: &Path) -> Result<String, ExitError> {
-    cli::options::config_text::decode(&read_bytes(path)?).map_err(|why| unreadable(path, &why))
-}
-
-/// Reads the file with a job's program, or the file with the job's standard input.
-pub(super) fn read(path: &Path) -> Result<String, ExitError> {
-    decode(read_bytes(path)?).ok_or_else(|| {
-        unreadable(path, &"is not text in UTF-8 or UTF-16: save it as UTF-8, or send it with --input")
-    })
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte order mark, as PowerShell writes it.
-fn decode(bytes: Vec<u8>) -> Option<String> {
-    let unit = match bytes[..] {
-        [0xFF, 0xFE, ..] => u16::from_le_bytes,
-        [0xFE, 0xFF, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(bytes).ok(),
-    };
-    let (pairs, []) = bytes[2..].as_chunks() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect()
-}
-
 /// Returns the interpreter for the file's extension, unless the program has a `#!` line.
 pub(super) fn interpreter(file: &Path, program: &str) -> Option<&'static str> {
-    let extension = file.extension().filter(|_| !program.trim_start_matches('\u{feff}').starts_with("#!"))?;
+    let extension = file.extension().filter(|_| !program.starts_with("#!"))?;
     INTERPRETERS.iter().find(|(known, _)| extension.eq_ignore_ascii_case(known)).map(|(_, command)| *command)
 }
 
@@ -173,12 +135,12 @@ pub(crate) fn submit(options: &Submit) -> Result<(), ExitError> {
             .ok_or_else(|| ExitError::misuse(format!("--env {pair:?} is not of the form NAME=VALUE")))?;
         env.insert(name.to_owned(), value.into());
     }
-    let program = read(&options.file)?;
+    let program = read_exact(&options.file)?;
     let interpreter = options.interpreter.as_deref().or_else(|| interpreter(&options.file, &program));
     let mut body = json!({
         "program": program,
         "args": options.args,
-        "stdin": options.stdin.as_deref().map(read).transpose()?.unwrap_or_default(),
+        "stdin": options.stdin.as_deref().map(read_exact).transpose()?.unwrap_or_default(),
         "env": env,
         "timeout_s": options.timeout,
         "cpu": options.cpu,
@@ -186,7 +148,7 @@ pub(crate) fn submit(options: &Submit) -> Result<(), ExitError> {
         "at_most_once": options.at_most_once,
     });
     options.pipeline.add_to(&mut body, &options.server);
-    // Omit fields that are not set, because older nodes do not know all of them.
+    // Omit fields that are not set, so that the node applies its defaults.
     for (field, value) in [
         ("interpreter", interpreter.map(Value::from)),
         ("name", name(options).map(Value::from)),
@@ -233,17 +195,8 @@ mod tests {
         check("sum.js", "console.log(1)", Some("node"));
         check("sum.js", "#!/usr/bin/env deno", None);
         check("COPY.SH", "cp a b", Some("bash"));
-        check("sum.sh", "\u{feff}#!/bin/zsh", None);
         check("report.py", "print(1)", None);
         check("-", "print(1)", None);
-    }
-
-    #[test]
-    fn utf_16_is_decoded_and_latin_1_is_refused() {
-        for bytes in [&b"\xff\xfea\0\xe9\0"[..], b"\xfe\xff\0a\0\xe9", "aé".as_bytes()] {
-            assert_eq!(decode(bytes.to_vec()).as_deref(), Some("aé"));
-        }
-        assert_eq!([&b"a\xe9"[..], b"\xff\xfea"].map(|bytes| decode(bytes.to_vec())), [None, None]);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use super::crontab::Crontab;
 use super::run;
 use crate::commands::refusal_by_cron;
+use crate::commands::text_file::read_toml;
 use cli::process::logs::print;
 use reactor::ExitError;
 use std::fs;
@@ -78,7 +79,7 @@ fn read(file: &Path, is_named: bool) -> Result<Crontab, String> {
 /// Fails if the node with the options in `config` would refuse a user of the job file `jobs`.
 pub(super) fn check_users(jobs: &str, config: &Path) -> Result<(), ExitError> {
     let parse = |text: &str| toml::from_str::<serde_json::Value>(text).unwrap_or_default();
-    let options = parse(&fs::read_to_string(config).unwrap_or_default());
+    let options = parse(&read_toml(config).unwrap_or_default());
     if options["auth-file"].is_null() || options["allow-unrestricted"] == true {
         return Ok(());
     }

@@ -36,7 +36,7 @@ impl JobDefinition {
 pub(crate) struct DefinitionFile {
     pub(crate) jobs: BTreeMap<String, Arc<JobDefinition>>,
     pub(crate) schedules: BTreeMap<String, Arc<ScheduleSpec>>,
-    /// The directory from which the file was applied. It only serves a warning, so it needs no feature level: older nodes drop it.
+    /// The directory from which the file was applied. It only serves a warning, so it needs no feature level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<String>,
     /// The jobs that directly depend on each job. [`Self::extend`] maintains this field and the next one.

@@ -2,9 +2,10 @@
 //! `schedule = "CRON"` key into a full schedule. It also runs the same checks that the cluster will run, so that their errors can be
 //! reported with a line number.
 
-use super::super::submit::{interpreter, read};
+use super::super::submit::interpreter;
 use super::document::{Document, FileError, Section, Setting};
 use super::keys::Scope;
+use crate::commands::text_file::read_exact;
 use serde_json::{Map, Value, json};
 use std::path::Path;
 
@@ -144,7 +145,7 @@ impl Document {
 fn content(setting: &Setting, base: &Path) -> Result<String, FileError> {
     match setting.key.name {
         "file" | "stdin" => {
-            read(&base.join(setting.text())).map_err(|why| setting.origin.error(why.sentence))
+            read_exact(&base.join(setting.text())).map_err(|why| setting.origin.error(why.sentence))
         }
         _ => Ok(setting.text().to_owned()),
     }

@@ -247,6 +247,7 @@ fn translate(position: usize, field: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn schedules_have_the_meaning_of_supercronic() {
@@ -281,6 +282,6 @@ mod tests {
         let definitions = crontab.definitions(Policy::default());
         assert_eq!(definitions["jobs"]["a"]["env"]["crontab.A"], " 2 ");
         assert_eq!(definitions["schedules"]["a"]["timezone"], "Asia/Tokyo");
-        assert!(matches!(crontab.warnings[..], [(3, _), (4, _)]));
+        assert_matches!(crontab.warnings[..], [(3, _), (4, _)]);
     }
 }
