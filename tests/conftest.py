@@ -26,7 +26,7 @@ HOSTS = """
 
 def pytest_addoption(parser):
     parser.addoption("--full", action="store_true", help="run the tests at their full size, which can take hours")
-    parser.addoption("--older", type=Path, metavar="DIR", help="the programs of an earlier release, for upgrade tests")
+    parser.addoption("--older", type=Path, metavar="DIR", help="the programs of the previous release, for upgrades")
     parser.addoption("--strict-skips", action="store_true", help="fail tests that are skipped for an unexpected reason")
 
 
@@ -113,5 +113,5 @@ def full(request):
 
 @pytest.fixture(scope="session")
 def older(request):
-    """The directory with the programs of an earlier release. Without one, the test is skipped."""
+    """The directory with the programs of the previous release. Without one, the test is skipped."""
     return (request.config.getoption("--older") or pytest.skip(NEEDS_OLDER)).absolute()

@@ -25,7 +25,7 @@ const NAMED_TIERS: &[(&str, Tier)] = &[
 
 /// The directories whose tests cover all programs, and therefore belong to every system. The tests of xtask include `tidy`.
 const SHARED_TESTS: &[&str] =
-    &["scripts/xtask", "tests/common", "tests/docs", "tests/soak", "tests/stored_data"];
+    &["scripts/xtask", "tests/common", "tests/docs", "tests/soak", "tests/stored_data", "tests/upgrades"];
 
 /// The parts to run, and the tests that they run.
 #[derive(Debug)]

@@ -1,11 +1,10 @@
 """Upgrades three replicated nodes one at a time under load, and checks that no acknowledged write is lost."""
 
+from dht.cluster.replicas import FIRST_THREE, Cluster
+from dht.cluster.rolling import lead, resume, under_load
 from support.programs import DHT
 from support.timeouts import QUICK_ELECTIONS
 from support.waiting import until
-
-from dht.cluster.replicas import FIRST_THREE, Cluster
-from dht.cluster.rolling import lead, resume, under_load
 
 # A node that misses this many of these values has missed more than the backlog holds, and needs a snapshot.
 FILLER = b"x" * 300_000
@@ -13,8 +12,8 @@ FILLERS = 8
 ADD_ONCE = ["XADD", "stream", "IDMP", "producer", "message", "*", "f", "v"]
 
 
-def test_no_write_is_lost_in_a_rolling_upgrade(earlier_dht):
-    with Cluster(earlier_dht, "--replication-backlog", "1mb", *QUICK_ELECTIONS) as cluster:
+def test_no_write_is_lost_in_a_rolling_upgrade(earlier):
+    with Cluster(str(earlier / "dht"), "--replication-backlog", "1mb", *QUICK_ELECTIONS) as cluster:
         cluster.form()
         cluster.program = DHT
         with under_load(cluster):
