@@ -10,15 +10,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from support.ports import claim
-from support.processes import Process, stop
-from support.programs import EXAMPLES
+from support.processes import stop
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
+from library.broker import PARTITIONS, SEGMENT_BYTES, connect, launch, start
+
 KILLS = int(os.environ.get("RINGWISE_KILLS", "6"))
-PARTITIONS = 4
-# The segments are tiny, so that most kills interrupt a compaction or a change of the segment.
-SEGMENT_BYTES = 4096
 PRODUCERS = 8
 
 
@@ -28,36 +26,10 @@ def driver(request, monkeypatch):
         monkeypatch.setenv("RINGWISE_IO", "epoll")
 
 
-def launch(port, directory, cores=2, partitions=PARTITIONS):
-    return Process([EXAMPLES / "broker", f"127.0.0.1:{port}", directory, cores, partitions, SEGMENT_BYTES])
-
-
-def start(port, directory, cores=2):
-    broker = launch(port, directory, cores)
-    until(lambda: "listening" in broker.logged() or broker.poll() is not None, "the broker to start")
-    assert broker.poll() is None, broker.logged()
-    return broker
-
-
 def refusal(directory, **options):
     broker = launch(claim(), directory, **options)
     assert broker.wait(WAIT_SECONDS_MAX) != 0
     return broker.logged()
-
-
-@contextlib.contextmanager
-def connect(port):
-    """Yields a function that sends a request and returns the reply."""
-    with socket.create_connection(("127.0.0.1", port), WAIT_SECONDS_MAX) as client, client.makefile("rb") as replies:
-
-        def ask(request):
-            client.sendall(request.encode("latin-1") + b"\n")
-            reply = replies.readline()
-            if not reply.endswith(b"\n"):
-                raise ConnectionResetError
-            return reply[:-1].decode()
-
-        yield ask
 
 
 def await_signal_handler(port):

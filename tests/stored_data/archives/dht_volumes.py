@@ -1,10 +1,12 @@
 """Volumes of a dht that ran with Redis's command line, either after Redis or from the start.
 
-The facts of each volume are its `options` and its final strings (`keys`). They may also have the strings that Redis
+The facts of each volume are its `options` and its final values (`keys`). They may also have the values that Redis
 left (`redis_keys`), or those in the last dump (`dumped_keys`).
 """
 
 import contextlib
+import hashlib
+import json
 import shutil
 import time
 
@@ -19,6 +21,16 @@ from support.waiting import until
 from stored_data.programs import FLUSH_SECONDS
 
 OPTIONS = {"snapshot": ["--save", "3600 1"], "appendonly": ["--appendonly", "yes"]}
+READS = {
+    "string": lambda client, key: client.get(key),
+    "list": lambda client, key: client.lrange(key, 0, -1),
+    "hash": lambda client, key: client.hgetall(key),
+    "set": lambda client, key: sorted(client.smembers(key)),
+    "zset": lambda client, key: client.zrange(key, 0, -1, withscores=True),
+}
+PLAIN_BYTES_MAX = 1000
+# This string spans several blocks of the compression.
+LONG_STRING = "".join(f"line {n % 97} of a long text\n" for n in range(40_000))
 
 
 @contextlib.contextmanager
@@ -40,17 +52,24 @@ def client_of(program, volume, options, kill=False):
             stop(server)
 
 
-def strings(client):
-    keys = sorted(client.keys())
-    return dict(zip(keys, client.mget(keys)))
+def contents(client):
+    """Returns the value of each key. A collection or a long string is represented by its digest."""
+
+    def content(key):
+        value = READS[client.type(key)](client, key)
+        if isinstance(value, str) and len(value) <= PLAIN_BYTES_MAX:
+            return value
+        return hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()
+
+    return {key: content(key) for key in sorted(client.keys())}
 
 
 def change_around_save(client):
-    """Changes, adds and deletes keys before and after a SAVE. Returns the strings that were saved."""
+    """Changes, adds and deletes keys before and after a SAVE. Returns the values that were saved."""
     client.mset({"key:0": "changed before SAVE", "new:0": "added before SAVE"})
     client.delete("key:1")
     client.save()
-    saved = strings(client)
+    saved = contents(client)
     client.mset({"key:2": "changed after SAVE", "new:1": "added after SAVE"})
     client.delete("key:3")
     return saved
@@ -62,9 +81,9 @@ def write_volume_after_redis(volume, options):
     with client_of(installed(), volume, options) as client:
         client.mset(redis_keys)
     with client_of(DHT, volume, options) as client:
-        assert strings(client) == redis_keys
+        assert contents(client) == redis_keys
         change_around_save(client)
-        return {"options": options, "redis_keys": redis_keys, "keys": strings(client)}
+        return {"options": options, "redis_keys": redis_keys, "keys": contents(client)}
 
 
 def write_after_redis(folder):
@@ -77,7 +96,7 @@ def write_volume_with_dumps(volume, options, kill):
     with client_of(DHT, volume, options, kill) as client:
         client.mset({f"key:{n}": f"value {n} " * n for n in range(20)})
         saved = change_around_save(client)
-        keys = strings(client)
+        keys = contents(client)
         time.sleep(FLUSH_SECONDS)
     return {"options": options, "keys": keys, "dumped_keys": saved if kill else keys}
 
@@ -91,6 +110,27 @@ def write_with_dumps(folder):
     return {name: write_volume_with_dumps(folder / name, *settings) for name, settings in volumes.items()}
 
 
+def write_compressed_volume(volume, options):
+    """Stores values in each form that the compression of a dump produces."""
+    volume.mkdir()
+    with client_of(DHT, volume, options) as client:
+        client.mset({"long": LONG_STRING, "short": "ab" * 200, "number": "-70000", "key:4": "plain"})
+        for prefix, count in [("small", 20), ("large", 3000)]:
+            client.rpush(f"{prefix} list", *(f"element {n}" for n in range(count)))
+            client.hset(f"{prefix} hash", mapping={f"field {n}": f"value {n}" for n in range(count)})
+            client.sadd(f"{prefix} set", *range(count))
+            client.zadd(f"{prefix} zset", {f"member {n}": n / 4 for n in range(count)})
+        client.save()
+        keys = contents(client)
+    dumps = list(volume.rglob("*.rdb"))
+    assert dumps and all(dump.stat().st_size < len(LONG_STRING) / 2 for dump in dumps), "a dump is not compressed"
+    return {"options": options, "keys": keys, "dumped_keys": keys}
+
+
+def write_compressed(folder):
+    return {name: write_compressed_volume(folder / name, options) for name, options in OPTIONS.items()}
+
+
 def read_dump(volume, facts):
     """Restores only the files that Redis would load, into an empty directory."""
     restored = volume.with_name(f"{volume.name}-restored")
@@ -100,7 +140,7 @@ def read_dump(volume, facts):
     else:
         shutil.copy(volume / "dump.rdb", restored)
     with client_of(DHT, restored, facts["options"]) as client:
-        return [f"{restored.name}: {key}" for key in dict(strings(client).items() ^ facts["dumped_keys"].items())]
+        return [f"{restored.name}: {key}" for key in dict(contents(client).items() ^ facts["dumped_keys"].items())]
 
 
 def read_volume(volume, facts):
@@ -108,7 +148,7 @@ def read_volume(volume, facts):
     keys = dict(facts["keys"])
     for stage, kill in [("as recorded", True), ("after a kill", False), ("after a write and a stop", False)]:
         with client_of(DHT, volume, facts["options"], kill) as client:
-            if wrong := strings(client).items() ^ keys.items():
+            if wrong := contents(client).items() ^ keys.items():
                 return [f"{volume.name}: {key} {stage}" for key in dict(wrong)]
             if not kill:
                 client.set("key:4", stage)
@@ -125,4 +165,8 @@ def read(where, facts):
     return wrong
 
 
-ARCHIVES = {"dht-redis-volume": (write_after_redis, read), "dht-dump-volume": (write_with_dumps, read)}
+ARCHIVES = {
+    "dht-redis-volume": (write_after_redis, read),
+    "dht-dump-volume": (write_with_dumps, read),
+    "dht-compressed-dump": (write_compressed, read),
+}

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import dill
 from support.programs import DHT, FAAS, ROOT
+from support.waiting import until
 
 from stored_data.programs import FLUSH_SECONDS, ask, run, serving
 
@@ -24,6 +25,12 @@ app = ringwise.App("shop")
 def total(prices, *, discount=0):
     return sum(prices) - discount
 """
+# Both schedules have the result 42. The second one waits in a queue, unless a worker has its label.
+SCHEDULES = """
+app.add_periodic_task(0.5, total, [[40, 2]], name="often")
+app.add_periodic_task("* * * * * *", total, [[50]], {"discount": 8}, name="labelled", options={"queue": "night"})
+"""
+TOKEN = "the-token-of-the-application"
 
 
 @contextlib.contextmanager
@@ -86,32 +93,36 @@ def read(where, facts, is_shared):
 
 
 @contextlib.contextmanager
-def application(folder):
-    """Serves the log in `folder`. Yields a function that starts a worker, and one that evaluates code in a client."""
+def application(folder, source=APPLICATION):
+    """Serves the log in `folder`. Yields functions that start a worker, evaluate code in a client, and list tasks."""
     with tempfile.TemporaryDirectory() as home:
-        Path(home, "shop.py").write_text(APPLICATION)
+        Path(home, "shop.py").write_text(source)
         tokens = Path(home, "tokens")
         tokens.touch(0o600)
-        tokens.write_text("the-token-of-the-application")
+        tokens.write_text(TOKEN)
         options = ["--port", "0", "--mode", "push", "--store", f"log:{folder}", "--auth-file", tokens]
         with serving(FAAS, "serve", *options, kill=True) as ready:
             env = ["env", f"PYTHONPATH={ROOT}/systems/faas/client/src", "PYTHONDONTWRITEBYTECODE=1"]
-            env += [f"RINGWISE_URL=http://{ready['http']}", f"RINGWISE_TOKEN={tokens.read_text()}"]
+            env += [f"RINGWISE_URL=http://{ready['http']}", f"RINGWISE_TOKEN={TOKEN}"]
 
-            def worker():
-                options = ["--app", "shop", "--auth-file", tokens, "--python", sys.executable]
+            def worker(*more):
+                options = ["--app", "shop", "--auth-file", tokens, "--python", sys.executable, *more]
                 return serving(*env, FAAS, "worker", "1", ready["dispatch"], *options, cwd=home)
 
             def evaluate(code):
                 program = f"import json; from shop import app, total; print(json.dumps({code}))"
                 return json.loads(run(*env, sys.executable, "-c", program, cwd=home))
 
-            yield worker, evaluate
+            def tasks(state):
+                found = ask(ready["http"], f"/tasks?state={state}", headers={"Authorization": f"Bearer {TOKEN}"})
+                return [task["task_id"] for task in found["tasks"]]
+
+            yield worker, evaluate, tasks
 
 
 def write_application(folder):
     """Leaves a task that has completed, and a task that was submitted while no worker was running."""
-    with application(folder) as (worker, evaluate):
+    with application(folder) as (worker, evaluate, _):
         with worker():
             completed = evaluate("total.delay([1, 2]).id")
             assert evaluate(f"app.result({completed!r}).get()") == 3
@@ -119,16 +130,26 @@ def write_application(folder):
     return {"COMPLETED": {completed: 3}, "QUEUED": {queued: 42}}
 
 
-def read_application(where, facts):
-    with application(where) as (worker, evaluate):
-        wrong = [task for state in facts for task in facts[state] if evaluate(f"app.result({task!r}).state") != state]
+def write_periodic(folder):
+    """Leaves completed occurrences of an interval, and queued occurrences of a cron expression."""
+    with application(folder, APPLICATION + SCHEDULES) as (worker, _, tasks):
         with worker():
+            until(lambda: tasks("COMPLETED") and tasks("QUEUED"), "an occurrence of each schedule")
+        time.sleep(FLUSH_SECONDS)
+        return {state: dict.fromkeys(tasks(state), 42) for state in ("COMPLETED", "QUEUED")}
+
+
+def read_application(where, facts):
+    with application(where) as (worker, evaluate, _):
+        wrong = [task for state in facts for task in facts[state] if evaluate(f"app.result({task!r}).state") != state]
+        with worker("--label", "night"):
             results = facts["COMPLETED"] | facts["QUEUED"]
             return wrong + [task for task in results if evaluate(f"app.result({task!r}).get()") != results[task]]
 
 
 ARCHIVES = {
     "faas-app": (write_application, read_application),
+    "faas-periodic": (write_periodic, read_application),
     "faas": (partial(write, is_shared=False), partial(read, is_shared=False)),
     "faas-shared": (partial(write, is_shared=True), partial(read, is_shared=True)),
 }
