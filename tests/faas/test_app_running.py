@@ -321,12 +321,3 @@ def test_an_attribute_of_the_function_does_not_replace_retry():
     decorated.retry = "tenacity sets this attribute"
     assert ringwise.App("eager").task(decorated, bind=True).apply().get() == 1
     assert ringwise.App("eager").task(decorated).retry == decorated.retry
-
-
-def test_older_peers_are_named():
-    task = ringwise.App("older").task(lambda self: self.retry(), bind=True)
-    with pytest.raises(ringwise.ServiceError, match="service is too old"), task._attempt("id", None, (), {}, print):
-        task()
-    older_slot = {"ringwise_slot.app_slot": types.ModuleType("app_slot")}
-    with mock.patch.dict(sys.modules, older_slot), pytest.raises(RuntimeError, match="worker is too old"):
-        task()

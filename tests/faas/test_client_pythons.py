@@ -11,7 +11,7 @@ from faas.pythons import EXTREMES, environment, extreme
 @pytest.mark.parametrize("tests", ["tests/test_pickling.py", pytest.param("tests", marks=pytest.mark.extended)])
 @pytest.mark.parametrize("version", EXTREMES)
 def test_the_tests_of_the_client_pass(version, tests):
-    command = [extreme(version), "-B", "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "-k", "not older"]
+    command = [extreme(version), "-B", "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider"]
     env = environment(RINGWISE_FAAS=str(FAAS), PYTHONPATH=str(SOURCE / "src"))
     suite = Process([*command, "--ignore=tests/test_notebooks.py", tests], cwd=SOURCE, env=env)
     assert suite.wait() == 0, suite.logged()

@@ -12,4 +12,4 @@ from faas.stores import Stores
 def test_the_main_tests_of_the_package_pass_with_shared_stores(package, kind):
     files = [f"tests/test_{name}.py" for name in ("client", "data", "executor", "pipelines")]
     with Stores(kind) as stores:
-        package.run_own_tests(stores, "-k", "not older", *files)
+        package.run_own_tests(stores, *files)

@@ -11,7 +11,6 @@ import tempfile
 import textwrap
 import uuid
 
-import older_service
 import pytest
 import ringwise
 
@@ -80,27 +79,8 @@ def service():
     service.stop()
 
 
-@pytest.fixture(scope="session", params=["as it is", "older"])
-def url(request, service):
-    """The URL of the service, or of a proxy that makes it look like an older version."""
-    if request.param == "as it is":
-        yield service.url
-    else:
-        server = older_service.serve(service.url)
-        yield server.url
-        server.shutdown()
-        server.server_close()
-
-
 @pytest.fixture
-def client(url):
-    with ringwise.Client(url) as client:
-        yield client
-
-
-@pytest.fixture
-def ours(service):
-    """A client of the current service, for features that an older service lacks."""
+def client(service):
     with ringwise.Client(service.url) as client:
         yield client
 

@@ -32,7 +32,7 @@ def test_large_parts_list_buffers_first_and_then_bytes_in_reverse_order():
     loaded[1][0] = 7  # The loaded array is writable.
 
 
-def test_large_arguments_and_results(client, url, service):
+def test_large_arguments_and_results(client):
     array = numpy.arange(400_000.0)
     text = bytes(random.Random(1).choices(range(256), k=1_500_000))
     expected = ("ndarray", (400_000,), float(array.sum()), len(text))

@@ -9,7 +9,7 @@ import types
 
 import pytest
 import ringwise
-from ringwise import mapping, tasks, tracking
+from ringwise import mapping, pool_errors, tasks, tracking
 
 
 def wait_for(path):
@@ -42,23 +42,23 @@ def test_map_consumes_its_iterable_before_it_returns(executor):
 
 
 @pytest.mark.parametrize("kind", [list, iter])
-def test_map_runs_every_call_even_if_nobody_reads_it(ours, monkeypatch, kind):
+def test_map_runs_every_call_even_if_nobody_reads_it(client, monkeypatch, kind):
     monkeypatch.setattr(mapping, "AHEAD_MAX" if kind is list else "UNSIZED_AHEAD_MAX", 10)
-    before = ours.service()["tasks"]["completed"]
-    ours.map(abs, kind(range(50)))
-    ours.shutdown()
-    assert ours.service()["tasks"]["completed"] - before == 50
+    before = client.service()["tasks"]["completed"]
+    client.map(abs, kind(range(50)))
+    client.shutdown()
+    assert client.service()["tasks"]["completed"] - before == 50
 
 
-def test_map_takes_an_endless_iterable(ours, monkeypatch):
+def test_map_takes_an_endless_iterable(client, monkeypatch):
     monkeypatch.setattr(mapping, "UNSIZED_AHEAD_MAX", 10)
-    results = ours.map(abs, itertools.count())
+    results = client.map(abs, itertools.count())
     assert list(itertools.islice(results, 30)) == list(range(30))
 
 
-def test_map_takes_a_huge_range(ours, monkeypatch):
+def test_map_takes_a_huge_range(client, monkeypatch):
     monkeypatch.setattr(mapping, "AHEAD_MAX", 10)
-    assert list(itertools.islice(ours.map(abs, range(10**12)), 30)) == list(range(30))
+    assert list(itertools.islice(client.map(abs, range(10**12)), 30)) == list(range(30))
 
 
 def test_an_unread_endless_map_lets_its_with_block_end(service, monkeypatch, caplog):
@@ -80,16 +80,16 @@ def test_an_exception_in_a_with_block_stops_an_unread_endless_map(service, monke
     assert next(items, None) is not None
 
 
-def test_the_callback_of_a_cancelled_future_may_shut_the_client_down(ours):
-    future = ours.submit(time.sleep, 100)
+def test_the_callback_of_a_cancelled_future_may_shut_the_client_down(client):
+    future = client.submit(time.sleep, 100)
     returned = []
-    future.add_done_callback(lambda _: returned.append(ours.shutdown()))
+    future.add_done_callback(lambda _: returned.append(client.shutdown()))
     assert future.cancel() and returned == [None]
 
 
-def test_buffersize_counts_chunks_and_is_checked(ours):
+def test_buffersize_counts_chunks_and_is_checked(client):
     items = iter(range(100))
-    results = ours.function(abs).map(items, chunksize=5, buffersize=2)
+    results = client.function(abs).map(items, chunksize=5, buffersize=2)
     assert next(items) == 10
     assert list(results) == [number for number in range(100) if number != 10]
     for error, options in [
@@ -98,29 +98,29 @@ def test_buffersize_counts_chunks_and_is_checked(ours):
         (ValueError, {"chunksize": 0}),
     ]:
         with pytest.raises(error):
-            ours.map(abs, [1], **options)
+            client.map(abs, [1], **options)
 
 
-def test_chunks_call_an_object_that_has_a_function_attribute(ours):
+def test_chunks_call_an_object_that_has_a_function_attribute(client):
     class Twice:
         function = abs
 
         def __call__(self, x):
             return 2 * self.function(x)
 
-    assert list(ours.map(Twice(), [-1, -2], chunksize=2)) == [2, 4]
+    assert list(client.map(Twice(), [-1, -2], chunksize=2)) == [2, 4]
 
 
-def test_the_timeout_of_map_counts_from_its_call(ours, monkeypatch):
-    results = ours.function(abs, delay=30).map([1], timeout=3600)
+def test_the_timeout_of_map_counts_from_its_call(client, monkeypatch):
+    results = client.function(abs, delay=30).map([1], timeout=3600)
     monkeypatch.setattr(mapping, "time", types.SimpleNamespace(monotonic=lambda: time.monotonic() + 3600))
     with pytest.raises(concurrent.futures.TimeoutError):
         next(results)
 
 
-def test_map_times_out_while_the_send_queue_is_full(ours, monkeypatch):
+def test_map_times_out_while_the_send_queue_is_full(client, monkeypatch):
     monkeypatch.setattr(tasks, "WAITING_BYTES_MAX", -1)
-    results = ours.map(abs, [1], timeout=0.1)
+    results = client.map(abs, [1], timeout=0.1)
     with pytest.raises(concurrent.futures.TimeoutError):
         next(results)
 
@@ -170,30 +170,30 @@ def test_cancel_futures_cancels_accepted_tasks_in_the_service(client, gate):
 
 
 @pytest.mark.parametrize("options", [{}, {"cancel_running": True}])
-def test_cancel_futures_cancels_calls_that_outlast_the_grace_period(ours, gate, monkeypatch, caplog, options):
+def test_cancel_futures_cancels_calls_that_outlast_the_grace_period(client, gate, monkeypatch, caplog, options):
     is_at_once = "cancel_running" in options
     monkeypatch.setattr(tracking, "GRACE_SECONDS", 3600 if is_at_once else 0.1)
-    running = ours.submit(wait_for, gate.name)
+    running = client.submit(wait_for, gate.name)
     eventually(running.running)
-    ours.shutdown(cancel_futures=True, **options)
+    client.shutdown(cancel_futures=True, **options)
     assert running.cancelled()
     assert caplog.text.count("cancel_running=False") == (not is_at_once)
-    eventually(lambda: ours.service()["tasks"]["running"] == 0)
+    eventually(lambda: client.service()["tasks"]["running"] == 0)
 
 
-def test_cancel_futures_without_waiting_spares_running_calls(ours, gate, monkeypatch):
+def test_cancel_futures_without_waiting_spares_running_calls(client, gate, monkeypatch):
     monkeypatch.setattr(tracking, "GRACE_SECONDS", 0)
-    running = ours.submit(wait_for, gate.name)
+    running = client.submit(wait_for, gate.name)
     eventually(running.running)
-    ours.shutdown(wait=False, cancel_futures=True)
+    client.shutdown(wait=False, cancel_futures=True)
     assert not concurrent.futures.wait([running], 0.1).done
     gate.close()
     assert running.result(60) == "ended"
 
 
-def test_a_future_can_follow_the_cancellation_by_another_client(ours):
-    future = ringwise.Client(ours.url, follow_cancellations=True).function(abs, delay=3600).submit(1)
-    assert ours.future(future.task_id).cancel()
+def test_a_future_can_follow_the_cancellation_by_another_client(client):
+    future = ringwise.Client(client.url, follow_cancellations=True).function(abs, delay=3600).submit(1)
+    assert client.future(future.task_id).cancel()
     eventually(future.cancelled)
 
 
@@ -203,7 +203,7 @@ class Unloadable:
 
 
 @pytest.mark.parametrize(
-    ("call", "released"),
+    ("call", "base"),
     [
         ((os._exit, 1), RuntimeError),
         ((exec, "import faulthandler, os; faulthandler.disable(); os.abort()"), RuntimeError),
@@ -212,17 +212,30 @@ class Unloadable:
         ((eval, "[(item for item in ())]"), RuntimeError),
     ],
 )
-def test_a_failure_has_the_types_of_the_pool_and_of_earlier_releases(ours, call, released):
+def test_a_failure_has_the_type_of_the_pool(client, monkeypatch, call, base):
+    monkeypatch.setattr(pool_errors, "_UNMARKED", {})
     with concurrent.futures.ProcessPoolExecutor(1) as pool:
         expected = type(pool.submit(*call).exception(60))
-    error = ours.submit(*call).exception(60)
-    assert isinstance(error, expected) and isinstance(error, released)
-    assert ours.submit(abs, -1).result(60) == 1
+    error = client.submit(*call).exception(60)
+    assert isinstance(error, expected) and isinstance(error, base)
+    assert client.submit(abs, -1).result(60) == 1
 
 
-def test_a_task_that_another_client_cancels_fails(ours):
-    future = ours.function(abs, delay=3600).submit(1)
-    assert ringwise.Client(ours.url).future(future.task_id).cancel()
+def test_a_task_whose_process_is_always_killed_breaks_like_the_pool(client, monkeypatch):
+    monkeypatch.setattr(pool_errors, "_UNMARKED", {})
+    error = client.submit(exec, "import os; os.kill(os.getpid(), 9)").exception(60)
+    assert isinstance(error, concurrent.futures.BrokenExecutor) and "given up" in str(error)
+
+
+def test_a_failure_of_release_0_1_6_is_recognized_by_its_message():
+    ended = RuntimeError("the function ended its process, with exit status 1")
+    assert isinstance(pool_errors.converted(ended), concurrent.futures.BrokenExecutor)
+    assert type(pool_errors.converted(RuntimeError("the function is wrong"))) is RuntimeError
+
+
+def test_a_task_that_another_client_cancels_fails(client):
+    future = client.function(abs, delay=3600).submit(1)
+    assert ringwise.Client(client.url).future(future.task_id).cancel()
     assert "cancelled" in str(future.exception(60))
 
 

@@ -9,7 +9,7 @@ import ringwise
 from ringwise import groups, task_ids
 
 
-def test_tasks_outlive_the_process_that_submitted_them(ours, run_script, gate):
+def test_tasks_outlive_the_process_that_submitted_them(client, run_script, gate):
     program = f"""
         import os, time
         def wait():
@@ -20,36 +20,36 @@ def test_tasks_outlive_the_process_that_submitted_them(ours, run_script, gate):
         client.map(pow, [first] * 7, range(7), chunksize=3, name="powers / 2 + ü?", progress=True)
         print(client.submit(str, first).task_id)
     """
-    future = ours.future(run_script(ours.url, program))
-    group = ours.group("powers / 2 + ü?")
+    future = client.future(run_script(client.url, program))
+    group = client.group("powers / 2 + ü?")
     assert group.counts()["queued"] == len(group) == 3 and not future.done()
     gate.close()
     assert list(group) == list(group.results(60)) == [1, 2, 4, 8, 16, 32, 64]
     assert group.futures[-1].result() == [64] and future.result(60) == "2"
-    assert ours.future(future.task_id.upper()).done()
-    assert ours.submit("".join, [ours.future(future.task_id) for _ in range(6)]).result(60) == "222222"
+    assert client.future(future.task_id.upper()).done()
+    assert client.submit("".join, [client.future(future.task_id) for _ in range(6)]).result(60) == "222222"
 
 
-def test_unknown_ids_and_names_raise(ours, monkeypatch):
+def test_unknown_ids_and_names_raise(client, monkeypatch):
     monkeypatch.setattr(task_ids, "ARRIVAL_SECONDS_MIN", 0)
     with pytest.raises(ringwise.NotFoundError, match="there is no task"):
-        ours.future("00000000-0000-4000-8000-000000000000")
+        client.future("00000000-0000-4000-8000-000000000000")
     with pytest.raises(ValueError, match="not a task ID"):
-        ours.future("sweep")
+        client.future("sweep")
     with pytest.raises(ringwise.NotFoundError, match="never used"):
-        ours.group("never used")
+        client.group("never used")
     with pytest.raises(ringwise.ServiceError, match="priority"):
-        ours.function(abs, priority=11).map([1], name="refused")
+        client.function(abs, priority=11).map([1], name="refused")
 
 
-def test_a_reused_name_refers_to_the_latest_map(ours, monkeypatch):
+def test_a_reused_name_refers_to_the_latest_map(client, monkeypatch):
     monkeypatch.setattr(groups, "PAGE_TASKS_MAX", 2)
-    earlier = ours.map(abs, range(9), name="reused")
-    ours.map(operator.neg, iter(range(5)), name="reused")
-    assert list(ours.group("reused")) == [0, -1, -2, -3, -4] and list(earlier) == list(range(9))
-    assert "reused" in ours.groups()
-    ours.group("reused").forget()
-    assert "reused" not in ours.groups()
+    earlier = client.map(abs, range(9), name="reused")
+    client.map(operator.neg, iter(range(5)), name="reused")
+    assert list(client.group("reused")) == [0, -1, -2, -3, -4] and list(earlier) == list(range(9))
+    assert "reused" in client.groups()
+    client.group("reused").forget()
+    assert "reused" not in client.groups()
 
 
 def test_only_an_explicit_cancellation_stops_a_group_and_its_inputs(service):
@@ -68,21 +68,21 @@ def test_only_an_explicit_cancellation_stops_a_group_and_its_inputs(service):
     assert group.counts() == {"queued": 0, "running": 0, "completed": 0, "failed": 1, "cancelled": 2}
 
 
-def test_reading_an_incomplete_group_raises(ours, monkeypatch):
+def test_reading_an_incomplete_group_raises(client, monkeypatch):
     class Unpicklable:
         def __reduce__(self):
-            ours.flush()
+            client.flush()
             return id, (threading.Lock(),)
 
     monkeypatch.setattr(groups, "GROWTH_SECONDS_MAX", 0)
     with pytest.raises(ringwise.PicklingError):
-        ours.map(abs, [1, 2, Unpicklable()], name="incomplete")
+        client.map(abs, [1, 2, Unpicklable()], name="incomplete")
     with pytest.raises(ringwise.ServiceError, match="only 2 of its 3 tasks"):
-        list(ours.group("incomplete"))
+        list(client.group("incomplete"))
 
 
-def test_all_futures_of_the_same_task_get_its_result(ours):
-    first = ours.submit(abs, -1)
+def test_all_futures_of_the_same_task_get_its_result(client):
+    first = client.submit(abs, -1)
     assert first.result(60) == 1
     # `_attach` creates both futures at once, so the same request polls for both results.
-    assert [future.result(60) for future in ours._attach([first.task_id] * 2)] == [1, 1]
+    assert [future.result(60) for future in client._attach([first.task_id] * 2)] == [1, 1]

@@ -101,25 +101,25 @@ WAYS = {
 
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("kind", KINDS)
-def test_every_form_returns_its_result_and_raises_its_exception(ours, kind, way):
+def test_every_form_returns_its_result_and_raises_its_exception(client, kind, way):
     for form, make in FORMS.items():
-        assert WAYS[way](ours, make(ours, kind), NUMBERS) == EXPECTED, form
+        assert WAYS[way](client, make(client, kind), NUMBERS) == EXPECTED, form
     with pytest.raises(ZeroDivisionError):
-        WAYS[way](ours, kind, [0])
+        WAYS[way](client, kind, [0])
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_task_can_call_every_form_in_every_way(ours, kind):
-    functions, ways = {form: make(ours, kind) for form, make in FORMS.items()}, dict(WAYS)
+def test_a_task_can_call_every_form_in_every_way(client, kind):
+    functions, ways = {form: make(client, kind) for form, make in FORMS.items()}, dict(WAYS)
 
     def parent(client):
         return {(form, way): ways[way](client, each, NUMBERS) for form, each in functions.items() for way in ways}
 
-    assert ours.submit(parent, ours).result(60) == {(form, way): EXPECTED for form in FORMS for way in WAYS}
+    assert client.submit(parent, client).result(60) == {(form, way): EXPECTED for form in FORMS for way in WAYS}
 
 
-def test_every_kind_of_task_can_wait_for_a_child(ours):
-    child = ours.function(coroutine)
+def test_every_kind_of_task_can_wait_for_a_child(client):
+    child = client.function(coroutine)
 
     async def awaits(number):
         return await child.submit(number)
@@ -132,11 +132,11 @@ def test_every_kind_of_task_can_wait_for_a_child(ours):
             yield item
 
     for parent in (awaits, yields, awaits_and_yields):
-        assert ours.submit(parent, 1).result(60) == EXPECTED[0]
-        assert list(ours.map(parent, NUMBERS, chunksize=3, timeout=60)) == EXPECTED
+        assert client.submit(parent, 1).result(60) == EXPECTED[0]
+        assert list(client.map(parent, NUMBERS, chunksize=3, timeout=60)) == EXPECTED
 
 
-def test_a_coroutine_that_is_sent_with_each_call_advances_its_random_generator(ours, monkeypatch):
+def test_a_coroutine_that_is_sent_with_each_call_advances_its_random_generator(client, monkeypatch):
     monkeypatch.setattr(registration, "REGISTERED_MAX", 0)
     numbers = random.Random(1)
 
@@ -144,7 +144,7 @@ def test_a_coroutine_that_is_sent_with_each_call_advances_its_random_generator(o
         return numbers.random()
 
     # Each of the two slots draws the same sequence.
-    assert len({ours.submit(draw).result(60) for _ in range(6)}) >= 3
+    assert len({client.submit(draw).result(60) for _ in range(6)}) >= 3
 
 
 def test_a_local_module_that_a_generator_imports_keeps_its_state(start, tmp_path, monkeypatch):

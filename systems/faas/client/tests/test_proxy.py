@@ -3,14 +3,14 @@
 import asyncio
 import concurrent.futures
 import contextlib
+import http.client
 import json
 import socket
 import threading
 import time
 import urllib.request
-from http.server import ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-import older_service
 import pytest
 import ringwise
 from ringwise import connection, states, tasks
@@ -18,10 +18,20 @@ from ringwise import connection, states, tasks
 FAULTS = [502, 503, 504, "hang"]
 
 
-class Handler(older_service.Handler):
+class Handler(BaseHTTPRequestHandler):
     """Relays a request, unless the server's `fault` callback returns an error status, "hang" or "close" for it."""
 
-    hidden_routes = ()
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+    wbufsize = -1
+
+    def setup(self):
+        super().setup()
+        self.upstream = http.client.HTTPConnection(self.server.upstream)
+
+    def finish(self):
+        super().finish()
+        self.upstream.close()
 
     def relay(self, body):
         fault = self.server.fault(self.path, body)
@@ -30,7 +40,24 @@ class Handler(older_service.Handler):
         if fault == "hang":
             self.server.is_over.wait()
             fault = 504
-        return (fault, b"<html>no upstream</html>") if fault else super().relay(body)
+        if fault:
+            return fault, b"<html>no upstream</html>"
+        headers = {name: value for name, value in self.headers.items() if name != "Content-Length"}
+        self.upstream.request(self.command, self.path, body, headers)
+        response = self.upstream.getresponse()
+        return response.status, response.read()
+
+    def do_GET(self):
+        status, answer = self.relay(self.rfile.read(int(self.headers.get("Content-Length", 0))))
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(answer)))
+        self.end_headers()
+        self.wfile.write(answer)
+
+    do_POST = do_DELETE = do_PUT = do_GET
+
+    def log_message(self, *_):
+        pass
 
     def handle(self):
         with contextlib.suppress(ConnectionError):  # The client has given up.

@@ -68,12 +68,15 @@ def test_the_results_of_a_with_block_may_exceed_the_store(start):
 
 
 @pytest.mark.parametrize("unit", [b"x", "x"])
-def test_a_result_that_is_only_passed_on_is_downloaded_only_if_it_is_read(ours, transferred, unit):
-    start = ours.function(abs, delay=0.5).submit(2_000_000)
-    large = ours.submit(operator.mul, unit, start)
-    ours.map(operator.mul, [unit], [start], name="passed on")
-    assert ours.submit(lambda *values: sum(map(len, values)), large, *ours.group("passed on").futures).result(60) == 4e6
-    ours.shutdown()
+def test_a_result_that_is_only_passed_on_is_downloaded_only_if_it_is_read(client, transferred, unit):
+    start = client.function(abs, delay=0.5).submit(2_000_000)
+    large = client.submit(operator.mul, unit, start)
+    client.map(operator.mul, [unit], [start], name="passed on")
+    assert (
+        client.submit(lambda *values: sum(map(len, values)), large, *client.group("passed on").futures).result(60)
+        == 4e6
+    )
+    client.shutdown()
     assert sum(transferred) < 100_000
     assert large.result() == unit * 2_000_000 and large.result() is large.result()
 

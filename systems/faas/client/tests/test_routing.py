@@ -4,23 +4,22 @@ import concurrent.futures
 import os
 import time
 
-import older_service
 import pytest
 import ringwise
 from ringwise import tasks
 from test_executor import eventually
 
 
-def test_env_applies_only_to_its_function(ours):
-    read = ours.function(lambda: os.environ.get("COLOUR"))
+def test_env_applies_only_to_its_function(client):
+    read = client.function(lambda: os.environ.get("COLOUR"))
     functions = [read.options(env={"COLOUR": "red"}), read.options(env={"COLOUR": "blue"}), read]
     assert [each.submit().result(60) for each in functions] == ["red", "blue", None]
     with pytest.raises(TypeError, match="strings"):
         read.options(env={"THREADS": 4})
 
 
-def test_concurrency_limits_running_tasks(ours):
-    @ours.function(concurrency=1)
+def test_concurrency_limits_running_tasks(client):
+    @client.function(concurrency=1)
     def alone(_):
         began = time.time()
         time.sleep(0.03)
@@ -43,14 +42,14 @@ def test_waiting_for_a_task_without_a_worker_logs_the_reason(service, monkeypatc
     client.cancel_all()
 
 
-def test_output_is_followed_while_the_task_runs(ours, gate):
+def test_output_is_followed_while_the_task_runs(client, gate):
     def report(path):
         print("première")
         while os.path.exists(path):
             time.sleep(0.01)
         print("last")
 
-    future = ours.submit(report, gate.name)
+    future = client.submit(report, gate.name)
     pieces = future.follow()
     first = next(pieces)
     assert not future.done()
@@ -58,14 +57,11 @@ def test_output_is_followed_while_the_task_runs(ours, gate):
     assert first + "".join(pieces) == "".join(future.follow()) == "première\nlast\n"
 
 
-def test_an_older_service_cannot_silently_ignore_an_option(service):
-    with older_service.serve(service.url) as relay, ringwise.Client(relay.url) as client:
-        for use in (
-            lambda: client.function(abs, queue="gpu").submit(1),
-            lambda: client.map(abs, [1], name="sweep"),
-            lambda: client.submit(abs, client.submit(abs, 1)),
-        ):
-            with pytest.raises(ringwise.ServiceError, match="too old"):
-                use()
-        client.shutdown()
-        relay.shutdown()
+def test_a_service_before_release_0_1_6_is_refused(client, monkeypatch):
+    monkeypatch.setattr(client, "service", lambda: {"version": "0.1.5"})
+    with pytest.raises(ringwise.ServiceError, match=r"is release 0\.1\.5: upgrade it to 0\.1\.6"):
+        client.submit(abs, -1)
+    for version in ("0.1.6", "0.1.10"):
+        with ringwise.Client(client.url) as other:
+            monkeypatch.setattr(other, "service", lambda version=version: {"version": version})
+            assert other.submit(abs, -1).result(60) == 1

@@ -33,7 +33,7 @@ def accepted(client):
 
 
 @pytest.mark.parametrize("chunksize", [1, 7])
-def test_the_input_of_a_map_may_be_closed_or_cleared_as_with_a_pool(ours, tmp_path, chunksize):
+def test_the_input_of_a_map_may_be_closed_or_cleared_as_with_a_pool(client, tmp_path, chunksize):
     def use(executor):
         items = list(range(100))
         with open(tmp_path / "lines") as file:
@@ -43,73 +43,73 @@ def test_the_input_of_a_map_may_be_closed_or_cleared_as_with_a_pool(ours, tmp_pa
 
     (tmp_path / "lines").write_text("\n".join(map(str, range(100))))
     with concurrent.futures.ProcessPoolExecutor(1) as pool:
-        assert use(ours) == use(pool)
+        assert use(client) == use(pool)
 
 
-def test_a_list_that_is_cleared_before_it_was_read_raises(ours):
+def test_a_list_that_is_cleared_before_it_was_read_raises(client):
     items = list(range(300))
-    results = ours.map(abs, items)
+    results = client.map(abs, items)
     items.clear()
     with pytest.raises(RuntimeError, match="shortened"):
         list(results)
 
 
-def test_the_backlog_keeps_the_order_of_futures_large_items_and_reused_buffers(ours):
+def test_the_backlog_keeps_the_order_of_futures_large_items_and_reused_buffers(client):
     def items():
         reused = []
         for _ in range(10):
             reused.append(0)
             yield from (reused, future, bytes(2 << 20))
 
-    future = ours.submit(str, 123)
-    assert list(ours.map(len, items())) == [length for n in range(1, 11) for length in (n, 3, 2 << 20)]
+    future = client.submit(str, 123)
+    assert list(client.map(len, items())) == [length for n in range(1, 11) for length in (n, 3, 2 << 20)]
 
 
 @pytest.mark.parametrize(
     "limit", [(backlog, "FILE_BYTES_MAX", 0), (backlog, "READ_SECONDS_MAX", 0), (tempfile, "tempdir", "/dev/null")]
 )
-def test_items_beyond_a_limit_of_the_backlog_are_read_later(ours, monkeypatch, limit):
+def test_items_beyond_a_limit_of_the_backlog_are_read_later(client, monkeypatch, limit):
     taken = []
     with monkeypatch.context() as patch:
         patch.setattr(*limit)
-        results = ours.map(abs, (taken.append(number) or number for number in range(50)))
+        results = client.map(abs, (taken.append(number) or number for number in range(50)))
     assert len(taken) < 20 and list(results) == list(range(50))
 
 
 @pytest.mark.parametrize(
     ("last", "error"), [(lambda: 1 / 0, ZeroDivisionError), (threading.Lock, ringwise.PicklingError)]
 )
-def test_a_bad_item_in_the_backlog_does_not_hide_earlier_results(ours, last, error):
-    results = ours.map(abs, (number if number < 30 else last() for number in itertools.count()))
+def test_a_bad_item_in_the_backlog_does_not_hide_earlier_results(client, last, error):
+    results = client.map(abs, (number if number < 30 else last() for number in itertools.count()))
     assert list(itertools.islice(results, 20)) == list(range(20))
     with pytest.raises(error):
         list(results)
 
 
-def test_a_dropped_map_runs_without_a_shutdown(ours):
-    before = accepted(ours)
-    ringwise.Client(ours.url).map(abs, iter(range(50)))
-    eventually(lambda: accepted(ours) - before == 50)
+def test_a_dropped_map_runs_without_a_shutdown(client):
+    before = accepted(client)
+    ringwise.Client(client.url).map(abs, iter(range(50)))
+    eventually(lambda: accepted(client) - before == 50)
 
 
-def test_a_cancelled_map_does_not_look_complete(ours):
-    results = ours.map(abs, range(50))
-    eventually(lambda: not ours._unfinished)
-    ours.cancel_all()
+def test_a_cancelled_map_does_not_look_complete(client):
+    results = client.map(abs, range(50))
+    eventually(lambda: not client._unfinished)
+    client.cancel_all()
     with pytest.raises(concurrent.futures.CancelledError):
         list(results)
 
 
-def test_results_arrive_when_no_thread_can_start(ours, monkeypatch):
+def test_results_arrive_when_no_thread_can_start(client, monkeypatch):
     def refuse(_):
         raise RuntimeError("can't create new thread at interpreter shutdown")
 
     monkeypatch.setattr(threading.Thread, "start", refuse)
-    assert ours.submit(abs, -1).result(60) == 1
+    assert client.submit(abs, -1).result(60) == 1
 
 
-def test_a_map_keeps_no_result_alive(ours):
-    results = ours.map(set, ["a", "b"])
+def test_a_map_keeps_no_result_alive(client):
+    results = client.map(set, ["a", "b"])
     reference = weakref.ref(next(results))
     eventually(lambda: reference() is None)
 
@@ -135,10 +135,10 @@ def test_a_map_keeps_no_result_alive(ours):
         ("os.wait() if os.fork() else os._exit(not client.map(abs, iter(range(300))))", 300),
     ],
 )
-def test_every_call_of_an_unread_map_is_submitted(ours, run_script, text, count):
-    before = accepted(ours)
-    assert "did not run" not in run_script(ours.url, f"{SMALL_LIMITS}        {text}")
-    assert accepted(ours) - before == count
+def test_every_call_of_an_unread_map_is_submitted(client, run_script, text, count):
+    before = accepted(client)
+    assert "did not run" not in run_script(client.url, f"{SMALL_LIMITS}        {text}")
+    assert accepted(client) - before == count
 
 
 @pytest.mark.parametrize(
@@ -209,7 +209,7 @@ def test_the_exit_runs_callbacks_and_reports_those_that_are_far_off(start, run_s
     assert result == "7" and "callbacks of 1 tasks" in warning
 
 
-def test_a_later_exit_handler_can_submit_calls(ours, run_script):
+def test_a_later_exit_handler_can_submit_calls(client, run_script):
     program = f"""{SMALL_LIMITS}
         @atexit.register
         def last():
@@ -220,5 +220,5 @@ def test_a_later_exit_handler_can_submit_calls(ours, run_script):
         atexit.unregister(ringwise.client._at_exit)
         atexit.register(ringwise.client._at_exit)
     """
-    before = accepted(ours)
-    assert run_script(ours.url, program) == "7\n" and accepted(ours) - before == 22
+    before = accepted(client)
+    assert run_script(client.url, program) == "7\n" and accepted(client) - before == 22

@@ -9,7 +9,6 @@ import urllib.parse
 from collections.abc import Iterable
 
 from ._version import __version__
-from .errors import ServiceError
 from .tls import TlsConnection, TlsSettings
 
 # Retries that are less than this far apart belong to the same incident, which is logged once.
@@ -54,7 +53,6 @@ class Service:
             raise ValueError(f"{url!r} has no service URL such as http://127.0.0.1:8000")
         self.current = self.addresses[0]
         self.url = ",".join(address.url for address in self.addresses)
-        self.features: frozenset[str] = frozenset()
         # Whether background requests are retried for as long as it takes, even if no address responds at all.
         self.outlasts_outages = False
         self.retried_at: dict[str, float] = {}
@@ -76,11 +74,3 @@ class Service:
         now = time.monotonic()
         previous, self.retried_at[kind] = self.retried_at.get(kind, -math.inf), now
         return now - previous >= INCIDENT_SECONDS
-
-    def require(self, feature: str, description: str) -> None:
-        """Raises ServiceError if the service lacks a feature.
-
-        Without this check, an older service would silently ignore the request fields that belong to the feature.
-        """
-        if feature not in self.features:
-            raise ServiceError(f"the faas service at {self.url} is too old for {description}: upgrade it")

@@ -1,7 +1,7 @@
 """Pickles the project's definitions both by name and by value, so that each worker can choose.
 
 The client cannot know which worker will run a task. A worker that has the same modules imports them, as a process pool
-does. Any other worker, and a worker of an earlier release, loads the copies. See project.py of the worker.
+does. Any other worker loads the copies. See project.py of the worker.
 
 A function is pickled twice as a whole. Arguments may be large, so they are pickled once, and refer to a `Table` of the
 definitions that they use. Only that table is pickled twice.

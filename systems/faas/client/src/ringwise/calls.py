@@ -27,14 +27,13 @@ class Call:
         """Returns the JSON object that describes the call to the service."""
         assert self.pickled is not None
         task = {
+            "task_id": self.future._id,
             "function_id": self.function.function_id,
             "payload": text(self.pickled.payload),
             # Send this field even if it is empty, to signal that this client can fetch large results.
             "data": [each.sha256 for each in self.pickled.data],
             **self.fields,
         }
-        if self.future._id:
-            task["task_id"] = self.future._id
         if self.pickled.inputs:
             task["inputs"] = [each._id for each in self.pickled.inputs]
         return task

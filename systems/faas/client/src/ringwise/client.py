@@ -7,6 +7,7 @@ import concurrent.futures
 import contextlib
 import itertools
 import os
+import re
 import sys
 import time
 import uuid
@@ -39,6 +40,8 @@ URL = "127.0.0.1:8000"
 
 # How long `service()` retries when a proxy cannot reach the service.
 FIRST_CONTACT_SECONDS_MAX = 5.0
+# The oldest release of the service that this client supports.
+SERVICE_VERSION_MIN = (0, 1, 6)
 
 _clients: weakref.WeakSet[Client] = weakref.WeakSet()
 
@@ -108,7 +111,7 @@ class Client(concurrent.futures.Executor, Tracker):
         """
         super()._start()
         self._has_answered = self._is_child = False
-        self._data = DataStore(self._service)
+        self._data = DataStore()
         self._functions = Functions(self._data)
         _clients.add(self)
 
@@ -263,7 +266,6 @@ class Client(concurrent.futures.Executor, Tracker):
     def groups(self) -> list[str]:
         """Returns the names of the service's groups."""
         self._connect()
-        self._service.require("groups", "named groups")
         with contextlib.closing(Connection(self._service)) as connection:
             return [group["name"] for group in inspection.get(connection, "/groups")["groups"]]
 
@@ -321,9 +323,14 @@ class Client(concurrent.futures.Executor, Tracker):
         return answer
 
     def _connect(self) -> None:
-        """On the first call, checks that the service responds and reads its features."""
+        """On the first call, checks that the service responds and is recent enough."""
         if not self._has_answered:
-            self._service.features = frozenset(self.service().get("features", ()))
+            version = str(self.service().get("version"))
+            if tuple(map(int, re.findall(r"\d+", version))) < SERVICE_VERSION_MIN:
+                oldest = ".".join(map(str, SERVICE_VERSION_MIN))
+                raise ServiceError(
+                    f"the faas service at {self.url} is release {version}: upgrade it to {oldest} or later"
+                )
             self._is_child = children.is_child()
             children.at_multiprocessing_exit(_at_exit)
             self._has_answered = True
@@ -335,10 +342,7 @@ class Client(concurrent.futures.Executor, Tracker):
         if self._is_shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
         self._connect()
-        if settings := self._initializer.added_to(options.settings()):
-            self._service.require("routing", "the options queue, env and concurrency")
-            if "runtime" in settings:
-                self._service.require("limits", "the options rate_limit, retry_on and dont_retry_on")
+        settings = self._initializer.added_to(options.settings())
         prepared = self._functions.prepare(function, settings, self._initializer.prefix)
         if prepared.uncopyable:
             probe = self.function(callable, queue=options.queue, env=options.settings().get("env"))
@@ -364,10 +368,9 @@ class Client(concurrent.futures.Executor, Tracker):
             self._use_as_input(each)
         if self._is_relayed or "priority" in fields:
             pickled.payload, fields = nested.with_lineage(self._service, pickled.payload, fields)
-        if "task_id" in self._service.features:
-            future._id = task_ids.new()
-            if self._is_relayed:
-                nested.RELAY.add_child(future._id)
+        future._id = task_ids.new()
+        if self._is_relayed:
+            nested.RELAY.add_child(future._id)
         call = self._unfinished[future] = Call(future, function.registered, pickled, fields)
         if self._initializer.failure is None:
             self._submissions.submit(call)

@@ -25,7 +25,6 @@ import weakref
 from collections.abc import Iterable
 from typing import Any
 
-from .addresses import Service
 from .connection import Connection, sentence
 from .errors import RemoteError, ServiceError
 from .futures import TaskFuture
@@ -51,21 +50,9 @@ class Data:
 class DataStore:
     """Keeps one copy of each large value for as long as a call may need to upload it."""
 
-    def __init__(self, service: Service) -> None:
-        self.service = service
+    def __init__(self) -> None:
         self.contents: weakref.WeakValueDictionary[str, Data] = weakref.WeakValueDictionary()
         self.lock = threading.Lock()
-        self.supported: bool | None = None
-
-    def is_supported(self) -> bool:
-        """Whether the service accepts large data separately. For an older service, everything goes in the payload."""
-        with self.lock:
-            if self.supported is None:
-                connection = Connection(self.service)
-                status, _ = connection.ask("GET", "/data/none")
-                connection.close()
-                self.supported = status == 422  # A service with this route rejects "none" as an invalid hash.
-            return self.supported
 
     def add(self, content: Any) -> tuple[Data, int]:
         """Returns the `Data` for `content`, and how much memory was added, in bytes (0 if it was already stored)."""

@@ -80,8 +80,6 @@ class TaskOptions(NamedTuple):
         settings: dict[str, Any] = {"queue": self.queue, "env": env, "concurrency": self.concurrency}
         if self.rate_limit is not None or self.retry_on or self.dont_retry_on:
             settings.update(
-                # The registration may reach an older service of a cluster, which refuses this runtime.
-                runtime="python+limits",
                 rate_limit=self.rate_limit,
                 retry_on=class_names(self.retry_on) or None,
                 dont_retry_on=class_names(self.dont_retry_on) or None,
@@ -144,7 +142,7 @@ class Function(Generic[T]):
         return f"<ringwise function {getattr(self.function, '__qualname__', self.function)}>"
 
     def __reduce__(self) -> tuple[Any, ...]:
-        options = {**self.task_options._asdict(), **self.task_options.settings(), "runtime": None}
+        options = {**self.task_options._asdict(), **self.task_options.settings()}
         return reduce_function(self.function, {name: value for name, value in options.items() if value is not None})
 
     def submit(self, /, *args: Any, **kwargs: Any) -> TaskFuture[T]:

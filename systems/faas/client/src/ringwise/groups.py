@@ -30,7 +30,6 @@ class Group:
     def __init__(self, name: str, service: Service, attach: Callable[[list[str]], list[TaskFuture[Any]]]) -> None:
         if not isinstance(name, str) or not name:
             raise ValueError(f"the name of a group must be a non-empty string, not {name!r}")
-        service.require("groups", "named groups")
         self.name = name
         self._service, self._attach = service, attach
         self._path = "/groups/" + urllib.parse.quote(name, safe="")

@@ -39,7 +39,7 @@ _MENTION = re.compile(rb"""from +(\w+)[\w.]* +import|import +([\w., ]+)|["'](\w+
 
 
 class Manifest(NamedTuple):
-    """The hash of each module, and pickle opcodes that carry these hashes. Older workers discard the opcodes' value."""
+    """The hash of each module, and pickle opcodes that carry these hashes."""
 
     hashes: dict[str, str]
     prefix: bytes

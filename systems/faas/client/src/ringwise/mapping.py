@@ -24,8 +24,6 @@ from .progress import DRAW_SECONDS, Progress
 # How many tasks are submitted ahead of the results that have been read. The lower limit, which keeps several hundred
 # slots busy, is for iterables without a length, because they may be slow or infinite.
 AHEAD_MAX, UNSIZED_AHEAD_MAX = 100_000, 4096
-# The name of the lower limit in release 0.1.2. The smaller value applies.
-CHUNKS_AHEAD_MIN = UNSIZED_AHEAD_MAX
 # Beyond those tasks, `map` reads this many times `UNSIZED_AHEAD_MAX` items into its backlog before it returns.
 BACKLOG_FACTOR = 64
 # An unread map over an iterable without a length may be endless. After the first number of tasks, it waits for the
@@ -70,16 +68,12 @@ def tasks_ahead(iterables: tuple[Iterable[Any], ...], chunksize: int, buffersize
     if chunksize < 1:
         raise ValueError("chunksize must be at least 1")
     if not buffersize:
-        return AHEAD_MAX if is_sized(iterables) else _unsized_ahead()
+        return AHEAD_MAX if is_sized(iterables) else UNSIZED_AHEAD_MAX
     if not isinstance(buffersize, int):
         raise TypeError("buffersize must be an integer or None")
     if buffersize < 1:
         raise ValueError("buffersize must be at least 1, or None")
     return buffersize
-
-
-def _unsized_ahead() -> int:
-    return min(UNSIZED_AHEAD_MAX, CHUNKS_AHEAD_MIN)
 
 
 class Calls:
@@ -114,7 +108,7 @@ class Calls:
         """Fills the backlog, and promises to run all calls. It leaves most of the map's timeout for the results."""
         if self.backlog and not self.error:
             self.runs_to_end = True
-            self.backlog.read_ahead(BACKLOG_FACTOR * _unsized_ahead() // self.size + 1, self._seconds_left() / 4)
+            self.backlog.read_ahead(BACKLOG_FACTOR * UNSIZED_AHEAD_MAX // self.size + 1, self._seconds_left() / 4)
 
     def is_read_ahead(self) -> bool:
         """Whether the remaining calls can be submitted without using the program's iterables."""
@@ -193,7 +187,7 @@ class Calls:
                 with contextlib.suppress(concurrent.futures.CancelledError):
                     self.futures[0].exception()
             self.futures.clear()
-            self.submit_next(_unsized_ahead())
+            self.submit_next(UNSIZED_AHEAD_MAX)
             if self.futures:
                 last = self.futures[-1]
                 last._owner._wait_until_sent(last)

@@ -92,7 +92,7 @@ class _Attribute:
 
 
 def reduce_function(function: Callable[..., Any], options: dict[str, Any]) -> tuple[Any, ...]:
-    """Pickles a decorated function. Outside a worker, and on an older worker, it unpickles as the plain function."""
+    """Pickles a decorated function. Outside a worker, it unpickles as the plain function."""
     return _Attribute("sys", "_ringwise_function", operator.itemgetter(0)), ((function, options),)
 
 

@@ -32,6 +32,6 @@ class NextIds(threading.local):
         return str(uuid.uuid4())
 
     def on_response(self, answer: bytes) -> None:
-        """Keeps the proposal of a response. Older services, and those with a shared store, make none."""
+        """Keeps the proposal of a response. A service with a shared store makes none."""
         if match := _PROPOSAL.search(answer):
             self._proposal = match[1].decode(), os.getpid(), time.time()

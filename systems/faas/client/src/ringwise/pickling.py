@@ -12,7 +12,7 @@ import types
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from . import data, pickler
+from . import data
 from .by_name import dumps_arguments
 from .data import DATA_BYTES_MIN, Data, DataStore
 from .errors import PicklingError, RemoteError, RemoteTraceback
@@ -60,8 +60,6 @@ class PickledCall:
         inputs: list[TaskFuture[Any]] = []
         self.payload, contents = guarded(lambda value: dumps_arguments(value, inputs), value, "an argument")
         self.inputs = inputs
-        if contents and not store.is_supported():
-            self.payload, contents = guarded(pickler.dumps, value, "an argument"), []
         self.size = len(self.payload) + _INPUT_BYTES * len(inputs)
         for content in contents:
             each, added = store.add(content)
@@ -144,9 +142,15 @@ def loaded(result: str, contents: list[bytearray]) -> Any:
     try:
         return data.loads(base64.b64decode(result), contents)
     except ModuleNotFoundError as error:
-        raise RemoteError(f"the result cannot be loaded here, as this Python has no module {error.name}") from error
+        raise _unloadable(f"the result cannot be loaded here, as this Python has no module {error.name}") from error
     except (Exception, SystemExit) as error:
-        raise RemoteError(f"the result cannot be loaded here: {type(error).__name__}: {error}") from error
+        raise _unloadable(f"the result cannot be loaded here: {type(error).__name__}: {error}") from error
+
+
+def _unloadable(message: str) -> RemoteError:
+    error = RemoteError(message)
+    vars(error).update(_ringwise_failure="unloadable")  # See pool_errors.py.
+    return error
 
 
 def with_source(traceback: str) -> str:

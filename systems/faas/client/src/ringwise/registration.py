@@ -129,7 +129,7 @@ class Functions:
     def _register(self, forms: Forms, name: str, settings: dict[str, Any] | None, prefix: bytes) -> Prepared:
         parts: tuple[Data | TaskFuture[Any], ...] = ()
         is_large = forms.identity is None or len(forms.identity) >= DATA_BYTES_MIN
-        if (is_large or len(self.registered) >= REGISTERED_MAX) and self.store.is_supported():
+        if is_large or len(self.registered) >= REGISTERED_MAX:
             code, buffers = forms.dumps(lists_generators=True)
             parts = tuple(part if type(part) is TaskFuture else self.store.add(part)[0] for part in (code, *buffers))
             code = _caller_code()

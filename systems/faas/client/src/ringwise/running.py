@@ -14,13 +14,12 @@ from __future__ import annotations
 import contextvars
 import datetime
 import random
-import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from . import app_progress
 from .celery_options import CeleryOptions, check_seconds, countdown_of
-from .errors import MaxRetriesExceededError, Retry, ServiceError, SoftTimeLimitExceeded
+from .errors import MaxRetriesExceededError, Retry, SoftTimeLimitExceeded
 
 
 class Request:
@@ -29,23 +28,16 @@ class Request:
     def __init__(
         self,
         id: str | None = None,
-        retries: int | None = 0,
+        retries: int = 0,
         args: Sequence[Any] = (),
         kwargs: Mapping[str, Any] | None = None,
         is_eager: bool = False,
     ) -> None:
-        self.id, self._retries, self.args, self.kwargs, self.is_eager = id, retries, args, kwargs or {}, is_eager
+        self.id, self.retries, self.args, self.kwargs, self.is_eager = id, retries, args, kwargs or {}, is_eager
         self.called_directly = id is None
 
     def __repr__(self) -> str:
         return f"<ringwise request {self.id}>"
-
-    @property
-    def retries(self) -> int:
-        """The number of retries so far. Attempts that were lost with their worker do not count."""
-        if self._retries is None:
-            raise ServiceError("the service is too old for retry(), autoretry_for and request.retries: upgrade it")
-        return self._retries
 
 
 class Attempt:
@@ -79,10 +71,6 @@ _BY_ID: dict[str | None, Attempt] = {}
 
 def _current() -> Attempt | None:
     attempt = _CURRENT.get()
-    if attempt is None:
-        slot = sys.modules.get("ringwise_slot.app_slot")
-        if slot and not hasattr(slot, "RUNS_ATTEMPTS"):
-            raise RuntimeError("the worker is too old for bind, current_task, autoretry_for and soft_time_limit")
     # An asyncio task that has outlived its attempt still has it in its context.
     return attempt if attempt and _BY_ID.get(attempt.request.id) is attempt else None
 
@@ -150,19 +138,17 @@ class RunningTask(CeleryOptions):
     def _attempt(
         self,
         task_id: str,
-        retries: int | None,
+        retries: int,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
         on_progress: Callable[[str, Any], object],
         is_eager: bool = False,
     ) -> Attempt:
-        """`retries` is None if the service is too old to send it. `on_progress` receives each state and its `meta`."""
+        """`on_progress` receives each state and its `meta`."""
         return Attempt(self, Request(task_id, retries, args, kwargs, is_eager), on_progress)
 
     def _arguments(self, args: tuple[Any, ...]) -> tuple[Any, ...]:
         """Returns the positional arguments of the task's function."""
-        if self.bind or self.autoretry_for or self.soft_time_limit:
-            _current()  # An older worker would ignore these options.
         return (self, *args) if self.bind else args
 
     def _own_attempt(self) -> Attempt | None:

@@ -80,7 +80,7 @@ class States:
                 )
                 if status == 200:
                     queued = [by_id[task_id] for task_id in answer["task_ids"]]
-                else:  # An older service lacks this route, so check each task separately.
+                else:  # The service has refused the request, so check each task separately.
                     queued = [future for future in by_id.values() if not future.running()]
                 for future in queued:
                     future.cancel()

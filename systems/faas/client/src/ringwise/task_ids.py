@@ -1,7 +1,7 @@
 """Task IDs that the client chooses, so that `submit` needs no round trip and a resent call cannot run twice.
 
 A client may ask for a task before its call has reached the service: the task's future may belong to another client, and
-the client of release 0.1.2 reveals IDs before it sends them. The last 32 bits of an ID therefore hold its creation
+a client with `early_ids` reveals IDs before it sends them. The last 32 bits of an ID therefore hold its creation
 time. If the service does not know a recent ID, the client waits for the call. Of the remaining bits, 90 are random.
 """
 

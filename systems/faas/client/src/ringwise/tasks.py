@@ -6,7 +6,6 @@ import math
 import sys
 import threading
 import time
-import uuid
 from collections.abc import Callable
 from typing import Any
 
@@ -18,7 +17,7 @@ from .data import upload
 from .errors import NoServiceError, ServiceError
 from .futures import TaskFuture
 from .inspection import StallWarnings
-from .outcomes import ENDED, INLINE_BYTES_MAX, deliver, fail
+from .outcomes import INLINE_BYTES_MAX, deliver, fail
 from .pickling import PickledFunction, text
 
 # The maximum number of calls and bytes in one request. Both are well below the service's own limits.
@@ -158,14 +157,12 @@ class Submissions(BackgroundQueue[Call]):
 
     def _execute(self, calls: list[Call], connection: Connection, uploads: int = 0) -> None:
         tasks = [call.task() for call in calls]
-        # If the response is lost and the request is resent, the task IDs keep the calls from running twice. An older
-        # service needs an idempotency key instead.
-        key = None if "task_id" in self.service.features else uuid.uuid4().hex
+        # If the response is lost and the request is resent, the task IDs keep the calls from running twice.
         if len(tasks) == 1:
-            status, answer = connection.ask("POST", "/execute_function", tasks[0], key=key)
+            status, answer = connection.ask("POST", "/execute_function", tasks[0])
         else:
             document = {"tasks": tasks}
-            status, answer = connection.ask("POST", "/execute_functions", document, key=key, room_max=0.0)
+            status, answer = connection.ask("POST", "/execute_functions", document, room_max=0.0)
         if status in (200, 201):
             ids = [answer["task_id"]] if len(tasks) == 1 else answer["task_ids"]
             for call, task_id in zip(calls, ids):
@@ -225,18 +222,15 @@ class Results(BackgroundQueue[TaskFuture[Any]]):
         self.warnings = StallWarnings()
         self.polls = 0
         self.partial_poll_at = 0.0
-        self.has_batches = True
 
     def take(self) -> list[TaskFuture[Any]]:
-        if self.polls and self.has_batches:
+        if self.polls:
             until = time.monotonic() + self.pause_seconds
             self.idle += 1
             while self.polls and time.monotonic() < until:
                 self.changed.wait(self.pause_seconds)
             self.idle -= 1
-        futures = [
-            self.waiting.popleft() for _ in range(min(len(self.waiting), self.ids_max if self.has_batches else 1))
-        ]
+        futures = [self.waiting.popleft() for _ in range(min(len(self.waiting), self.ids_max))]
         self.polls += bool(futures)
         return futures
 
@@ -264,7 +258,7 @@ class Results(BackgroundQueue[TaskFuture[Any]]):
             self.partial_poll_at = time.monotonic()
             # Tasks end roughly in the order of submission. If some tasks of this batch have ended, the rest are likely
             # to end next, so put them at the front of the queue.
-            self.put(unfinished, first=bool(found) and self.has_batches)
+            self.put(unfinished, first=bool(found))
         try:
             for future, result in found:
                 if result["status"] != "UNKNOWN" or not self.resubmit(future):
@@ -295,32 +289,19 @@ class Results(BackgroundQueue[TaskFuture[Any]]):
     def _poll(
         self, futures: dict[str, TaskFuture[Any]], connection: Connection, wait: float, away_max: float | None
     ) -> list[dict[str, Any]]:
-        if self.has_batches:
-            document = {"task_ids": list(futures), "wait_s": min(wait, 0.5) if self.waiting else wait}
-            if not all(future._is_mapped and not future._is_detached for future in futures.values()):
-                document["inline_max"] = INLINE_BYTES_MAX
-            status, answer = connection.ask("POST", "/results", document, wait=wait, away_max=away_max)
-            if status == 200:
-                return list(answer["results"])
-            if status not in (404, 405, 422):
-                raise ServiceError(f"the service refuses to give results: {sentence(status, answer)}")
-            self.has_batches = False  # An older service needs one request per task.
-        results = []
-        for task_id in futures:
-            wait = min(wait, 0.02 if self.waiting or len(futures) > 1 else 1.0)
-            status, answer = connection.ask("GET", f"/result/{task_id}?wait={wait}", wait=wait, away_max=away_max)
-            if not isinstance(answer, dict) or "status" not in answer:
-                answer = {"status": "UNKNOWN"}
-            if answer["status"] in ENDED:
-                results.append({**answer, "task_id": task_id})
-        return results
+        document = {"task_ids": list(futures), "wait_s": min(wait, 0.5) if self.waiting else wait}
+        if not all(future._is_mapped and not future._is_detached for future in futures.values()):
+            document["inline_max"] = INLINE_BYTES_MAX
+        status, answer = connection.ask("POST", "/results", document, wait=wait, away_max=away_max)
+        if status != 200:
+            raise ServiceError(f"the service refuses to give results: {sentence(status, answer)}")
+        return list(answer["results"])
 
 
 class Cancellations(BackgroundQueue[str]):
     """Sends cancellations. It has its own connection, because the result connections may be blocked in long polls."""
 
     ids_max = 10_000
-    has_batches = True
 
     def take(self) -> list[str]:
         return [self.waiting.popleft() for _ in range(min(len(self.waiting), self.ids_max))]
@@ -329,11 +310,8 @@ class Cancellations(BackgroundQueue[str]):
         # A background thread retries until the service is back. An exiting program must not wait that long.
         away_max = None if connection.outage else 1.0
         try:
-            if self.has_batches:
-                status, _ = connection.ask("POST", "/cancel", {"task_ids": items}, away_max=away_max)
-                self.has_batches = status not in (404, 405, 422)
-            if not self.has_batches:
-                for task_id in items:
-                    connection.ask("DELETE", f"/task/{task_id}", away_max=away_max)
+            status, answer = connection.ask("POST", "/cancel", {"task_ids": items}, away_max=away_max)
+            if status != 200:
+                raise ServiceError(sentence(status, answer))
         except ServiceError as error:
             LOG.warning("%d tasks could not be cancelled: %s", len(items), error)

@@ -144,7 +144,6 @@ class Tracker(Owner):
         return self._states.output(future)
 
     def _follow(self, future: TaskFuture[Any]) -> Iterator[str]:
-        self._service.require("output", "following output")
         self._wait_until_accepted(future)
         future._has_waited = True
         return inspection.follow_output(self._service, str(future._id))
@@ -161,7 +160,6 @@ class Tracker(Owner):
 
         This client sends its own calls in order, so the method waits only for a task that was submitted elsewhere.
         """
-        self._service.require("inputs", "futures as arguments")
         future._is_input = True
         if not future._is_accepted and future not in self._unfinished and not future.done():
             with contextlib.closing(Connection(self._service)) as connection:

@@ -25,7 +25,6 @@ class Probes:
             return
         with contextlib.suppress(concurrent.futures.TimeoutError, concurrent.futures.CancelledError, ServiceError):
             error = submit().exception(PROBE_SECONDS_MAX)
-            # Workers of earlier releases try the import, and report that it failed.
-            if isinstance(error, PicklingError) or "cannot be loaded" in str(error):
+            if isinstance(error, PicklingError):
                 raise PicklingError(f"{reason}; {str(error).partition(', and cloudpickle')[0]}")
         self.passed.add(queue)
